@@ -99,7 +99,7 @@ def test_units_and_a_mount_restart_and_move(machines: list[Manager]) -> None:
     assert not list(second.root.glob("run/fenced-*"))
 
     second.run("quorumdog", "service", "stop", "web")
-    assert "keeps the conventions" in second.run("quorumdog", "service", "test", "web")
+    assert "follows the conventions" in second.run("quorumdog", "service", "test", "web")
     second.run("systemctl", "start", "nginx", check=False)
     asserted = second.run("systemctl", "show", "-P", "AssertResult", "nginx")
     assert asserted == "no\n", "the lease alone lets no unit start"

@@ -72,7 +72,7 @@ class ClusterView(NamedTuple):
     fit: tuple[str, ...] = ()
     """Only for the runner: the peers that could become coordinator."""
     witnesses: tuple[str, ...] = ()
-    """Only for the runner."""
+    """Only for the runner: the peers that are witnesses."""
     servers: tuple[tuple[str, str], ...] = ()
     """Names and addresses of the members that are not witnesses; empty if unknown."""
     commands: tuple[tuple[Any, ...], ...] = ()
@@ -143,7 +143,7 @@ class ResourceReport(NamedTuple):
     no such state. None while the local state may be incomplete, which delays membership changes.
     """
     warning: str = ""
-    """A problem that `status` shows, and that moves nothing."""
+    """A problem that `status` shows, and that causes no failover."""
 
     @property
     def ineligible_text(self) -> str:
@@ -186,7 +186,7 @@ class ResourceManager(Protocol):
     def update_cluster(self, view: ClusterView) -> None: ...
 
     def report(self) -> ResourceReport | None:
-        """Return the current report; None while the manager cannot judge the last view yet."""
+        """Return the current report; None while the manager has not evaluated the latest view."""
 
     def execute(self, command: Mapping[str, Any]) -> None:
         """Begin an operator's command, and answer it with `NodeChannel.reply`."""

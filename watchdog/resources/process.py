@@ -121,7 +121,7 @@ def run_manager(
 
     try:
         asyncio.run(serve())
-    except Exception as error:  # noqa: BLE001 a crash is logged and ends the process
+    except Exception as error:  # noqa: BLE001 a crash is logged, and the process exits
         why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
         log.error("crashed", why=why)  # noqa: TRY400 not the logging module
         return 1

@@ -101,7 +101,7 @@ def play(folder: Path, *arguments: str, around: Sequence[str] = ()) -> tuple[int
     """Run a demo to its end. Returns exit code and output. It must leave nothing."""
     demo = start(folder, *arguments, around=around)
     printed, _ = demo.communicate(timeout=SECONDS_MAX)
-    if "HOLDERS AT ONCE" in printed and PLANTED not in arguments:
+    if "SIMULTANEOUS HOLDERS" in printed and PLANTED not in arguments:
         raise SafetyViolation(printed)
     assert traces(demo.pid, folder) == NOTHING
     expect_in_time("but not yet" not in printed, printed)
@@ -131,7 +131,7 @@ def test_a_planted_second_holder_is_reported_and_fails_the_demo(folder: Path) ->
     """A demo that cannot fail proves nothing."""
     code, printed = play(folder, PLANTED)
     assert code == 1, printed
-    assert "2 HOLDERS AT ONCE: " in printed
+    assert "2 SIMULTANEOUS HOLDERS: " in printed
     assert "largest number of holders at any instant: 2" in printed
 
 
@@ -140,7 +140,7 @@ def test_a_user_sees_the_cut_inside_a_network_of_his_own(folder: Path) -> None:
     code, printed = play(folder, around=AS_A_USER)
     assert code == 0, printed
     assert "not as root" in printed
-    assert "cut off from everything" in printed
+    assert "network partition" in printed
     assert "left out" not in printed
 
 
@@ -157,7 +157,7 @@ def test_an_ordinary_user_sees_the_cut_too(folder: Path, tmp_path: Path) -> None
     around = ["unshare", "--mount", "sh", "-c", AS_A_STRANGER, str(tmp_path), " ".join(_closed())]
     code, printed = play(folder, around=around)
     assert code == 0, printed
-    assert "cut off from everything" in printed
+    assert "network partition" in printed
     assert "left out" not in printed
 
 
@@ -166,8 +166,8 @@ def test_without_namespaces_the_demo_says_that_the_cut_is_left_out(folder: Path)
     around = [*AS_A_USER, "--keep-caps", "--net", "sh", "-c", WITHOUT_NAMESPACES, "sh"]
     code, printed = play(folder, PLANTED, around=around)
     assert code == 1, printed
-    assert "the cut was left out: this system does not allow unprivileged" in printed
-    assert "2 HOLDERS AT ONCE: " in printed
+    assert "the network partition was skipped: this system does not allow unprivileged" in printed
+    assert "2 SIMULTANEOUS HOLDERS: " in printed
 
 
 # A moment is a line that the demo has printed, and the seconds that pass after it.

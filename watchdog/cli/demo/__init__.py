@@ -154,7 +154,7 @@ def _report(folder: Path, failure: str | None) -> int:
         _show_logs(folder)
     for problem in found:
         click.echo(f"PROBLEM: {problem}", err=True)
-    click.echo("NOT WELL: see above" if found else "all went well")
+    click.echo("FAILED: see above" if found else "the demo succeeded")
     return NOT_WELL if found else 0
 
 

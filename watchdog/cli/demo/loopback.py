@@ -125,7 +125,9 @@ def scene(
     journal.write("start", mode="loopback", vips=[], nodes=list(names))
     if not enclosed:
         _, why = enclosure()
-        journal.write("left_out", text=f"the cut was left out: {why or 'not asked for'}")
+        journal.write(
+            "left_out", text=f"the network partition was skipped: {why or 'not requested'}"
+        )
     cut = (lambda name: change("add", name)) if enclosed else None
     try:
         heal = partial(change, "delete")

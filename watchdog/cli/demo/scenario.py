@@ -39,7 +39,7 @@ class DemoContext:
 
 def begin(scene: DemoContext) -> str:
     """Start all nodes and wait for the first coordinator."""
-    scene.say("starting three nodes, and a service on each that they watch")
+    scene.say("starting three nodes, each with a monitored service")
     scene.services.start_all()
     scene.cluster.start_all()
     coordinator = scene.cluster.wait_healthy()
@@ -81,14 +81,14 @@ def kill_node_process(scene: DemoContext, coordinator: str) -> str:
 def cut_off(scene: DemoContext, coordinator: str) -> str:
     """Partition the coordinator from the network; return the new coordinator."""
     assert scene.cut is not None
-    _record_fault(scene, f"{coordinator}: cut off from everything, silently")
+    _record_fault(scene, f"{coordinator}: network partition (packets dropped)")
     scene.cut(coordinator)
     try:
         successor = scene.cluster.wait_coordinator(other_than=coordinator)
         scene.cluster.interrupt.pause(CUT_S)
     finally:
         scene.heal(coordinator)
-    scene.journal.write("note", text=f"{coordinator}: connected again")
+    scene.journal.write("note", text=f"{coordinator}: reconnected")
     _wait_until_healthy(scene)
     return successor
 
@@ -116,7 +116,7 @@ def switch_over(scene: DemoContext, giver: str, taker: str | None, title: str) -
 def plant_two_holders(scene: DemoContext, coordinator: str) -> None:
     """Make a second node a holder behind the daemon's back, to show that this is detected."""
     second = next(name for name in scene.cluster.names if name != coordinator)
-    _record_fault(scene, f"{second}: holds the service too, by hand (planted)")
+    _record_fault(scene, f"{second}: made a second holder on purpose")
     scene.plant(second, True)
     scene.cluster.interrupt.pause(PLANT_S)
     scene.plant(second, False)

@@ -136,26 +136,26 @@ def problems(observations: Sequence[Observation]) -> list[str]:
     worst = holders(observations)
     if worst.most > 1:
         names = " and ".join(worst.nodes)
-        found.append(f"{worst.most} HOLDERS AT ONCE: {names}, {_clock(observations, worst.t)}")
+        found.append(f"{worst.most} SIMULTANEOUS HOLDERS: {names}, {_clock(observations, worst.t)}")
     if worst.most == 0:
-        found.append("nobody ever held the service")
+        found.append("no node ever held the service")
     if any(one["kind"] == "lost" for one in observations):
-        found.append("the observer lost messages of the kernel: the figures are void")
+        found.append("the observer missed netlink messages, so the results are invalid")
     unrecovered = [one.title for one in outages(observations) if one.gap_ns is None]
-    return found + [f"the service did not come back after: {title}" for title in unrecovered]
+    return found + [f"the service did not recover after: {title}" for title in unrecovered]
 
 
 def render(observations: Sequence[Observation]) -> str:
     """Format the timeline and the results for printing."""
-    lines = ["", "What was seen from outside (seconds since the start):", ""]
+    lines = ["", "Timeline, as observed externally (seconds since the start):", ""]
     lines += [f"{_clock(observations, t):>10}  {text}" for t, text in _timeline(observations)]
     lines += ["", *_table(observations), ""]
     worst = holders(observations)
-    source = "hook stamps" if _is_stamped(observations) else "the kernels' netlink events"
+    source = "hook timestamps" if _is_stamped(observations) else "the kernels' netlink events"
     lines.append(f"largest number of holders at any instant: {worst.most}   (from {source})")
     if any(one["kind"] == "asked" for one in observations):
         asked = sum(1 for one in observations if one["kind"] == "asked")
-        lines.append(f"the client asked {asked} times; {unanswered(observations)} unanswered")
+        lines.append(f"the client sent {asked} requests; {unanswered(observations)} unanswered")
     lines += [str(one["text"]) for one in observations if one["kind"] == "left_out"]
     return "\n".join(lines)
 
@@ -175,7 +175,7 @@ def _clock(observations: Sequence[Observation], t: int) -> str:
 
 def _timeline(observations: Sequence[Observation]) -> list[tuple[int, str]]:
     lines = [
-        (c.t, f"{c.node} {'has' if c.is_up else 'gave up'} {c.what}")
+        (c.t, f"{c.node} {'acquired' if c.is_up else 'released'} {c.what}")
         for c in _distinct_changes(observations)
     ]
     marks = {"fault": "--- {title}", "note": "    {text}"}
@@ -203,7 +203,7 @@ def _client(observations: Sequence[Observation]) -> Iterator[tuple[int, str]]:
         yield answers[0]["t"], f"client: answered by {answers[0]['node']}"
     for before, one in pairwise(answers):
         gap = one["t"] - before["t"]
-        after = f"after {gap / NS_PER_MS:.1f} ms without"
+        after = f"after a gap of {gap / NS_PER_MS:.1f} ms"
         if one["node"] != before["node"]:
             yield one["t"], f"client: answered by {one['node']}, {after}"
         elif gap > GAP_SHOWN_NS:
@@ -214,6 +214,6 @@ def _table(observations: Sequence[Observation]) -> Iterator[str]:
     found = outages(observations)
     width = max((len(outage.title) for outage in found), default=0)
     for outage in found:
-        gap = "did not end" if outage.gap_ns is None else f"{outage.gap_ns / NS_PER_MS:.1f} ms"
+        gap = "unresolved" if outage.gap_ns is None else f"{outage.gap_ns / NS_PER_MS:.1f} ms"
         moved = f"{outage.before} -> {outage.after}"
         yield f"{outage.title:<{width}}  outage {gap:>11}   {moved}"

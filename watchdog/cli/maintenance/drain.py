@@ -57,11 +57,11 @@ def command(
     taken over; if no other node is eligible, the drain is refused. A drain survives daemon restarts
     and reboots. You can run this command on any node.
 
-    Exit code: 0 done, 1 refused or still leading (the reason is printed), 3 the daemon is
+    Exit code: 0 done, 1 refused or not handed over (the reason is printed), 3 the daemon is
     unreachable.
     """
     if off and (span is not None or forever):
-        raise click.UsageError("--off ends the drain now: it takes no --for and no --forever")
+        raise click.UsageError("--off cannot be combined with --for or --forever")
     fields: dict[str, object] = {"off": True}
     if not off:
         fields = {"reason": reason, **options.duration_fields(span, forever=forever)}
@@ -86,7 +86,7 @@ def _wait(daemon: DaemonSocket, name: str) -> None:
         body = daemon.status()
     fail(
         REFUSED_CODE,
-        f"{name} still leads: no other node was ready within {timeout_s:g} s",
-        "it hands over as soon as one is; `quorumdog status` has the reasons",
+        f"{name} is still the coordinator: no other node was ready within {timeout_s:g} s",
+        "it hands over as soon as one is ready; `quorumdog status` shows the reasons",
         f"`quorumdog drain {name} --off` cancels the drain",
     )

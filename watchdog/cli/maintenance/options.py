@@ -29,7 +29,7 @@ CANCEL_COMMANDS: Final = {
 def duration_fields(span: str | None, *, forever: bool) -> dict[str, object]:
     """Return the fields for `--for` or `--forever`. Raises click.UsageError if none is given."""
     if forever and span is not None:
-        raise click.UsageError("--for or --forever? Choose one")
+        raise click.UsageError("--for and --forever cannot be combined")
     if forever:
         return {"forever": True}
     if span is None:
@@ -41,7 +41,6 @@ def duration_fields(span: str | None, *, forever: bool) -> dict[str, object]:
 
 
 def reason(_: click.Context, __: click.Parameter, value: str) -> str:
-    """Check the option `--reason`."""
     return one_line(value)
 
 
@@ -49,7 +48,9 @@ def one_line(value: str) -> str:
     """Check a reason: one line of text, which every node stores. Raises click.BadParameter."""
     value = value.strip()
     if len(value) > REASON_MAX:
-        raise click.BadParameter(f"the reason has {len(value)} characters, at most {REASON_MAX}")
+        raise click.BadParameter(
+            f"the reason has {len(value)} characters; the limit is {REASON_MAX}"
+        )
     if not value.isprintable():
         raise click.BadParameter("the reason must be one line of printable text")
     return value
@@ -67,7 +68,7 @@ def user() -> str:
 def until(row: MaintenanceStatus, now: datetime | None = None) -> str:
     """Format the expiry of a maintenance entry in local time, such as `until 14:00`."""
     if row["until"] is None:
-        return "without an end"
+        return "indefinitely"
     at = datetime.fromisoformat(row["until"])
     return f"until {short_moment(at, now or datetime.now(UTC))}"
 
@@ -76,19 +77,19 @@ def lines(body: StatusReply, now: datetime | None = None) -> Iterator[str]:
     """Yield a line for each maintenance entry in a status, with the command that cancels it."""
     for row in body["planned_work"]:
         by = f"by {row['by']}: {row['reason']}" if row["reason"] else f"by {row['by']}"
-        end = f"`{CANCEL_COMMANDS[row['kind']].format(node=row['node'])}` ends it"
+        end = f"`{CANCEL_COMMANDS[row['kind']].format(node=row['node'])}` cancels it"
         when = until(row, now)
         match row["kind"]:
             case "drain":
                 is_leading = row["node"] == body["coordinator"]
-                how = "; it leads until another node is ready" if is_leading else ""
+                how = "; it remains coordinator until another node is ready" if is_leading else ""
                 yield f"{row['node']} is drained {when} {by}{how} ({end})"
             case "pause":
-                what = "checks, verdicts, priorities and failback move nothing"
+                what = "health checks, priorities and failback cause no failover"
                 yield f"paused {when} {by}; {what} ({end})"
             case _:
                 to = row["node"] or "the best other node"
-                yield f"switchover to {to} planned for {when.removeprefix('until ')} {by} ({end})"
+                yield f"switchover to {to} scheduled for {when.removeprefix('until ')} {by} ({end})"
     if warning := _no_coordinator_warning(body):
         yield warning
 
@@ -104,6 +105,6 @@ def _no_coordinator_warning(body: StatusReply) -> str:
     names = " and ".join(drained)
     verb = "is" if len(drained) == 1 else "are"
     return (
-        f"NO COORDINATOR: {names} {verb} drained, and no other node can lead now; "
-        f"`{CANCEL_COMMANDS['drain'].format(node=drained[0])}` lets {drained[0]} lead"
+        f"NO COORDINATOR: {names} {verb} drained, and no other node is eligible; "
+        f"`{CANCEL_COMMANDS['drain'].format(node=drained[0])}` makes {drained[0]} eligible"
     )

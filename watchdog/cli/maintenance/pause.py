@@ -19,9 +19,9 @@ from watchdog.cli.common.local import (
 from watchdog.cli.maintenance import options
 
 NOTICE: Final = """\
-Checks, verdicts, priorities and failback move nothing now. Elections go on: a coordinator that dies
-or loses its lease still gives up the VIPs, and another node takes them, one with working checks
-first. `quorumdog resume` ends the pause."""
+Health checks, priorities and failback now cause no failover. Elections continue: a coordinator that
+crashes or loses its lease still releases the VIPs, and another node takes over, preferably one
+whose checks pass. `quorumdog resume` cancels the pause."""
 
 
 @click.command(cls=HintingCommand)

@@ -81,17 +81,19 @@ def command(
     Exit code: 0 done, 1 refused or failed (the reason is printed), 3 the daemon is unreachable.
     """
     if to == "" and node_to is None:  # scripts for 0.1.0 may rely on this
-        click.echo("quorumdog: --to is empty, so the best of the other nodes is chosen", err=True)
+        click.echo("quorumdog: --to is empty, so the best other node is chosen", err=True)
     if node_to == "":
         raise click.UsageError(
-            "the name of the node is empty; name one, or leave it out for the best of the others"
+            "the node name is empty; give one, or omit it to choose the best other node"
         )
     if node_to is not None and to not in {None, node_to}:
-        raise click.UsageError(f"{node_to} or {to}? Name one node")
+        raise click.UsageError(f"two targets were given, {node_to} and {to}; name one node")
     if cancel and (node_to or to or at or dry_run or wait):
-        raise click.UsageError("--cancel takes back what is planned, and needs nothing else")
+        raise click.UsageError(
+            "--cancel cannot be combined with a target, --at, --dry-run or --wait"
+        )
     if at is not None and wait:
-        raise click.UsageError("--at or --wait? a planned switchover needs no waiting client")
+        raise click.UsageError("--at and --wait cannot be combined")
     at_ms = None if at is None else _parse_at(at)
     daemon = find(**where)
     status = daemon.status()
@@ -106,7 +108,7 @@ def command(
         return
     fields = {"to": to, "reason": reason, "dry_run": dry_run}
     answer = daemon.ask("switchover", fields, timeout_s=REPLY_TIMEOUT_S)
-    when = "" if at_ms is None else f"{_format_at(at_ms)}, as things are now: "
+    when = "" if at_ms is None else f"{_format_at(at_ms)}, if nothing changes: "
     click.echo(when + printable(answer.get("MESSAGE") or "accepted"))
     if wait and not dry_run:
         successor = wait_for_successor(daemon, before)
@@ -114,14 +116,14 @@ def command(
             wait_for_hook(daemon, successor)
         click.echo(f"coordinator is {printable(successor)}")
         if to not in {None, successor}:
-            advice = f"`quorumdog status` on {to} has the reason"
-            fail(REFUSED_CODE, f"{successor} took the place, not {to}", advice)
+            advice = f"`quorumdog status` on {to} shows the reason"
+            fail(REFUSED_CODE, f"{successor} became the coordinator instead of {to}", advice)
 
 
 def _parse_at(at: str) -> int:
     """Parse `--at`, and return Unix time in milliseconds."""
     try:
-        return read_coming(at, datetime.now())  # noqa: DTZ005 the local time, as people mean it
+        return read_coming(at, datetime.now())  # noqa: DTZ005 --at is in local time
     except click.BadParameter as error:
         raise click.UsageError(f"--at {error.message}") from None
 
@@ -139,7 +141,7 @@ def _schedule(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> 
     }
     answer = daemon.order("plan_switchover", fields, "switchover --at")
     click.echo(
-        f"{answer} {_format_at(at_ms)}; `{options.CANCEL_COMMANDS['switchover']}` takes it back"
+        f"{answer} {_format_at(at_ms)}; `{options.CANCEL_COMMANDS['switchover']}` cancels it"
     )
 
 
@@ -167,7 +169,7 @@ def _failure(body: StatusReply, before: str | None) -> str:
     if not rows or HANDOVER_FAILED not in rows[0].get("alarms", ()):
         return ""
     texts = (one["text"] for one in body["alarms"] if one["name"] == HANDOVER_FAILED)
-    return next(texts, f"{before} leads on: `quorumdog status` there says why")
+    return next(texts, f"{before} remains the coordinator: `quorumdog status` there shows why")
 
 
 def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
@@ -175,18 +177,16 @@ def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
 
     The guardian kills a hook that times out. Daemons of earlier versions do not report hooks.
     """
-    advice = f"`quorumdog status` and the log on {successor} have the reason"
+    advice = f"`quorumdog status` and the log on {successor} show the reason"
     started_s = time.monotonic()
     while True:
         body = daemon.status()
         if body["coordinator"] != successor:
-            fail(
-                REFUSED_CODE, printable(f"{successor} gave the place up again{_why(body)}"), advice
-            )
+            fail(REFUSED_CODE, printable(f"{successor} stepped down again{_why(body)}"), advice)
         if body["coordinator_ready"]:
             return
         if failure := services.failure(body):
-            fail(REFUSED_CODE, printable(f"{successor} leads, but {failure}"), advice)
+            fail(REFUSED_CODE, printable(f"{successor} is the coordinator, but {failure}"), advice)
         timeout_s = WAIT_S + body["hook_timeout_s"]
         if time.monotonic() - started_s >= timeout_s:
             what = f"the escalation hook of {successor} has not succeeded within {timeout_s:g} s"

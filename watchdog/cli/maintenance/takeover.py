@@ -49,5 +49,5 @@ def command(
     answer = daemon.ask("takeover", {"accept_loss": accept_loss}, timeout_s=REPLY_TIMEOUT_S)
     click.echo(printable(str(answer.get("MESSAGE", ""))))
     if not accept_loss:
-        click.echo("if that is right: `quorumdog takeover --accept-loss`")
+        click.echo("to accept this, run `quorumdog takeover --accept-loss`")
         sys.exit(REFUSED_CODE)

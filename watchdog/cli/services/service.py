@@ -53,7 +53,7 @@ COMMAND_PARAMS: Final = (
 def command(ctx: click.Context, /, **options: Any) -> None:
     """List the services with state, node and fail count; restart, stop, start or test one.
 
-    Exit code: 0 all is well or done, 1 a service has a problem or the command failed, 3 the daemon
+    Exit code: 0 healthy or done, 1 a service has a problem or the command failed, 3 the daemon
     is unreachable.
     """
     if ctx.invoked_subcommand is None:
@@ -74,7 +74,7 @@ def show(*, as_json: bool, **where: Any) -> None:
     for text in service_lines.lines(body):
         lines += textwrap.wrap(text, width, subsequent_indent="    ")
     if body["coordinator"] is None:
-        lines.append("there is no coordinator: `quorumdog status` says why")
+        lines.append("there is no coordinator: `quorumdog status` shows why")
     click.echo(
         json.dumps(raw["services"], indent=2) if as_json else "\n".join(map(printable, lines))
     )
@@ -130,12 +130,14 @@ def fenced(name: str, **where: Any) -> None:
 
 
 @command.command(params=[click.Argument(["name"]), *DAEMON_PARAMS])
-@click.option("--force", is_flag=True, help="Also if the service may run on another node.")
+@click.option(
+    "--force", is_flag=True, help="Run even if the service may be running on another node."
+)
 def test(name: str, *, force: bool, **where: Any) -> None:
     """Test the agent of a service on this node.
 
     The test starts the service outside the cluster's control: status, start twice, status, stop
-    twice, status. Each result that breaks the conventions is explained. If the daemon is up, run
+    twice, status. Each result that violates the conventions is explained. If the daemon is up, run
     `quorumdog service stop NAME` first.
     """
     from watchdog.cli.services.service_test import try_agent
@@ -159,7 +161,7 @@ def _services_or_exit(body: StatusReply) -> list[ServiceStatus]:
 def _service_or_exit(body: StatusReply, name: str) -> ServiceStatus:
     known = {service["name"]: service for service in _services_or_exit(body)}
     if name not in known:
-        fail(REFUSED_CODE, f"there is no service {name!r}", f"there are: {', '.join(known)}")
+        fail(REFUSED_CODE, f"there is no service {name!r}", f"known services: {', '.join(known)}")
     return known[name]
 
 
@@ -221,7 +223,7 @@ def _start_blocker(body: StatusReply, now: ServiceStatus) -> str:
         return ""
     if row["barred_s"] is not None:
         return (
-            f"it has failed before; after the repair, type `quorumdog service reset {now['name']}`"
+            f"it has failed before; fix the cause, then run `quorumdog service reset {now['name']}`"
         )
     stopped = ", ".join(other["name"] for other in _services_or_exit(body) if other["stopped"])
     return f"an operator has stopped {stopped}" if stopped and not services.waiting(body) else ""

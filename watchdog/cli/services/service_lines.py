@@ -30,17 +30,17 @@ def lines(body: StatusReply) -> Iterator[str]:
         name = service["name"]
         if service["stopped"] is not None:
             by = ": ".join(filter(None, (service["stopped"]["by"], service["stopped"]["reason"])))
-            yield f"service {name} is stopped by {by} (`quorumdog service start {name}` ends it)"
+            yield f"service {name} is stopped by {by} (`quorumdog service start {name}` starts it)"
         leader = body["coordinator"]
         if service["state"] == "unknown" and leader and leader not in service["nodes"]:
-            advice = "if the table is new, restart the daemon there"
+            advice = "if the service is new, restart the daemon there"
             yield f"service {name}: the coordinator {leader} does not report it; {advice}"
         for node, row in service["nodes"].items():
             details = [row["why"]] if row["why"] else []
             details += [f"fail count {row['fail_count']}"] if row["fail_count"] else []
             if row["barred_s"] is not None:
-                end = f"`quorumdog service reset {name}` ends it"
-                details.append(f"it is not started there for {_pause(row['barred_s'])} ({end})")
+                end = f"`quorumdog service reset {name}` lifts the ban"
+                details.append(f"it is banned there for {_pause(row['barred_s'])} ({end})")
             if details:
                 yield f"service {name} on {node}: {'; '.join(details)}"
 

@@ -44,7 +44,7 @@ def try_agent(
     loaded = loaded_or_exit(config, settings)
     known, nodes = loaded.config.service, loaded.config.nodes
     if name not in known:
-        there = f"there are: {', '.join(known) or 'none'}"
+        there = f"known services: {', '.join(known) or 'none'}"
         fail(REFUSED_CODE, f"there is no service {name!r} in {config}", there)
     here, unknown = find_node(nodes, node, machine_addresses())
     problems = list(agent_problems(name, known[name]))
@@ -59,7 +59,7 @@ def try_agent(
         )
     click.echo(f"{name}: {service.agent}")
     if service.after:
-        click.echo(f"  the test does not start what it needs: {', '.join(service.after)}")
+        click.echo(f"  the test does not start its dependencies: {', '.join(service.after)}")
     addresses = {key: row.address for key, row in nodes.items() if row.role != "witness"}
     with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as directory:
         context = AgentContext(here or next(iter(addresses)), addresses, directory)
@@ -67,12 +67,14 @@ def try_agent(
         with _unit_allowed(name, loaded.config.cluster.data_dir):
             asyncio.run(trial.run())
     if trial.violations:
-        click.echo(f"{trial.violations} of the steps broke the conventions")
+        click.echo(f"{trial.violations} of the steps violated the conventions")
         return REFUSED_CODE
-    click.echo("the agent keeps the conventions")
+    click.echo("the agent follows the conventions")
     if not trial.pid:
         every = format_ms(service.monitors[0].every_ms)
-        click.echo(f"no main process is known (`pid_file`), so a failure is seen within {every}")
+        click.echo(
+            f"no main process is known (`pid_file`), so a failure is detected within {every}"
+        )
     return 0
 
 
@@ -106,8 +108,8 @@ def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str)
     ):
         fail(
             REFUSED_CODE,
-            f"the cluster manages {name}, so the test could make it run twice",
-            f"type `quorumdog service stop {name}` before the test, and `start` after it",
+            f"the cluster manages {name}, so the test could make it run on two nodes",
+            f"run `quorumdog service stop {name}` before the test, and `start` after it",
         )
     if found and unit_of(service) and service.where != "everywhere" and not body["escalated"]:
         what = f"while the daemon runs, {unit_of(service)} can start only on the coordinator"
@@ -115,8 +117,8 @@ def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str)
     if service.shared_storage and not (found and all(row["reachable"] for row in body["nodes"])):
         fail(
             REFUSED_CODE,
-            f"{name} uses shared storage, and it is not known whether another node has it",
-            "make sure that none has, then add --force",
+            f"{name} uses shared storage, and it is not known whether another node is using it",
+            "make sure that none is, then add --force",
         )
 
 

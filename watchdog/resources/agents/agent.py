@@ -1,6 +1,6 @@
-"""The agent of one service on this node: the same actions for all kinds of agents.
+"""A uniform interface to OCF agents, LSB scripts, systemd units and custom programs.
 
-Rule: no action raises; whatever goes wrong is a result.  The caller runs one action at a time.
+Actions never raise: every error becomes an `AgentResult`. Callers run one action at a time.
 """
 
 import contextlib
@@ -25,25 +25,26 @@ TOOLS: Final = (
     "pacemakerd",
 )
 ABSENT_CODES: Final = (2, 5)
-"""Invalid or not installed here: its files may be on a disk that only the coordinator mounts.
-Like Pacemaker, a probe concludes that the service does not run."""
+"""OCF_ERR_ARGS and OCF_ERR_INSTALLED. The service's files may be on a disk that only the
+coordinator mounts, so a probe treats these codes as "stopped", as Pacemaker does.
+"""
 OCF_STATE: Final = Path("/run/resource-agents")
 """OCF agents keep their files here, and expect the cluster manager to create it."""
 SYSTEMD: Final = Path("/run/systemd/system")
-"""It exists if systemd is the service manager (sd_booted(3))."""
+"""This directory exists if systemd is the service manager; see sd_booted(3)."""
 
 
 class ServiceProcesses(NamedTuple):
-    """Where the processes of a service are."""
+    """The main process and the systemd cgroup of a service."""
 
     pid: int
-    """The main process; 0: not known."""
+    """The main process; 0 if unknown."""
     cgroup: str
-    """Of its unit, from the root of the hierarchy, such as /system.slice/app.service; or ""."""
+    """The unit's cgroup, such as /system.slice/app.service; "" if there is no unit."""
 
 
 class Agent:
-    """Runs the actions of `service` with `run`."""
+    """The resource agent of one service on this node. `run` executes its commands."""
 
     def __init__(
         self, service: ServicePlan, context: AgentContext, run: running.Run = running.run
@@ -57,13 +58,13 @@ class Agent:
             self._text = StatusText(service.status, pid_files.text_of(service.target))
 
     async def start(self) -> AgentResult:
-        """Start the service; one that can be promoted is not promoted afterwards."""
-        if self.unit:  # `restarts` is the limit, not the start limit of systemd
+        """Start the service. A promotable service starts unpromoted."""
+        if self.unit:  # only `restarts` should apply, not systemd's start rate limit
             await self._run(systemctl("reset-failed", self.unit, self.service.start_timeout_ms))
         return await self._act("start")
 
     async def stop(self) -> AgentResult:
-        """Stop the service. It is demoted first if its agent insists on that."""
+        """Stop the service. If that fails while it is promoted, demote it and try again."""
         result = await self._act("stop")
         may_be_promoted = not result.ok and self.service.where == "promoted"
         if may_be_promoted and (await self.monitor()).state == "promoted":
@@ -72,21 +73,19 @@ class Agent:
         return result
 
     async def promote(self) -> AgentResult:
-        """Promote the running service."""
         return await self._act("promote")
 
     async def demote(self) -> AgentResult:
-        """Demote the service; it goes on running."""
         return await self._act("demote")
 
     async def follow(self, node: str) -> AgentResult:
-        """Tell the agent that the service is promoted on another node. It may wait for that one."""
+        """Notify the agent that the service is promoted on `node`. The agent may wait for it."""
         if not self.service.notify_timeout_ms:
             return AgentResult(True, "running", "the agent has no notify action")
         return await self._act("notify", promoted_on=node)
 
     async def monitor(self, monitor: MonitorPlan | None = None) -> AgentResult:
-        """Ask if the service runs; without `monitor`, also where it is not expected to."""
+        """Run a monitor. Without `monitor`, run a probe, which expects no particular state."""
         return await self._act("monitor", monitor)
 
     async def processes(self) -> ServiceProcesses:
@@ -120,9 +119,9 @@ class Agent:
 
 
 def unit_of(service: ServicePlan) -> str:
-    """Return the unit that runs the service; "" if none does.
+    """Return the systemd unit that runs the service, or "".
 
-    Under systemd, an init script that uses Debian's functions passes its work on to a unit.
+    Under systemd, an init script that uses Debian's init functions delegates to a unit.
     """
     if service.kind == "systemd":
         return service.target
@@ -136,7 +135,7 @@ def unit_of(service: ServicePlan) -> str:
 
 
 def _provide_tools(directory: Path) -> None:
-    """Link the names of Pacemaker's tools to the stand-in. Copies in /run could not be run."""
+    """Create symlinks from Pacemaker's tool names to the stub; /run may be mounted noexec."""
     with contextlib.suppress(OSError):  # only root can, and only some agents need it
         OCF_STATE.mkdir()
         OCF_STATE.chmod(0o1755)

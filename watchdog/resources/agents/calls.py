@@ -1,7 +1,7 @@
-"""What to run for an action of a service, and with which environment; without I/O.
+"""Builds the command line and the environment for each agent action. No I/O.
 
-Rule: parameters go into the environment as they are.  No shell reads them, and they are never
-arguments, which every user could see.  OCF agents also get the variables that Pacemaker sets.
+Parameters are passed unchanged in the environment. No shell parses them, and they never appear in
+arguments, which every user can see. OCF agents also get the variables that Pacemaker sets.
 """
 
 from collections.abc import Mapping
@@ -15,7 +15,7 @@ PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ENVIRONMENT: Final = {"PATH": PATH, "LC_ALL": "C.UTF-8", "HOME": "/root"}
 OCF_ROOT: Final = "/usr/lib/ocf"
 FEATURE_SET: Final = "3.16.2"
-"""Agents choose their tools and options by this number. It is that of Pacemaker 2.1."""
+"""The feature set of Pacemaker 2.1. Agents choose their tools and options by it."""
 META_DATA_MS: Final = 20_000
 UNIT_PROPERTIES: Final = (
     "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState"
@@ -23,25 +23,25 @@ UNIT_PROPERTIES: Final = (
 
 
 class AgentContext(NamedTuple):
-    """The node on which agents run."""
+    """What agents need to know about this node and the cluster."""
 
     node: str
     addresses: Mapping[str, str]
-    """Of all nodes that can run services, by name."""
+    """The addresses of all nodes that can run services, by name."""
     directory: str
-    """A directory of root for the stand-ins of Pacemaker's tools and what they store."""
+    """A root-owned directory for the stubs of Pacemaker's tools and their attributes."""
 
 
 @dataclass(frozen=True, slots=True)
 class AgentCall:
-    """One run of a program."""
+    """A command to run, with its environment, input and timeout."""
 
     argv: tuple[str, ...]
     env: Mapping[str, str] = field(repr=False)
     timeout_ms: int
     stdin: bytes = field(default=b"", repr=False)
     leaves_daemons: bool = False
-    """Processes that it starts may go on writing to its output."""
+    """The command may leave daemons that keep writing to its output."""
 
 
 def call_for(
@@ -53,8 +53,8 @@ def call_for(
 ) -> AgentCall:
     """Return the call for an action.
 
-    A `monitor` action without `monitor` is a single question, which OCF calls a probe.
-    `promoted_on` is the node that a `notify` tells of.
+    A `monitor` action without `monitor` settings is a one-time check, which OCF calls a probe. For
+    `notify`, `promoted_on` is the node on which the service was promoted.
     """
     timeout_ms = {
         "start": service.start_timeout_ms,
@@ -91,7 +91,7 @@ def meta_data_call(name: str, file: str) -> AgentCall:
 
 
 def systemctl(verb: str, unit: str, timeout_ms: int) -> AgentCall:
-    """Return a call of systemctl; `show` asks for `UNIT_FACTS`."""
+    """Return a call of systemctl; `show` requests `UNIT_PROPERTIES`."""
     option = f"--property={UNIT_PROPERTIES}" if verb == "show" else "--no-ask-password"
     return AgentCall(("systemctl", verb, option, "--", unit), ENVIRONMENT, timeout_ms)
 
@@ -106,12 +106,12 @@ def _ocf(name: str, file: str) -> dict[str, str]:
         "OCF_RESOURCE_PROVIDER": provider,
         "OCF_RESOURCE_TYPE": kind,
         "OCF_RESKEY_crm_feature_set": FEATURE_SET,
-        "SHELL": "/bin/bash",  # the library of the agents gives it syntax of bash
+        "SHELL": "/bin/bash",  # the agents' shell library passes bash syntax to $SHELL
     }
 
 
 def _tools(context: AgentContext) -> dict[str, str]:
-    """Return the variables that lead an agent to the stand-ins, also if Pacemaker is installed."""
+    """Return the variables that make an agent use the stubs, even if Pacemaker is installed."""
     return {
         "HA_SBIN_DIR": f"{context.directory}/tools",
         "PATH": f"{context.directory}/tools:{PATH}",
@@ -120,7 +120,7 @@ def _tools(context: AgentContext) -> dict[str, str]:
 
 
 def _roles(service: ServicePlan, context: AgentContext) -> dict[str, object]:
-    """Return what tells an agent that it runs on several nodes, in old and new spelling."""
+    """Return the OCF meta attributes of a promotable clone, under their old and new names."""
     if service.where != "promoted":
         return {}
     ones = "clone_node_max", "master_max", "master_node_max", "promoted_max", "promoted_node_max"

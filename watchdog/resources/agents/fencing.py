@@ -1,7 +1,7 @@
-"""Runs the program that cuts another node off from the shared storage.
+"""Runs the fence agent, which cuts another node off from shared storage.
 
-Rule: only exit code 0 means that the node is fenced.  The program gets its parameters as lines on
-its standard input, as the agents of `fence-agents` expect them.
+Only exit code 0 means that the node is fenced. Parameters are passed as lines on standard input, as
+the programs of the `fence-agents` package expect.
 """
 
 import re
@@ -15,13 +15,12 @@ from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
 from watchdog.resources.agents.results import AgentResult, describe_exit, is_secret
 
 _is_plain: Final = re.compile(r"[a-z0-9:][a-z0-9_.:-]*").fullmatch
-"""Other nodes report the target. It must add no line to the input, and no option."""
+"""Validates the target, which peers supply: it must not inject an input line or an option."""
 
 
 async def fence(
     plan: FencePlan, target: str, context: AgentContext, run: running.Run = running.run
 ) -> AgentResult:
-    """Fence the node `target`."""
     address = context.addresses.get(target, "")
     if not _is_plain(target) or (address and not _is_plain(address)):
         return AgentResult(False, "failed", "its name or its address is invalid")

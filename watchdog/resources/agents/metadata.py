@@ -1,4 +1,4 @@
-"""Reads what an OCF agent or a fence agent says about its parameters and actions; without I/O."""
+"""Parses the meta-data of an OCF agent or a fence agent. No I/O."""
 
 import re
 from collections.abc import Mapping
@@ -23,17 +23,17 @@ class AgentParameter(NamedTuple):
 
 
 class AgentMetadata(NamedTuple):
-    """The description of an agent. A time that it does not give is 0."""
+    """The parameters and actions that an agent declares. Unspecified times are 0."""
 
     parameters: Mapping[str, AgentParameter]
     timeouts_ms: Mapping[str, int]
-    """Of each action that it knows."""
+    """The recommended timeout of each supported action."""
     monitors: Mapping[int, MonitorPlan]
-    """By level; of several for one level, the most frequent."""
+    """The monitor of each check level; if there are several, the most frequent one."""
 
 
 def read(output: str) -> AgentMetadata:
-    """Read the XML in the output of an agent. Raises ValueError."""
+    """Parse the XML in the output of an agent's `meta-data` action. Raises ValueError."""
     begin, end = output.find("<resource-agent"), output.rfind(END)
     if not 0 <= begin < end:
         raise ValueError("it has no <resource-agent> element")

@@ -1,7 +1,7 @@
-"""Finds the pid file of a service, and the process that it names.
+"""Locates and reads the pid file of a service.
 
-Rule: root may kill that process.  So a pid counts only if its process is older than the file, and
-if the owner of the file could kill it, too.
+The pid may later be killed as root. It is therefore accepted only if the process is older than the
+file, and if the file's owner would be allowed to kill it too.
 """
 
 import os
@@ -15,7 +15,7 @@ from watchdog.system import procfs
 
 TEXT_MAX: Final = 256 << 10
 SLACK_S: Final = 2.0
-"""Some file systems round the time of a file to seconds."""
+"""Some file systems round modification times to seconds."""
 _is_pid_parameter: Final = re.compile(r"(\w+_)?pid(_?file)?").fullmatch
 _OF_NGINX: Final = re.compile(r"(?:^|;)[ \t]*pid\s+\"?(/[^\s;\"]+)", re.MULTILINE)
 _OF_SCRIPT: Final = re.compile(r"^(\w+)=[\"']?([\w/.${}-]+)[\"']?$", re.MULTILINE)
@@ -23,7 +23,7 @@ _VARIABLE: Final = re.compile(r"\$\{?(\w+)\}?")
 
 
 def of_ocf(agent: str, values: Mapping[str, str]) -> str:
-    """Return the pid file by the parameters of an OCF agent and their defaults; or ""."""
+    """Derive the pid file from an OCF agent's parameters and their defaults; "" if unknown."""
     if agent == "ocf:heartbeat:nginx":
         found = _OF_NGINX.search(text_of(values.get("configfile") or "/etc/nginx/nginx.conf"))
         return found[1] if found else ""
@@ -34,7 +34,7 @@ def of_ocf(agent: str, values: Mapping[str, str]) -> str:
 
 
 def of_init_script(file: str) -> str:
-    """Return the PIDFILE of an init script; without one, the usual place."""
+    """Return the PIDFILE of an init script, or /run/NAME.pid if it sets none."""
     known: dict[str, str] = {}
     for name, value in _OF_SCRIPT.findall(text_of(file)):
         known[name] = _VARIABLE.sub(lambda used: known.get(used[1], "$"), value)[:4096]
@@ -43,7 +43,7 @@ def of_init_script(file: str) -> str:
 
 
 def pid_in(file: str) -> int:
-    """Return the process that a pid file names; 0 if there is none, or if the file is stale."""
+    """Return the pid in a pid file; 0 if the file is missing, stale or untrusted."""
     try:
         pid = int(text_of(file).split(maxsplit=1)[0])
         written, owner = Path(file).stat(), Path(file).lstat().st_uid

@@ -1,7 +1,7 @@
-"""Reads the end of a call: did the action succeed, and does the service run; without I/O.
+"""Interprets the exit code and the output of an agent action. No I/O.
 
-Rule: a service is `stopped` only if its agent says so.  After a timeout, a signal or an unknown
-exit code it is `failed`, which means that it may still run.  No text contains a secret.
+A service is `stopped` only if its agent reports that. After a timeout, a signal or an unknown exit
+code it is `failed`, which means that it may still be running. Secrets are masked in all texts.
 """
 
 import re
@@ -30,29 +30,31 @@ UNIT_STATES: Final[dict[str, State]] = {
 }
 GOALS: Final[dict[str, State]] = {"stop": "stopped", "promote": "promoted"}
 NO_OP_CODES: Final = {("start", 8), ("stop", 7), ("demote", 7), ("promote", 8)}
-"""Exit codes with which OCF agents say that there was nothing to do."""
+"""Exit codes with which OCF agents report that the action had nothing to do."""
 HARD_CODES: Final = range(2, 7)
-"""In OCF and LSB: wrong arguments, not implemented, permitted, installed or configured."""
+"""Hard errors in OCF and LSB: bad arguments, unimplemented, no permission, not installed, and not
+configured.
+"""
 HIDDEN: Final = "***"
 is_secret: Final = re.compile(r"pass|pwd|secret|token|credential|key$", re.IGNORECASE).search
-"""Of the name of a parameter."""
+"""Matches the name of a parameter whose value must be masked."""
 _ASSIGNED_SECRET: Final = re.compile(r"(pass(?:word|wd)?|secret|token)=[^\s,]+", re.IGNORECASE)
 _REASONS: Final = (re.compile(r"ocf-exit-reason:(.+)"), re.compile(r"ERROR: (.+)"))
 
 
 class CallExit(NamedTuple):
-    """The end of a call."""
+    """The exit code, the output and the duration of an agent call."""
 
     code: int
-    """The exit code, or minus the signal."""
+    """The exit code, or the negated number of the fatal signal."""
     output: str
     took_ms: int
     error: str = ""
-    """Why it has no exit code: it could not be started, or its time was over."""
+    """Why there is no exit code: the command could not be started, or it timed out."""
 
 
 class AgentResult(NamedTuple):
-    """What an action has achieved, or what `monitor` has found."""
+    """The outcome of an agent action, and the resulting state of the service."""
 
     ok: bool
     state: State
@@ -61,11 +63,11 @@ class AgentResult(NamedTuple):
     is_hard: bool = False
     """Another attempt on this node would fail in the same way."""
     advice: str = ""
-    """What to change in the agent; given once."""
+    """A hint on how to fix the agent; set only the first time."""
 
 
 def result_of(service: ServicePlan, action: Action, exited: CallExit) -> AgentResult:
-    """Return the result by the exit code; of a unit, by its state."""
+    """Derive an action's result from its exit code or, for a unit's monitor, its state."""
     code, is_ocf = exited.code, service.kind == "ocf"
     meaning = styles.CODES["ocf"][code].meaning if is_ocf and 0 < code < 10 else ""
     text = describe_exit(exited, (service.params[name] for name in service.secrets), meaning)
@@ -92,7 +94,7 @@ def result_of(service: ServicePlan, action: Action, exited: CallExit) -> AgentRe
 
 
 def describe_exit(exited: CallExit, secrets: Iterable[str], meaning: str = "") -> str:
-    """Return one line: how the call ended, and the line of its output that best says why."""
+    """Return one line with the call's exit status and the most informative line of its output."""
     output = exited.output
     parts = {line.strip() for secret in secrets for line in secret.splitlines()} - {""}
     for part in sorted(parts, key=len, reverse=True):

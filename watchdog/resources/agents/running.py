@@ -1,8 +1,9 @@
-"""Runs one call, within its time and with a bounded output.
+"""Runs an agent call with a timeout and a limit on the captured output.
 
-Rule: a call has ended when its first process has.  Daemons that it started stay, and their output
-goes to `cat`, because a closed pipe would end them.  A call that is too slow or cancelled is
-killed with its process group.  Nothing waits for a killed process, which may hang in the kernel.
+A call is complete when its first process exits. Daemons that it started keep running, and their
+output goes to `cat`, because a closed pipe would kill them. A call that times out or is cancelled
+is killed with its process group. Killed processes are not waited for, since they may hang in the
+kernel.
 """
 
 import asyncio
@@ -27,9 +28,9 @@ TAIL_MAX: Final = 16 << 10
 
 
 async def run(call: AgentCall, cgroup: str = "", readers: str = "") -> CallExit:
-    """Run the call, in the directory `cgroup` of the cgroup file system if one is given.
+    """Run a call, inside the cgroup directory `cgroup` if one is given.
 
-    `readers`: the cgroup for the `cat` that takes the output of its daemons.
+    `readers` is the cgroup for the `cat` that drains the output of the call's daemons.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -81,7 +82,7 @@ def _discard_output(cgroup: str, pipe: int) -> None:
 
 
 def _reset_child(cgroup: str) -> None:
-    """In the child: a service must not inherit the priority and the protection of the daemon."""
+    """In the child: drop the daemon's priority, OOM protection and signal setup; enter `cgroup`."""
     with contextlib.suppress(OSError):
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
         os.setpriority(os.PRIO_PROCESS, 0, 0)

@@ -1,9 +1,9 @@
-"""Understands scripts that answer `status` with a text, as Heartbeat's did; without I/O.
+"""Interprets scripts that report their `status` as text, as Heartbeat's did. No I/O.
 
-Such a script prints "OK" or "running" if the service runs, and neither if it does not.  Its exit
-code is 0 in both cases.  Other scripts exit with 0 and print nothing if the service runs.
-Rule: exit code 0 without those words means "stopped" only for a script that is known to print them,
-and whose exit code has never said "stopped".  If in doubt, the service runs.
+Such a script prints "OK" or "running" only if the service runs, and always exits with 0. Other
+scripts exit with 0 and print nothing if the service runs. So exit code 0 without those words means
+"stopped" only if the script is known to print them, and has never reported "stopped" through its
+exit code. In case of doubt, the service counts as running.
 """
 
 import re
@@ -24,16 +24,16 @@ _STATUS_CODE: Final = re.compile(
 _PRINTED: Final = re.compile(r"\b(?:echo|printf) [^;|\n]*")
 EXIT_WITH_3: Final = (
     "`status` exits with 0 although its text shows that the service does not run. The text is "
-    'used. Let the script exit with 3 in this case, or set status = "text"'
+    'used. Make the script exit with 3 in this case, or set status = "text"'
 )
 EXIT_WITH_0: Final = (
     "`status` prints that the service runs, but its exit code is not 0. The exit code is used. "
-    'Let the script exit with 0 in this case, or set status = "text"'
+    'Make the script exit with 0 in this case, or set status = "text"'
 )
 
 
 class StatusText:
-    """What is known about the `status` of one script, from its source and its answers."""
+    """Learns how one script reports its status, from its source and its past output."""
 
     def __init__(self, mode: str, script: str) -> None:
         self._mode = mode
@@ -43,9 +43,9 @@ class StatusText:
         self._has_advised = False
 
     def read(self, exited: CallExit, result: AgentResult) -> AgentResult:
-        """Correct the `result` of the exit code by the text."""
+        """Correct `result`, which is based on the exit code, using the script's output."""
         text = exited.output[:TEXT_MAX]
-        is_from_systemd = " Loaded: " in text  # it quotes the journal, with words of earlier runs
+        is_from_systemd = " Loaded: " in text  # it quotes journal lines of earlier runs
         if self._mode == "exit" or exited.error or not 0 <= exited.code < 126 or is_from_systemd:
             return result
         runs = bool(_runs(_DENIAL.sub("", text)))

@@ -1,7 +1,7 @@
-"""Takes an agent through the life of its service, and finds where it breaks the conventions.
+"""Runs an agent through all its actions and reports violations of the OCF and LSB conventions.
 
-Rule: a service that already runs is not touched.  One that the trial has started is stopped again,
-also after a failed step or an interrupt.
+A service that is already running is left alone. One that the trial has started is always stopped
+again, even after a failed step or an interrupt.
 """
 
 import asyncio
@@ -15,14 +15,14 @@ NOT_STOPPED: Final = (
     "the service runs here, or the agent does not report that it is stopped. Stop it and test "
     "again. While it is stopped, {status} must exit with {code}"
 )
-START: Final = "start must exit with 0. Is everything there that it needs: VIPs, other services?"
+START: Final = "start must exit with 0. Check that the VIPs and services it needs are up"
 START_AGAIN: Final = "start must exit with 0 and change nothing if the service already runs"
-SECOND_PROCESS: Final = "the second start made a new process; it must change nothing"
+SECOND_PROCESS: Final = "the second start created a new process; it must change nothing"
 RUNS: Final = "start must not return before the service runs, and {status} must then exit with 0"
 LEVEL: Final = (
-    "this level would restart a service that runs. Set it up, or leave it out of `levels`"
+    "this check level would restart a healthy service. Configure it, or remove it from `levels`"
 )
-ROLE: Final = "it must exit with 0, also if the service already has this role"
+ROLE: Final = "it must exit with 0, even if the service already has this role"
 PROMOTED: Final = "monitor must exit with 8 while the service is promoted"
 DEMOTED: Final = "monitor must exit with 0 after demote"
 STOP: Final = "stop must exit with 0. A failed stop keeps the service from moving"
@@ -30,22 +30,22 @@ STOP_AGAIN: Final = (
     "stop must exit with 0 if the service is already stopped. It is called after each crash"
 )
 STOPPED: Final = (
-    "stop must not return before the service has ended, and {status} must then exit with {code}. "
-    "Look whether it still runs"
+    "stop must not return before the service has exited, and {status} must then exit with {code}. "
+    "Check whether it is still running"
 )
 
 
 class TrialStep(NamedTuple):
-    """One action of the trial."""
+    """One agent action of a trial, and its result."""
 
     title: str
     result: AgentResult
     violation: str
-    """The convention that it broke; "" if none."""
+    """The convention that the action violated; "" if none."""
 
 
 class AgentTrial:
-    """Tests `agent`, and gives each step to `tell` at once."""
+    """Tests an agent for `quorumdog service test`, and passes each finished step to `on_step`."""
 
     def __init__(self, agent: Agent, on_step: Callable[[TrialStep], None]) -> None:
         self._agent = agent
@@ -56,7 +56,7 @@ class AgentTrial:
         """The main process while the service ran; 0 if none was found."""
 
     async def run(self) -> None:
-        """Do all steps that make sense."""
+        """Run the steps, skipping those that an earlier failure makes pointless."""
         agent = self._agent
         if not self._expect(self._status, await agent.monitor(), "stopped", NOT_STOPPED):
             return

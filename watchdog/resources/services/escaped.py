@@ -10,7 +10,7 @@ PROC = Path("/proc")
 
 
 def cgroup_of(pid: int) -> str:
-    """The path of its cgroup below the mount; "" for the root, or if it has ended."""
+    """Return a process's cgroup, relative to the mount; "" for the root or an exited process."""
     try:
         return own_path((PROC / str(pid) / "cgroup").read_text())
     except OSError:

@@ -1,8 +1,8 @@
-"""The process that runs the service runner in a systemd unit of its own.
+"""Starts the service runner in a separate systemd unit.
 
-In the daemon's unit agents could open no device, and their mounts would be private. So this process
-stays there as the guardian's child, and passes its descriptors to the real runner, over a socket
-in the run directory. Each of the two ends when the other one has.
+Inside the daemon's unit, agents could not open devices, and their mounts would be private. This
+process stays in that unit as the guardian's child, and passes its file descriptors to the runner
+over a socket in the run directory. When either process exits, so does the other.
 """
 
 import os
@@ -22,8 +22,8 @@ START_S: Final = 30.0
 DESCRIPTORS_MAX: Final = 16
 CREDENTIALS: Final = struct.Struct("iII")
 PROPERTIES: Final = (
-    "Description=quorumdog: starts, watches and stops the services",
-    "DefaultDependencies=no",  # at a shutdown it must still be there to stop the services
+    "Description=quorumdog: starts, monitors and stops the services",
+    "DefaultDependencies=no",  # it must stay up during shutdown to stop the services
     "KillSignal=SIGKILL",
     "OOMScoreAdjust=-900",
     "OOMPolicy=continue",
@@ -31,7 +31,7 @@ PROPERTIES: Final = (
 
 
 def main(args: list[str]) -> int:
-    """Start the runner with these arguments, and wait for its end."""
+    """Start the runner with these arguments, and wait until it exits."""
     die_with_the_guardian("runner")
     options = dict(zip(args[::2], args[1::2], strict=True))
     descriptors = [int(value) for name, value in options.items() if name.endswith("-fd")]
@@ -59,12 +59,12 @@ def main(args: list[str]) -> int:
 
 
 def receive(path: str, peer: int) -> tuple[socket.socket, dict[int, int]]:
-    """In the runner: the link to process `peer`, and our descriptor for each of its own."""
+    """Connect to the launcher `peer`. Return the socket, and a map from its descriptors to ours."""
     link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     link.connect(path)
     # The run directory belongs to the node's user, who must not choose the plan.
     if _peer_of(link) != (peer, os.geteuid()):
-        raise PermissionError(f"another process listens at {path}")
+        raise PermissionError(f"an unexpected process listens at {path}")
     numbers, descriptors, _, _ = socket.recv_fds(link, DESCRIPTORS_MAX, DESCRIPTORS_MAX)
     return link, dict(zip(numbers, descriptors, strict=True))
 

@@ -27,16 +27,16 @@ from watchdog.timing import clock
 TICK_S: Final = 0.25
 SAVE_RETRY_S: Final = 5.0
 REPLICATION_TIMEOUT_MS: Final = 2_000
-"""How long a command waits until the other nodes know it."""
+"""How long the reply to an operator command waits for the other nodes to confirm it."""
 REPLICATION_POLL_S: Final = 0.02
 FENCE_KEY: Final = ""
-"""The key of the fence program, beside those of the services."""
+"""The task key of the fence agent; other tasks are keyed by service name."""
 
 Work = Coroutine[Any, Any, None]
 
 
 class ServiceRunner:
-    """The services of one node. They are those of the first plan; a reload changes none."""
+    """Manages the services of one node. A reload does not change the set of services."""
 
     def __init__(self, context: ManagerContext, groups: ServiceGroups) -> None:
         node, log = context.plan.node, context.log
@@ -127,7 +127,7 @@ class ServiceRunner:
         self._changed.clear()
 
     def _observe(self) -> None:
-        """The guardian's permit counts, because the node process may be dead or late."""
+        """Update the planner. The guardian's permit overrides a view that may be out of date."""
         configured = {
             one.name: one.address for one in self._node.file_members if not one.is_witness
         }
@@ -152,7 +152,7 @@ class ServiceRunner:
         self._may_save.set()
 
     def _sync_task(self, key: str, wanted: object, work: Callable[[Any], Work]) -> None:
-        """Let `work(wanted)` run, after what runs under this key has been cancelled."""
+        """Ensure that the task under `key` runs `work(wanted)`; first cancel an outdated one."""
         known, task = self._running.get(key, (None, None))
         if known is wanted:
             return
@@ -275,7 +275,7 @@ class ServiceRunner:
         self._channel.reply(push, text, ok=is_accepted)
 
     async def _await_replication(self) -> str:
-        """Wait until the orders are stored and known. Returns what to add to the answer."""
+        """Wait until all commands are stored and replicated. Return a suffix for the reply."""
         until_ms = clock.now_ms() + REPLICATION_TIMEOUT_MS
         while True:
             await asyncio.sleep(REPLICATION_POLL_S)

@@ -1,6 +1,6 @@
-"""Keeps systemd from starting a service that this node does not hold.
+"""Keeps systemd from starting a service's unit unless quorumdog has activated it on this node.
 
-A drop-in below /run does that. It is removed when the daemon stops, and by the next boot.
+This uses a drop-in below /run, which is removed when the daemon stops, or by a reboot.
 """
 
 import contextlib
@@ -24,7 +24,7 @@ NO_RESTART: Final = "[Service]\nRestart=no\n"
 
 
 class UnitDropIns:
-    """The drop-ins of one node."""
+    """Installs and removes the systemd drop-ins for this node's services."""
 
     def __init__(self, groups: ServiceGroups) -> None:
         self._file = f"zz-{groups.name}.conf"
@@ -32,14 +32,14 @@ class UnitDropIns:
         self._bound: set[str] = set()
 
     async def bind(self, unit: str, service: ServicePlan) -> None:
-        """Let this unit start only while the service is held, and not restart. Raises OSError."""
+        """Install the drop-in that makes `unit` start only under the lease. Raises OSError."""
         if unit in self._bound:
             return
         path = UNIT_DIRECTORY / f"{unit}.d" / self._file
         path.parent.mkdir(exist_ok=True)
         more = NO_RESTART if unit.endswith(".service") else ""
         text = DROP_IN.format(pattern=self._groups.start_pattern(service.name))
-        # A service that can be promoted starts on every node.
+        # A promotable service starts on every node.
         path.write_text(more if service.where == "promoted" else text + more)
         await _systemctl("daemon-reload")
         self._bound.add(unit)
@@ -55,7 +55,7 @@ class UnitDropIns:
 
 
 async def is_main_process(pid: int, unit: str) -> bool:
-    """True if this unit exists for that process. Raises OSError."""
+    """Return True if `pid` is the main process of `unit`. Raises OSError."""
     if not unit.endswith(".service") or not UNIT_DIRECTORY.is_dir():
         return False
     return await _systemctl("show", "--value", "--property=MainPID", "--", unit) == str(pid)

@@ -1,7 +1,7 @@
-"""Carries out the jobs of one service, and watches its main process.
+"""Runs the agent actions of one service, and watches its main process.
 
-Rule: the guardian can kill a service before its start or promotion begins. And the result of every
-action is confirmed by the agent's monitor.
+A service is placed where the guardian can kill it before its start or promotion begins. The result
+of every action is confirmed with the agent's monitor.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from watchdog.resources.services.units import UnitDropIns, is_main_process
 from watchdog.timing import clock
 
 SETTLE_MS: Final = 2_000
-"""How long an agent may still report the old state, and how long processes may take to end."""
+"""How long an agent may still report the old state, and how long processes may take to exit."""
 PAUSE_MIN_S: Final = 0.005
 PAUSE_MAX_S: Final = 0.25
 
@@ -35,7 +35,7 @@ Outcome = tuple[State, str]
 
 
 class ServiceWorker:
-    """One job at a time. `died` is called with the reason when the main process has ended."""
+    """Runs one service's jobs in turn. Calls `died` with a reason when the main process exits."""
 
     def __init__(
         self,
@@ -59,18 +59,18 @@ class ServiceWorker:
         self._on_died = died
         self._tasks = tasks
         self._call_cgroup = ""
-        """The cgroup of the next call. Monitors enter none, because that takes milliseconds."""
+        """The cgroup for the next agent call. Monitors use none: entering takes milliseconds."""
         self._start_cgroup = ""
         """The cgroup in which this worker has started the service."""
         self._began_ticks = 0
         self._had_processes = False
         self._is_demoted = False
         self._start_failed_harmlessly = False
-        """Its last start has failed, and cannot have taken shared storage."""
+        """The last start failed in a way that cannot have acquired shared storage."""
         self._watching: asyncio.Task[None] | None = None
 
     async def execute(self, job: AgentJob, *, is_up: bool) -> Outcome:
-        """Do it, and return the state afterwards. `is_up`: the service is believed to run."""
+        """Run a job, and return the resulting state. `is_up`: the service is believed to run."""
         self._call_cgroup = ""
         try:
             if job.verb == "monitor":
@@ -87,7 +87,7 @@ class ServiceWorker:
             return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
 
     def has_emptied(self) -> bool:
-        """True once, when the last process of a service without a main process has ended."""
+        """Return True once after all processes have exited, if no main process is known."""
         if not self._had_processes or self.pid or self._has_processes():
             return False
         self._had_processes = False
@@ -96,7 +96,7 @@ class ServiceWorker:
     # --- actions
 
     async def _run(self, call: AgentCall) -> CallExit:
-        if call.leaves_daemons:  # in the cgroup of the service, a reader would count as its process
+        if call.leaves_daemons:  # in the service's cgroup, a reader would count as its process
             service_groups.make(self._readers)
         return await running.run(call, self._call_cgroup, self._readers)
 
@@ -114,19 +114,19 @@ class ServiceWorker:
         return result
 
     def _is_absent(self) -> bool:
-        """True if the agent was removed here, and nothing is left that it has started."""
+        """Return True if the agent is not installed, and nothing that it started remains."""
         return self._is_missing() and not self._has_processes() and not self._needs_proof()
 
     def _is_missing(self) -> bool:
         return self._plan.kind != "systemd" and not os.access(self._plan.target, os.X_OK)
 
     def _needs_proof(self) -> bool:
-        """True if only a working agent can tell that the service has stopped."""
+        """Return True if only a successful monitor can prove that the service has stopped."""
         return self._plan.name in self._groups.owed() and not self._start_failed_harmlessly
 
     async def _probe(self, monitor: MonitorPlan | None) -> Outcome:
         if monitor is None and self.agent.unit and self._plan.where != "everywhere":
-            with contextlib.suppress(OSError):  # the start tries it again, and reports the error
+            with contextlib.suppress(OSError):  # the start retries this, and reports the error
                 await self._units.bind(self.agent.unit, self._plan)
         result = await self._monitor(monitor)
         if result.ok and not self.pid:
@@ -136,10 +136,10 @@ class ServiceWorker:
         is_first = monitor is None and result.ok and self._plan.where == "promoted"
         if is_first and self.pid and not self._has_processes():
             return "failed", "it was started outside of quorumdog"
-        return result.state, f"monitor says {result.state}: {result.text}"
+        return result.state, f"monitor reports {result.state}: {result.text}"
 
     async def _change_role(self, job: AgentJob) -> Outcome:
-        """Start, promote or demote."""
+        """Start, promote or demote the service, and wait until the monitor confirms it."""
         plan, groups, agent = self._plan, self._groups, self.agent
         action, goal, timeout_ms = {
             "start": (agent.start, "running", plan.start_timeout_ms),
@@ -167,7 +167,7 @@ class ServiceWorker:
         result = await self._monitor_until(lambda found: found.state == goal, began_ms + timeout_ms)
         if result.state != goal:
             self._start_failed_harmlessly = is_harmless
-            return "failed", f"after {job.verb}, monitor says {result.state}: {result.text}"
+            return "failed", f"after {job.verb}, monitor reports {result.state}: {result.text}"
         self._is_demoted = job.verb == "demote"
         if self._is_demoted:
             groups.release(plan.name)
@@ -178,7 +178,7 @@ class ServiceWorker:
         return result.state, ""
 
     async def _bind_to_lease(self, epoch: int) -> str:
-        """Tell the guardian what ends with the lease. Returns the cgroup for the action."""
+        """Register the cgroups to kill when the lease expires. Return the one for the action."""
         plan, groups = self._plan, self._groups
         if self.agent.unit:
             await self._units.bind(self.agent.unit, self._plan)
@@ -186,10 +186,10 @@ class ServiceWorker:
             if cgroup:
                 groups.link(plan.name, groups.mount + cgroup)
             elif self.agent.unit.endswith(".service"):
-                raise OSError(f"systemd names no cgroup for {self.agent.unit}")
+                raise OSError(f"systemd reports no cgroup for {self.agent.unit}")
         if plan.where == "promoted":
             groups.link(plan.name, groups.kept(plan.name))
-        groups.owe(plan.name)  # until it is known that a kill ends it
+        groups.owe(plan.name)  # until a kill is known to be sufficient
         return groups.hold(plan.name, epoch)
 
     async def _stop(self, epoch: int, pid: int, *, is_up: bool) -> Outcome:
@@ -211,7 +211,7 @@ class ServiceWorker:
             if is_up:
                 await _wait_until(lambda: not any(map(is_populated, cgroups)))
         if found is None or found.ok:
-            why = stop.text if found is None else "it still runs"
+            why = stop.text if found is None else "it is still running"
             self._log.warning("service_killed", service=plan.name, why=f"stop: {why}")
             unit = (await self.agent.processes()).cgroup
             cgroups += [groups.mount + unit] if unit else []
@@ -226,13 +226,13 @@ class ServiceWorker:
         if plan.where != "everywhere":
             groups.owe(plan.name)
         reported = found.text if found.is_hard else found.state
-        left = f"monitor says {reported}" if is_empty else "processes are left"
+        left = f"monitor reports {reported}" if is_empty else "processes remain"
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
 
     async def _monitor_until(
         self, is_reached: Callable[[AgentResult], bool], until_ms: int
     ) -> AgentResult:
-        """Monitor until a state is reached. Only briefly, if nothing of the service runs."""
+        """Monitor until `is_reached` or `until_ms`; give up early if no process is running."""
         soon_ms, pause_s = clock.now_ms() + SETTLE_MS, PAUSE_MIN_S
         while not is_reached(result := await self._monitor()):
             is_alive = result.ok or self._has_processes() or is_populated(self._readers)
@@ -248,7 +248,7 @@ class ServiceWorker:
         return any(map(is_populated, self._groups.all_of(self._plan.name)))
 
     def _is_killable(self) -> bool:
-        """True if its cgroups have its main process; if none is known, any process."""
+        """Return True if the service's cgroups contain its main process (if unknown, any)."""
         if self._plan.beyond_kill:
             return False
         if not self.pid:
@@ -264,7 +264,7 @@ class ServiceWorker:
         return f"{self._groups.mount}/{escaped.cgroup_of(pid)}"
 
     async def _find_main_process(self, *, watches: bool = True) -> None:
-        """Find the main process, make sure that it ends with the service, and watch it."""
+        """Find the main process, ensure that it is killed with the service, and watch it."""
         self._call_cgroup = ""
         if self.agent.unit and not self._plan.pid_file and not watches:
             return
@@ -276,7 +276,7 @@ class ServiceWorker:
             self.pid, self._watching = pid, self._tasks.create_task(self._watch(pid))
 
     async def _confine(self, pid: int, unit_cgroup: str) -> None:
-        # A pid file may be old or wrong: only a process that is younger than the start is taken.
+        # A pid file may be stale or wrong: accept only a process created after the start began.
         stat = processes.stat_of(pid)
         if not self._start_cgroup or stat is None or stat.start < self._began_ticks:
             return
@@ -292,19 +292,22 @@ class ServiceWorker:
             escaped.move_tree(pid, self._start_cgroup)
 
     async def _watch(self, pid: int) -> None:
-        """A new pid in the pid file is no failure: nginx, for example, upgrades itself so."""
+        """Report the exit of the main process, unless the pid file names a replacement.
+
+        For example, nginx replaces its main process during a binary upgrade.
+        """
         while True:
             await _wait_for_exit(pid)
             new_pid, cgroup = await self.agent.processes() if self._plan.pid_file else (0, "")
             if new_pid in (0, pid):
                 break
             self.pid = pid = new_pid
-            with contextlib.suppress(OSError):  # then its stop is owed
+            with contextlib.suppress(OSError):  # the agent's stop is then required
                 await self._confine(pid, cgroup)
-            with contextlib.suppress(OSError):  # the next monitor tries it again
+            with contextlib.suppress(OSError):  # the next monitor retries this
                 self._require_stop_unless_killable()
         self.pid, self._watching = 0, None
-        self._on_died(f"its process {pid} has ended")
+        self._on_died(f"its process {pid} has exited")
 
     def _unwatch(self) -> None:
         if self._watching is not None:
@@ -317,7 +320,10 @@ def _is_inside(path: str, cgroups: list[str]) -> bool:
 
 
 def _has_stopped(stop: AgentResult, found: AgentResult, *, needs_proof: bool) -> bool:
-    """A monitor that fails is no proof. Nor is "not installed" after a stop that has failed."""
+    """Decide whether a stop succeeded. A failed monitor is no proof of that.
+
+    Neither is the result "not installed" after a failed stop.
+    """
     if needs_proof:
         return found.state == "stopped" and (stop.ok or not found.is_hard)
     return found.state == "stopped" or (stop.ok and not found.ok)
@@ -338,7 +344,7 @@ async def _wait_for_exit(pid: int) -> None:
 
 
 async def _wait_until(is_done: Callable[[], bool]) -> bool:
-    """False if it has not happened within SETTLE_MS."""
+    """Poll `is_done` for up to SETTLE_MS. Return False on timeout."""
     until_ms = clock.now_ms() + SETTLE_MS
     while not is_done():
         if clock.now_ms() >= until_ms:

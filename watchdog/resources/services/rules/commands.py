@@ -19,7 +19,7 @@ def execute(
     if name not in planner.services and (name or action != RESET):
         return (
             False,
-            f"no service is called {name}; the services are: {', '.join(planner.services)}",
+            f"there is no service {name}; the services are: {', '.join(planner.services)}",
         )
     entry = MaintenanceEntry(action, name, wall_ms, "", 0, 0, "", "")
     if action == RESTART:
@@ -29,7 +29,7 @@ def execute(
             planner.commands.issue(entry._replace(node=one))
         return True, f"the failures of {name or 'all services'} are reset"
     if not planner.election.is_quorum({peer.name for peer in planner.election.peers}):
-        return False, "this node reaches no quorum; use this command on a node that does"
+        return False, "this node has no quorum; run this command on a node that has"
     if action == STOP:
         planner.commands.issue(entry._replace(for_ms=FOREVER_MS, by=by, reason=reason))
         text = f"{name} stops, and stays stopped until `quorumdog service start {name}`"
@@ -67,7 +67,7 @@ def _restart(planner: ServicePlanner, name: str, entry: MaintenanceEntry) -> tup
     states[planner.me] = service.reported_state
     if node is None or states.get(node, "unknown") in ("stopped", "unknown"):
         return False, (
-            f"{name} does not run, and `quorumdog service` says why; "
+            f"{name} is not running, and `quorumdog service` shows why; "
             f"after a failure use `quorumdog service reset {name}`"
         )
     planner.commands.issue(entry._replace(author=node))

@@ -15,15 +15,16 @@ PAUSE_MIN_MS: Final = 1_000
 PAUSE_MAX_MS: Final = 30_000
 ATTEMPTS_MAX: Final = 3
 BAN_MS: Final = 600_000
-"""After TRIES failures another node is preferred for this long: it may reach the fence device."""
+"""After ATTEMPTS_MAX failures another node is preferred this long: it may reach the device."""
 BAN_WITH_DATABASE_MS: Final = 30_000
 """Shorter, because with PostgreSQL the node steps down without knowing that another is eligible."""
 
 
 class Fencing:
-    """`me`: this machine, as NAME@ADDRESS. `holders`: as they were stored.
+    """Tracks the holders, and selects the one that a new coordinator must fence.
 
-    `everywhere`: the services that are never held.
+    `me` is this machine as NAME@ADDRESS, `holders` is the stored state, and `everywhere` names the
+    services that run on all nodes and therefore never require fencing.
     """
 
     def __init__(
@@ -59,7 +60,7 @@ class Fencing:
         self.saved(self.holders)
 
     def saved(self, holders: Mapping[str, StorageHolder]) -> None:
-        """These are on the disk."""
+        """Record that `holders` has been written to disk."""
         self.stored = max((holder.epoch for holder in holders.values()), default=0)
         self._on_disk = _unreleased(holders)
 
@@ -83,7 +84,7 @@ class Fencing:
     def decide(
         self, election: ElectionState, silent: Collection[str], now: int, *, has_active: bool
     ) -> None:
-        """Decide. `silent`: reachable nodes whose runner was waited for in vain."""
+        """Update `target` and `waiting`. `silent`: reachable nodes whose runner has timed out."""
         if not self._is_enabled:
             return
         for peer in election.peers:
@@ -106,7 +107,7 @@ class Fencing:
             self._retry_ms, self._pause_ms, self._failures = 0, PAUSE_MIN_MS, 0
 
     def ended(self, failure: str, now: int) -> None:
-        """The fence program has ended. `failure` is "" if it has succeeded."""
+        """Record the result of the fence agent. `failure` is "" on success."""
         assert self.target is not None, "no node was being fenced"
         (machine, epoch), self.target = self.target, None
         self.failure = failure and f"{_name_of(machine)} could not be fenced: {failure}"
@@ -120,7 +121,7 @@ class Fencing:
             self._merge(machine, StorageHolder(epoch, is_over=True))
 
     def confirm(self, name: str, election: ElectionState) -> str:
-        """An operator says that this node is off. Returns why that is refused, or ""."""
+        """Accept an operator's statement that node `name` is off. Return an error, or ""."""
         found = [one for one in _unreleased(self.holders) if _name_of(one[0]) == name]
         gone = [one for one in found if not self._is_reachable(one[0], election)]
         for machine, epoch in gone:
@@ -128,14 +129,14 @@ class Fencing:
         if gone:
             return ""
         if name == _name_of(self._me) or any(peer.name == name for peer in election.peers):
-            return f"{name} is reachable, so it is not off; switch it off first"
-        return f"no service waits until {name} is fenced; see `quorumdog status`"
+            return f"{name} is reachable, so it is not off; power it off first"
+        return f"no service is waiting for {name} to be fenced; see `quorumdog status`"
 
     def _merge(self, machine: str, holder: StorageHolder) -> None:
         self.holders[machine] = max(holder, self.holders.get(machine, holder))
 
     def _is_replaced(self, machine: str, election: ElectionState) -> bool:
-        """True if a member at another address has its name now."""
+        """Return True if the machine's name now belongs to a member at another address."""
         name, _, address = machine.partition("@")
         if name == _name_of(self._me):
             return machine != self._me
@@ -173,15 +174,15 @@ class Fencing:
             )
             if self._is_reachable(machine, election) and name not in silent and not is_stuck:
                 return f"waiting until {name} has stopped its services"
-            remedy = f"if you know that it is off: quorumdog service fenced {name}"
+            remedy = f"if you are sure that it is powered off: quorumdog service fenced {name}"
             is_replaced = self._is_replaced(machine, election)
             if is_replaced or election.configured.get(name) != address:
                 self.target = None
-                why = "was replaced" if is_replaced else "is not in the coordinator's file"
+                why = "was replaced" if is_replaced else "is not in the coordinator's configuration"
                 return f"{name} at {address} cannot be fenced, because it {why}; {remedy}"
             if self.target is None and now >= self._retry_ms:
                 self.target = (machine, epoch)
-            return f"waiting until {name} is fenced, because it went without a RELEASE; {remedy}"
+            return f"waiting until {name} is fenced, because its stop is unconfirmed; {remedy}"
         return ""
 
 

@@ -1,7 +1,8 @@
 """Service commands in the format of version 0.2.0, whose node process does not store them.
 
-There the runners exchange the commands in their payloads, and keep them in `guardian.services`.
-This runner does so too, for peers of that version, for an old node process and for a downgrade.
+In that version the runners exchange commands in their payloads and store them in
+`guardian.services`. This runner does so too, to support old peers, an old node process and a
+downgrade.
 """
 
 from collections.abc import Iterable

@@ -34,7 +34,7 @@ class OperatorCommands:
             subject_of(entry): entry for entry in stored if entry.node in services
         }
         self.latest: tuple[MaintenanceEntry, ...] = ()
-        """The last command that was given on this node, if any."""
+        """The last command that was issued on this node, if any."""
 
     def stop_of(self, name: str) -> MaintenanceEntry | None:
         """Return the command that keeps a service stopped, if any."""

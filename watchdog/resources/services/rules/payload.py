@@ -1,4 +1,4 @@
-"""What a service runner tells the others, in HELLO. Facts: what it knows of the cluster."""
+"""The payload that service runners exchange in HELLO, and their view of the election."""
 
 import json
 import re
@@ -14,18 +14,18 @@ is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fu
 
 
 class ServiceRow(NamedTuple):
-    """One service on one node."""
+    """The state of one service on one node, as sent to the other runners."""
 
     state: str = "unknown"
     fail_count: int = 0
     starts: int = 0
     why: str = ""
     barred_until_ms: int = 0
-    """By the wall clock, only for `status`; 0: the node is not barred."""
+    """Wall-clock time until which the service is banned here; 0: no ban. Only for `status`."""
     question: str = ""
-    """The coordinator wants to start it. Each start has a new text."""
+    """The coordinator's probe request: a unique token for each start that it intends."""
     answer: str = ""
-    """The last question after which the agent has said that it does not run here."""
+    """The last probe request for which the agent confirmed that the service is inactive here."""
 
 
 class LegacyOrder(NamedTuple):
@@ -38,52 +38,53 @@ class LegacyOrder(NamedTuple):
 
 
 class StorageHolder(NamedTuple):
-    """The last epoch in which a node could start services. The higher one counts."""
+    """The last epoch in which a node could start services. Merging keeps the greater value."""
 
     epoch: int = 0
     is_over: bool = False
-    """It has stopped them, has sent a RELEASE, or was fenced."""
+    """The node has stopped its services, has released its lease, or was fenced."""
 
 
 class ServicesPayload(NamedTuple):
-    """A later version may add keys, and items at the end of a row."""
+    """What a runner sends to its peers. Later versions may add keys, and append items to rows."""
 
     rows: Mapping[str, ServiceRow] = {}
     orders: Mapping[str, LegacyOrder] = {}
     holders: Mapping[str, StorageHolder] = {}
-    """By machine, NAME@ADDRESS: after `node replace` another machine has the same name."""
+    """Keyed by NAME@ADDRESS, because after `node replace` another machine has the same name."""
     stored: int = 0
-    """The highest epoch of `holders` that is on the disk."""
+    """The highest epoch in `holders` that has been written to disk."""
     is_barred: bool = False
-    """A service that the coordinator needs, or the fence, has failed here."""
+    """A service that a coordinator needs, or the fence agent, has failed on the sender."""
     waiting: str = ""
     machine: str = ""
-    """The machine that has written the note."""
+    """The sender, as NAME@ADDRESS."""
     is_stuck: bool = False
-    """Its lease has expired, and its guardian does not confirm that PostgreSQL has stopped."""
+    """The sender's lease has expired, and its guardian has not confirmed that PostgreSQL stopped.
+    """
 
     @property
     def text(self) -> str:
-        """Printable ASCII, which `read` accepts."""
+        """The payload as JSON in printable ASCII; `read` decodes it."""
         return json.dumps(self._asdict(), separators=(",", ":"))
 
 
 class RunnerPeer(NamedTuple):
-    """Another member that is reachable."""
+    """A reachable member, as the service planner sees it."""
 
     name: str
     payload: ServicesPayload | None
-    """None: no runner reports there."""
+    """None if no service runner reports on that member."""
     is_eligible: bool = True
     is_witness: bool = False
     has_store: bool = False
-    """Its node process and ours both keep service commands in their store."""
+    """The peer's node process and ours both keep service commands in their stores."""
     is_synced: bool = False
-    """Its store has every service command that ours has."""
+    """The peer's store has every service command that ours has."""
 
 
 class ElectionState(NamedTuple):
-    """The state of the election."""
+    """The state of the election, as the service planner needs it."""
 
     epoch: int = 0
     """The epoch in which the guardian permits services here; 0: it does not."""
@@ -94,7 +95,7 @@ class ElectionState(NamedTuple):
     has_vips: bool = False
     """The VIPs are up, and the escalation hook has succeeded."""
     is_leaving: bool = False
-    """A planned resignation waits until the services have stopped."""
+    """The coordinator is handing over, and waits until the services have stopped."""
     is_paused: bool = False
     released: int = 0
     """The last epoch whose RELEASE this node has received."""
@@ -107,10 +108,10 @@ class ElectionState(NamedTuple):
     servers: Mapping[str, str] = {}
     """The addresses of the members, without witnesses."""
     configured: Mapping[str, str] = {}
-    """The same by the configuration file, which only root can write."""
+    """The same addresses according to the configuration file, which only root can write."""
 
     def is_quorum(self, names: Collection[str]) -> bool:
-        """True if these peers are a quorum together with this node."""
+        """Return True if these peers and this node together form a quorum."""
         return self.voters.has_quorum({self.me, *names})
 
 
@@ -145,7 +146,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
 
 
 def read(text: str) -> ServicesPayload | None:
-    """The note in a text; None if it is none. `Fencing.heading` may stand before it."""
+    """Decode a payload, skipping `Fencing.payload_prefix`. Return None if it is invalid."""
     try:
         found = json.loads(text[text.index("{") :])
         if not all(map(is_machine, found["holders"])):
@@ -168,7 +169,7 @@ def read(text: str) -> ServicesPayload | None:
 
 
 def _command(row: list[Any]) -> LegacyOrder:
-    """Limit the texts: every runner stores the command in a slot of fixed size."""
+    """Decode a command, and truncate its texts so that it fits into the state file."""
     stamp, *texts = _checked_row(LegacyOrder(), row)
     return LegacyOrder(stamp, *map(cut, texts))
 
@@ -182,7 +183,7 @@ def _checked_row(sample: tuple[object, ...], row: list[Any]) -> list[Any]:
 
 
 def cut(text: str, size: int = WHY_SIZE_MAX) -> str:
-    """The beginning of a text that takes at most `size` characters in a note."""
+    """Truncate `text` so that its JSON encoding takes at most `size` characters."""
     text = text[:size]
     while len(json.dumps(text)) - len('""') > size:
         text = text[:-1]

@@ -1,7 +1,8 @@
-"""Which action each service needs now. It sets `ServiceState.job`, and the runner follows that.
+"""Decides which action each service needs, and sets `ServiceState.job` for the runner to execute.
 
-Services go up in the order of the plan and down in the opposite order, the held ones one at a time.
-One goes up only after every reachable node has answered that it is not held there.
+Services start in configuration order and stop in reverse order; exclusive ones do so one at a time.
+An exclusive service is started or promoted only after every reachable node has probed it and
+confirmed that it is not active there.
 """
 
 from collections.abc import Sequence
@@ -15,14 +16,17 @@ from watchdog.resources.services.rules.state import AgentJob, ServiceState, Verb
 from watchdog.status.reasons import Reason, ReasonCode
 
 SILENT_MS: Final = 10_000
-"""How long a reachable node without a runner is waited for. Its guardian starts one sooner."""
+"""How long to wait for a reachable node's runner. Its guardian restarts a runner sooner."""
 QUORUM_WAIT_MS: Final = 5_000
 """How long a new runner waits for a quorum before it starts the services that run on every node.
 The quorum may have a `service stop` that this node has missed."""
 
 
 class ServicePlanner:
-    """`lives` are in the order of the start. `stored` has the orders and holders of the disk."""
+    """Schedules the jobs of one node's services, which must be passed in start order.
+
+    `stored` holds the operator commands and the fencing records from the state file.
+    """
 
     def __init__(
         self,
@@ -51,14 +55,14 @@ class ServicePlanner:
         self.election = ElectionState()
         self.now = 0
         self.waiting = ""
-        """What the coordinator waits for."""
+        """What the coordinator is waiting for, as text for `status`."""
         self.has_stopped = False
-        """No service is held, except for those that a failed stop keeps."""
+        """No service is active, apart from failed stops and the services that those depend on."""
         self.started = 0
-        """The last epoch in which all services have come up."""
+        """The last epoch in which all needed services have started."""
         self._silent_ms: dict[str, int] = {}
         self._informed_ms: int | None = None
-        """From when the operator commands count as current; None before the first view."""
+        """The time from which the stored commands count as current; None before the first view."""
         self._probe_count = 0
         self._needed = {name for name, service in self.services.items() if service.is_exclusive}
         for service in reversed(services):
@@ -66,7 +70,10 @@ class ServicePlanner:
                 self._needed.update(service.plan.after)
 
     def observe(self, election: ElectionState, now: int) -> None:
-        """Take the facts. Call it before a result is taken, too: a lost lease is no failure."""
+        """Apply the election state. Call this before recording a job's result, too.
+
+        Otherwise a kill at lease expiry would count as a failure of the service.
+        """
         self.election, self.now = election, now
         is_stopping = not election.epoch and not election.is_off
         self._stopping_since_ms = (self._stopping_since_ms or now) if is_stopping else None
@@ -88,7 +95,7 @@ class ServicePlanner:
             service.is_unmanaged &= election.is_paused
 
     def decide(self) -> None:
-        """Give each service its job."""
+        """Assign the next job to each service."""
         services = self.services.values()
         silent = [name for name, since in self._silent_ms.items() if self.now - since >= SILENT_MS]
         self.fencing.decide(
@@ -104,22 +111,22 @@ class ServicePlanner:
         self.waiting = (stop_wait or start_wait) if self.election.epoch else ""
         for service in services:
             if service.job and service.job.leader not in ("", self._promoted_on(service)):
-                service.job = None  # the agent may wait for a node that leads no more
+                service.job = None  # the agent may be waiting for a former coordinator
             if service.job is None:
                 self._schedule_local_job(service)
         if self.election.has_vips and all(map(self._is_settled, self.needed)):
             self.started = self.election.epoch
 
-    # --- what follows for the election
+    # --- results for the election
 
     @property
     def needed(self) -> list[ServiceState]:
-        """The services without which a coordinator is of no use."""
+        """The services that a coordinator must run: the exclusive ones and their dependencies."""
         return [service for name, service in self.services.items() if name in self._needed]
 
     @property
     def banned(self) -> ServiceState | None:
-        """A needed service because of which another node is preferred."""
+        """The first needed service that is banned from this node after failures, if any."""
         found = (service for service in self.needed if self.now < service.banned_until_ms)
         return next((service for service in found if not self.is_disabled(service)), None)
 
@@ -131,7 +138,7 @@ class ServicePlanner:
 
     @property
     def ineligible(self) -> Reason | None:
-        """Why this node must not be the coordinator. A failure counts only if a peer has none."""
+        """Why this node must not be coordinator. A ban counts only if some peer has none."""
         for service in self.services.values():
             if service.is_exclusive and service.state == "stop_failed":
                 text = f"service {service.plan.name} could not be stopped: {service.why}"
@@ -152,7 +159,7 @@ class ServicePlanner:
 
     @property
     def unsuitable(self) -> str:
-        """PostgreSQL decides which nodes are eligible; a failed service only ranks them."""
+        """With PostgreSQL, the service failure that makes this node less preferred; or ""."""
         return self._failure if self._has_database else ""
 
     @property
@@ -171,19 +178,19 @@ class ServicePlanner:
 
     @property
     def wants_vips(self) -> bool:
-        """True if everything is done that comes before the VIPs."""
+        """True once fencing, the promotion and the `before_vip` services are complete."""
         early = (service for service in self.services.values() if service.plan.before_vip)
         return self._is_coordinator and not self._prerequisite and all(map(self._is_settled, early))
 
     def is_disabled(self, service: ServiceState) -> bool:
-        """True if an operator has stopped it, or a service that it needs."""
+        """Return True if an operator has stopped the service or one of its dependencies."""
         names = {service.plan.name}
         for name, other in reversed(self.services.items()):
             if name in names:
                 names.update(other.plan.after)
         return any(self.commands.stop_of(name) for name in names)
 
-    # --- inside
+    # --- internals
 
     @property
     def _is_coordinator(self) -> bool:
@@ -203,7 +210,7 @@ class ServicePlanner:
         return ServiceRow()
 
     def _promoted_on(self, service: ServiceState) -> str:
-        """The other node on which it is promoted; "" if there is none."""
+        """Return the peer on which the service is promoted, or ""."""
         return (
             (self.election.coordinator or "")
             if self._coordinator_row(service).state == "promoted"
@@ -214,7 +221,7 @@ class ServicePlanner:
         service.job = AgentJob(verb, service.epoch, probe_request=service.probe_request)
 
     def _update_probe_request(self, service: ServiceState) -> None:
-        """The coordinator asks before each start or promotion. The others take its question."""
+        """Issue a probe request before a start or promotion; on a standby, copy the request."""
         if not service.is_exclusive:
             return
         if not self._is_coordinator:
@@ -231,7 +238,7 @@ class ServicePlanner:
             service.probe_request = f"{self.election.epoch}.{self.now}.{self._probe_count}"
 
     def _surplus(self) -> dict[str, Verb]:
-        """The services that must go down, with the action for each."""
+        """Return the services that must be stopped or demoted, with the action for each."""
         found: dict[str, Verb] = {}
         for name, service in self.services.items():
             if service.reported_state in ("stopped", "unknown"):
@@ -259,7 +266,7 @@ class ServicePlanner:
         return found
 
     def _stop_surplus(self) -> str:
-        """Stop or demote what must go down. Returns which held service that waits for, or ""."""
+        """Schedule the due stops and demotions. Return what is being waited for, or ""."""
         waiting = ""
         in_use: set[str] = set()
         stuck: set[str] = set()
@@ -290,7 +297,7 @@ class ServicePlanner:
         return waiting
 
     def _start_next(self, silent: Sequence[str]) -> str:
-        """Start or promote the next held service. Returns what is waited for, or ""."""
+        """Start or promote the next exclusive service. Return what is being waited for, or ""."""
         if reason := self.ineligible:
             return reason.text
         if self._prerequisite:
@@ -308,8 +315,8 @@ class ServicePlanner:
                     else "no other node can run it"
                 )
                 skipped = skipped or (
-                    f"{name} has failed, and {why}; it is tried again later, "
-                    f"or at once after `quorumdog service reset {name}`"
+                    f"{name} has failed, and {why}; it is retried later, "
+                    f"or immediately after `quorumdog service reset {name}`"
                 )
             elif not service.is_exclusive:
                 skipped = skipped or f"waiting until {name} has started"
@@ -346,7 +353,7 @@ class ServicePlanner:
         )
 
     def _schedule_local_job(self, service: ServiceState) -> None:
-        """What needs no lease: monitors, and services that run on every node."""
+        """Schedule a job that needs no lease: a monitor, a notification or a clone's start."""
         due_ms, monitor = service.next_monitor
         must_probe = (
             service.probe_request not in ("", service.confirmed_probe) and not service.is_active

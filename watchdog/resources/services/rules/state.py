@@ -1,7 +1,8 @@
-"""The state of one service on this node, its failures, and when it is monitored.
+"""The state of one service on this node, its failure history and its monitor schedule.
 
-A service is *held* while it does what only one node may do: while it runs, or, if it runs on every
-node, while it is promoted. In doubt it counts as held. Times are milliseconds of BOOTTIME.
+An exclusive service is *active* while it does what only the coordinator may do: while it runs or,
+if it is promotable, while it is promoted. In case of doubt it counts as active. Times are
+milliseconds of CLOCK_BOOTTIME.
 """
 
 import operator
@@ -20,34 +21,34 @@ TRANSITIONS: Final = {
     "demote": "demoting",
 }
 RETRY_MS: Final = 5_000
-"""Pause before a failed stop is repeated."""
+"""Delay before a failed stop or notification is retried."""
 FIRST_PAUSE_MS: Final = 10_000
-"""Pause after too many restarts, if no other node can take over. It doubles."""
+"""Initial backoff after too many restarts, if no other node can take over. It doubles."""
 DOUBLINGS_MAX: Final = 6
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class AgentJob:
-    """One action of the agent."""
+    """An agent action that the planner has scheduled for a service."""
 
     verb: Verb
     epoch: int = 0
-    """It ends with the lease of this epoch; 0: it needs none."""
+    """The epoch whose lease the action depends on; 0 if it needs none."""
     monitor: MonitorPlan | None = None
     leader: str = ""
     """For `follow`: the node on which the service is promoted."""
     probe_request: str = ""
-    """The question of the coordinator that was open when it began."""
+    """The coordinator's probe request that was pending when the job began."""
 
 
 class ServiceState:
-    """`epoch`: the one in which an earlier runner has started or promoted it; 0: none."""
+    """One service on this node. `epoch`: when an earlier runner activated it; 0 if none did."""
 
     def __init__(self, plan: ServicePlan, epoch: int = 0) -> None:
         self.plan = plan
         self.state: State = "unknown"
         self.job: AgentJob | None = None
-        """What must be in progress. Any other action is cancelled."""
+        """The job that should be running. The runner cancels any other."""
         self.epoch = epoch
         self.starts = 0
         self.fail_count = 0
@@ -56,13 +57,13 @@ class ServiceState:
         self.followed = ""
         self.must_restart = False
         self.is_unmanaged = False
-        """It has failed during a pause."""
+        """The service failed while the cluster was paused, and is not recovered yet."""
         self.stray_ms: int | None = None
-        """When it was found to run here without permission."""
+        """When the service was found active here although quorumdog had not started it."""
         self.banned_until_ms = 0
-        """Until then another node is preferred."""
+        """Until this time, another node is preferred as coordinator."""
         self.retry_ms = 0
-        """Until then it is not started here."""
+        """Until this time, the service is not started on this node."""
         self.repeat_ms = 0
         self._restarts = RestartBudget[int](plan.restarts, plan.restart_within_ms, operator.sub)
         self._bans = 0
@@ -71,22 +72,22 @@ class ServiceState:
 
     @property
     def is_exclusive(self) -> bool:
-        """True if it has a state that only the coordinator may have."""
+        """True if only the coordinator may run the service, or promote it."""
         return self.plan.where != "everywhere"
 
     @property
     def is_up(self) -> bool:
-        """True if it runs, promoted or not."""
+        """True if the service is running, whether or not it is promoted."""
         return self.state in ("running", "promoted")
 
     @property
     def is_complete(self) -> bool:
-        """True if it is as the coordinator needs it."""
+        """True if the service is in its target state on a coordinator: running or promoted."""
         return self.reported_state == ("promoted" if self.plan.where == "promoted" else "running")
 
     @property
     def is_active(self) -> bool:
-        """True unless it is certain that another node may start or promote it."""
+        """True unless it is certain that another node may start or promote the service."""
         if self.plan.where == "promoted":
             return self.reported_state not in ("stopped", "starting", "running")
         return self.is_exclusive and self.reported_state != "stopped"
@@ -98,37 +99,36 @@ class ServiceState:
 
     @property
     def reported_state(self) -> str:
-        """Its state for the other nodes and for operators."""
+        """The state shown to peers and operators, including transitions such as `starting`."""
         if self.job is None or self.state == "stop_failed":
             return self.state
         return TRANSITIONS.get(self.job.verb, self.state)
 
     @property
     def next_monitor(self) -> tuple[int, MonitorPlan]:
-        """When which monitor is due."""
+        """The time and the settings of the next monitor that is due."""
         return min((due, monitor) for monitor, due in self._due.items())
 
     def monitor_now(self) -> None:
-        """Monitor it now."""
         self._due[self.plan.monitors[0]] = 0
 
     def interrupt(self) -> None:
-        """Cancel its action. Only a stop gives it a known state again."""
+        """Cancel the current job. The service then counts as failed until it is stopped."""
         self.job, self.is_unmanaged, self.epoch = None, False, 0
         if self.state != "stop_failed":
             self.state = "failed"
 
     def reset(self) -> None:
-        """Forget its failures."""
+        """Clear the fail count, the ban and the backoff."""
         self.fail_count = self._bans = self.banned_until_ms = self.retry_ms = self.repeat_ms = 0
         self._restarts.spent, self.stray_ms = [], None
         if self.state != "stop_failed":
             self.why = ""
 
     def ended(self, state: State, why: str, now: int, *, is_paused: bool) -> None:
-        """Its job has ended, and has left it in this state."""
+        """Record that the current job has finished, and has left the service in `state`."""
         job, self.job = self.job, None
-        assert job is not None, "the end of no job"
+        assert job is not None, "a result without a job"
         if job.verb == "follow":
             if state == "failed":
                 self.followed, self.repeat_ms = "", now + RETRY_MS
@@ -147,7 +147,7 @@ class ServiceState:
             self.epoch, self.confirmed_probe = 0, job.probe_request
 
     def died(self, why: str, now: int, *, is_paused: bool) -> None:
-        """It has failed while it should run."""
+        """Record a failure of the running service; ban it if it has used up its restarts."""
         self.job, self.state, self.why, self.is_unmanaged = None, "failed", why, is_paused
         if is_paused:
             return

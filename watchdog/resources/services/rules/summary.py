@@ -1,4 +1,4 @@
-"""What the runner reports: its note, its alarms, and the services of all nodes for `status`."""
+"""Builds the runner's output: its payload, its report, its alarms and its part of `status`."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -10,12 +10,12 @@ from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState
 
 STRAY_MS: Final = 60_000
-"""How long the alarm about a service in the wrong place stays."""
+"""How long the alarm SERVICE_STRAY stays raised."""
 WAITING_SIZE_MAX: Final = 300
 
 
 def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
-    """The note of this node. `boot_ms`: the wall clock at which BOOTTIME was 0."""
+    """Return this node's payload. `boot_ms` is the wall-clock time at which BOOTTIME was 0."""
     rows = {
         name: ServiceRow(
             service.reported_state,
@@ -59,7 +59,7 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) 
 
 
 def _banned_until(planner: ServicePlanner, service: ServiceState) -> int:
-    """Where the service should run now, the next try counts."""
+    """Return the end of the ban or, if the service should run here, the time of the next retry."""
     return (
         service.retry_ms
         if planner.election.epoch or not service.is_exclusive
@@ -68,12 +68,12 @@ def _banned_until(planner: ServicePlanner, service: ServiceState) -> int:
 
 
 def alarms_of(planner: ServicePlanner) -> dict[str, str]:
-    """The alarms of this node, each for the first service that has it."""
+    """Return this node's service alarms. Each describes the first service that is affected."""
     found = {"FENCE_FAILED": planner.fencing.failure} if planner.fencing.failure else {}
     for name, service in reversed(planner.services.items()):
         if service.state == "stop_failed":
             found["SERVICE_STOP_FAILED"] = (
-                f"{name} may still run here; end it by hand: {service.why}"
+                f"{name} may still be running here; stop it manually: {service.why}"
             )
         if service.is_unmanaged:
             found["SERVICE_FAILED"] = f"{name} has failed during the pause: {service.why}"
@@ -84,8 +84,8 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
             )
         if service.stray_ms is not None and planner.now - service.stray_ms < STRAY_MS:
             found["SERVICE_STRAY"] = (
-                f"{name} was active here, but quorumdog had not started it, and so ends it; "
-                f"make sure that nothing else starts it, also at boot"
+                f"{name} was active here, but quorumdog had not started it, and is stopping it; "
+                f"make sure that nothing else starts it, not even at boot"
             )
     return found
 
@@ -96,7 +96,7 @@ def status_of(
     wall_ms: int,
     local: Mapping[str, Mapping[str, object]],
 ) -> dict[str, Any]:
-    """`services` of `status`. `local`: more fields for each service of this node."""
+    """Return the object `services` of `status`. `local` adds fields for this node's services."""
     payloads = {planner.me: own} | {x.name: x.payload for x in planner.election.peers if x.payload}
     leader = planner.election.coordinator or ""
     listed = []

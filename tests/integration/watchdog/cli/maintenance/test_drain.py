@@ -61,7 +61,7 @@ def test_a_node_that_leads_on_is_a_failure(tmp_path: Path, monkeypatch: pytest.M
     with ScriptedDaemon(tmp_path / "s", Cluster(99)):
         found = run(tmp_path / "s", "a", "--for", "2h")
     assert found.exit_code == 1
-    assert "a still leads" in found.stderr
+    assert "a is still the coordinator" in found.stderr
     assert "`quorumdog drain a --off`" in found.stderr
 
 

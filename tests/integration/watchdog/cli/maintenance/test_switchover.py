@@ -60,7 +60,7 @@ def test_another_taker_than_wanted_is_exit_1(tmp_path: Path) -> None:
         found = run(tmp_path / "s", "--to", "gamma", "--wait")
         assert run(tmp_path / "s", "--to", "beta").exit_code == 0
     assert found.exit_code == 1
-    assert "beta took the place, not gamma" in found.stderr
+    assert "beta became the coordinator instead of gamma" in found.stderr
 
 
 def test_refusal_is_exit_1_with_the_reason(tmp_path: Path) -> None:
@@ -109,7 +109,7 @@ def test_a_hook_that_fails_is_exit_1_with_the_reason(tmp_path: Path) -> None:
     ):
         found = run(tmp_path / "s", "--to", "beta", "--wait")
     assert found.exit_code == 1
-    assert "beta gave the place up again: hook_failed" in found.stderr
+    assert "beta stepped down again: hook_failed" in found.stderr
 
 
 def test_wait_ends_with_the_reason_when_the_old_coordinator_leads_on(tmp_path: Path) -> None:
@@ -136,13 +136,13 @@ def test_a_later_switchover_is_ordered_and_not_waited_for(tmp_path: Path) -> Non
     with ScriptedDaemon(tmp_path / "s", script) as daemon:
         found = run(tmp_path / "s", "--to", "beta", "--at", "02:30")
         assert found.stdout.startswith("switchover planned at ")
-        assert "`quorumdog switchover --cancel` takes it back" in found.stdout
+        assert "`quorumdog switchover --cancel` cancels it" in found.stdout
         assert (daemon.heard[-1]["verb"], daemon.heard[-1]["to"]) == ("plan_switchover", "beta")
         in_ms = daemon.heard[-1]["in_ms"]
         assert isinstance(in_ms, int)
         assert 0 < in_ms <= 25 * 3_600_000
         dry = run(tmp_path / "s", "--to", "beta", "--at", "02:30", "--dry-run")
-        assert "as things are now" in dry.stdout
+        assert "if nothing changes" in dry.stdout
         assert daemon.heard[-1]["verb"] == "switchover"
         assert daemon.heard[-1]["dry_run"] is True
         assert run(tmp_path / "s", "--cancel").exit_code == 0
@@ -164,7 +164,7 @@ def test_waiting_ends_when_a_service_has_failed_on_the_new_coordinator(tmp_path:
     ):
         found = CliRunner().invoke(main, ["switchover", "--wait", "--socket", str(tmp_path / "s")])
     assert found.exit_code == 1
-    assert "alpha leads, but service app has failed on alpha: no licence" in found.stderr
+    assert "is the coordinator, but service app has failed on alpha: no licence" in found.stderr
 
 
 def test_an_empty_name_moves_nothing(tmp_path: Path) -> None:

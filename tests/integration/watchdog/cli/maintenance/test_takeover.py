@@ -22,7 +22,7 @@ def test_without_a_confirmation_it_only_says_what_may_be_lost(tmp_path: Path) ->
         asked, done = run(tmp_path / "s"), run(tmp_path / "s", "--accept-loss")
     assert [body["accept_loss"] for body in daemon.heard] == [False, True]
     assert (asked.exit_code, done.exit_code) == (1, 0)
-    assert asked.stdout == f"{LOSS}\nif that is right: `quorumdog takeover --accept-loss`\n"
+    assert asked.stdout == f"{LOSS}\nto accept this, run `quorumdog takeover --accept-loss`\n"
     assert done.stdout == f"{LOSS}\n"
 
 

@@ -43,4 +43,4 @@ def test_a_start_that_fails_is_reported_with_its_reason(tmp_path) -> None:
 def test_an_unknown_name_is_answered_with_the_known_ones(tmp_path) -> None:
     """Nothing is ordered."""
     found = run(tmp_path, [with_app()], "stop", "ap")
-    assert (found.exit_code, found.stdout, "there are: app" in found.stderr) == (1, "", True)
+    assert (found.exit_code, found.stdout, "known services: app" in found.stderr) == (1, "", True)

@@ -16,13 +16,13 @@ STOPPED = with_app(state="stopped", stopped={"by": "ann"})
 @pytest.mark.parametrize(
     ("body", "line", "options", "code", "said"),
     [
-        ({}, "", (), 0, "keeps the conventions"),
+        ({}, "", (), 0, "follows the conventions"),
         (with_app() | {"services": None}, "", (), 1, "does not report app"),
-        (STOPPED, "", (), 0, "keeps the conventions"),
+        (STOPPED, "", (), 0, "follows the conventions"),
         (with_app(), "", (), 1, "`quorumdog service stop app`"),
         (STOPPED, "shared_storage = true", (), 1, "add --force"),
         ({}, "shared_storage = true", (), 1, "add --force"),
-        ({}, "shared_storage = true", ("--force",), 0, "keeps the conventions"),
+        ({}, "shared_storage = true", ("--force",), 0, "follows the conventions"),
     ],
 )
 def test_it_never_makes_a_service_run_twice(body, line, options, code, said, tmp_path) -> None:

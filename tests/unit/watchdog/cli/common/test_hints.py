@@ -61,7 +61,7 @@ def test_an_address_of_two_nodes_is_not_replaced_by_a_name() -> None:
         (["failover"], "`quorumdog switchover`"),
         (["status", "--set", "port=9001"], "write TABLE.KEY=VALUE, such as cluster.port=9001"),
         (["switchover", "a", "b"], "does not take 'b'"),
-        (["switchover", "a", "--to", "b"], "a or b? Name one node"),
+        (["switchover", "a", "--to", "b"], "a and b; name one node"),
     ],
 )
 def test_an_extra_argument_gets_a_hint(words: list[str], hint: str) -> None:

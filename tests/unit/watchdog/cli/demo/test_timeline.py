@@ -74,7 +74,7 @@ def test_an_overlap_of_an_instant_is_two_holders() -> None:
         address(2, "a", up=False),
     ]
     assert holders(story).nodes == ("a", "b")
-    assert any("2 HOLDERS AT ONCE: a and b" in text for text in problems(story))
+    assert any("2 SIMULTANEOUS HOLDERS: a and b" in text for text in problems(story))
 
 
 def test_other_addresses_do_not_count_as_vips() -> None:
@@ -128,7 +128,7 @@ def test_a_service_that_never_recovers_is_a_problem() -> None:
     """There is no duration for an outage that did not end."""
     story = [one for one in failover() if one.get("node") != "beta"]
     assert [outage.gap_ns for outage in outages(story)] == [None]
-    assert problems(story) == ["the service did not come back after: killed"]
+    assert problems(story) == ["the service did not recover after: killed"]
 
 
 def test_outages_after_the_end_do_not_count() -> None:
@@ -165,7 +165,7 @@ def test_lost_kernel_events_invalidate_the_results() -> None:
 
 def test_a_demo_without_any_holder_is_a_problem() -> None:
     """A demo in which no node ever led must not succeed."""
-    assert problems([start(), end(5)]) == ["nobody ever held the service"]
+    assert problems([start(), end(5)]) == ["no node ever held the service"]
 
 
 def test_unanswered_probes_are_counted_from_the_first_reply() -> None:
@@ -181,4 +181,4 @@ def test_the_rendering_names_faults_holders_and_figures() -> None:
     text = render(failover())
     for part in ("--- killed", "outage     45.0 ms", "alpha -> beta", "holders at any instant: 1"):
         assert part in text
-    assert "client: answered by beta, after 45.0 ms without" in text
+    assert "client: answered by beta, after a gap of 45.0 ms" in text

@@ -58,20 +58,21 @@ def test_every_order_has_a_line_with_the_command_that_ends_it() -> None:
     )
     drain, pause = found
     assert drain == (
-        f"beta is drained until {at(13)} by root: new disk (`quorumdog drain beta --off` ends it)"
+        f"beta is drained until {at(13)} by root: new disk "
+        "(`quorumdog drain beta --off` cancels it)"
     )
     assert pause == (
-        "paused without an end by root: new disk; checks, verdicts, priorities and failback move"
-        " nothing (`quorumdog resume` ends it)"
+        "paused indefinitely by root: new disk; health checks, priorities and failback cause no"
+        " failover (`quorumdog resume` cancels it)"
     )
     (later,) = normalizing(options.lines)(body(row("switchover", None)), NOW)
-    assert later.startswith(f"switchover to the best other node planned for {at(13)} by root")
+    assert later.startswith(f"switchover to the best other node scheduled for {at(13)} by root")
 
 
 def test_a_drained_coordinator_still_leads_until_another_node_is_ready() -> None:
     """Otherwise one would think that the machine can be switched off."""
     (line,) = normalizing(options.lines)(body(row("drain", "alpha")), NOW)
-    assert "it leads until another node is ready" in line
+    assert "it remains coordinator until another node is ready" in line
 
 
 def test_planned_work_alone_is_healthy() -> None:
