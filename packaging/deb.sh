@@ -11,7 +11,7 @@ home=/usr/lib/quorumdog
 libexec=$home/libexec
 share=/usr/share/quorumdog
 
-# licence METADATA: print the licence that a library names in its metadata
+# licence METADATA: print the licence that a library declares in its metadata
 licence() {
     sed -n 's/^License-Expression: //p; s/^License: //p' "$1" | head -n 1
 }
@@ -49,7 +49,7 @@ root=$work/root
 site=$root$home/lib/site-packages
 mkdir -p "$site" "$root$home/bin" "$root$libexec" "$root$share" "$root/usr/bin" "$root/DEBIAN"
 
-# fetch VERSION FOLDER: install all of requirements.lock, compiled for that Python version
+# fetch VERSION DIRECTORY: install all of requirements.lock, compiled for that Python version
 fetch() {
     echo "Fetching the libraries for Python $1"
     [ -d "$work/pip" ] || "$python" -m venv "$work/pip"
@@ -80,7 +80,7 @@ for version in $versions; do
     ln -s ../site-packages "$root$home/lib/python$version/site-packages"
 done
 find "$site" -name __pycache__ -prune -exec rm -rf {} +
-# These lists of files are wrong after the versions were merged.
+# These lists of files are invalid once the versions are merged.
 rm -f "$site"/*.dist-info/RECORD "$site"/*.dist-info/INSTALLER "$site"/*.dist-info/REQUESTED
 
 echo "Building"
@@ -92,7 +92,7 @@ install -m 0644 packaging/clear_vips.py "$root$libexec/"
 copy_share "$root$share"
 copy_units "$root"
 grep -rlIF /opt/quorumdog "$root/usr/share" "$root/usr/lib/systemd" | while IFS= read -r file; do
-    case $file in */docs/install.md) ;; *) relocate "$file" ;; esac # which compares the places
+    case $file in */docs/install.md) ;; *) relocate "$file" ;; esac # it compares both layouts
 done
 
 documents=$root/usr/share/doc/quorumdog
@@ -131,7 +131,7 @@ export SOURCE_DATE_EPOCH="$stamp"
 find "$root" -newermt "@$stamp" -exec touch -h -d "@$stamp" {} +
 folder=${DEB_DIR:-.}
 rm -f "$folder"/quorumdog_*.deb
-# Level 1: 12 MB in 5 s of a processor; the default makes 9 MB in 26 s.
+# Level 1: 12 MB in 5 s of CPU time; the default gives 9 MB in 26 s.
 dpkg-deb --root-owner-group -Zxz -z1 --build "$root" \
     "$folder/quorumdog_${number}_$architecture.deb" >/dev/null
 echo "Built $(ls "$folder"/quorumdog_*.deb). Next, on each machine:"

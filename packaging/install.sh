@@ -1,6 +1,6 @@
 #!/bin/sh
 # Usage: [DESTDIR=/stage] install.sh PYTHON   (`make install` calls it from the checkout)
-# Installs or upgrades the code in /opt/quorumdog, the command, the unit, the user and the folders.
+# Installs or upgrades the code in /opt/quorumdog, the command, unit, user and directories.
 # An existing configuration is never changed. With DESTDIR nothing outside of it is changed.
 set -eu
 umask 022
@@ -17,8 +17,8 @@ if [ -z "$root" ] && [ "$(id -u)" -ne 0 ]; then
 fi
 if [ -z "$root" ] && [ -e /usr/lib/quorumdog/bin/quorumdog ]; then
     echo "quorumdog is installed here as a Debian package, and both would have the same unit." >&2
-    echo "    to go on with packages: make deb && apt install ./quorumdog_*.deb" >&2
-    echo "    otherwise: apt remove quorumdog (configuration and state stay), then this again" >&2
+    echo "    to keep using the package: make deb && apt install ./quorumdog_*.deb" >&2
+    echo "    otherwise: apt remove quorumdog (configuration and state stay), then try again" >&2
     exit 1
 fi
 
@@ -27,7 +27,7 @@ if [ "$(id -u)" -eq 0 ] && command -v setpriv >/dev/null &&
     ! setpriv --reuid=65534 --regid=65534 --clear-groups "$python" -c '' 2>/dev/null; then
     echo "warning: other users cannot run $python," >&2
     echo "    so the node process would run as root (event=privileges_kept)." >&2
-    echo "    do: make install PYTHON=/usr/bin/python3, or another one that everybody may run" >&2
+    echo "    do: make install PYTHON=/usr/bin/python3, or another one that all users may run" >&2
 fi
 
 work=$(mktemp -d)
@@ -46,7 +46,7 @@ copy_code "$site" "$new/bin"
 copy_share "$new/share"
 mkdir "$new/libexec"
 install -m 0644 packaging/clear_vips.py "$new/libexec/"
-# The files contain the path of the temporary folder; replace it with the final one.
+# The files contain the path of the temporary directory; replace it with the final one.
 grep -rlIF "$new" "$new/bin" "$new/pyvenv.cfg" | while IFS= read -r file; do
     sed -i "s|$new|$home|g" "$file"
 done
@@ -67,7 +67,7 @@ if [ -z "$root" ]; then
             --shell /usr/sbin/nologin --comment "quorumdog node process" quorumdog
     fi
     chown root:quorumdog /etc/quorumdog
-    # Only the folder, not its content: the guardian trusts its files there only if root owns them.
+    # Only the directory, not its content: the guardian trusts only files that root owns.
     chown quorumdog:quorumdog /var/lib/quorumdog
     [ ! -d /run/systemd/system ] || systemctl daemon-reload
 fi

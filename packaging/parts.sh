@@ -30,7 +30,7 @@ END
     chmod 0755 "$2/quorumdog"
 }
 
-# copy_share FOLDER: copy the files for users: documents, sample, hooks, drop-ins, alerts
+# copy_share DIRECTORY: copy the files for users: documents, sample, hooks, drop-ins, alerts
 copy_share() {
     mkdir -p "$1/scripts" "$1/systemd" "$1/docs" "$1/prometheus"
     install -m 0644 sample.conf LICENSE ./*.md "$1/"
@@ -42,7 +42,7 @@ copy_share() {
     done
 }
 
-# copy_units ROOT: copy units, user and folders for systemd
+# copy_units ROOT: copy units, user and directories for systemd
 copy_units() {
     install -d "$1/usr/lib/systemd/system" "$1/usr/lib/sysusers.d" "$1/usr/lib/tmpfiles.d"
     install -m 0644 packaging/*.service "$1/usr/lib/systemd/system/"

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Usage: prerequisites.sh PYTHON GROUP...   (the groups are the words of `case` below)
+# Usage: prerequisites.sh PYTHON GROUP...   (the groups are listed in the `case` below)
 # Checks the system packages of each group. As root on a Debian-like system it installs missing
-# ones and prints their names. Otherwise it prints the command to type, and fails.
+# ones and prints their names. Otherwise it prints the command to run, and fails.
 set -eu
 
 python=$1
@@ -95,7 +95,7 @@ if [ -n "$missing" ]; then
     # shellcheck disable=SC2086 # a list of words
     set -- $missing
     if [ "$(id -u)" -ne 0 ]; then
-        echo "Missing system packages. Type this, then try again:" >&2
+        echo "Missing system packages. Run this, then try again:" >&2
         echo "    sudo apt install $*" >&2
         exit 1
     fi

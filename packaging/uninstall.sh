@@ -6,7 +6,7 @@ set -eu
 
 root=${DESTDIR:-}
 if [ -z "$root" ] && [ "$(id -u)" -ne 0 ]; then
-    echo "make uninstall removes files of root: run it as root" >&2
+    echo "make uninstall removes files owned by root: run it as root" >&2
     exit 1
 fi
 if [ -z "$root" ] && [ -e /usr/lib/quorumdog/bin/quorumdog ]; then

@@ -1,20 +1,20 @@
 #!/bin/sh
 # Usage: sh ENVIRONMENT/share/quorumdog/units.sh   (as root; `quorumdog init` prints the line)
 # For a quorumdog installed with pip, which may write only to its environment: installs the units
-# for this environment, the user and the folders. Run it again after each upgrade.
+# for this environment, the user and the directories. Run it again after each upgrade.
 set -eu
 
 share=$(cd "$(dirname "$0")" && pwd)
 home=${share%/share/quorumdog}
 if [ ! -x "$home/bin/quorumdog" ] || [ ! -x "$home/bin/python" ]; then
-    echo "units.sh: $home is no virtual environment with quorumdog in it." >&2
-    echo "    do: python3 -m venv /srv/quorumdog, install quorumdog by the pip in it, and" >&2
+    echo "units.sh: $home is not a virtual environment that contains quorumdog." >&2
+    echo "    do: python3 -m venv /srv/quorumdog, install quorumdog with its pip, and" >&2
     echo "        sh /srv/quorumdog/share/quorumdog/units.sh" >&2
     exit 1
 fi
 case $home in
 *[!A-Za-z0-9/._+-]*)
-    echo "units.sh: a unit cannot name $home: use a path of letters, digits, /._+-" >&2
+    echo "units.sh: a unit file cannot contain the path $home: use a path of letters, digits, /._+-" >&2
     exit 1
     ;;
 esac

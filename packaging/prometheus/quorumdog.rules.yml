@@ -1,4 +1,4 @@
-# Alert rules for quorumdog. Copy this file to the Prometheus server, and name it under `rule_files`.
+# Alert rules for quorumdog. Copy this file to the Prometheus server and list it under `rule_files`.
 #
 # The job of each cluster has a name that begins with `quorumdog`:
 #
@@ -12,7 +12,7 @@ groups:
   - name: quorumdog
     interval: 5s
     rules:
-      # `up` is there for every target, so the alert also comes when no node can be reached.
+      # `up` exists for every target, so the alert also fires when no node can be reached.
       - alert: QuorumdogNoCoordinator
         expr: |
           max by (job) (quorumdog_is_coordinator or 0 * up{job=~"quorumdog.*"}) == 0
@@ -21,9 +21,9 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: no node leads, so no node has the virtual addresses"
-          description: "Open the page of any node (port 8780), or type `quorumdog status` there."
+          description: "Open the web page of any node (port 8780), or run `quorumdog status` there."
 
-      # During a switchover the samples of two nodes can be of different moments: hence 15 s.
+      # During a switchover the samples of two nodes can be from different moments: hence 15 s.
       - alert: QuorumdogTwoHolders
         expr: sum by (job) (quorumdog_escalated) > 1
         for: 15s
@@ -31,9 +31,9 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} nodes report that they have the virtual addresses"
-          description: "Look at once: compare `ip address` on all nodes."
+          description: "Investigate immediately: compare `ip address` on all nodes."
 
-      # One alert for each node that another one does not hear, unless an operator drains it.
+      # One alert for each node that a peer cannot reach, unless it is drained.
       - alert: QuorumdogNodeMissing
         expr: |
           min by (job, peer) (quorumdog_peer_reachable) == 0
@@ -45,7 +45,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.peer }} is missing"
-          description: "The next fault may take the quorum. `quorumdog status` on another node says why."
+          description: "Another failure may lose the quorum. See `quorumdog status` on another node."
 
       - alert: QuorumdogAlarm
         expr: quorumdog_alarm == 1
@@ -62,7 +62,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: the checks of {{ $labels.instance }} do not run"
-          description: "A service that ends there is not noticed. See the log of the node (part=lifecheck)."
+          description: "A service failure there would go undetected. See the log of the node (part=lifecheck)."
 
       # Every node reports the problems of all servers, except those of drained nodes.
       - alert: QuorumdogPostgresqlNotReady
@@ -83,4 +83,4 @@ groups:
           summary: >-
             {{ $labels.job }}: {{ $labels.kind }}{{ if $labels.node }} of {{ $labels.node }}{{ end }}
             for {{ $value | humanizeDuration }}
-          description: "Has it been forgotten? `quorumdog status` names the command to end it."
+          description: "It may have been forgotten. `quorumdog status` shows how to cancel it."

@@ -109,7 +109,7 @@ def test_the_text_names_node_and_duration(tmp_path: Path) -> None:
         "exp_labels": {"job": "quorumdog", "kind": "drain", "node": "c", "severity": "warning"},
         "exp_annotations": {
             "summary": "quorumdog: drain of c for 4h 0m 55s",
-            "description": "Has it been forgotten? `quorumdog status` names the command to end it.",
+            "description": "It may have been forgotten. `quorumdog status` shows how to cancel it.",
         },
     }
     question = {"eval_time": "1m", "alertname": "QuorumdogPlannedWorkLasts", "exp_alerts": [wanted]}

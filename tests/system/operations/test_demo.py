@@ -141,7 +141,7 @@ def test_a_user_sees_the_cut_inside_a_network_of_his_own(folder: Path) -> None:
     assert code == 0, printed
     assert "not as root" in printed
     assert "network partition" in printed
-    assert "left out" not in printed
+    assert "was skipped" not in printed
 
 
 def _closed() -> list[str]:
@@ -158,7 +158,7 @@ def test_an_ordinary_user_sees_the_cut_too(folder: Path, tmp_path: Path) -> None
     code, printed = play(folder, around=around)
     assert code == 0, printed
     assert "network partition" in printed
-    assert "left out" not in printed
+    assert "was skipped" not in printed
 
 
 def test_without_namespaces_the_demo_says_that_the_cut_is_left_out(folder: Path) -> None:
@@ -176,7 +176,7 @@ MOMENTS = {
     "while the laboratory is built": ("three nodes", 0.1),
     "while the nodes start": ("starting", 0.3),
     "in the middle of a failover": ("SIGKILL", 0.02),
-    "while a node is cut off": ("cut off", 0.5),
+    "while a node is cut off": ("network partition", 0.5),
 }
 
 

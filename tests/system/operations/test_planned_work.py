@@ -95,7 +95,7 @@ def test_in_a_pause_a_failed_check_moves_nothing(served: SystemCluster) -> None:
     with story(served) as told:
         other = told.others[0]
         answer = typed(told, other, "pause", "--for", "10m", "--reason", "new version")
-        assert "loses its lease still gives up the VIPs" in " ".join(answer.split())
+        assert "loses its lease still releases the VIPs" in " ".join(answer.split())
         served.services.kill(told.leader)
         told.wait("the check", lambda: _is_sick(served, told.leader))
         told.stays_calm(told.leader)

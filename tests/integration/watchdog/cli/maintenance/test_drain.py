@@ -1,4 +1,4 @@
-"""`quorumdog drain`: the request, and that it returns when another node leads."""
+"""`quorumdog drain`: the request, and waiting for the new coordinator."""
 
 from pathlib import Path
 
@@ -14,18 +14,16 @@ NODES = [{"name": name, "address": f"10.0.0.{n}", "port": 9000} for n, name in e
 
 
 def run(socket: Path, *arguments: str) -> Result:
-    """Run the verb in this process."""
     return CliRunner().invoke(main, ["drain", "--socket", str(socket), *arguments])
 
 
 class Cluster:
-    """a leads, and hands over after `late` requests for the status."""
+    """A fake daemon whose coordinator `a` hands over after `late` status requests."""
 
     def __init__(self, late: int) -> None:
         self.late = late
 
     def __call__(self, body: dict[str, object]) -> Reply:
-        """Answer one request."""
         if body["verb"] == "drain":
             return ok({"MESSAGE": "done"})
         self.late -= 1
@@ -43,7 +41,7 @@ def test_a_coordinator_is_waited_for(tmp_path: Path) -> None:
     assert asked == {"verb": "drain", "node": "a", "for_ms": 7_200_000, "reason": "new disk"}
 
 
-def test_a_standby_is_drained_at_once(tmp_path: Path) -> None:
+def test_a_standby_is_drained_immediately(tmp_path: Path) -> None:
     """It may be named by its address."""
     with ScriptedDaemon(tmp_path / "s", Cluster(99)) as daemon:
         assert run(tmp_path / "s", "10.0.0.2", "--forever").stdout == "done\n"
@@ -55,8 +53,10 @@ def test_a_standby_is_drained_at_once(tmp_path: Path) -> None:
     ]
 
 
-def test_a_node_that_leads_on_is_a_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A script must not switch it off now."""
+def test_drain_fails_if_the_node_remains_coordinator(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A script must not go on to power the node off."""
     monkeypatch.setattr(drain, "WAIT_S", 0.2)
     with ScriptedDaemon(tmp_path / "s", Cluster(99)):
         found = run(tmp_path / "s", "a", "--for", "2h")
@@ -73,7 +73,6 @@ def test_a_node_that_leads_on_is_a_failure(tmp_path: Path, monkeypatch: pytest.M
     ],
 )
 def test_a_refusal_has_its_reason(tmp_path: Path, why: str, text: str) -> None:
-    """Nothing is waited for."""
 
     def script(body: dict[str, object]) -> Reply:
         return bad(why) if body["verb"] == "drain" else ok({"coordinator": "a", "nodes": NODES})
@@ -98,8 +97,9 @@ def test_a_refusal_has_its_reason(tmp_path: Path, why: str, text: str) -> None:
         ("a", "--for", "2h", "--reason", "x" * 10_000),
     ],
 )
-def test_a_wrong_command_line_reaches_no_daemon(tmp_path: Path, arguments: tuple[str, ...]) -> None:
-    """It is refused at once."""
+def test_an_invalid_command_line_is_rejected_locally(
+    tmp_path: Path, arguments: tuple[str, ...]
+) -> None:
     found = run(tmp_path / "nothing", *arguments)
     assert found.exit_code == 2
     assert "Error" in found.stderr

@@ -11,7 +11,6 @@ from watchdog.cli import main
 
 
 def run(socket: Path, *arguments: str) -> Result:
-    """Run the verb in this process."""
     return CliRunner().invoke(main, ["switchover", "--socket", str(socket), *arguments])
 
 
@@ -23,7 +22,6 @@ class Cluster:
         self.has_moved = False
 
     def __call__(self, body: dict[str, object]) -> Reply:
-        """Answer one request."""
         if body["verb"] == "switchover":
             self.has_moved = not body["dry_run"]
             return ok({"MESSAGE": "handing over to beta"})
@@ -34,7 +32,6 @@ class Cluster:
 
 
 def test_request_carries_target_reason_and_dry_run(tmp_path: Path) -> None:
-    """The answer is printed."""
     with ScriptedDaemon(tmp_path / "s", Cluster()) as daemon:
         found = run(tmp_path / "s", "--to", "beta", "--reason", "kernel", "--dry-run")
     assert (found.exit_code, found.stdout) == (0, "handing over to beta\n")
@@ -47,14 +44,14 @@ def test_request_carries_target_reason_and_dry_run(tmp_path: Path) -> None:
 
 
 def test_wait_returns_when_another_coordinator_is_known(tmp_path: Path) -> None:
-    """The moment without a coordinator is not the end."""
+    """The wait continues while there is no coordinator."""
     with ScriptedDaemon(tmp_path / "s", Cluster(late=3)):
         found = run(tmp_path / "s", "--wait")
     assert found.exit_code == 0
     assert found.stdout == "handing over to beta\ncoordinator is beta\n"
 
 
-def test_another_taker_than_wanted_is_exit_1(tmp_path: Path) -> None:
+def test_an_unexpected_successor_is_exit_1(tmp_path: Path) -> None:
     """A script must not continue as if beta were the coordinator."""
     with ScriptedDaemon(tmp_path / "s", Cluster()):
         found = run(tmp_path / "s", "--to", "gamma", "--wait")
@@ -64,7 +61,6 @@ def test_another_taker_than_wanted_is_exit_1(tmp_path: Path) -> None:
 
 
 def test_refusal_is_exit_1_with_the_reason(tmp_path: Path) -> None:
-    """It does not wait then."""
 
     def script(body: dict[str, object]) -> Reply:
         if body["verb"] == "status":
@@ -78,7 +74,7 @@ def test_refusal_is_exit_1_with_the_reason(tmp_path: Path) -> None:
 
 
 def after(*looks: dict[str, object]) -> Script:
-    """Alpha leads. Each request after the switchover gets the next of these; the last one stays."""
+    """Return a daemon that sends these statuses after the switchover, repeating the last."""
     left = [{"coordinator": "alpha"}, *looks]
 
     def script(body: dict[str, object]) -> Reply:
@@ -112,8 +108,8 @@ def test_a_hook_that_fails_is_exit_1_with_the_reason(tmp_path: Path) -> None:
     assert "beta stepped down again: hook_failed" in found.stderr
 
 
-def test_wait_ends_with_the_reason_when_the_old_coordinator_leads_on(tmp_path: Path) -> None:
-    """Its database server could not end in order, or no standby could follow."""
+def test_wait_fails_with_the_reason_when_the_handover_fails(tmp_path: Path) -> None:
+    """PostgreSQL could not shut down cleanly, or no standby could take over."""
     why = "this node leads on, though it should hand over (operator): beta lacks WAL"
     stays = {
         "coordinator": "alpha",
@@ -126,8 +122,8 @@ def test_wait_ends_with_the_reason_when_the_old_coordinator_leads_on(tmp_path: P
     assert "beta lacks WAL" in found.stderr
 
 
-def test_a_later_switchover_is_ordered_and_not_waited_for(tmp_path: Path) -> None:
-    """The nodes do it. An earlier daemon does not know the verb, and so does nothing now."""
+def test_a_scheduled_switchover_is_stored_and_not_waited_for(tmp_path: Path) -> None:
+    """An older daemon rejects the request instead of switching over immediately."""
 
     def script(body: dict[str, object]) -> Reply:
         is_status = body["verb"] == "status"
@@ -149,7 +145,7 @@ def test_a_later_switchover_is_ordered_and_not_waited_for(tmp_path: Path) -> Non
         assert daemon.heard[-1]["cancel"] is True
 
 
-def test_a_time_that_makes_no_sense_reaches_no_daemon(tmp_path: Path) -> None:
+def test_an_invalid_time_is_rejected_locally(tmp_path: Path) -> None:
     """In the past, or with another option."""
     for words in (["--at", "2020-01-01 02:30"], ["--at", "2h", "--wait"], ["--cancel", "beta"]):
         assert run(tmp_path / "nothing", *words).exit_code == 2
@@ -173,11 +169,11 @@ def test_an_empty_name_moves_nothing(tmp_path: Path) -> None:
         for words in ([""], ["", "--at", "02:30"]):
             found = run(tmp_path / "s", *words)
             assert found.exit_code == 2
-            assert "the name of the node is empty" in found.stderr
+            assert "the node name is empty" in found.stderr
     assert daemon.heard == []
 
 
-def test_an_empty_option_means_the_best_node_and_says_so(tmp_path: Path) -> None:
+def test_an_empty_option_selects_the_best_node_with_a_warning(tmp_path: Path) -> None:
     """0.1.0 accepted it."""
     with ScriptedDaemon(tmp_path / "s", Cluster()) as daemon:
         found = run(tmp_path / "s", "--to", "")

@@ -12,12 +12,10 @@ LOSS = "what alpha has written last may be lost: at least 400 bytes of WAL"
 
 
 def run(path: Path, *words: str) -> Result:
-    """Run the command line in this process."""
     return CliRunner().invoke(main, ["takeover", *words, "--socket", str(path)])
 
 
-def test_without_a_confirmation_it_only_says_what_may_be_lost(tmp_path: Path) -> None:
-    """Then the operator types it again, with the option."""
+def test_without_confirmation_takeover_only_reports_the_possible_loss(tmp_path: Path) -> None:
     with ScriptedDaemon(tmp_path / "s", lambda body: ok({"MESSAGE": LOSS})) as daemon:
         asked, done = run(tmp_path / "s"), run(tmp_path / "s", "--accept-loss")
     assert [body["accept_loss"] for body in daemon.heard] == [False, True]
@@ -27,7 +25,7 @@ def test_without_a_confirmation_it_only_says_what_may_be_lost(tmp_path: Path) ->
 
 
 def test_a_refusal_is_shown_with_its_reason(tmp_path: Path) -> None:
-    """For example because another node leads."""
+    """For example, because another node is the coordinator."""
     with ScriptedDaemon(tmp_path / "s", lambda body: bad("alpha leads")):
         found = run(tmp_path / "s", "--accept-loss")
     assert found.exit_code == 1

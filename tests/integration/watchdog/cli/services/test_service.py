@@ -11,7 +11,7 @@ from watchdog.cli import main
 
 
 def run(folder, bodies, *words):
-    """Run the verb; each request for the status takes one of `bodies`."""
+    """Run the command; each status request consumes one of `bodies`."""
 
     def answer(request):
         return ok(bodies.pop(0) if request["verb"] == "status" else {"MESSAGE": "ordered"})
@@ -27,7 +27,7 @@ def test_the_list_has_an_exit_code_for_scripts(tmp_path) -> None:
 
 
 def test_a_restart_returns_after_the_next_start(tmp_path) -> None:
-    """Right after the order, the old process still runs."""
+    """Immediately after the command, the old process is still running."""
     bodies = [with_app(), with_app(), with_app(state="stopping"), with_app(place={"starts": 3})]
     found = run(tmp_path, bodies, "restart", "app")
     assert (found.exit_code, found.stdout, bodies) == (0, "ordered\napp is running on alpha\n", [])
@@ -41,6 +41,5 @@ def test_a_start_that_fails_is_reported_with_its_reason(tmp_path) -> None:
 
 
 def test_an_unknown_name_is_answered_with_the_known_ones(tmp_path) -> None:
-    """Nothing is ordered."""
     found = run(tmp_path, [with_app()], "stop", "ap")
     assert (found.exit_code, found.stdout, "known services: app" in found.stderr) == (1, "", True)

@@ -25,7 +25,9 @@ STOPPED = with_app(state="stopped", stopped={"by": "ann"})
         ({}, "shared_storage = true", ("--force",), 0, "follows the conventions"),
     ],
 )
-def test_it_never_makes_a_service_run_twice(body, line, options, code, said, tmp_path) -> None:
+def test_service_test_never_makes_a_service_run_on_two_nodes(
+    body, line, options, code, said, tmp_path
+) -> None:
     """A second mount of a shared disk destroys it."""
     table = f'[service.app]\nagent = "{script(tmp_path, test_trial.GOOD)}"\n{line}'
     file = written(tmp_path, in_cluster(f'fence = "/f"\ndata_dir = "{tmp_path}"') + table)

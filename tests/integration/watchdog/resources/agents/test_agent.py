@@ -1,4 +1,4 @@
-"""Agents that are scripts of the test."""
+"""`Agent`, tested with shell scripts as resource agents."""
 
 import asyncio
 
@@ -26,7 +26,7 @@ def agent_of(directory, text, kind="ocf", **options) -> Agent:
 
 
 @pytest.mark.parametrize(("kind", "variable"), [("ocf", "OCF_RESKEY_v"), ("program", "v")])
-def test_parameters_arrive_as_they_are(kind, variable, tmp_path) -> None:
+def test_parameters_are_passed_unchanged(kind, variable, tmp_path) -> None:
     """No shell reads them."""
     value = " a  'b' \"c\"\n$(d) `e` \\ ä\n"
     agent = agent_of(tmp_path, f'printf %s "${variable}" >got', kind, params={"v": value})
@@ -34,7 +34,7 @@ def test_parameters_arrive_as_they_are(kind, variable, tmp_path) -> None:
     assert (tmp_path / "got").read_text() == value
 
 
-def test_an_agent_that_was_removed_is_a_result(tmp_path) -> None:
+def test_a_missing_agent_gives_a_failed_result(tmp_path) -> None:
     """Its service may still run."""
     agent = agent_of(tmp_path, "")
     (tmp_path / "agent").unlink()
@@ -67,7 +67,7 @@ def test_an_agent_that_refuses_to_stop_while_promoted_is_demoted(tmp_path) -> No
         ("crm_resource --ban", "needs Pacemaker for this command: crm_resource --ban"),
     ],
 )
-def test_the_tools_of_pacemaker_have_stand_ins(line, said, tmp_path) -> None:
+def test_pacemaker_tools_have_stubs(line, said, tmp_path) -> None:
     """Agents that can be promoted call them."""
     agent = agent_of(tmp_path, line, where="promoted", notify_timeout_ms=60_000)
     assert asyncio.run(agent.follow("beta")).text.endswith(said)

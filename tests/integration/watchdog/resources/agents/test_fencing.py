@@ -1,4 +1,4 @@
-"""A script of the test as the fence agent."""
+"""Fencing, tested with a shell script as the fence agent."""
 
 import asyncio
 
@@ -25,8 +25,8 @@ def test_a_failure_shows_no_password(tmp_path) -> None:
     assert (result.ok, result.text) == (False, "exit code 1: -p *** ***")
 
 
-def test_a_node_that_the_file_lacks_gets_the_common_parameters(tmp_path) -> None:
-    """It was added while the cluster ran. A target that is no name is refused."""
+def test_an_unconfigured_node_gets_the_common_parameters(tmp_path) -> None:
+    """The node was added at run time. An invalid target name is refused."""
     plan = FencePlan((script(tmp_path, "cat >>got"),), params={"": {"action": "reboot"}})
     assert not asyncio.run(fence(plan, "delta\nplug=1", SITE)).ok
     assert asyncio.run(fence(plan, "delta", SITE)).ok

@@ -1,4 +1,4 @@
-"""Where pid files are, and when they are believed."""
+"""How pid files are located, and when they are trusted."""
 
 import os
 
@@ -16,14 +16,14 @@ def test_a_file_that_is_older_than_its_process_is_stale(tmp_path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "x", "1", "-1", "0", "99999999999"])
-def test_nonsense_names_no_process(text, tmp_path) -> None:
+def test_an_invalid_pid_file_yields_no_pid(text, tmp_path) -> None:
     """A signal to some of these would reach many."""
     (tmp_path / "pid").write_text(text)
     assert pid_files.pid_in(f"{tmp_path}/pid") == 0
 
 
 def test_the_usual_agents_need_no_option(tmp_path) -> None:
-    """Their files or parameters say where the pid is."""
+    """The pid file is derived from the agent's parameters or configuration."""
     (file := tmp_path / "app").write_text("N=a\nPIDFILE=/run/${N}/$N.pid\n# pid /x;\npid /n.pid;")
     assert pid_files.of_init_script(str(file)) == "/run/a/a.pid"
     assert pid_files.of_ocf("ocf:heartbeat:nginx", {"configfile": str(file)}) == "/n.pid"

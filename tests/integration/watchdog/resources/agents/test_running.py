@@ -1,4 +1,4 @@
-"""Real programs as calls."""
+"""Agent calls that run real programs."""
 
 import asyncio
 import os
@@ -27,7 +27,7 @@ def test_endless_output_does_not_delay_the_timeout() -> None:
 
 
 def test_a_cancelled_call_is_killed_with_its_children(tmp_path) -> None:
-    """A start must not go on after the lease has ended."""
+    """A start must not continue after the lease has expired."""
     os.mkfifo(fifo := tmp_path / "fifo")
 
     async def story():
@@ -43,7 +43,7 @@ def test_a_cancelled_call_is_killed_with_its_children(tmp_path) -> None:
     os.close(pidfd)
 
 
-def test_a_daemon_can_write_after_its_caller_has_ended(tmp_path) -> None:
+def test_a_daemon_can_write_after_its_parent_has_exited(tmp_path) -> None:
     """Scripts often start a server with `&`, and without a redirection."""
     os.mkfifo(fifo := tmp_path / "fifo")
     assert shell(f"(exec 3>{fifo}; head -c 1000000 /dev/zero; echo $? >&3) &").code == 0

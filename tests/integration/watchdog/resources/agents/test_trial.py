@@ -21,7 +21,7 @@ GOOD = "case $1 in start) touch on ;; stop) rm -f on ;; status) [ -e on ] || exi
         ("|| exit 3", "&& echo running; exit 0", ["status"]),
     ],
 )
-def test_the_step_that_breaks_a_convention_is_named(right, wrong, titles, tmp_path) -> None:
+def test_the_step_that_violates_a_convention_is_reported(right, wrong, titles, tmp_path) -> None:
     """The service is stopped at the end in each case."""
     steps = []
     agent = agent_of(tmp_path, GOOD.replace(right, wrong), "program")

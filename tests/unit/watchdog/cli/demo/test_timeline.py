@@ -87,7 +87,7 @@ def test_a_renewed_address_is_still_one_holder() -> None:
     """Kernels report each renewal of an address like a new address."""
     story = [start(), *(address(ms, "a", up=True) for ms in range(5)), address(9, "a", up=False)]
     assert holders(story).most == 1
-    assert render(story).count("a has") == 1
+    assert render(story).count("a acquired") == 1
 
 
 def test_a_node_with_two_vips_is_one_holder_until_both_are_gone() -> None:
@@ -160,7 +160,7 @@ def test_two_stamped_escalations_are_two_holders() -> None:
 def test_lost_kernel_events_invalidate_the_results() -> None:
     """With missing observations the results would be wrong."""
     story = [*failover(), {"t": 301 * MS, "kind": "lost"}]
-    assert any("void" in text for text in problems(story))
+    assert any("results are invalid" in text for text in problems(story))
 
 
 def test_a_demo_without_any_holder_is_a_problem() -> None:

@@ -1,4 +1,4 @@
-"""What `status` says about planned work, and how long it may last."""
+"""The display of maintenance in `status`, and the options for its duration."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -38,7 +38,7 @@ def row(kind: str, node: str | None, left_ms: int | None = HOUR_MS) -> Maintenan
 
 
 def body(*rows: MaintenanceEntry, **core: Any) -> dict[str, Any]:
-    """The status of a cluster with this planned work."""
+    """Return the status of a cluster with these maintenance entries."""
     around = ProcessState({"beta": LINK, "gamma": LINK}, {}, "rt", wall_ms=WALL_MS)
     found = core_status() | core
     for node in found["nodes"]:
@@ -51,7 +51,7 @@ def at(hour: int) -> str:
     return f"{datetime(2026, 3, 2, hour, 0, tzinfo=UTC).astimezone():%H:%M}"
 
 
-def test_every_order_has_a_line_with_the_command_that_ends_it() -> None:
+def test_each_maintenance_entry_shows_the_command_that_cancels_it() -> None:
     """Who, why, and until when, in the local time."""
     found = list(
         normalizing(options.lines)(body(row("drain", "beta"), row("pause", None, None)), NOW)
@@ -69,13 +69,13 @@ def test_every_order_has_a_line_with_the_command_that_ends_it() -> None:
     assert later.startswith(f"switchover to the best other node scheduled for {at(13)} by root")
 
 
-def test_a_drained_coordinator_still_leads_until_another_node_is_ready() -> None:
+def test_a_drained_coordinator_is_shown_as_waiting_for_a_successor() -> None:
     """Otherwise one would think that the machine can be switched off."""
     (line,) = normalizing(options.lines)(body(row("drain", "alpha")), NOW)
     assert "it remains coordinator until another node is ready" in line
 
 
-def test_planned_work_alone_is_healthy() -> None:
+def test_maintenance_alone_is_healthy() -> None:
     """Even if the drained node is off, or its service is."""
     found = body(row("drain", "beta"), row("pause", None), row("switchover", "beta"))
     assert exit_code(found) == 0
@@ -86,7 +86,7 @@ def test_planned_work_alone_is_healthy() -> None:
     assert exit_code(found) == 1
 
 
-def test_the_reason_of_a_drained_node_is_said_once() -> None:
+def test_the_reason_of_a_drain_is_shown_once() -> None:
     """The line about the drain has it already."""
     core = core_status()
     core["nodes"][1] |= {"eligible": False, "reason": "drained by root: new disk"}
@@ -94,8 +94,8 @@ def test_the_reason_of_a_drained_node_is_said_once() -> None:
     assert text.count("new disk") == 1
 
 
-def test_when_only_drained_nodes_are_left_status_says_so() -> None:
-    """With the command that ends the outage. It is no healthy state."""
+def test_status_warns_when_only_drained_nodes_are_left() -> None:
+    """The warning shows the command that ends the outage, and the status is unhealthy."""
     core = core_status()
     core["nodes"][0] |= {"reachable": False, "eligible": False}
     core["nodes"][1] |= {"eligible": False}
@@ -106,15 +106,15 @@ def test_when_only_drained_nodes_are_left_status_says_so() -> None:
     assert exit_code(found) == 1
 
 
-def test_a_daemon_of_an_earlier_version_plans_nothing() -> None:
+def test_an_older_daemon_reports_no_maintenance() -> None:
     """Its status has no such field."""
     found = body()
     del found["planned_work"]
     assert list(normalizing(options.lines)(found, NOW)) == []
 
 
-def test_every_order_needs_an_end() -> None:
-    """Unless --forever was typed."""
+def test_maintenance_requires_a_duration() -> None:
+    """The exception is --forever."""
     assert options.duration_fields("2h", forever=False) == {"for_ms": 2 * HOUR_MS}
     assert options.duration_fields(None, forever=True) == {"forever": True}
     for span, forever in ((None, False), ("2h", True), ("0s", False), ("10000h", False)):
@@ -129,8 +129,8 @@ def test_a_reason_is_one_line_of_text(reason: str) -> None:
         options.one_line(reason)
 
 
-def test_behind_sudo_the_user_who_called_it_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise every order would be by root."""
+def test_under_sudo_the_original_user_is_recorded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise every command would be attributed to root."""
     monkeypatch.setenv("SUDO_USER", "eve")
     assert options.user() == "eve"
     monkeypatch.delenv("SUDO_USER")

@@ -25,8 +25,8 @@ def test_failures_are_shown_with_their_nodes() -> None:
     assert "  alpha  4 on beta, 1 on gamma  " in list(table(body, 100))[1]
 
 
-def test_each_sentence_names_the_command_that_ends_it() -> None:
-    """Orders and failures are easily forgotten."""
+def test_stops_and_bans_show_the_command_that_clears_them() -> None:
+    """Operator stops and bans are easily forgotten."""
     body = with_app(stopped={"by": "ann", "reason": "upgrade"}, place={"barred_s": 590})
     stopped, barred = lines(body)
     assert "by ann: upgrade (`quorumdog service start app`" in stopped

@@ -25,7 +25,7 @@ def test_an_ocf_agent_can_tell_a_probe_from_a_repeated_monitor() -> None:
     assert call_for(OCF, SITE, "monitor").env["OCF_RESKEY_CRM_meta_interval"] == "0"
 
 
-def test_only_a_promoted_service_is_told_of_the_other_nodes() -> None:
+def test_only_a_promotable_service_gets_clone_attributes() -> None:
     """The agents of databases replicate only then."""
     assert "OCF_RESKEY_CRM_meta_master_max" not in call_for(OCF, SITE, "start").env
     env = call_for(replace(OCF, where="promoted"), SITE, "notify", promoted_on="alpha").env

@@ -31,6 +31,5 @@ def test_times_and_parameters_are_read() -> None:
 
 @pytest.mark.parametrize("text", ["", "usage: T", XML[:200], XML.replace("block", "&a;")])
 def test_other_output_is_refused(text: str) -> None:
-    """`check` reports it."""
     with pytest.raises(ValueError, match=r"element|invalid"):
         read(text)

@@ -25,12 +25,12 @@ from watchdog.resources.agents.results import CallExit, result_of, unit_cgroup
         (UNIT, 1, "Failed to connect to bus", "failed"),
     ],
 )
-def test_a_service_is_stopped_only_if_its_agent_says_so(service, code, output, state) -> None:
+def test_a_service_is_stopped_only_if_its_agent_reports_it(service, code, output, state) -> None:
     """Only then may it start on another node."""
     assert result_of(service, "monitor", CallExit(code, output, 1)).state == state
 
 
-def test_a_failure_is_told_with_the_reason_of_the_agent() -> None:
+def test_a_failure_includes_the_exit_reason_of_the_agent() -> None:
     """The last line is often a less useful one."""
     result = result_of(OCF, "start", CallExit(5, "ocf-exit-reason:no redis-cli\nINFO: bye\n", 1))
     assert result.text == "exit code 5 (not installed): no redis-cli"

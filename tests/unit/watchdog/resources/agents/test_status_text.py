@@ -1,4 +1,4 @@
-"""Scripts that answer with a text."""
+"""Scripts that report their status as text."""
 
 import pytest
 
@@ -29,25 +29,23 @@ def read(answers, script="", mode="auto"):
         ([(0, "  Loaded: loaded\n  Active: active (exited)\nStopped app")], "running"),
     ],
 )
-def test_the_text_counts_where_the_exit_code_says_nothing(answers, state) -> None:
+def test_the_text_decides_if_the_exit_code_is_uninformative(answers, state) -> None:
     """A silent script with proper exit codes must work, too."""
     assert read(answers)[-1].state == state
 
 
-def test_the_source_tells_what_the_first_silence_means() -> None:
+def test_the_script_source_decides_what_empty_output_means() -> None:
     """Otherwise the service would seem to run on every node at the first start."""
     assert read([(0, "")], "status) [ -e $f ] && echo running ;;")[0].state == "stopped"
     assert read([(0, "")], "status) [ -e $f ] ;;\nstart) echo OK ;;")[0].state == "running"
 
 
 def test_a_mismatch_is_reported_once() -> None:
-    """It would fill the log."""
     first, second = read([(0, "stopped")] * 2)
     assert "exit with 3" in first.advice
     assert not second.advice
 
 
-def test_the_file_can_say_what_counts() -> None:
-    """Then nothing is guessed."""
+def test_the_status_option_overrides_the_detection() -> None:
     assert [row.ok for row in read([(1, "OK"), (0, "")], mode="text")] == [True, False]
     assert read([(0, "stopped")], mode="exit")[0].ok

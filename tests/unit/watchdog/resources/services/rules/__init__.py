@@ -1,1 +1,1 @@
-"""Tests of its decisions."""
+"""Tests of the service runner's decisions."""

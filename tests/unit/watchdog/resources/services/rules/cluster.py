@@ -1,4 +1,4 @@
-"""Three planners, with agents that obey. It fails when a service is held on two nodes."""
+"""Three planners with fake agents. Asserts that no service is ever active on two nodes."""
 
 from dataclasses import replace
 from typing import Any
@@ -27,7 +27,6 @@ GOALS: dict[str, State] = {
 
 
 def service(name: str, **more: Any) -> ServicePlan:
-    """A service with the defaults."""
     return replace(ServicePlan(name, "/agent", "program", "/agent"), **more)
 
 
@@ -35,7 +34,7 @@ PAIR = (service("data"), service("app", after=("data",)))
 
 
 class Cluster:
-    """`a` leads. No guardian kills anything here, so only the planners keep the nodes apart."""
+    """A cluster with coordinator `a`. There is no guardian: only the planners ensure exclusion."""
 
     def __init__(self, *services: ServicePlan, has_fence=False, has_database=False) -> None:
         self.has_database = has_database
@@ -63,7 +62,7 @@ class Cluster:
             self.restart(name)
 
     def restart(self, name: str) -> None:
-        """A new runner, which finds the file and the cgroups of the old one."""
+        """Restart a node's runner, keeping its state file and its cgroups."""
         old = self.nodes.get(name)
         services = [
             ServiceState(one, old.services[one.name].epoch if old else 0) for one in self.services
@@ -79,17 +78,16 @@ class Cluster:
         )
 
     def elect(self, name: str) -> None:
-        """Another epoch begins."""
+        """Make `name` the coordinator of a new epoch."""
         self.election = self.election._replace(
             epoch=self.election.epoch + 1, coordinator=name, is_leaving=False
         )
 
     def order(self, node: str, action: str, name: str) -> tuple[bool, str]:
-        """An operator's command."""
         return commands.execute(self.nodes[node], action, name, self.now, by="ann", reason="work")
 
     def crash(self, node: str, name: str) -> None:
-        """A service dies, and its next monitor is due."""
+        """Kill a service, and make its monitor due."""
         self.real[node, name] = "stopped"
         self.nodes[node].services[name].monitor_now()
 
@@ -102,7 +100,7 @@ class Cluster:
         return self.done
 
     def step(self, name: str) -> None:
-        """A node ends its jobs, and decides."""
+        """Complete a node's jobs, and run its planner."""
         if name in self.away | self.silent:
             return
         self.now += 1

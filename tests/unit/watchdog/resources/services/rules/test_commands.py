@@ -1,4 +1,4 @@
-"""What an operator is answered."""
+"""The replies to `quorumdog service` commands."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from watchdog.resources.services.rules.commands import unconfirmed
 from watchdog.resources.services.rules.payload import RunnerPeer
 
 
-def test_a_command_that_cannot_work_is_refused_with_the_way_out() -> None:
+def test_an_impossible_command_is_refused_with_a_remedy() -> None:
     """An unknown name, a stopped service, and a node that is alone."""
     cluster = running()
     assert cluster.order("a", "stop", "ap")[1].endswith("the services are: data, app")
@@ -19,7 +19,7 @@ def test_a_command_that_cannot_work_is_refused_with_the_way_out() -> None:
 
 
 @pytest.mark.parametrize("old", ["", "a", "b", "abc"])
-def test_the_answer_waits_for_the_reachable_nodes_of_either_version(old) -> None:
+def test_the_reply_waits_for_the_reachable_nodes_of_either_version(old) -> None:
     cluster = running()
     for name in old:
         del cluster.stores[name]
@@ -30,8 +30,8 @@ def test_the_answer_waits_for_the_reachable_nodes_of_either_version(old) -> None
     assert unconfirmed(cluster.nodes["a"]) == []
 
 
-def test_the_answer_names_a_node_that_could_lead_without_the_order() -> None:
-    """It could if the rest of its quorum is a witness of version 0.2.0."""
+def test_the_reply_warns_of_a_node_that_could_be_elected_without_the_command() -> None:
+    """That can happen if the rest of its quorum is a witness of version 0.2.0."""
     cluster = running()
     cluster.away = {"b"}
     cluster.settle()
@@ -44,7 +44,7 @@ def test_the_answer_names_a_node_that_could_lead_without_the_order() -> None:
     assert "has not reached b, and a witness" in cluster.order("a", "stop", "app")[1]
 
 
-def test_the_answer_waits_for_a_witness_and_has_no_warning():
+def test_the_reply_waits_for_a_witness_and_has_no_warning():
     cluster = running()
     planner = cluster.nodes["a"]
     witness = RunnerPeer("c", None, is_witness=True, has_store=True)

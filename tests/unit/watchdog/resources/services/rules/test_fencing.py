@@ -27,7 +27,7 @@ def test_nothing_starts_until_a_quorum_has_stored_the_holder() -> None:
 
 
 def test_a_node_that_never_saw_the_holder_learns_it_from_its_quorum() -> None:
-    """Also after a restart of that one."""
+    """This also holds after the quorum member has restarted."""
     cluster = Cluster(has_fence=True)
     cluster.away = {"b"}
     cluster.settle()
@@ -58,7 +58,7 @@ def test_a_release_makes_the_fence_unnecessary() -> None:
 
 
 def test_a_reachable_holder_is_fenced_only_if_its_stop_fails() -> None:
-    """An operator cannot call it off either."""
+    """An operator cannot declare a reachable node fenced."""
     cluster = running(has_fence=True)
     cluster.hanging = {"a stop app"}
     cluster.elect("b")
@@ -69,8 +69,8 @@ def test_a_reachable_holder_is_fenced_only_if_its_stop_fails() -> None:
 
 
 @pytest.mark.parametrize(("leader", "away"), [("b", "a"), ("b", ""), ("a", "")])
-def test_the_successor_of_a_replaced_holder_is_not_taken_for_it(leader: str, away: str) -> None:
-    """It is not fenced, and it cannot say that the old machine has stopped."""
+def test_a_replacement_machine_is_not_mistaken_for_the_old_holder(leader: str, away: str) -> None:
+    """The new machine is not fenced, and cannot confirm that the old one has stopped."""
     cluster = _after_the_loss_of_a()
     cluster.settle()
     cluster.election = cluster.election._replace(servers=ADDRESSES | {"a": "::4"})
@@ -84,8 +84,8 @@ def test_the_successor_of_a_replaced_holder_is_not_taken_for_it(leader: str, awa
     assert cluster.settle() == [f"{leader} start data", f"{leader} start app"]
 
 
-def test_only_a_machine_of_the_file_is_fenced() -> None:
-    """The notes and the members come from processes that are not root."""
+def test_only_a_configured_machine_is_fenced() -> None:
+    """Payloads and member lists come from unprivileged processes."""
     cluster = _after_the_loss_of_a()
     cluster.election = cluster.election._replace(configured=ADDRESSES | {"a": "::4"})
     assert (cluster.settle(), cluster.nodes["b"].fencing.target) == ([], None)
@@ -94,7 +94,7 @@ def test_only_a_machine_of_the_file_is_fenced() -> None:
 
 
 def test_while_the_voters_change_the_next_ones_must_store_the_holder_too() -> None:
-    """Only then does the heading let the election make another change."""
+    """Only then does the payload prefix allow another membership change."""
     cluster = Cluster(has_fence=True)
     cluster.coming, cluster.hanging = {"c"}, {"c save"}
     assert cluster.settle() == []
@@ -107,7 +107,7 @@ def test_while_the_voters_change_the_next_ones_must_store_the_holder_too() -> No
 
 
 def test_after_three_failures_the_next_node_tries_the_fence() -> None:
-    """The last one keeps the lead. After its success all nodes may lead again."""
+    """The last node remains coordinator. Once it succeeds, all nodes are eligible again."""
     cluster = _after_the_loss_of_a()
     for name in "bc":
         cluster.elect(name)
@@ -123,8 +123,8 @@ def test_after_three_failures_the_next_node_tries_the_fence() -> None:
     assert not any(planner.ineligible for planner in cluster.nodes.values())
 
 
-def test_a_failed_stop_of_a_service_of_every_node_is_no_reason_to_fence() -> None:
-    """The holder still stops the others in order."""
+def test_a_failed_stop_of_a_clone_does_not_cause_fencing() -> None:
+    """The holder still stops its other services cleanly."""
     cluster = running(service("log", where="everywhere"), service("app"), has_fence=True)
     cluster.failing, cluster.hanging = {"a stop log"}, {"a stop app"}
     cluster.crash("a", "log")

@@ -1,4 +1,4 @@
-"""Orders reach every node, and stay."""
+"""Operator commands are replicated to every node, and persist."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from watchdog.resources.services.rules.planner import QUORUM_WAIT_MS
 
 
 def test_a_stop_counts_on_a_node_that_was_away_and_after_restarts() -> None:
-    """A later start ends it, also by a clock that is behind."""
+    """A later start cancels the stop, even if issued on a node whose clock is behind."""
     cluster = running()
     cluster.away = {"b"}
     cluster.order("c", "stop", "data")
@@ -77,7 +77,7 @@ def test_commands_pass_between_a_node_of_0_2_and_a_newer_one(old):
     assert cluster.settle() == ["a stop app", "a start app"]
 
 
-def test_a_service_of_every_node_waits_briefly_for_a_quorum():
+def test_a_clone_waits_briefly_for_a_quorum():
     cluster = Cluster(service("local", where="everywhere"))
     cluster.away = {"b", "c"}
     assert cluster.settle() == []

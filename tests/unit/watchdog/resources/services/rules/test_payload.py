@@ -1,4 +1,4 @@
-"""A note as text."""
+"""Encoding and decoding of the runner's payload."""
 
 import string
 import zlib
@@ -22,12 +22,12 @@ from watchdog.wire.maintenance import SIZE_MAX
 @pytest.mark.parametrize(
     "text", ["", "[]", "{}", "[" * 9000, ServicesPayload().text.replace("0", '"0"')]
 )
-def test_another_text_is_no_note(text: str) -> None:
+def test_other_text_is_not_a_payload(text: str) -> None:
     """For example that of a keeper."""
     assert read(text) is None
 
 
-def test_the_largest_note_fits_into_hello_and_its_orders_into_the_file() -> None:
+def test_the_largest_payload_fits_into_hello_and_the_state_file() -> None:
     """With 16 services, and long names and texts."""
     rng, number = Random(1), 2**41
 
@@ -52,6 +52,6 @@ def test_the_largest_note_fits_into_hello_and_its_orders_into_the_file() -> None
 
 
 @pytest.mark.parametrize("machine", ["a", "a\nport=1@::1", "-a@::1", "a@::1\n", "a@::1 -v"])
-def test_a_note_with_an_invalid_holder_is_no_note(machine: str) -> None:
+def test_a_payload_with_an_invalid_holder_is_rejected(machine: str) -> None:
     """So the name is neither stored nor passed on."""
     assert read(ServicesPayload(holders={machine: StorageHolder(1)}).text) is None

@@ -1,4 +1,4 @@
-"""The order of the actions, and when a service may go up."""
+"""The order of agent actions, and the conditions for starting a service."""
 
 from random import Random
 
@@ -39,7 +39,7 @@ def test_a_restart_includes_what_comes_after_the_service() -> None:
     assert [instance.fail_count for instance in cluster.nodes["a"].services.values()] == [1, 0]
 
 
-def test_a_planned_move_cancels_a_start_and_waits_for_the_last_stop() -> None:
+def test_a_handover_cancels_a_start_and_waits_for_the_last_stop() -> None:
     """A start may take minutes."""
     cluster = Cluster()
     cluster.hanging = {"a start app", "a stop data"}
@@ -51,7 +51,7 @@ def test_a_planned_move_cancels_a_start_and_waits_for_the_last_stop() -> None:
 
 
 def test_a_service_is_demoted_before_the_next_node_promotes_it() -> None:
-    """It goes on running, and follows the new one."""
+    """The demoted instance keeps running, and follows the newly promoted one."""
     cluster = running(service("db", where="promoted"))
     cluster.election = cluster.election._replace(is_leaving=True)
     assert cluster.settle() == ["a demote db"]
@@ -79,8 +79,8 @@ def test_a_failed_stop_keeps_what_it_needs_and_blocks_the_successor() -> None:
     assert cluster.settle(RETRY_MS) == ["a stop app", "a stop data", "b start data", "b start app"]
 
 
-def test_the_other_nodes_are_asked_again_before_a_restart() -> None:
-    """An answer counts for one start."""
+def test_the_other_nodes_probe_again_before_a_restart() -> None:
+    """A probe confirmation is valid for one start only."""
     cluster = running()
     cluster.real["c", "app"] = "running"
     cluster.crash("a", "app")
@@ -106,8 +106,8 @@ def test_a_pause_delays_the_restart() -> None:
     assert cluster.nodes["a"].services["data"].fail_count == 0
 
 
-def test_the_last_node_that_fails_keeps_the_lead() -> None:
-    """There is no circle. The first one is asked again when its time has passed."""
+def test_the_last_node_that_fails_remains_coordinator() -> None:
+    """The services do not move in circles. The first node is eligible when its ban expires."""
     cluster = Cluster()
     cluster.failing = {f"{name} start app" for name in NAMES}
     for name in NAMES:
@@ -119,8 +119,7 @@ def test_the_last_node_that_fails_keeps_the_lead() -> None:
 
 
 @pytest.mark.parametrize("is_needed", [False, True])
-def test_a_service_of_every_node_moves_the_vip_only_if_another_needs_it(*, is_needed: bool) -> None:
-    """Otherwise it is only restarted."""
+def test_a_failed_clone_moves_the_vip_only_if_another_service_needs_it(*, is_needed: bool) -> None:
     app = service("app", after=("base",) * is_needed)
     cluster = running(service("base", where="everywhere", restarts=0), app)
     cluster.crash("a", "base")
@@ -165,7 +164,7 @@ def test_after_random_faults_everything_runs_once(seed: int) -> None:
     assert all(x.is_complete for x in cluster.nodes[cluster.election.coordinator or ""].needed)
 
 
-def test_a_failed_stop_of_a_service_of_every_node_does_not_block_a_move() -> None:
+def test_a_failed_stop_of_a_clone_does_not_block_a_handover() -> None:
     """Also if it comes after the promoted one."""
     cluster = running(
         service("db", where="promoted"), service("log", where="everywhere", after=("db",))

@@ -1,4 +1,4 @@
-"""Fail counts and pauses."""
+"""Fail counts, bans and backoff."""
 
 from tests.unit.watchdog.resources.services.rules.cluster import service
 from watchdog.plan.services import MonitorPlan
@@ -6,7 +6,6 @@ from watchdog.resources.services.rules.state import AgentJob, ServiceState
 
 
 def test_only_failures_within_the_window_use_up_the_restarts() -> None:
-    """The fail count has all."""
     instance = ServiceState(service("app", restarts=1, restart_within_ms=1000))
     for now in (0, 1000, 2000):
         instance.died("dead", now, is_paused=False)
@@ -15,8 +14,7 @@ def test_only_failures_within_the_window_use_up_the_restarts() -> None:
     assert (instance.retry_ms, instance.banned_until_ms) == (12_999, 602_999)
 
 
-def test_the_pause_doubles_with_each_failed_start_until_a_reset() -> None:
-    """It has a limit."""
+def test_the_backoff_doubles_with_each_failed_start_until_a_reset() -> None:
     instance, pauses = ServiceState(service("app", failed_for_ms=10)), []
     for number in range(9):
         if number == 8:
@@ -28,7 +26,6 @@ def test_the_pause_doubles_with_each_failed_start_until_a_reset() -> None:
 
 
 def test_each_level_of_monitoring_has_its_own_interval() -> None:
-    """Both count from the start."""
     instance = ServiceState(
         service("app", monitors=(MonitorPlan(0, 10, 5), MonitorPlan(10, 25, 5)))
     )
