@@ -166,7 +166,7 @@ class NodeDaemon:
         self._keys = KeyHandler(
             self._key_store, self._peers, routes.send, self._rekey, self._core_status, log
         )
-        self._peers.on_keys = self._keys.heard
+        self._peers.on_keys = self._keys.received
         self._checks = CheckHandler(
             lambda: self._plan, self._lifecheck.change, routes.send, self._peers.for_checks, log
         )
@@ -292,8 +292,8 @@ class NodeDaemon:
         plan = self._plan = with_members(update.plan, self._election.node.membership)
         control.key = None if update.ipc_key is None else update.ipc_key.encode()
         self._log.use_json(is_json=plan.node.log_json)
-        self._control.take_plan(plan)
-        self._lifecheck.take_plan(plan)
+        self._control.apply_plan(plan)
+        self._lifecheck.apply_plan(plan)
         self._inbox.put_local(reconfigured(plan))
         self._uplink.change({vip.name: vip.interface for vip in plan.vips})
         self._hook_digests.change(hooks_of(plan), dict(plan.node.hook_marks))
@@ -449,8 +449,8 @@ class NodeDaemon:
         for name in self._peers.use_members(peers, hello, is_outside=is_outside(plan, membership)):
             self._inbox.forget(name)
         self._executor.rearm(self._exit_release())
-        self._control.take_plan(plan)
-        self._lifecheck.take_plan(plan)
+        self._control.apply_plan(plan)
+        self._lifecheck.apply_plan(plan)
         self._history_handler.peers = tuple(peer.name for peer in peers)
         self._subscribers.use_members(plan.node.members)
 

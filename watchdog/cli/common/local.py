@@ -82,7 +82,7 @@ class DaemonSocket:
         try:
             return client.call(self.socket, verb, fields, key=self.key, timeout_s=timeout_s)
         except UnreachableError as error:
-            self.give_up(error)
+            self.fail_unreachable(error)
         except RefusedError as error:
             if legacy.is_unknown_request(error.message):
                 advice = "upgrade and restart the nodes one at a time, standbys first"
@@ -121,11 +121,11 @@ class DaemonSocket:
         try:
             return request()
         except UnreachableError as error:
-            self.give_up(error)
+            self.fail_unreachable(error)
         except RefusedError as error:
             fail(REFUSED_CODE, f"{what} refused: {printable(error.message)}")
 
-    def give_up(self, error: UnreachableError) -> NoReturn:
+    def fail_unreachable(self, error: UnreachableError) -> NoReturn:
         """Report that the daemon is unreachable and exit with code 3."""
         fail(UNREACHABLE_CODE, str(error), *_advice(error, self.config))
 

@@ -106,7 +106,7 @@ def _ask(daemon: DaemonSocket, fields: dict[str, object]) -> dict[str, Any]:
     try:
         return client.call(daemon.socket, "reload", fields, key=daemon.key, timeout_s=ANSWER_S)
     except client.UnreachableError as error:
-        daemon.give_up(error)
+        daemon.fail_unreachable(error)
     except client.RefusedError as error:
         if legacy.is_unknown_request(error.message):
             what = "the daemon runs an earlier version, which cannot reload; nothing was changed"

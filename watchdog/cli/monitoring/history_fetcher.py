@@ -44,7 +44,7 @@ class HistoryFetcher:
 
     def _files(self, error: UnreachableError) -> HistoryFile:
         if self._options is None or not Path(self._options[0]).is_file():
-            self._daemon.give_up(error)
+            self._daemon.fail_unreachable(error)
         from watchdog.cli.common.configured import flags_of
         from watchdog.cli.daemon.make_plan import local_node
         from watchdog.config.errors import ConfigError
@@ -57,7 +57,7 @@ class HistoryFetcher:
             folder = loaded.config.cluster.data_dir
             Path(folder, NAME).open("rb").close()
         except (ConfigError, OSError):
-            self._daemon.give_up(error)
+            self._daemon.fail_unreachable(error)
         self._nodes = [name, *(one for one in loaded.config.nodes if one != name)]
         click.echo(f"quorumdog: {printable(error)}; only the history of {name} is read", err=True)
         return HistoryFile(folder)

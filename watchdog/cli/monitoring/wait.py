@@ -153,7 +153,7 @@ def _reconnect(daemon: DaemonSocket, gone: UnreachableError, deadline_s: float) 
             gone = error
         except RefusedError as error:
             gone = UnreachableError(str(daemon.socket), error.message)
-    return daemon.give_up(gone)
+    return daemon.fail_unreachable(gone)
 
 
 def _watch(subscription: Subscription, conditions: Sequence[Condition], deadline_s: float) -> Nodes:

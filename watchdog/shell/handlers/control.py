@@ -109,7 +109,7 @@ class ControlHandler:
         self._waiting: dict[int, asyncio.Future[Reply]] = {}
         self._refused_s = -REFUSAL_GAP_S
 
-    def take_plan(self, plan: Plan) -> None:
+    def apply_plan(self, plan: Plan) -> None:
         """Use `plan` for subsequent requests."""
         self._plan = plan
 

@@ -113,7 +113,7 @@ class HealthRegistry:
         """Start the timeout for the PostgreSQL keeper's first report. Needs a running loop."""
         self.resources.expect_keeper(START_S)
 
-    def take_plan(self, plan: Plan) -> None:
+    def apply_plan(self, plan: Plan) -> None:
         """Switch to a reloaded plan, keeping all verdicts."""
         if plan.node.lifecheck.is_expected and not self._plan.node.lifecheck.is_expected:
             self._began_ns, self._has_builtin_reported = clock.now().boot_ns, False

@@ -106,7 +106,7 @@ class KeyHandler:
             except TimeoutError:
                 self._log_waiting()
 
-    def heard(self, connection: Connection, message: Hello | KeyState | KeyOffer | None) -> None:
+    def received(self, connection: Connection, message: Hello | KeyState | KeyOffer | None) -> None:
         """Record a peer's key message. None means that the TLS handshake has completed."""
         exchange = self._exchange(connection)
         match message:

@@ -59,7 +59,7 @@ class Member:
             self.store, node.peers, node.routes.send, node.datagrams.rekey, lambda: CORE, log
         )
         if self.rotates:
-            node.peers.on_keys = self.handler.heard
+            node.peers.on_keys = self.handler.received
         self.handler.apply()
         async with node.running(), asyncio.TaskGroup() as tasks:
             task = tasks.create_task(self.handler.run())
