@@ -108,7 +108,7 @@ def ip(*parts: str) -> str:
             check=False,
         )
     except subprocess.TimeoutExpired:
-        raise OSError(f"`ip` has not ended within {SECONDS_MAX} s") from None
+        raise OSError(f"`ip` did not exit within {SECONDS_MAX} s") from None
     if done.returncode:
         raise OSError(f"`ip` has failed ({done.returncode}): {done.stderr.strip()}")
     if done.stderr.strip():
@@ -276,9 +276,9 @@ def main(file: str) -> int:
     has_server = config.get("postgresql") or config.get("service")
     left = kill_resources(data_dir(config)) if has_server else ""
     if left:
-        log(f"COULD NOT END {left}")
+        log(f"COULD NOT KILL {left}")
     if kept:
-        log(f"the gate is kept for {', '.join(kept)}: its lease lapses by itself, so it is closed")
+        log(f"the gate is kept for {', '.join(kept)}: it closes when its lease expires")
         return 1
     problem = clear_gate(config) if config.get("vip") or stored is not None else ""
     if problem:

@@ -24,8 +24,8 @@ class BackgroundJobs:
 
     def run(self, work: Callable[[], str], done: Callable[[str], None]) -> None:
         """Start `work`, which returns an error message or "". The loop passes that to `done`."""
-        assert self._done is None, "two errands"
-        self._done, self._why = done, "a thread of the guardian has failed; see the log"
+        assert self._done is None, "two background jobs"
+        self._done, self._why = done, "a background job of the guardian has failed; see the log"
         try:
             _thread.stack_size(STACK_SIZE)
             _thread.start_new_thread(self._serve, (work,))
@@ -43,5 +43,5 @@ class BackgroundJobs:
     def _on_ended(self) -> None:
         os.eventfd_read(self._ended)
         done, self._done = self._done, None
-        assert done, "an errand that was not begun"
+        assert done, "a job that was not started"
         done(self._why)

@@ -89,7 +89,7 @@ class HistoryProcess:
                 while code := self._run_writer(plan):
                     log.use_json(is_json=bool(self._is_json[0]))
                     if code < 0:  # otherwise the writer has logged the reason
-                        log.warning(INTERRUPTED, why=f"signal {-code} has ended its process")
+                        log.warning(INTERRUPTED, why=f"signal {-code} killed the history writer")
                     clock.pause(AGAIN_S)
                 os._exit(0)
             except BaseException as error:

@@ -325,7 +325,11 @@ class Machine:
             case act.CloseWatchdog():
                 self._warn_if("watchdog_not_closed", self._hardware.close())
             case act.Fence(how):
-                self._log.alarm("self_fence", how=how, why="this node could not be taken off")
+                self._log.alarm(
+                    "self_fence",
+                    how=how,
+                    why="this node could not release its VIPs and resources in time",
+                )
                 self._warn_if("self_fence_failed", self_fence.fence(how))
             case _:
                 assert_never(action)
@@ -341,7 +345,7 @@ class Machine:
     def _on_sentinel_exited(self, code: int) -> None:
         assert self._prepared.sentinel, "a sentinel that was not forked has ended"
         self._loop.forget(self._prepared.sentinel.pidfd)
-        self._feed(act.SentinelLost(f"it ended with code {code}"))
+        self._feed(act.SentinelLost(f"the sentinel process exited with code {code}"))
 
     def _perform_on_node(self, action: act.StartNode | act.KillNode | act.TerminateNode) -> None:
         match action:
@@ -363,7 +367,7 @@ class Machine:
 
     @property
     def _prepared(self) -> StartupState:
-        assert self._startup, "the machine was not begun"
+        assert self._startup, "Machine.begin was not called"
         return self._startup
 
     # --- reloads
@@ -376,7 +380,7 @@ class Machine:
         """
         why = needs_restart(self._plan, plan)
         if self._plan_change and not self._plan_change.is_over:
-            why = "the previous change of VIPs or hooks has not ended yet; try again"
+            why = "the previous change of VIPs or hooks is still in progress; try again"
         if why:
             done(why)
             return
@@ -472,7 +476,7 @@ class Machine:
             self._admin.peers = packet.addresses
         if isinstance(packet, ArmExitRelease) and self._prepared.sentinel:
             self._prepared.sentinel.arm_exit_release(packet)
-        assert self._deadline, "the machine was not begun"
+        assert self._deadline, "Machine.begin was not called"
         if isinstance(packet, TickleConnections) and self._deadline.is_settled:
             tcp_reset.tickle(self._plan.held_vips, packet.records)
         if isinstance(packet, AbortConnections) and not self._deadline.is_on:
@@ -492,7 +496,7 @@ class Machine:
     def _send(self, packet: ToNode) -> None:
         if self._node and not self._node.write(pack(packet)):
             self._loop.forget(self._node.fd)
-            self._feed(act.NodeClosed("it does not read its packets"))
+            self._feed(act.NodeClosed("it has stopped reading from its socket"))
 
     # --- VIPs
 

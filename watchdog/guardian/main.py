@@ -104,7 +104,7 @@ class Guardian:
                 return
             for action in self._deadline.step(clock.now(), self._inputs.popleft()):
                 self.machine.perform(action)
-        raise AssertionError("the guardian answers itself without end")
+        raise AssertionError("the guardian is in an infinite feedback loop")
 
     def _install_signals(self) -> int:
         """Route signals to the event loop through a pipe, one byte per signal."""

@@ -71,7 +71,7 @@ def test_one_that_hangs_is_killed_at_its_bound(bench: Bench, relayed: Relayed) -
     text = f"echo $$ >> {pids}\nsh -c 'echo $$ >> {pids}; sleep 60' &\nsleep 60\n"
     start(bench, check("db", hook(bench, "hang", text), timeout_ms=300))
     helper = relayed.next()
-    assert helper.restart("db") == (1, False, "not done within its bound; killed")
+    assert helper.restart("db") == (1, False, "timed out and was killed")
     wait_for("all are dead", lambda: not any(is_alive(pid) for pid in pids_of(pids, 2)))
 
 

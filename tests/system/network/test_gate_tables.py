@@ -107,7 +107,7 @@ def test_changed_tables_are_created_again_closed(stage: Stage, ears: Ears) -> No
         hand.gate.check()
         checked = hand.hear(act.GateChecked)
         assert checked.ok, (change, checked)
-        assert "made anew" in checked.why
+        assert "recreated" in checked.why
         assert stage.nft("list", "ruleset") == whole, change
     ears.heard()
     with Talk(stage):

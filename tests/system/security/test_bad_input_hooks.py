@@ -246,7 +246,7 @@ DE_ESCALATION: Final[dict[str, tuple[Hurt, str]]] = {
     "missing": (Path.unlink, "No such file or directory"),
     "world-writable": (lambda p: p.chmod(0o777), "is writable by others"),
     "fails": (lambda p: put(p, FAIL), "exit code 3"),
-    "hangs": (lambda p: put(p, HANG), "not done at its bound"),
+    "hangs": (lambda p: put(p, HANG), "timed out during teardown"),
     "prints 100 MB": (lambda p: put(p, LOUD + "exit 5\n"), "de_escalation"),
 }
 

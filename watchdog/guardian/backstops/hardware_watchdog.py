@@ -73,7 +73,7 @@ class HardwareWatchdog:
         if problem:
             return f"{self._path} cannot be disarmed: {problem}; it will reset this machine"
         if _attribute(self._path, "nowayout", self._classes) == "1":
-            return f"{self._path} has nowayout: it goes on, and will reset this machine"
+            return f"{self._path} has nowayout: it stays armed, and will reset this machine"
         return ""
 
     def _arm(self) -> str:
@@ -129,7 +129,7 @@ def _sysfs_problem(path: str, timeout_s: int, classes: str) -> str:
     """Check the device's sysfs attributes. Return an error message, or ""."""
     if _attribute(path, "nowayout", classes) == "1":
         return (
-            "has nowayout: once armed it cannot be disarmed, so every orderly step down would "
+            "has nowayout: once armed it cannot be disarmed, so every clean de-escalation would "
             "reset this machine; load its driver with nowayout=0"
         )
     least, most = (_attribute(path, name, classes) for name in ("min_timeout", "max_timeout"))
@@ -206,7 +206,7 @@ def _disarm(fd: int) -> str:
 def _why_not_opened(error: OSError) -> str:
     if error.errno == errno.EBUSY:
         return (
-            "somebody else has it, and a watchdog has one owner; look at RuntimeWatchdogSec= in "
+            "another program has opened it, and only one may; check RuntimeWatchdogSec= in "
             "/etc/systemd/system.conf, at watchdogd and sbd"
         )
     return error.strerror or str(error)

@@ -207,7 +207,7 @@ class SentinelLoop:
             self._log_remaining(why)
         elif not self._is_off:
             self._is_off = True
-            self._log.alarm("sentinel_acted", why="the guardian did not go off in time")
+            self._log.alarm("sentinel_acted", why="the guardian did not de-escalate in time")
 
     def _read(self) -> None:
         """Reload the shared page. On failure keep the last state, whose deadline is earlier."""
@@ -267,7 +267,7 @@ class SentinelLoop:
         left = self._tear_down(0, is_again=False)
         node = self._node
         if node.pid and not processes.end(node.pid, node.start):
-            return left or f"the node process, pid {node.pid}, does not end"
+            return left or f"the node process, pid {node.pid}, does not exit"
         return left
 
     def _send_exit_release(self, node: NodeRecord) -> None:

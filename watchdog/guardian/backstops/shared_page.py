@@ -79,7 +79,7 @@ class SharedRecord:
 
     def write(self, payload: bytes) -> None:
         """Write `payload` over the older of the two slots."""
-        assert len(payload) <= self._size_max, "a payload that has no place"
+        assert len(payload) <= self._size_max, "the payload is too large"
         self._number += 1
         slot = self._slots[self._number % SLOTS]
         # Invalidate the slot first. The header makes it valid again, so it is written last.

@@ -34,8 +34,8 @@ Only hooks that start no services are limited, because a service would inherit t
 OUTPUTS_MAX: Final = 64
 """Maximum number of output pipes that processes left by earlier hooks may keep open."""
 NOT_KEPT: Final = (
-    f"(its output is not kept: what earlier hooks left running still holds {OUTPUTS_MAX} pipes; "
-    "let it log elsewhere)"
+    f"(its output is not kept: processes left by earlier hooks still hold {OUTPUTS_MAX} pipes; "
+    "redirect their output)"
 )
 
 

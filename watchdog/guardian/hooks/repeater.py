@@ -66,7 +66,7 @@ class HookRepeater:
     def _on_exited(self, code: int) -> None:
         is_late = self._kill_at is None
         self._pid, self._kill_at = 0, None
-        detail = "not done within its bound; killed" if is_late else explain(code)
+        detail = "timed out and was killed" if is_late else explain(code)
         self._feed(HookRepeated(ok=code == 0, detail=detail))
         action, self._next = self._next, None
         if action and self.is_settled():

@@ -136,7 +136,7 @@ class RestartRunner:
         if check.when == "escalated" and not self.is_settled():
             return "this node is not escalated, or its escalation hook has not succeeded"
         if self._starter.is_crowded:
-            return "what earlier hooks left running still holds their output: let it log elsewhere"
+            return "processes left by earlier hooks hold too many pipes; redirect their output"
         if check.name in self._running:
             return "it runs already"
         # Lifecheck counts too, but this limit also holds if lifecheck has a bug or was restarted.
@@ -183,7 +183,7 @@ class RestartRunner:
 
     def _on_exited(self, check: str, code: int) -> None:
         running = self._running.pop(check)
-        detail = "not done within its bound; killed" if check in self._timed_out else explain(code)
+        detail = "timed out and was killed" if check in self._timed_out else explain(code)
         self._timed_out.discard(check)
         self._log.info("restart_ended", check=check, detail=detail)
         if self._answer and running.ticket:

@@ -212,7 +212,7 @@ class Gate:
     def _spend(self, job: act.OpenTicket | act.ArmGate) -> None:
         timeout_ms = job.timeout_ns // MS
         if not TIMEOUT_MIN_MS <= timeout_ms <= TIMEOUT_MAX_MS:
-            self._reply(job, f"a timeout of {timeout_ms} ms cannot be had")
+            self._reply(job, f"a timeout of {timeout_ms} ms is out of range")
             return
         if isinstance(job, act.OpenTicket):
             outcome = self._tables.open(job.no, job.round, timeout_ms)

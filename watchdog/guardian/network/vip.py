@@ -445,7 +445,7 @@ def _obstacle(vips: Iterable[VipPlan]) -> str:
             return f"{_title(vip)}: {problem}"
         owner = _owner_of_port(vip)
         if owner:
-            return f"{_title(vip)}: that is a port of {owner}, which takes all that comes in there"
+            return f"{_title(vip)}: that is a port of {owner}, which receives all its traffic"
     return ""
 
 

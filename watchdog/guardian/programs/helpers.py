@@ -182,7 +182,7 @@ class Helper:
             self.supervisor.on_exited(now, START_FAILED)
             return
         self.supervisor.on_started(now)
-        self._problem = "it did not end within a second of SIGTERM"
+        self._problem = "it did not exit within a second of SIGTERM"
         self._reaper.expect(self.pid, self._on_exited)
         self._log.info("helper_started", helper=self.name, pid=self.pid)
 
@@ -318,7 +318,7 @@ class Helper:
         try:
             self._link.send(pack(packet), children.SEND_FLAGS)
         except BlockingIOError:
-            self.kill_for("it does not read its packets")
+            self.kill_for("it has stopped reading from its socket")
         except OSError:
             return  # the helper has exited; SIGCHLD follows
 

@@ -51,7 +51,7 @@ class OrphanKiller:
             self._rescan = Due(clock.now(), RESCAN_NS)
             strays = [pid for pid in self._marked_processes(node) if not _kill_now(pid)]
             left = left or bool(strays)
-        return "hooks: processes that do not end" if left else ""
+        return "hooks: some processes do not exit" if left else ""
 
     def _is_group_left(self) -> bool:
         if not self._group.path:

@@ -138,7 +138,7 @@ def open_exit_tracepoint() -> list[int]:
     """Open one perf event per CPU that reports process exits. Raises OSError."""
     call = SYS_PERF_EVENT_OPEN.get(os.uname().machine)
     if call is None:
-        raise OSError(errno.ENOSYS, "not known for this kind of processor")
+        raise OSError(errno.ENOSYS, "not supported on this CPU architecture")
     attributes = _exit_attributes()
     fds: list[int] = []
     try:

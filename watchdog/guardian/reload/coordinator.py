@@ -145,7 +145,7 @@ class ReloadCoordinator:
             self._spawn(run, [*READER], inherited, lambda code: self._on_read(run, code, results))
         except OSError as error:
             _read_and_close(results)
-            self._refuse(run, f"its reader cannot be started: {error.strerror}")
+            self._refuse(run, f"the reload process cannot be started: {error.strerror}")
             return
         self._limit(run, READ_S)
 
@@ -158,7 +158,7 @@ class ReloadCoordinator:
             self._refuse(run, "the daemon is being stopped")
             return
         if code:
-            self._refuse(run, f"its reader ended with code {code}; see the log of the daemon")
+            self._refuse(run, f"the reload process exited with code {code}; see the daemon's log")
             return
         try:
             run.report = json.loads(report)
@@ -261,11 +261,13 @@ class ReloadCoordinator:
         if run.pid:
             os.kill(run.pid, signal.SIGKILL)
         if not run.is_taken:
-            self._refuse(run, f"it was not read within {READ_S} s; look at its disk and the load")
+            self._refuse(
+                run, f"it was not read within {READ_S} s; check its disk and the system load"
+            )
             return
         for name in self._behind():
             why = f"the {name} process has not confirmed the new plan within {DELIVER_S} s"
-            self._warn(run, why if name == NODE else f"{why}; it starts anew")
+            self._warn(run, why if name == NODE else f"{why}; it is restarted")
             self._target.replace_helper(name, why)
         self._end(run)
 

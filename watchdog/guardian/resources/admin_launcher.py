@@ -107,7 +107,7 @@ class AdminLauncher:
             return "the configuration does not allow it"
         if wanted.node and wanted.node not in self._addresses():
             return f"no other node with a server is called {wanted.node}"
-        return f"the order {self._running} is still being carried out" if self._running else ""
+        return f"the command {self._running} is still running" if self._running else ""
 
     def _addresses(self) -> dict[str, str]:
         """Map valid node names to addresses. A node that joined later is named by its address."""

@@ -48,7 +48,7 @@ class PostgresTerminator:
                 return error.strerror or str(error)
             text = server.text
             if not text:
-                return f"its paths are too long, or have odd characters: {server.directory!r}"
+                return f"its paths are too long, or not printable: {server.directory!r}"
             self._killers[text] = ProcessKiller(server)
         for other in self._killers.keys() - {text, self._killing}:
             self._forget(other)

@@ -154,7 +154,7 @@ class ClaimState:
             self._kill_ticket += 1
             self.out.append(act.KillHooks(self._kill_ticket))
             self._is_hook_killed = True
-            self._report_hook_result(ok=False, detail="not done within its bound; killed")
+            self._report_hook_result(ok=False, detail="timed out and was killed")
         if self._teardown:
             self._poll_teardown(self._teardown)
         self.out += self._reconciler.poll(
@@ -179,7 +179,7 @@ class ClaimState:
             assert durable.dirty or not self.policy.has_de_escalation
         if self.phase is not ClaimPhase.ON:
             assert self._hook_by is None, "an escalation hook may run only while on"
-            assert not self._reconciler.is_announcing, "announcing what is off"
+            assert not self._reconciler.is_announcing, "announcing VIPs without holding them"
 
     # --- commands
 
@@ -212,7 +212,7 @@ class ClaimState:
         claim = Claim(*packet, soft_ns=policy.soft_ns, hard_ns=policy.hard_ns)
         problem = self._problem(claim)
         if policy.has_server and not self._server:
-            problem = problem or "the keeper has named no primary"
+            problem = problem or "no PostgreSQL server is registered with the guardian"
         if problem:
             self._refuse(problem)
             return
@@ -229,7 +229,7 @@ class ClaimState:
             case ClaimPhase.OFF:
                 self.out.append(act.SendToNode(Off(self.n)))
             case ClaimPhase.OFF_FAILED:
-                assert self._teardown, "failed without going"
+                assert self._teardown, "OFF_FAILED without a teardown"
                 self.out.append(act.SendToNode(OffFailed(self.n, self._teardown.remaining)))
             case _:
                 self.relinquish(why, is_asked=True)
@@ -408,7 +408,7 @@ class ClaimState:
             self._activate()
 
     def _activate(self) -> None:
-        assert self._claim, "going on without a claim"
+        assert self._claim, "escalating without a claim"
         problem = self.backstops.problem(self._claim, self._now)
         if problem:
             self._refuse(problem)

@@ -288,7 +288,7 @@ class Deadline:
         if not self._supervisor.is_alive or self._supervisor.is_ignored:
             return
         if isinstance(packet, NodeUp) == self._supervisor.is_up:
-            self._force_kill("the first packet, and only the first, is NodeUp")
+            self._force_kill("protocol error: NodeUp is missing or repeated")
             return
         match packet:
             case NodeUp():
@@ -316,7 +316,7 @@ class Deadline:
 
     def _handle_command(self, packet: Command) -> None:
         if packet.n <= self._claims.n:
-            self._force_kill("the numbers of commands only rise")
+            self._force_kill("protocol error: a command number did not increase")
             return
         self._claims.n = packet.n
         match packet:
@@ -347,7 +347,7 @@ class Deadline:
 
     def _ask(self, what: str, rid: int) -> bool:
         if len(self._asked) >= ASKED_MAX:
-            self._force_kill("too many questions at once")
+            self._force_kill("protocol error: too many pending requests")
             return False
         self._asked.add((what, rid))
         return True

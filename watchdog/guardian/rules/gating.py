@@ -133,7 +133,7 @@ class GateState:
         self, answer: act.TicketOpened, now: Instant, claim: Claim | None
     ) -> list[act.Action]:
         """Open the round. If the kernel refused its ticket, it is sent but cannot arm the gate."""
-        assert self._asked, "a ticket that was not requested"
+        assert self._asked, "a reply for a ticket that was not requested"
         counts = self._asked.popleft() and answer.ok
         if self._again and self._again[:2] == (answer.no, answer.round):
             is_current = claim and (claim.no, claim.round) == self._again[:2]

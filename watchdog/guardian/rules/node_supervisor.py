@@ -136,7 +136,9 @@ class NodeSupervisor:
         if self._releases_pending and not is_exit_release_allowed:
             self._releases_pending.clear()
             return [
-                WriteLog("will_withheld", "the de-escalation failed; voters wait out their promise")
+                WriteLog(
+                    "will_withheld", "de-escalation failed; peers wait for the lease to expire"
+                )
             ]
         for exit_release in self._releases_pending:
             self._releases_due.extend(
@@ -171,5 +173,5 @@ class NodeSupervisor:
         if is_off and not self._releases_due:
             return [self._exit]
         if self._exit_by and self._exit_by.is_past(now):
-            return [ExitGuardian(1, "could not confirm that everything is off")]
+            return [ExitGuardian(1, "could not confirm the teardown of VIPs and resources")]
         return []

@@ -23,7 +23,7 @@ class PlanTransitionStep(Enum):
     """The steps of a plan change. Each value tells the operator what that step waits for."""
 
     COVERING = "the data directory, the user database or nf_tables"
-    WAITING = "this node to finish taking or giving up the VIPs"
+    WAITING = "this node to finish acquiring or releasing the VIPs"
     PROBING = "the probe of the added VIPs"
     ARMING = "the next lease of the kernel gate"
     SWITCHING = "the interfaces"

@@ -133,13 +133,13 @@ class Claim:
     def problem(self, now: Instant, policy: Policy) -> str:
         """Return why the claim's timing is unacceptable now, or ""."""
         if elapsed_lo(now, self.s) < 0:
-            return "the round was sent in the future"
+            return "the lease starts in the future"
         if elapsed_hi(now, self.s) >= self.soft_ns:
             return "the lease is over"
         tail = policy.deesc_ns + policy.drop_ns
         tail = max(tail, policy.ticket_ns if policy.has_gate else 0)
         late = self.hard_ns < self.soft_ns + tail + policy.slack_ns
-        return "hard leaves no time to go off" if late else ""
+        return "the lease timing leaves no time for teardown" if late else ""
 
     @property
     def lifetime_s(self) -> int:

@@ -109,7 +109,7 @@ class Teardown:
         if self.are_services_left:
             parts.append("services: not all have stopped")
         if self.server:
-            parts.append("database server: it does not end")
+            parts.append("database server: it does not exit")
         parts.append("" if self._step is TeardownStep.DONE else f"hooks: {self._step.value}")
         return "; ".join(part for part in parts if part)
 
@@ -176,7 +176,7 @@ class Teardown:
         is_early = self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.DE_ESCALATION)
         if is_early and self._hook_by.is_past(now):
             if self.is_hook_owed:
-                self.hook_error = "not done at its bound"
+                self.hook_error = "timed out during teardown"
             actions += self._kill_rest()
         if not self._retry.is_past(now):
             return actions

@@ -163,5 +163,5 @@ class VipReconciler:
     @staticmethod
     def remove_strays(present: int) -> list[act.Action]:
         """Remove VIPs that were found on a node without the lease, and raise an alarm."""
-        text = f"{present} of the VIPs were here although this node is off; removed"
+        text = f"{present} of the VIPs were present without a lease, and were removed"
         return [act.RaiseAlarm("vip_was_left", text), act.RemoveVips()]

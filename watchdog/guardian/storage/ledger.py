@@ -62,7 +62,7 @@ class LedgerFile:
         if loaded.fault is slot_format.SlotDamage.FOREIGN:
             raise LedgerError(
                 f"{self.path}: {loaded.detail}; this node is {self._node}: give it its own "
-                f"cluster.data_dir, or remove the file if that node is gone for good"
+                f"cluster.data_dir, or remove the file if that node no longer exists"
             )
         if loaded.payload is not None and len(loaded.payload) != _RECORD.size:
             raise LedgerError(
@@ -74,7 +74,7 @@ class LedgerFile:
             # The newest record may be the damaged one. So the epoch is only a lower bound, and the
             # de-escalation hook may still have to run.
             epoch = _unpack(loaded.payload).last_epoch if loaded.payload else 0
-            note = f"{self.path} is damaged ({loaded.detail}); it is written anew"
+            note = f"{self.path} is damaged ({loaded.detail}); it will be rewritten"
             return LedgerRecord(epoch, dirty=True), note
         return (_unpack(loaded.payload) if loaded.payload else LedgerRecord(0, dirty=False)), ""
 
@@ -182,12 +182,14 @@ def _distrust_reason(status: os.stat_result) -> str:
         return "it is no regular file; move it away"
     if status.st_uid != os.geteuid():
         owner, mine = status.st_uid, os.geteuid()
-        return f"it belongs to uid {owner}, not to {mine}; chown it back if you know why"
+        return f"it belongs to uid {owner}, not to {mine}; verify the file, then chown it back"
     if status.st_mode & 0o022:
         mode = stat.S_IMODE(status.st_mode)
         return f"its mode {mode:04o} lets others change it; chmod 600 it, if it is what you expect"
     if status.st_nlink != 1:
-        return f"it has {status.st_nlink} names, so it may be some other file too; remove this one"
+        return (
+            f"it has {status.st_nlink} hard links, so it may alias another file; remove this link"
+        )
     return ""
 
 

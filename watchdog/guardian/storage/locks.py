@@ -209,7 +209,7 @@ def _wait_for(fd: int, path: str, note: run_record.RunRecord | None) -> list[int
     os.close(fd)
     raise LockedError(
         f"a node process of an earlier quorumdog still runs and holds {path}; "
-        f"find it with `fuser {path}` and end it"
+        f"find it with `fuser {path}` and kill it"
     )
 
 

@@ -131,7 +131,7 @@ class GateTables:
             remade = self._remake("its table is gone")
             if remade.why:
                 return remade
-            return GateResult("the gate had gone, and the ticket with it", remade.remade)
+            return GateResult("the gate's tables had been deleted", remade.remade)
         except OSError as error:
             return GateResult(_text_of(error))
         return GateResult(self._prove())
@@ -191,8 +191,8 @@ class GateTables:
             self.make()
         except OSError as error:
             self._created = ()
-            return GateResult(f"{why}, and it cannot be made anew: {error.strerror}", is_lost=True)
-        return GateResult("", f"{why}; it was made anew, closed")
+            return GateResult(f"{why}, and it cannot be recreated: {error.strerror}", is_lost=True)
+        return GateResult("", f"{why}; it was recreated, closed")
 
     def _open_again(self, remade: str) -> GateResult:
         try:

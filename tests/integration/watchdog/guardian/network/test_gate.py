@@ -73,7 +73,7 @@ def test_a_timeout_that_cannot_be_had_is_refused(made: Gate, timeout_ns: int) ->
     made.arm(1, 2, timeout_ns)
     found = {type(answer): answer for answer in answers(made, 2)}
     for kind in (act.TicketOpened, act.GateArmed):
-        assert "cannot be had" in found[kind].why  # type: ignore[union-attr]
+        assert "out of range" in found[kind].why  # type: ignore[union-attr]
 
 
 class Stuck:

@@ -87,7 +87,7 @@ def test_an_impossible_size_is_not_followed() -> None:
 
 def test_a_payload_too_long_is_our_own_fault() -> None:
     """It would overwrite the other slot."""
-    with pytest.raises(AssertionError, match="no place"):
+    with pytest.raises(AssertionError, match="too large"):
         _record()[1].write(b"x" * (SIZE + 1))
 
 

@@ -76,7 +76,7 @@ def test_a_plan_whose_hard_bound_leaves_no_time_to_go_off_holds_nothing() -> Non
     rig.open()
     got = rig.escalate()
     assert told(got) == [Off(1)]
-    assert "no time to go off" in only(act.WriteLog, got)[0].text
+    assert "no time for teardown" in only(act.WriteLog, got)[0].text
 
 
 def test_an_epoch_belongs_to_one_tenure() -> None:

@@ -48,7 +48,7 @@ def test_a_server_that_does_not_end_is_killed_again_and_no_release_follows() -> 
     rig.deescalate()
     got = rig.wait(1800)
     assert len(only(act.KillServer, got)) >= 20
-    assert told(got) == [OffFailed(2, "database server: it does not end")]
+    assert told(got) == [OffFailed(2, "database server: it does not exit")]
     assert rig.deadline.phase is ClaimPhase.OFF_FAILED
 
 
@@ -72,7 +72,7 @@ def test_a_claim_without_a_named_primary_is_refused() -> None:
     rig.open()
     got = rig.escalate()
     assert told(got) == [Off(1)]
-    assert only(act.WriteLog, got)[0].text == "the keeper has named no primary"
+    assert only(act.WriteLog, got)[0].text == "no PostgreSQL server is registered with the guardian"
 
 
 def test_the_server_is_stored_before_the_vips_are_added_and_after_its_restart() -> None:

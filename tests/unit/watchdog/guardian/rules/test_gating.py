@@ -210,8 +210,8 @@ def test_refusals_are_logged_only_when_the_gate_runs_low() -> None:
 def test_a_gate_that_was_gone_is_an_alarm() -> None:
     """Another program has deleted the rules of this machine."""
     rig = gated().on()
-    made = rig.feed(act.GateChecked(True, "flushed; made anew"))
-    assert only(act.RaiseAlarm, made) == [act.RaiseAlarm("gate_was_gone", "flushed; made anew")]
+    made = rig.feed(act.GateChecked(True, "flushed; recreated"))
+    assert only(act.RaiseAlarm, made) == [act.RaiseAlarm("gate_was_gone", "flushed; recreated")]
     assert rig.deadline.phase is ClaimPhase.ON
 
 
@@ -329,7 +329,7 @@ def test_a_gate_that_was_created_again_is_armed_at_once() -> None:
     """After a reload of the firewall, clients must not wait for the next round."""
     rig = renewed()
     rig.wait(100)
-    made = rig.feed(act.GateChecked(True, "flushed; made anew"))
+    made = rig.feed(act.GateChecked(True, "flushed; recreated"))
     assert asked_for(made) == [act.OpenTicket, act.ArmGate]
     (armed,) = only(act.ArmGate, made)
     assert armed.timeout_ns == (SOFT_MS - 100) * MS
@@ -339,7 +339,7 @@ def test_a_lease_is_not_asked_for_again_once_a_newer_round_has_moved_the_claim()
     """The newer round has armed the gate with its own ticket, and for longer."""
     rig = gated().on()
     rig.silent = {act.OpenTicket}
-    rig.feed(act.GateChecked(True, "flushed; made anew"))
+    rig.feed(act.GateChecked(True, "flushed; recreated"))
     rig.silent = set()
     rig.wait(200)
     rig.open()
@@ -350,7 +350,7 @@ def test_a_lease_is_not_asked_for_again_once_a_newer_round_has_moved_the_claim()
 def test_a_standby_whose_gate_was_created_again_arms_nothing() -> None:
     """There is no claim."""
     rig = gated()
-    assert asked_for(rig.feed(act.GateChecked(True, "flushed; made anew"))) == []
+    assert asked_for(rig.feed(act.GateChecked(True, "flushed; recreated"))) == []
 
 
 # --- which rounds were opened

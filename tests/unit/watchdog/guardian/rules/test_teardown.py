@@ -60,7 +60,7 @@ def test_a_hook_that_is_not_done_at_its_bound_is_killed_and_has_failed() -> None
     assert only(act.StartHook, got)[0].bound_ns == 500_000_000
     got = rig.wait(510)
     assert names(got) == ["KillHooks"]
-    assert told(got) == [OffFailed(2, "not done at its bound"), Off(2)]
+    assert told(got) == [OffFailed(2, "timed out during teardown"), Off(2)]
 
 
 def test_a_hook_that_fails_is_reported_and_runs_again_at_the_next_start() -> None:

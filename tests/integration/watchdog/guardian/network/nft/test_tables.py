@@ -212,7 +212,7 @@ def test_an_interface_that_came_back_between_two_looks_has_another_number(
     """Its chains may have been deleted with it, which does not change the generation."""
     link("del v0")
     add_wire()
-    assert wired.check().remade == "interface v0 has gone and come back; it was made anew, closed"
+    assert wired.check().remade == "interface v0 has gone and come back; it was recreated, closed"
     assert "timeout 600s" not in nft("list ruleset")
     assert wired.check() == tables.GateResult("")
 
@@ -274,7 +274,7 @@ def test_the_error_for_tables_that_cannot_be_created_names_the_reason(kernel: Nf
     too_long = "x" * 300
     found._table = too_long
     outcome = found.check()
-    assert "cannot be made anew" in outcome.why
+    assert "cannot be recreated" in outcome.why
     assert "inet table" in outcome.why
     assert found.check().why
     found._table, found._families = NAME, families
