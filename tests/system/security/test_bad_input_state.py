@@ -119,7 +119,11 @@ REFUSED: Final[dict[str, tuple[str, Plant, tuple[str, ...]]]] = {
         ("is a directory", "move it away"),
     ),
     "ledger link": ("guardian.ledger", lambda p, _: link(p), ("symbolic link", "remove the link")),
-    "ledger name": ("guardian.ledger", lambda p, _: hard_link(p), ("2 names", "remove this link")),
+    "ledger name": (
+        "guardian.ledger",
+        lambda p, _: hard_link(p),
+        ("2 hard links", "remove this link"),
+    ),
     "ledger writable": (
         "guardian.ledger",
         lambda p, _: sized(p, 0o666),

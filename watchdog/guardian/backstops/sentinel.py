@@ -102,7 +102,7 @@ def _wait_until_ready(readable: int) -> str:
 
 
 class Sentinel:
-    """The guardian's handle on the sentinel process. Only `stop` blocks."""
+    """The guardian's handle on the sentinel process. Only `end` blocks."""
 
     def __init__(self, pid: int, page: SharedPage, wake: int) -> None:
         self.pid = pid

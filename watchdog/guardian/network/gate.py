@@ -94,7 +94,7 @@ def clear(tag: str) -> str:
 class Gate:
     """The kernel gate and its worker thread. `fd` is readable when replies are waiting.
 
-    The gate starts closed. Only the constructor, which may raise OSError, and `destroy` block.
+    The gate starts closed. Only the constructor, which may raise OSError, and `end` block.
     """
 
     def __init__(self, vips: tuple[VipPlan, ...], tag: str, scheduling_class: str) -> None:

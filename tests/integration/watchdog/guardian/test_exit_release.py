@@ -1,4 +1,4 @@
-"""Wills are sent unchanged to every address, and an error does not stop the others."""
+"""Exit releases are sent unchanged to every peer, even if one send fails."""
 
 import socket
 

@@ -62,7 +62,7 @@ def test_a_descriptor_that_was_forgotten_meanwhile_is_not_called() -> None:
             os.close(fd)
 
 
-# --- Wakes
+# --- WakeupTimer
 
 
 def turn_until(loop: EventLoop, fact: object) -> None:
@@ -73,8 +73,7 @@ def turn_until(loop: EventLoop, fact: object) -> None:
     assert fact
 
 
-def test_it_looks_when_the_earliest_is_due() -> None:
-    """Not before."""
+def test_the_callback_runs_at_the_earliest_deadline_and_not_before() -> None:
     loop = EventLoop()
     due = Due(clock.now(), 20 * MS)
     seen: list[bool] = []

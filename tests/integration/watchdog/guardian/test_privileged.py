@@ -71,7 +71,7 @@ def become(
 
 
 def test_lifecheck_gets_its_plan_and_no_key() -> None:
-    """It runs programs of users, and with the authkey it could seal a will."""
+    """Lifecheck runs user programs, and with the authkey it could forge an exit release."""
     code, out, _ = become(plan())
     assert code == 0
     assert out.startswith("['--plan-fd', '3'] gone")

@@ -31,8 +31,7 @@ def run(wanted: str) -> list[str]:
     return done.stdout.splitlines() or done.stderr.splitlines()
 
 
-def test_normal_changes_nothing() -> None:
-    """Every user may use it."""
+def test_the_normal_class_changes_nothing() -> None:
     nice = os.getpriority(os.PRIO_PROCESS, 0)
     assert run("normal") == [f"0 {nice}", "given", f"0 {nice}", f"{nice}"]
 
@@ -62,7 +61,7 @@ def test_a_node_starts_as_an_ordinary_process_and_then_all_its_threads_get_the_c
         assert [*map(os.sched_getscheduler, threads)] == [os.SCHED_RR] * 2
 
 
-def test_without_the_capability_the_class_of_the_node_is_not_put_off() -> None:
+def test_without_the_capability_the_class_of_the_node_is_not_deferred() -> None:
     """LimitRTPRIO alone permits nothing for a process of another user."""
     drop = ["setpriv", "--bounding-set=-sys_nice"] if os.geteuid() == 0 else []
     code = "from watchdog.guardian.scheduling import *; print(apply_to_starting_node(0, 'rt'))"
@@ -84,7 +83,7 @@ def test_a_class_that_is_not_permitted_is_refused_with_remedies() -> None:
 
 
 @pytest.mark.root
-def test_niceness_counts_beside_other_sessions_and_a_terminals_is_left_alone() -> None:
+def test_niceness_applies_to_the_session_unless_it_is_a_terminals() -> None:
     """Some kernels give each session the same share, whatever the niceness of its processes."""
     group = Path("/proc/self/autogroup")
     if not group.exists():

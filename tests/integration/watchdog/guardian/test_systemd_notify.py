@@ -49,7 +49,7 @@ def test_abstract_addresses_work_too() -> None:
 
 
 def test_without_a_manager_nothing_happens(tmp_path: Path) -> None:
-    """The daemon was started by hand, or the manager has gone."""
+    """The daemon was started manually, or the service manager has exited."""
     SystemdNotifier({}).send("READY=1")
     SystemdNotifier({"NOTIFY_SOCKET": str(tmp_path / "gone")}).send("READY=1")
     assert not SystemdNotifier({"WATCHDOG_USEC": "3000000"}).wants_pings

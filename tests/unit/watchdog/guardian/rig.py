@@ -1,4 +1,4 @@
-"""Rig: runs the deadline against a simulated machine, whose answers a test can change."""
+"""Rig: runs `Deadline` against a simulated machine whose replies a test can change."""
 
 from collections.abc import Iterable
 from typing import TypeVar
@@ -27,7 +27,7 @@ A = TypeVar("A")
 
 
 def policy(**changes: bool | int) -> Policy:
-    """A policy with everything. Times in ms: deesc 500, drop 100, slack 100."""
+    """Return a policy with all features. Times in ms: deesc 500, drop 100, slack 100."""
     facts: dict[str, bool | int] = {
         "soft_ns": SOFT_MS * MS, "hard_ns": HARD_MS * MS,
         "has_vips": True, "has_escalation": True, "has_de_escalation": True,
@@ -42,9 +42,9 @@ VIP_ONLY = {"has_escalation": False, "has_de_escalation": False, "deesc_ns": 0}
 
 
 class Rig:
-    """Times are in ms. `seen` has every action.
+    """A `Deadline` on a simulated machine that replies immediately. Times are in ms.
 
-    Actions are answered at once, unless a test changes that.
+    `seen` collects every action.
     """
 
     def __init__(
@@ -135,7 +135,7 @@ class Rig:
     # --- the node process
 
     def start(self) -> "Rig":
-        """Start the guardian, and a node process that has sent NodeUp and its will."""
+        """Start the guardian, and a node process that has sent NodeUp and its exit release."""
         self.feed(act.GuardianStarted())
         self.say(NodeUp(INC))
         self.say(WILL)
@@ -167,7 +167,7 @@ class Rig:
         return self.say(Extend(self.n, no, epoch, k.get("round", self.round), s))
 
     def deescalate(self, why: str = "resigned") -> list[act.Action]:
-        """Ask to go off."""
+        """Send Deescalate."""
         self.n += 1
         return self.say(Deescalate(self.n, why))
 
@@ -179,7 +179,7 @@ class Rig:
         return self
 
 
-class Said(list[ToNode]):
+class TypedPackets(list[ToNode]):
     """Packets that compare by type too. As bare tuples, Off(1) and Escalated(1) are equal."""
 
     def __eq__(self, other: object) -> bool:
@@ -191,10 +191,10 @@ class Said(list[ToNode]):
     __hash__ = None
 
 
-def told(actions: Iterable[act.Action]) -> Said:
-    """The packets to the node process among some actions, except repeated alarms (see `warned`)."""
+def sent(actions: Iterable[act.Action]) -> TypedPackets:
+    """Return the packets sent to the node process, except alarms (see `warned`)."""
     packets = (action.packet for action in actions if isinstance(action, act.SendToNode))
-    return Said(packet for packet in packets if not isinstance(packet, Warned))
+    return TypedPackets(packet for packet in packets if not isinstance(packet, Warned))
 
 
 def warned(actions: Iterable[act.Action]) -> list[str]:

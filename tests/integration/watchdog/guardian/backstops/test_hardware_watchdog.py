@@ -15,7 +15,7 @@ from watchdog.guardian.backstops.hardware_watchdog import HardwareWatchdog, tria
 
 
 def test_nothing_is_opened_before_the_first_pet() -> None:
-    """Opening arms it, and a node that is off must not be reset."""
+    """Opening arms the device, and a node without the lease must not be reset."""
     with device() as made:
         dog = HardwareWatchdog(made.path, 2)
         assert not dog.is_armed
@@ -24,8 +24,8 @@ def test_nothing_is_opened_before_the_first_pet() -> None:
         assert made.told() == b""
 
 
-def test_the_first_pet_arms_with_the_timeout_of_the_file() -> None:
-    """The driver's default is a minute. Until then another node would be on for long."""
+def test_the_first_pet_arms_the_device_with_the_configured_timeout() -> None:
+    """The driver's default of a minute would outlast the lease."""
     with device() as made:
         dog = HardwareWatchdog(made.path, 2)
         assert dog.pet() == ""
@@ -36,8 +36,7 @@ def test_the_first_pet_arms_with_the_timeout_of_the_file() -> None:
         dog.close()
 
 
-def test_it_is_closed_with_the_magic_character_and_may_be_armed_again() -> None:
-    """The machine goes on, and the next escalation is protected again."""
+def test_the_device_is_disarmed_by_magic_close_and_can_be_armed_again() -> None:
     with device() as made:
         dog = HardwareWatchdog(made.path, 2)
         dog.pet()
@@ -50,7 +49,7 @@ def test_it_is_closed_with_the_magic_character_and_may_be_armed_again() -> None:
         assert made.told() == b"\0V"
 
 
-def test_no_child_inherits_it() -> None:
+def test_no_child_inherits_the_device() -> None:
     """If a hook held it open, closing it would not disarm it."""
     with device() as made:
         dog = HardwareWatchdog(made.path, 2)
@@ -70,7 +69,7 @@ def test_no_child_inherits_it() -> None:
         (1, 60, 0x8080, "has no magic close: were the guardian killed"),
     ],
 )
-def test_a_device_that_cannot_do_it_is_refused_and_disarmed(
+def test_an_unsuitable_device_is_refused_and_disarmed(
     least_s: int, most_s: int, options: int, sentence: str
 ) -> None:
     """A reset after `hard` would be too late, and one without need would be harmful."""
@@ -102,7 +101,7 @@ def test_a_device_that_is_no_watchdog_is_refused() -> None:
         )
 
 
-def test_a_device_that_is_not_there_is_a_fault_and_asked_again(tmp_path: Path) -> None:
+def test_a_missing_device_is_an_error_and_is_retried(tmp_path: Path) -> None:
     """Its driver may be loaded later. A pet never raises."""
     dog = HardwareWatchdog(str(tmp_path / "watchdog"), 2)
     assert "cannot be opened: No such file" in dog.pet()

@@ -15,8 +15,8 @@ def test_sysrq_asks_for_the_reset_and_for_nothing_else(tmp_path: Path) -> None:
     assert trigger.read_bytes() == b"b"
 
 
-def test_a_reset_that_cannot_be_asked_for_is_a_fault(tmp_path: Path) -> None:
-    """It must not raise, because the attempts to go off continue."""
+def test_a_failed_reset_returns_an_error(tmp_path: Path) -> None:
+    """It must not raise, because teardown is still being retried."""
     fault = fence("sysrq", str(tmp_path / "none"))
     assert fault == f"{tmp_path}/none: No such file or directory"
 
@@ -29,7 +29,7 @@ def test_for_a_reset_by_the_watchdog_nothing_is_written(tmp_path: Path) -> None:
     assert trigger.read_bytes() == b""
 
 
-def test_an_unknown_way_is_our_own_fault() -> None:
+def test_an_unknown_method_is_an_assertion_error() -> None:
     """The value `off` is handled by the caller."""
     with pytest.raises(AssertionError):
         fence("off")

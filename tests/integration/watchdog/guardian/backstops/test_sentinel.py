@@ -1,4 +1,4 @@
-"""The sentinel of a guardian that is killed, stopped or well, in a network of its own."""
+"""The sentinel of a killed, stopped or healthy guardian, in a private network namespace."""
 
 import contextlib
 import os
@@ -95,7 +95,7 @@ def test_a_killed_guardian_leaves_no_vip(well: Stage) -> None:
     assert well.logged("event=sentinel_acted")
 
 
-def test_also_when_nothing_was_watched(well: Stage) -> None:
+def test_vips_are_also_removed_if_no_lease_was_watched(well: Stage) -> None:
     """Removing what should not be there does no harm."""
     well.order("add")
     well.signal(signal.SIGKILL)
@@ -112,7 +112,9 @@ def test_a_write_torn_by_the_kill_changes_nothing(well: Stage) -> None:
     assert well.vips == 0
 
 
-def test_it_holds_the_node_lock_until_it_is_done_and_the_other_never(well: Stage) -> None:
+def test_the_sentinel_holds_the_node_lock_until_done_and_never_the_guardian_lock(
+    well: Stage,
+) -> None:
     """The next guardian must not start while the sentinel still acts."""
     held = {fd.readlink() for fd in Path(f"/proc/{well.pid}/fd").iterdir()}
     assert well.folder / locks.NODE_LOCK in held
@@ -137,8 +139,7 @@ def test_a_stopped_sentinel_of_a_dead_guardian_is_killed_by_the_successor(well: 
     assert killed == [well.pid]
 
 
-def test_a_node_process_that_lives_on_is_killed(well: Stage) -> None:
-    """Before its will is sent."""
+def test_a_surviving_node_process_is_killed_before_its_exit_release_is_sent(well: Stage) -> None:
     pid = well.order("spawn", *SLEEPER)
     well.order("node", pid)
     well.signal(signal.SIGKILL)
@@ -163,7 +164,7 @@ def test_a_stopped_guardian_leaves_no_vip_beyond_hard(well: Stage) -> None:
     assert is_alive(well.guardian.pid)
 
 
-def test_the_end_moves_with_the_tenure(well: Stage) -> None:
+def test_the_deadline_follows_lease_renewals(well: Stage) -> None:
     """Renewals do not wake the sentinel, and the newest one counts."""
     hard_ms = 3000
     well.go_on(hard_ms)
@@ -175,8 +176,7 @@ def test_the_end_moves_with_the_tenure(well: Stage) -> None:
     wait_for("off", lambda: well.vips == 0)
 
 
-def test_a_tenure_that_is_over_at_once_is_ended_at_once(well: Stage) -> None:
-    """Its round was sent too long ago."""
+def test_a_lease_that_has_already_expired_is_torn_down_immediately(well: Stage) -> None:
     well.order("add")
     well.order("watch", 10_000, HARD_MS)
     wait_for("off", lambda: well.vips == 0)
@@ -238,7 +238,7 @@ def test_processes_of_hooks_are_found_without_their_parents(hooked: Stage, numbe
     wait_for("off", lambda: hooked.vips == 0)
 
 
-def test_strangers_are_spared(hooked: Stage) -> None:
+def test_unrelated_processes_are_spared(hooked: Stage) -> None:
     """Processes that the guardian has not started have no mark, whatever their name is."""
     with stage(_folder(hooked, "other"), escalation=True) as other:
         pid = other.order("spawn", *SLEEPER)
@@ -254,11 +254,10 @@ def _folder(made: Stage, name: str) -> Path:
     return folder
 
 
-# --- the will
+# --- the exit release
 
 
-def test_the_will_is_sent_as_armed_when_the_guardian_is_dead(well: Stage) -> None:
-    """Three copies, when everything is off."""
+def test_the_exit_release_is_sent_three_times_after_the_guardian_dies(well: Stage) -> None:
     listener = _listener(well)
     pid = well.order("spawn", *SLEEPER)
     well.order("node", pid)
@@ -271,7 +270,7 @@ def test_the_will_is_sent_as_armed_when_the_guardian_is_dead(well: Stage) -> Non
     listener.close()
 
 
-def test_the_will_of_a_node_that_was_waited_for_is_sent_too(well: Stage) -> None:
+def test_the_exit_release_of_a_reaped_node_process_is_sent_too(well: Stage) -> None:
     """The guardian died before it could send it, and there is no newer node process."""
     listener = _listener(well)
     well.order("node", well.order("spawn", *SLEEPER))
@@ -283,8 +282,7 @@ def test_the_will_of_a_node_that_was_waited_for_is_sent_too(well: Stage) -> None
     listener.close()
 
 
-def test_the_will_of_one_node_is_not_the_next_ones(well: Stage) -> None:
-    """The next node process is alive, and has not sent its own will yet."""
+def test_a_new_node_process_does_not_inherit_the_previous_exit_release(well: Stage) -> None:
     listener = _listener(well)
     for _ in range(2):
         well.order("node", well.order("spawn", *SLEEPER))
@@ -296,7 +294,7 @@ def test_the_will_of_one_node_is_not_the_next_ones(well: Stage) -> None:
     listener.close()
 
 
-def test_a_stopped_guardian_has_no_will_sent(well: Stage) -> None:
+def test_no_exit_release_is_sent_for_a_stopped_guardian(well: Stage) -> None:
     """Its node process may be alive, and the guardian may continue."""
     listener = _listener(well)
     well.order("node", well.order("spawn", *SLEEPER))
@@ -310,10 +308,10 @@ def test_a_stopped_guardian_has_no_will_sent(well: Stage) -> None:
 
 
 @pytest.mark.parametrize("is_on", [True, False])
-def test_no_will_is_sent_when_a_de_escalation_hook_should_have_run(
+def test_no_exit_release_is_sent_while_a_de_escalation_hook_is_pending(
     owing: Stage, *, is_on: bool
 ) -> None:
-    """What it would have ended may run elsewhere. A node that was never on owes no hook."""
+    """What the hook stops may run on another host. A node that never escalated needs no hook."""
     listener = _listener(owing)
     owing.order("node", owing.order("spawn", *SLEEPER))
     owing.order("will", "maybe", listener.getsockname()[1])
@@ -327,25 +325,24 @@ def test_no_will_is_sent_when_a_de_escalation_hook_should_have_run(
     listener.close()
 
 
-# --- its own end
+# --- stopping the sentinel
 
 
-def test_an_orderly_end_touches_nothing(well: Stage) -> None:
-    """The VIP stays."""
+def test_a_clean_stop_of_the_sentinel_leaves_the_vip_alone(well: Stage) -> None:
     well.go_on(LONG_MS)
     well.order("end")
     assert not is_alive(well.pid)
     assert well.vips == len(VIPS)
 
 
-def test_a_stopped_sentinel_is_ended_as_well(well: Stage) -> None:
+def test_a_frozen_sentinel_can_be_stopped(well: Stage) -> None:
     """The stop of the daemon must not wait for it."""
     os.kill(well.pid, signal.SIGSTOP)
     well.order("end")
     assert not is_alive(well.pid)
 
 
-def test_signals_of_a_service_manager_do_not_end_it(well: Stage) -> None:
+def test_the_sentinel_ignores_signals_of_the_service_manager(well: Stage) -> None:
     """At a stop every process of the unit gets a signal.
 
     The sentinel must first finish its work.
@@ -358,7 +355,9 @@ def test_signals_of_a_service_manager_do_not_end_it(well: Stage) -> None:
     assert os.getsid(well.pid) == well.pid
 
 
-def test_it_runs_above_the_guardian_when_the_class_is_real_time(tmp_path: Path, root: None) -> None:
+def test_a_real_time_sentinel_has_a_higher_priority_than_the_guardian(
+    tmp_path: Path, root: None
+) -> None:
     """Its memory is locked, too."""
     with stage(tmp_path, scheduling="rt") as made:
         assert os.sched_getscheduler(made.pid) == os.SCHED_RR

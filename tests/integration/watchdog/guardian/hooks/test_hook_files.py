@@ -16,8 +16,8 @@ def make(folder: Path, mode: int = 0o755) -> Path:
     return file
 
 
-def judge(path: Path | str) -> str:
-    """Why the hook is refused. Trusted users are root and our own."""
+def refusal_of(path: Path | str) -> str:
+    """Return why the hook is refused. Root and the test's user are trusted."""
     import os
 
     return hook_files.problem((str(path), "argument"), {0, os.geteuid()})
@@ -25,7 +25,7 @@ def judge(path: Path | str) -> str:
 
 def test_a_plain_executable_file_is_accepted(tmp_path: Path) -> None:
     """Also below /tmp, whose sticky bit protects our files."""
-    assert judge(make(tmp_path)) == ""
+    assert refusal_of(make(tmp_path)) == ""
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_a_plain_executable_file_is_accepted(tmp_path: Path) -> None:
 )
 def test_a_mode_that_is_dangerous_is_refused(tmp_path: Path, mode: int, words: str) -> None:
     """The error has the command that corrects it."""
-    assert words in judge(make(tmp_path, mode))
+    assert words in refusal_of(make(tmp_path, mode))
 
 
 def test_a_directory_where_others_may_write_is_refused(tmp_path: Path) -> None:
@@ -43,12 +43,12 @@ def test_a_directory_where_others_may_write_is_refused(tmp_path: Path) -> None:
     folder.mkdir()
     file = make(folder)
     folder.chmod(0o777)
-    assert f"{folder} is writable" in judge(file)
+    assert f"{folder} is writable" in refusal_of(file)
     folder.chmod(0o1777)
-    assert judge(file) == ""
+    assert refusal_of(file) == ""
 
 
-def test_links_are_followed_and_both_ways_to_the_file_are_judged(tmp_path: Path) -> None:
+def test_symbolic_links_are_followed_and_both_paths_are_checked(tmp_path: Path) -> None:
     """The directories of the link and those of the file must all be safe."""
     folder = tmp_path / "open"
     folder.mkdir()
@@ -56,16 +56,16 @@ def test_links_are_followed_and_both_ways_to_the_file_are_judged(tmp_path: Path)
     link = folder / "link"
     link.symlink_to(file)
     folder.chmod(0o777)
-    assert "is writable" in judge(link)
+    assert "is writable" in refusal_of(link)
     folder.chmod(0o755)
-    assert judge(link) == ""
+    assert refusal_of(link) == ""
 
 
 def test_everything_but_a_regular_file_is_refused(tmp_path: Path) -> None:
     """A missing file, a directory, or a relative path."""
-    assert "put the file there" in judge(tmp_path / "missing")
-    assert "not a regular file" in judge(tmp_path)
-    assert "absolute path" in judge("hook")
+    assert "put the file there" in refusal_of(tmp_path / "missing")
+    assert "not a regular file" in refusal_of(tmp_path)
+    assert "absolute path" in refusal_of("hook")
 
 
 def test_a_file_of_another_user_is_refused(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The group of the hooks: how cgroups are found in the kernel's tables."""
+"""Finding the hooks' cgroup in /proc/self/mountinfo and /proc/self/cgroup."""
 
 from watchdog.guardian.hooks.hook_group import find_mount, own_path
 
@@ -18,7 +18,7 @@ def test_cgroup2_is_found_wherever_it_is_mounted() -> None:
     assert find_mount(UNIFIED.replace("/sys/fs/cgroup", "/a\\040b", 1)) == "/a b"
 
 
-def test_our_own_place_is_the_line_of_hierarchy_zero() -> None:
+def test_the_own_cgroup_is_the_line_of_hierarchy_zero() -> None:
     """Groups are created below our own, so the limits of the service also hold for hooks."""
     text = "9:name=systemd:/x\n0::/system.slice/quorumdog.service\n"
     assert own_path(text) == "system.slice/quorumdog.service"

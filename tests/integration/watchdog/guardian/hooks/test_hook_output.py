@@ -15,7 +15,7 @@ def drain(loop: EventLoop, turns: int = 20) -> None:
         loop.turn(clock.now().boot_ns + 5 * MS, lambda: None)
 
 
-def test_lines_come_as_they_are_written_and_the_last_without_an_end() -> None:
+def test_lines_are_logged_as_written_including_an_unterminated_last_one() -> None:
     """A hook may die in the middle of a line."""
     loop = EventLoop()
     lines: list[str] = []
@@ -51,8 +51,7 @@ def test_more_than_the_limit_is_read_and_dropped() -> None:
     drain(loop, 30)
 
 
-def test_a_line_without_end_is_cut() -> None:
-    """So the memory for it is limited."""
+def test_an_endless_line_is_truncated() -> None:
     loop = EventLoop()
     lines: list[str] = []
     readable, writable = os.pipe()
@@ -63,8 +62,7 @@ def test_a_line_without_end_is_cut() -> None:
     assert [len(line) for line in lines] == [LINE_MAX]
 
 
-def test_many_short_lines_are_cut_by_number() -> None:
-    """A line in the log is ten times as long."""
+def test_the_number_of_logged_lines_is_limited() -> None:
     loop = EventLoop()
     lines: list[str] = []
     readable, writable = os.pipe()
@@ -93,8 +91,8 @@ def test_finish_reads_the_rest_and_closes_the_pipe_although_it_has_writers() -> 
     os.close(writable)
 
 
-def test_an_output_that_ends_while_it_is_drained_leaves_its_number_alone() -> None:
-    """After the pause the number of the descriptor may belong to another file."""
+def test_an_output_closed_while_draining_does_not_watch_its_descriptor_again() -> None:
+    """The descriptor number may have been reused."""
     loop = EventLoop()
     lines: list[str] = []
     readable, writable = os.pipe()

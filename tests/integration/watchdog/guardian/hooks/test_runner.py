@@ -1,4 +1,4 @@
-"""Hooks and guests of their group: what they leave is killed in time, and does not pile up."""
+"""Processes left by hooks and restart actions are killed in time, and do not accumulate."""
 
 import contextlib
 import os
@@ -57,7 +57,7 @@ class Rig:
         return False
 
     def turn_until(self, fact: Callable[[], bool]) -> None:
-        """Run the loop until it is true."""
+        """Run the loop until the condition is true."""
         until = Due(clock.now(), 5 * SECOND)
         while not fact():
             assert not until.is_past(clock.now()), "it does not become a fact"
@@ -76,7 +76,7 @@ class Rig:
 def test_a_guest_that_has_not_joined_its_group_yet_is_killed_and_waited_for(
     tmp_path: Path,
 ) -> None:
-    """The group is empty until its first instruction."""
+    """The cgroup is empty until the child's first instruction."""
     if os.geteuid() != 0:
         pytest.skip("needs root: a cgroup")
     rig = Rig(f"test{os.getpid()}")
@@ -147,9 +147,9 @@ def test_a_fork_bomb_meets_the_limit_of_its_user_and_is_killed_as_a_whole(
 
 
 def _started_in(folder: Path) -> int:
-    """Living processes that run a program from this folder. Zombies are left to init.
+    """Return the live processes that run a program from this directory.
 
-    Other processes of the same user belong to other tests, or to daemons of this machine.
+    Other processes of the same user belong to other tests or to the host.
     """
     count = 0
     for process in Path("/proc").glob("[0-9]*"):
@@ -160,7 +160,7 @@ def _started_in(folder: Path) -> int:
     return count
 
 
-def test_only_a_hook_that_starts_nothing_lasting_is_bounded() -> None:
+def test_only_a_hook_that_starts_no_daemons_has_a_process_limit() -> None:
     """A service that an escalation hook or a restart action starts would inherit the limit."""
     assert set(hook_start.PROCESSES_MAX) == {"state_change"}
 
@@ -200,10 +200,10 @@ def _script(folder: Path, text: str) -> str:
     return str(file)
 
 
-def test_processes_left_by_state_change_hooks_use_no_place_in_the_loop(
+def test_orphans_of_state_change_hooks_use_no_descriptor_of_the_loop(
     tmp_path: Path, pids: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without a cgroup these processes stay. Their pipes must not use up the places of the loop."""
+    """Without a cgroup they survive, and their pipes must not exhaust the loop's limit."""
     monkeypatch.setattr(hook_group, "find_mount", lambda _: "")
     monkeypatch.setattr(loop, "WATCHED_MAX", 6)
     monkeypatch.setattr(loop, "CALLS_MAX", 6)
@@ -219,10 +219,9 @@ def test_processes_left_by_state_change_hooks_use_no_place_in_the_loop(
 
 
 @pytest.mark.parametrize("event", ["escalation", "de_escalation", "state_change"])
-def test_a_hook_runs_without_a_pipe_if_too_many_are_held(
+def test_a_hook_runs_without_a_pipe_if_too_many_are_open(
     tmp_path: Path, pids: Path, monkeypatch: pytest.MonkeyPatch, event: str
 ) -> None:
-    """The guardian must go on. The log says that the output is not kept."""
     monkeypatch.setattr(hook_group, "find_mount", lambda _: "")
     monkeypatch.setattr(hook_start, "OUTPUTS_MAX", 2)
     log, seen = tmp_path / "log", tmp_path / "seen"

@@ -1,4 +1,4 @@
-"""The gate's thread: it answers everything, in order, and only it waits for the kernel."""
+"""The gate's thread replies to every request in order, and the caller never blocks."""
 
 import re
 import resource
@@ -29,7 +29,7 @@ RENEWALS = 1000
 
 @pytest.fixture
 def made() -> Iterator[Gate]:
-    """A gate in a network of its own."""
+    """Return a gate in a private network namespace."""
     with private_network():
         found = Gate(VIPS, "test", "normal")
         yield found
@@ -53,7 +53,6 @@ def listed() -> str:
 
 
 def test_a_ticket_and_a_lease_are_answered(made: Gate) -> None:
-    """Nanoseconds are cut to milliseconds."""
     made.open_ticket(1, 1, 5000 * MS)
     assert answers(made, 1) == [act.TicketOpened(1, 1, True, "")]
     made.arm(1, 1, 900 * MS + 999_999)
@@ -67,7 +66,7 @@ def test_a_ticket_and_a_lease_are_answered(made: Gate) -> None:
 
 
 @pytest.mark.parametrize("timeout_ns", [0, 9 * MS, 601_000 * MS, -1])
-def test_a_timeout_that_cannot_be_had_is_refused(made: Gate, timeout_ns: int) -> None:
+def test_a_timeout_out_of_range_is_refused(made: Gate, timeout_ns: int) -> None:
     """With timeout 0 the element would stay for ever."""
     made.open_ticket(1, 1, timeout_ns)
     made.arm(1, 2, timeout_ns)
@@ -118,8 +117,8 @@ def test_no_call_waits_while_the_kernel_is_blocked(made: Gate) -> None:
     assert armed == [(1, False, "round 2 was armed instead"), (2, False, closed)]
 
 
-def test_the_end_of_a_gate_has_a_time_limit(made: Gate, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A guardian must end in time, even if the kernel is blocked."""
+def test_destroying_a_gate_has_a_timeout(made: Gate, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The guardian must exit in time, even if the kernel is blocked."""
     monkeypatch.setattr(gate, "END_S", 0.1)
     stuck = Stuck(made)
     made.end()
@@ -146,8 +145,9 @@ def test_a_gate_that_was_created_again_is_reported_before_the_refused_lease(made
     assert not armed.ok
 
 
-def test_a_thread_that_fails_is_no_gate(made: Gate, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The failure is reported, and the lease ends by itself."""
+def test_a_failure_of_the_thread_is_reported_as_a_lost_gate(
+    made: Gate, monkeypatch: pytest.MonkeyPatch
+) -> None:
 
     def fail() -> None:
         raise SystemExit
@@ -169,7 +169,7 @@ def thread_of(made: Gate) -> int:
     raise AssertionError("the gate has no thread")
 
 
-def test_a_signal_that_the_thread_gets_does_not_end_it(made: Gate) -> None:
+def test_a_signal_does_not_stop_the_thread(made: Gate) -> None:
     """The kernel may deliver a signal to any thread, mostly when a stopped guardian continues."""
     before = signal.signal(signal.SIGUSR1, lambda *_: None)
     try:
@@ -185,8 +185,9 @@ def test_a_signal_that_the_thread_gets_does_not_end_it(made: Gate) -> None:
         signal.signal(signal.SIGUSR1, before)
 
 
-def test_a_failed_trial_has_a_reason(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It leaves nothing behind."""
+def test_a_failed_self_test_has_a_reason_and_leaves_nothing_behind(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     with private_network():
         assert gate.trial(VIPS, "test") == ""
         assert listed() == ""
@@ -197,8 +198,7 @@ def test_a_failed_trial_has_a_reason(monkeypatch: pytest.MonkeyPatch) -> None:
         assert "inet table" in gate.trial(VIPS, "test")
 
 
-def test_clearing_takes_a_trial_along_and_only_that_tag() -> None:
-    """On a machine without these tables it does nothing."""
+def test_clearing_deletes_the_gate_and_self_test_tables_of_one_tag_only() -> None:
     with private_network():
         assert gate.clear("test") == ""
         for table in ("inet quorumdog_test", "netdev quorumdog_test_trial", "inet quorumdog_other"):
@@ -221,8 +221,8 @@ def test_a_renewal_is_cheap(made: Gate) -> None:
     assert used_ms / RENEWALS <= 1
 
 
-def test_other_vips_neither_end_nor_prolong_the_lease(made: Gate) -> None:
-    """Its time runs on, a ticket stays valid, and a table that is new has no lease."""
+def test_changing_the_vips_neither_ends_nor_extends_the_lease(made: Gate) -> None:
+    """Tickets stay valid, and a new table has no lease."""
 
     def left_ms() -> int:
         found = re.search(r"timeout 50s expires (\d+)s(?:(\d+)ms)?", listed())

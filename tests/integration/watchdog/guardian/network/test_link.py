@@ -57,7 +57,7 @@ def claims(link: PacketSocket) -> list[arp.VipClaim]:
     return link.claims()
 
 
-def test_the_hardware_address_of_this_moment_is_announced(
+def test_the_current_hardware_address_is_announced(
     link: PacketSocket, neighbour: socket.socket
 ) -> None:
     """That of a bond or a bridge may change, and the kernel itself answers with the present one."""
@@ -99,7 +99,7 @@ def test_another_interface_of_this_machine_claims_nothing(
     assert claims(link) == []
 
 
-def test_a_frame_of_a_vlan_that_this_machine_has_not_claims_nothing(
+def test_a_frame_from_a_foreign_vlan_is_not_a_claim(
     link: PacketSocket, neighbour: socket.socket
 ) -> None:
     """A VLAN on the same cable may use the same IP addresses."""

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.root
 
 @contextmanager
 def vips(*wanted: VipPlan) -> Iterator[VipSet]:
-    """The guardian's Vips."""
+    """Create the guardian's VipSet."""
     made = VipSet(wanted, lambda *_: None, lambda _: None, lambda *_: None)
     try:
         yield made
@@ -36,7 +36,7 @@ def switch_ipv6(off: int) -> None:
     Path("/proc/sys/net/ipv6/conf/v0/disable_ipv6").write_text(str(off), encoding="ascii")
 
 
-def test_faults_that_would_stop_a_failover_are_found_before() -> None:
+def test_problems_that_would_stop_a_failover_are_found_in_advance() -> None:
     """A missing interface, or one without IPv6."""
     with private_cable(), vips(V4, V6) as both:
         assert both.problem() == ""

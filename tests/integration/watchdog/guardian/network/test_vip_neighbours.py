@@ -42,7 +42,7 @@ def holds(address: str) -> bool:
 
 @pytest.fixture
 def vips() -> Iterator[Callable[..., VipSet]]:
-    """Create the guardian's Vips."""
+    """Create the guardian's VipSet."""
     made = []
 
     def make(*wanted: VipPlan) -> VipSet:
@@ -107,7 +107,7 @@ def test_removing_a_vip_added_by_hand_removes_no_other_address(
     assert not holds("10.77.0.100/24")
 
 
-def test_an_escalation_that_is_taken_back_takes_no_other_address_along(
+def test_a_rolled_back_escalation_removes_no_other_address(
     vips: Callable[..., VipSet],
 ) -> None:
     """The second VIP cannot be added, so the first one is removed again."""
@@ -183,7 +183,7 @@ def test_the_machine_soon_uses_its_own_address_for_connections(
 
 
 @pytest.mark.parametrize("length", [24, 32])
-def test_a_vip_of_another_subnet_is_behind_the_own_address_soon_after_that_has_come(
+def test_a_vip_of_another_subnet_is_moved_behind_a_newly_added_host_address(
     vips: Callable[..., VipSet], length: int
 ) -> None:
     """In a cloud the gateway is in no subnet, so the first address is the source of connections."""
@@ -214,7 +214,7 @@ def test_a_long_list_of_addresses_is_read_once_for_all_vips(vips: Callable[..., 
     assert held._kernel._seq - before == 2 * 16 + 1, "two requests for each lifetime, and a list"
 
 
-def test_two_daemons_on_one_subnet_do_not_make_way_for_each_other_for_ever(
+def test_two_daemons_on_one_subnet_do_not_reorder_their_vips_forever(
     vips: Callable[..., VipSet],
 ) -> None:
     """Otherwise each would remove and add its VIP every second."""

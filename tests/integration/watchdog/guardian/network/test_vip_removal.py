@@ -79,18 +79,16 @@ def at(one: VipPlan, interface: int = LO, prefix: int | None = None) -> Address:
 
 
 def vips_on(kernel: FakeKernel, monkeypatch: pytest.MonkeyPatch, *vips: VipPlan) -> VipSet:
-    """Vips that use this kernel."""
+    """Return a VipSet that uses the fake kernel."""
     link = AddressSocket.__new__(AddressSocket)
     link._socket, link._seq = cast("socket.socket", kernel), 0
     monkeypatch.setattr(vip, "AddressSocket", lambda: link)
     return VipSet(vips or (V4, V6), lambda *_: None, lambda _: None, lambda *_: None)
 
 
-def test_vips_are_removed_without_a_list_that_can_be_had(monkeypatch: pytest.MonkeyPatch) -> None:
-    """While other addresses change all the time, no list is complete.
-
-    The VIPs are removed all the same.
-    """
+def test_vips_are_removed_even_if_every_dump_is_interrupted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     kernel = FakeKernel(at(V4), at(V6))
     kernel.is_torn = True
     why = vips_on(kernel, monkeypatch).remove()
@@ -99,7 +97,7 @@ def test_vips_are_removed_without_a_list_that_can_be_had(monkeypatch: pytest.Mon
     assert len(kernel.asked) < 20
 
 
-def test_a_list_that_fails_at_its_end_keeps_no_vip_and_confirms_nothing(
+def test_a_dump_that_fails_midway_removes_the_vips_but_confirms_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """There is not enough memory for the whole list.
@@ -132,17 +130,16 @@ def test_deletions_come_first_and_one_whole_list_is_enough(monkeypatch: pytest.M
     assert kernel.asked == ["DEL", "DEL", "LIST"]
 
 
-def test_vips_that_are_not_there_and_interfaces_that_are_not_are_no_faults(
+def test_missing_vips_and_interfaces_are_not_errors(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """They are gone, for whatever reason."""
     nowhere = V4._replace(interface="no-such-if")
     vips = vips_on(FakeKernel(), monkeypatch, nowhere, V6)
     assert vips.remove() == ""
     assert vips.present() == 0
 
 
-def test_those_that_are_here_are_counted_wherever_they_are(
+def test_present_vips_are_counted_on_any_interface(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Each VIP once, and no other address. If all lists are incomplete, there is no count."""
@@ -169,8 +166,9 @@ def test_a_vip_that_cannot_be_removed_is_named_once_with_the_reason(
     assert why.startswith("10.77.0.100: Operation not permitted; cannot list addresses")
 
 
-def test_a_refusal_without_a_vip_on_is_no_fault(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A complete list without VIPs counts more than an earlier error."""
+def test_a_failed_deletion_is_ignored_if_the_vip_is_verified_absent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     kernel = FakeKernel()
     kernel.refuses = errno.EPERM
     assert vips_on(kernel, monkeypatch).remove() == ""

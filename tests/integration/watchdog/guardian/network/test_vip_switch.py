@@ -1,4 +1,4 @@
-"""Vips.switch: after a failure no address is left that the guardian does not know."""
+"""VipSet.switch: a failure leaves no address that the guardian does not track."""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -22,8 +22,8 @@ def vips() -> Iterator[VipSet]:
         yield made
 
 
-def test_if_one_cannot_be_added_nothing_changes(vips: VipSet) -> None:
-    """An interface may go after it was checked."""
+def test_if_one_vip_cannot_be_added_nothing_changes(vips: VipSet) -> None:
+    """An interface may disappear after it was checked."""
     switched = vips.switch((NEW, VipPlan("lost", "10.8.0.3", 32, 4, "gone0")), 600)
     assert "no such interface" in switched.why
     assert (switched.is_stuck, vips.usable, vips.present()) == (False, (OLD,), 1)
@@ -31,7 +31,7 @@ def test_if_one_cannot_be_added_nothing_changes(vips: VipSet) -> None:
 
 
 def test_an_address_that_cannot_be_removed_stays_known(vips: VipSet) -> None:
-    """Otherwise OFF would be confirmed while it is there."""
+    """Otherwise teardown would be confirmed while the address is still present."""
 
     def refuse(_: object) -> None:
         raise OSError(16, "busy")

@@ -18,7 +18,9 @@ from watchdog.plan.feed import PACKET, RELOAD, TAKEN
         (NODE, b"garbage", []),
     ],
 )
-def test_only_the_node_process_may_ask(name: str, data: bytes, heard: list[object]) -> None:
+def test_only_the_node_process_may_request_a_reload(
+    name: str, data: bytes, heard: list[object]
+) -> None:
     """Any other packet than the expected ones closes the feed."""
     loop, found = EventLoop(), []
     feeds = PlanFeeds(loop, is_used=True)

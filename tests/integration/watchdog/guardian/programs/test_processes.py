@@ -27,8 +27,7 @@ def _start_of(pid: int) -> int:
     return found.start
 
 
-def test_a_process_is_ended_and_then_gone(sleeper: subprocess.Popen[bytes]) -> None:
-    """A zombie counts as gone: its parent may be stopped, and cannot wait for it."""
+def test_a_killed_process_counts_as_gone_even_as_a_zombie(sleeper: subprocess.Popen[bytes]) -> None:
     start = _start_of(sleeper.pid)
     processes.end(sleeper.pid, start)
     os.waitid(os.P_PID, sleeper.pid, os.WEXITED | os.WNOWAIT)
@@ -37,16 +36,14 @@ def test_a_process_is_ended_and_then_gone(sleeper: subprocess.Popen[bytes]) -> N
     assert processes.end(sleeper.pid, start)
 
 
-def test_a_number_that_is_another_process_by_now_is_spared(
+def test_a_process_that_has_reused_the_pid_is_spared(
     sleeper: subprocess.Popen[bytes],
 ) -> None:
-    """The process that was meant has ended."""
     assert processes.end(sleeper.pid, _start_of(sleeper.pid) - 1)
     assert sleeper.poll() is None
 
 
-def test_a_process_is_killed_only_under_its_start_time() -> None:
-    """The pid may belong to another process now."""
+def test_a_process_is_killed_only_if_its_start_time_matches() -> None:
     child = subprocess.Popen(SLEEP)
     try:
         found = processes.stat_of(child.pid)

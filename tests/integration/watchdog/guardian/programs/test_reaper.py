@@ -1,4 +1,4 @@
-"""Children that have ended are waited for once, with their exit code; orphans too."""
+"""Exited children and orphans are reaped once, with their exit code."""
 
 import subprocess
 import sys

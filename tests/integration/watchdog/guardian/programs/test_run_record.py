@@ -1,4 +1,4 @@
-"""The note for the next guardian counts only if its writer is dead, and the file is ours."""
+"""The run record counts only if its writer is dead and the guardian's user owns the file."""
 
 import os
 import subprocess
@@ -29,12 +29,12 @@ else:
 print(sentinel, flush=True)
 input()
 """
-"""A process that looks like a guardian with a sentinel, by its note."""
+"""A script that writes a run record, like a guardian with a sentinel."""
 
 
 @contextmanager
 def living(run: Path, data: Path, version: str = "") -> Iterator[tuple[subprocess.Popen[str], int]]:
-    """A process that has left a note, and its sentinel."""
+    """Return a process that has written a run record, and its sentinel."""
     words = [sys.executable, "-c", LIVING, str(run), str(data), version]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen(words, **pipes) as guardian:
@@ -50,7 +50,7 @@ def living(run: Path, data: Path, version: str = "") -> Iterator[tuple[subproces
 
 
 @pytest.mark.parametrize("version", ["", "earlier"])
-def test_nothing_of_a_living_guardian_is_ended(tmp_path: Path, version: str) -> None:
+def test_no_process_of_a_live_guardian_is_killed(tmp_path: Path, version: str) -> None:
     """Two daemons with one run directory must not kill each other."""
     with living(tmp_path, tmp_path, version) as (guardian, sentinel):
         assert run_record.read(str(tmp_path), str(tmp_path)) is None
@@ -64,7 +64,7 @@ def test_nothing_of_a_living_guardian_is_ended(tmp_path: Path, version: str) -> 
 
 @pytest.mark.parametrize("version", ["", "earlier"])
 def test_processes_of_a_dead_guardian_are_killed(tmp_path: Path, version: str) -> None:
-    """Also if the guardian is still a zombie, or if version 0.1.0 wrote the note."""
+    """Also if the guardian is still a zombie, or if release 0.1.0 wrote the record."""
     with living(tmp_path, tmp_path, version) as (guardian, sentinel):
         guardian.kill()
         os.waitid(os.P_PID, guardian.pid, os.WEXITED | os.WNOWAIT)
@@ -73,7 +73,7 @@ def test_processes_of_a_dead_guardian_are_killed(tmp_path: Path, version: str) -
         assert killed == [sentinel]
 
 
-def test_the_note_of_another_data_directory_is_not_read(tmp_path: Path) -> None:
+def test_the_record_of_another_data_directory_is_not_read(tmp_path: Path) -> None:
     """Only the next guardian of that directory may kill these processes."""
     one, other = tmp_path / "one", tmp_path / "other"
     for folder in (one, other):
@@ -96,13 +96,13 @@ def test_a_guardian_of_version_0_1_0_keeps_its_run_directory(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("text", ["", "x y\n", "1\n", "1 2 3\n", "-1 2 3 4 5\n", "1 2 3 4 ²\n"])
-def test_an_invalid_note_is_ignored(tmp_path: Path, text: str) -> None:
+def test_an_invalid_record_is_ignored(tmp_path: Path, text: str) -> None:
     """An orphan that stays is better than killing a wrong process."""
     Path(run_record.file_of(str(tmp_path), str(tmp_path))).write_text(text, encoding="utf-8")
     assert run_record.read(str(tmp_path), str(tmp_path)) is None
 
 
-def test_a_note_written_by_another_user_is_ignored(tmp_path: Path) -> None:
+def test_a_record_written_by_another_user_is_ignored(tmp_path: Path) -> None:
     """The node process can write to this directory, but must not choose what is killed."""
     place = str(tmp_path)
     note = Path(run_record.file_of(place, place))
@@ -118,8 +118,7 @@ def test_a_note_written_by_another_user_is_ignored(tmp_path: Path) -> None:
         assert run_record.read(place, place) is None
 
 
-def test_a_number_that_is_another_process_by_now_is_not_ended(tmp_path: Path) -> None:
-    """Pids are used again, so start time and mark must match, too."""
+def test_a_process_that_has_reused_the_pid_is_spared(tmp_path: Path) -> None:
     place = str(tmp_path)
     with subprocess.Popen(["/bin/sleep", "300"]) as stranger:
         text = f"{MARK} 0 0 {stranger.pid} 1\n"

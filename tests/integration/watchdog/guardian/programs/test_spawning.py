@@ -25,8 +25,7 @@ def _run(argv: list[str]) -> str:
 SHOW = "import os; print(os.getsid(0), os.sched_getscheduler(0), os.environ.get('PATH'))"
 
 
-def test_it_gets_the_environment_and_descriptors_it_is_given() -> None:
-    """It has the normal class, because this test has it too."""
+def test_a_child_gets_the_given_environment_and_descriptors() -> None:
     words = _run([sys.executable, "-I", "-c", SHOW]).split()
     assert words[1:] == [str(os.SCHED_OTHER), "/usr/bin:/bin"]
 
@@ -53,11 +52,8 @@ def test_a_program_that_cannot_be_started_is_an_error() -> None:
 
 
 @pytest.mark.root
-def test_in_the_real_time_class_it_begins_there_and_leaves_it() -> None:
-    """It has left the class when its own program runs.
-
-    Ours is as before, so later children do not inherit it.
-    """
+def test_a_child_of_a_real_time_process_is_demoted_after_exec() -> None:
+    """The parent gets reset-on-fork back, so later children do not inherit the class."""
     pid = os.fork()
     if pid == 0:
         code = 1
@@ -72,8 +68,8 @@ def test_in_the_real_time_class_it_begins_there_and_leaves_it() -> None:
 
 
 @pytest.mark.root
-def test_without_the_right_to_lift_the_reset_it_is_started_all_the_same() -> None:
-    """This right needs CAP_SYS_NICE. A limit (LimitRTPRIO) only permits the class."""
+def test_a_child_is_started_even_if_reset_on_fork_cannot_be_cleared() -> None:
+    """Clearing it needs CAP_SYS_NICE; LimitRTPRIO only permits the class."""
     pid = os.fork()
     if pid == 0:
         code = 1

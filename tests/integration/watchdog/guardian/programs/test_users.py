@@ -42,7 +42,7 @@ def test_owner_and_group_count_before_others(tmp_path: Path) -> None:
     assert users.unreadable(member, [str(file)])
 
 
-def test_the_command_drops_all_rights_or_only_changes_the_user() -> None:
+def test_the_command_drops_all_privileges_or_only_changes_the_user() -> None:
     """The node process keeps no capability. Hooks keep those that the service has."""
     words = users.prefix(STRANGER, keeps_nothing=True)
     assert "--reuid=54321" in words
@@ -51,7 +51,7 @@ def test_the_command_drops_all_rights_or_only_changes_the_user() -> None:
     assert "--no-new-privs" not in users.prefix(STRANGER, keeps_nothing=False)
 
 
-def test_the_owner_of_a_place_can_be_put_into_another_group(tmp_path: Path) -> None:
+def test_the_owner_of_a_path_can_be_given_an_extra_group(tmp_path: Path) -> None:
     """So the owner of a database can open our control socket."""
     owner = users.owner_of(str(tmp_path), "/")
     assert owner

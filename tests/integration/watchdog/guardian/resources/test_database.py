@@ -1,4 +1,4 @@
-"""Ending a database server: all of it, and nothing else."""
+"""Killing a PostgreSQL server: all of its processes, and no others."""
 
 import os
 import signal
@@ -21,7 +21,7 @@ CHILDREN = 3
 
 
 class Running:
-    """A server: its first process, and the pids of all of it."""
+    """A running server: its postmaster and the pids of all its processes."""
 
     def __init__(self, folder: Path, group: Path | None) -> None:
         command = [sys.executable, fake_postgresql.__file__, str(folder), str(CHILDREN)]
@@ -39,7 +39,7 @@ class Running:
         return [pid for pid in self.pids if is_alive(pid)]
 
     def close(self) -> None:
-        """End all of it."""
+        """Kill all of the server's processes."""
         for pid in self.pids:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
@@ -50,7 +50,7 @@ class Running:
 
 @contextmanager
 def running(folder: Path, group: Path | None = None) -> Iterator[Running]:
-    """Start a server, and end it afterwards."""
+    """Start a server, and kill it afterwards."""
     server = Running(folder, group)
     try:
         yield server
@@ -85,7 +85,7 @@ def found(server: Running, group: Path | None) -> ServerIdentity:
 
 
 def end(ender: ProcessKiller) -> list[str]:
-    """End it. Returns what was left at each look."""
+    """Kill the server. Return what was left at each poll."""
     said: list[str] = []
 
     def is_over() -> bool:
@@ -107,10 +107,10 @@ def test_every_process_and_program_of_a_server_is_killed(
         assert said[0] == f"processes of the database server with pid {server.pids[0]}"
 
 
-def test_a_server_that_ends_by_itself_meanwhile_is_no_fault(
+def test_a_server_that_exits_meanwhile_is_not_an_error(
     tmp_path: Path, group: Path | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It may be shutting down in order when the tenure ends."""
+    """It may be shutting down cleanly when the lease expires."""
     with running(tmp_path, group) as server:
         ender = ProcessKiller(found(server, group))
         os.kill(server.pids[0], signal.SIGKILL)
@@ -133,10 +133,10 @@ def test_processes_without_their_postmaster_are_killed(tmp_path: Path, group: Pa
         assert server.alive == []
 
 
-def test_after_an_end_in_order_the_next_server_is_spared(
+def test_after_a_clean_shutdown_the_next_server_is_spared(
     tmp_path: Path, group: Path | None
 ) -> None:
-    """It may be a standby now, in the same folder and cgroup."""
+    """It may be a standby now, in the same directory and cgroup."""
     with running(tmp_path, group) as old:
         known = found(old, group)
         ender = ProcessKiller(known)
@@ -149,7 +149,7 @@ def test_after_an_end_in_order_the_next_server_is_spared(
 
 
 def test_a_server_in_the_cgroup_of_others_is_killed_alone(tmp_path: Path) -> None:
-    """As after `pg_ctl start` in a terminal. Whoever started it lives on."""
+    """As after `pg_ctl start` in a terminal, whose shell must survive."""
     with running(tmp_path) as server, running(tmp_path.parent) as other:
         known = identify(server.pids[0], 0, is_alone=True)
         assert known.group == ""
@@ -167,7 +167,7 @@ def test_another_process_with_the_pid_is_spared(tmp_path: Path) -> None:
 
 
 def test_a_server_of_another_user_or_without_a_process_is_refused(tmp_path: Path) -> None:
-    """The keeper may only name what its own user could kill."""
+    """The keeper may register only what its own user could kill."""
     with running(tmp_path) as server, pytest.raises(PermissionError, match="belongs to uid"):
         identify(server.pids[0], os.geteuid() + 1, is_alone=False)
     with pytest.raises(ProcessLookupError):
@@ -175,13 +175,12 @@ def test_a_server_of_another_user_or_without_a_process_is_refused(tmp_path: Path
 
 
 @pytest.mark.parametrize("text", ["", "x", "boot\t1\t2\t3\t4\t5\t/a\t/b"])
-def test_a_text_of_another_start_of_the_machine_is_no_server(text: str) -> None:
-    """Its processes ended with that start."""
+def test_an_identity_from_a_previous_boot_is_ignored(text: str) -> None:
     assert read(text) is None
     assert ProcessKiller.of(text) is None
 
 
-def test_the_end_takes_milliseconds_with_many_other_processes(tmp_path: Path) -> None:
+def test_killing_takes_milliseconds_even_with_many_other_processes(tmp_path: Path) -> None:
     """The guardian does nothing else meanwhile."""
     with running(tmp_path) as server:
         ender = ProcessKiller(found(server, None))

@@ -1,4 +1,4 @@
-"""Requests of the keeper at the guardian."""
+"""Requests that the keeper and the service runner send to the guardian."""
 
 import pytest
 
@@ -17,25 +17,22 @@ FOUND = ServerFound(7, 70, is_primary=True, is_alone=True)
 
 
 class Work:
-    """Remembers what was ordered."""
+    """A fake AdminLauncher that records the requested commands."""
 
     def __init__(self) -> None:
         self.wanted: list[ServerWanted] = []
         self.is_forgotten = False
 
     def run(self, wanted, answer) -> None:
-        """An order."""
         self.wanted.append(wanted)
         answer(RequestEnded(wanted.ticket, ok=True, detail=""))
 
     def drop_pending_replies(self) -> None:
-        """The keeper has ended."""
         self.is_forgotten = True
 
 
 @pytest.mark.parametrize("why", ["", "it has ended"])
-def test_a_server_is_named_and_the_keeper_gets_an_answer(why: str) -> None:
-    """Without one it does not let the VIPs come here."""
+def test_a_server_is_registered_and_the_keeper_gets_a_reply(why: str) -> None:
     named: list[ServerFound] = []
     answers: list[RequestEnded] = []
     handler = KeeperHandler(lambda found: named.append(found) or why, Work())
@@ -50,7 +47,7 @@ def test_a_packet_of_lifecheck_is_an_error() -> None:
         KeeperHandler(lambda _: "", Work()).take(pack(RestartWanted(1, "c")), lambda _: None)
 
 
-def test_work_on_the_server_is_passed_on() -> None:
+def test_an_admin_command_is_passed_to_the_launcher() -> None:
     """Its answer may come hours later, and a new keeper must not get it."""
     work, answers = Work(), []
     handler = KeeperHandler(lambda _: "", work)

@@ -1,4 +1,4 @@
-"""The keeper names a server, and the guardian ends it later, whoever is alive then."""
+"""The keeper registers a server, and the guardian later kills it without the keeper's help."""
 
 import os
 from pathlib import Path
@@ -12,7 +12,7 @@ from watchdog.guardian.rules.actions import Input, ServerKilled, ServerRegistere
 
 
 class Stage:
-    """A guardian's loop, with what the deadline and the sentinel are told."""
+    """An event loop that records what is sent to `Deadline` and to the sentinel."""
 
     def __init__(self) -> None:
         self.loop = EventLoop()
@@ -23,7 +23,7 @@ class Stage:
         self.end.store = self.stored.append
 
     def name(self, server: Running, *, is_primary: bool = True) -> str:
-        """As the keeper does. Returns the error text."""
+        """Register a server as the keeper does. Return the error message."""
         return self.end.name(ServerFound(1, server.pids[0], is_primary, is_alone=False))
 
     def wait(self) -> Input:
@@ -34,12 +34,12 @@ class Stage:
 
 
 def named(event: Input) -> str:
-    """The server that the deadline got to know."""
+    """Return the server that was registered with `Deadline`."""
     assert isinstance(event, ServerRegistered)
     return event.server
 
 
-def test_a_named_primary_is_ended_on_order(tmp_path: Path) -> None:
+def test_a_registered_primary_is_killed_on_request(tmp_path: Path) -> None:
     """The answer comes when no process is left."""
     stage = Stage()
     with running(tmp_path) as server:
@@ -48,14 +48,13 @@ def test_a_named_primary_is_ended_on_order(tmp_path: Path) -> None:
         assert stage.stored == [text]
         stage.end.end(text)
         assert stage.end.is_killing
-        stage.end.end(text)  # the deadline repeats its order
+        stage.end.end(text)  # Deadline repeats the request
         assert stage.wait() == ServerKilled(text)
         assert server.alive == []
         assert not stage.end.is_killing
 
 
-def test_a_standby_is_no_server_that_must_end(tmp_path: Path) -> None:
-    """It takes the place of the primary that was named before."""
+def test_registering_a_standby_replaces_the_primary(tmp_path: Path) -> None:
     stage = Stage()
     with running(tmp_path) as old, running(tmp_path) as new:
         stage.name(old)
@@ -64,8 +63,7 @@ def test_a_standby_is_no_server_that_must_end(tmp_path: Path) -> None:
         assert stage.stored[-1] == ""
 
 
-def test_the_server_of_an_earlier_guardian_is_known_by_its_text(tmp_path: Path) -> None:
-    """It was read from the disk."""
+def test_a_server_stored_by_a_previous_guardian_can_be_killed(tmp_path: Path) -> None:
     with running(tmp_path) as server:
         before, after = Stage(), Stage()
         before.name(server)
@@ -77,8 +75,7 @@ def test_the_server_of_an_earlier_guardian_is_known_by_its_text(tmp_path: Path) 
         assert after.wait() == ServerKilled("of another version")
 
 
-def test_a_primary_that_cannot_be_ended_is_refused() -> None:
-    """So the VIPs do not come here."""
+def test_a_primary_that_cannot_be_killed_is_refused() -> None:
     stage = Stage()
     assert "no process" in stage.end.name(ServerFound(1, 2**22 + 1, True, is_alone=False))
     assert stage.fed == []

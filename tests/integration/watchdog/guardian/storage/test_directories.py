@@ -78,7 +78,7 @@ def test_an_unknown_group_is_refused_by_name(tmp_path: Path) -> None:
         directories.prepare_run(str(tmp_path), os.geteuid(), os.getegid(), "nosuch")
 
 
-def test_state_of_a_run_as_root_is_handed_over(tmp_path: Path) -> None:
+def test_state_files_written_as_root_are_given_to_the_node_user(tmp_path: Path) -> None:
     """The directory is right already, but the next node process could not read the file."""
     if os.geteuid() != 0:
         pytest.skip("needs root: changes owners")
@@ -93,8 +93,7 @@ def test_state_of_a_run_as_root_is_handed_over(tmp_path: Path) -> None:
     assert (tmp_path / "other").stat().st_uid == 0
 
 
-def test_the_tag_is_of_the_directory_and_not_of_a_way_to_it(tmp_path: Path) -> None:
-    """The path may contain symbolic links."""
+def test_the_tag_resolves_symbolic_links(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
     (tmp_path / "link").symlink_to("data")
     digest = hashlib.sha256(str((tmp_path / "data").resolve()).encode()).hexdigest()

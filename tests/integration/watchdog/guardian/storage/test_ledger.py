@@ -24,8 +24,7 @@ def load(folder: Path, node: str = "alpha") -> tuple[LedgerRecord, str]:
     return LedgerFile(str(folder), CLUSTER, node).load()
 
 
-def test_a_new_directory_is_a_clean_ledger(tmp_path: Path) -> None:
-    """This node was never on."""
+def test_a_new_directory_has_a_clean_ledger(tmp_path: Path) -> None:
     assert load(tmp_path) == (LedgerRecord(0, False), "")
 
 
@@ -38,7 +37,7 @@ def test_a_saved_record_is_found(tmp_path: Path) -> None:
         assert load(tmp_path) == (LedgerRecord(epoch, dirty=epoch % 2 == 0), "")
 
 
-def test_damage_leaves_a_lower_limit_and_a_hook_that_must_run(tmp_path: Path) -> None:
+def test_damage_leaves_a_lower_bound_and_a_pending_hook(tmp_path: Path) -> None:
     """The newest record may be lost. The next save repairs the file."""
     file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
     file.load()
@@ -126,7 +125,7 @@ def test_a_save_is_answered_and_durable(tmp_path: Path) -> None:
 
 
 def test_a_failed_save_has_a_reason_and_the_next_may_succeed(tmp_path: Path) -> None:
-    """A fault of the disk must not end the thread."""
+    """A disk error must not stop the thread."""
     file = LedgerFile(str(tmp_path / "there"), b"c" * 32, "alpha")
     saver = LedgerWriter(file, "normal")
     saver.save(LedgerRecord(1, dirty=False))
@@ -138,7 +137,7 @@ def test_a_failed_save_has_a_reason_and_the_next_may_succeed(tmp_path: Path) -> 
     assert answer(saver).ok
 
 
-def test_the_server_that_must_be_ended_is_stored_beside_the_record(tmp_path: Path) -> None:
+def test_the_server_to_kill_is_stored_beside_the_record(tmp_path: Path) -> None:
     """The format of the record stays, and the clean-up can read this file without the other one."""
     file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
     assert file.load() == (LedgerRecord(0, False), "")

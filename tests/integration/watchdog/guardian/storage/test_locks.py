@@ -46,7 +46,7 @@ def test_a_lock_is_not_taken_through_a_link(tmp_path: Path) -> None:
 def test_a_second_guardian_in_the_same_run_directory_is_refused_with_a_remedy(
     tmp_path: Path,
 ) -> None:
-    """Both would have the same control socket. The first one goes on undisturbed."""
+    """Both would have the same control socket. The first one is not disturbed."""
     first = locks.take_run_lock(str(tmp_path), "/var/lib/one", is_shared=False)
     for is_shared in (False, True):
         with pytest.raises(locks.LockedError, match=r"another cluster\.run_dir") as told:
@@ -86,7 +86,7 @@ def test_the_node_lock_is_free_at_first(tmp_path: Path) -> None:
 def test_a_node_lock_held_by_an_unknown_process_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """There is no note, so it is unknown which process could be killed."""
+    """Without a run record, it is unknown which process could be killed."""
     monkeypatch.setattr(locks, "WAITS_MAX", 2)
     fd, _ = locks.take_node_lock(str(tmp_path), str(tmp_path))
     with pytest.raises(locks.LockedError, match="fuser"):
@@ -95,7 +95,7 @@ def test_a_node_lock_held_by_an_unknown_process_is_refused(
 
 
 def test_a_vip_has_one_guardian_in_a_network_namespace() -> None:
-    """It is free again when the first one ends."""
+    """The reservation is released when the first guardian exits."""
     vip = VipPlan("db", "10.77.1.1", 24, 4, "lo")
     first = locks.reserve_vips([vip])
     with pytest.raises(locks.LockedError, match=r"has the VIP 10\.77\.1\.1 \(\[vip\.db\]\)"):
@@ -125,8 +125,8 @@ def test_a_link_local_vip_may_be_on_each_interface() -> None:
         one.close()
 
 
-def test_a_name_that_another_user_has_taken_keeps_no_guardian_from_starting() -> None:
-    """Every user may take such a name; only a listener with our own rights counts."""
+def test_a_socket_name_taken_by_another_user_does_not_block_the_guardian() -> None:
+    """Any user can bind such a name; only a listener with the guardian's uid counts."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stranger:
         stranger.bind("\0quorumdog-vip-10.77.1.2")
         for one in locks.reserve_vips([VipPlan("db", "10.77.1.2", 24, 4, "lo")]):

@@ -25,7 +25,7 @@ def test_sealed_memory_can_be_read_and_not_changed() -> None:
     os.close(fd)
 
 
-def test_the_authkey_is_handed_over_as_the_bytes_that_its_file_spells(tmp_path) -> None:
+def test_the_authkey_is_passed_as_raw_bytes(tmp_path) -> None:
     """A key file may have the bytes themselves or hex digits; both are the same key."""
     key = bytes(range(100, 132))
     for content in (key, key.hex().encode() + b"\r\n"):

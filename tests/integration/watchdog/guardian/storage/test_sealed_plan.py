@@ -20,8 +20,7 @@ def test_the_public_plan_has_services_and_fence_without_their_passwords(tmp_path
     assert (node.services[0].name, node.fence is not None) == ("app", True)
 
 
-def test_a_plan_without_them_is_in_memory_once(tmp_path) -> None:
-    """Such a node pays nothing."""
+def test_a_plan_without_secrets_uses_one_memfd(tmp_path) -> None:
     sealed = seal(json.dumps(started(tmp_path)).encode())
     sealed.close()
     assert sealed.whole == sealed.public

@@ -1,4 +1,4 @@
-"""The stored list of VIPs: root removes what it names, so only a list of the guardian counts."""
+"""The stored VIP list: root removes what it lists, so only the guardian's own file counts."""
 
 from pathlib import Path
 
@@ -21,7 +21,7 @@ VIPS = tuple(VipPlan(f"v{last}", f"10.8.0.{last}", 32, 4, "lo") for last in (1, 
         ("", "", 0o666),
     ],
 )
-def test_a_list_in_doubt_is_ignored(tmp_path: Path, old: str, new: str, mode: int) -> None:
+def test_an_untrusted_list_is_ignored(tmp_path: Path, old: str, new: str, mode: int) -> None:
     """It is of an earlier boot, damaged, or open to other users."""
     assert stored_vips.write(str(tmp_path), VIPS) == ""
     assert stored_vips.read(str(tmp_path)) == VIPS

@@ -40,7 +40,7 @@ def test_the_newest_is_read() -> None:
         assert record.read() == payload
 
 
-def test_a_write_that_stopped_anywhere_leaves_the_one_before() -> None:
+def test_an_interrupted_write_leaves_the_previous_value() -> None:
     """The writer is killed after each possible number of bytes."""
     memory, record = _record()
     record.write(b"first" * 8)
@@ -74,8 +74,7 @@ def test_any_mixture_of_two_writes_is_one_of_them(
     assert SharedRecord(memoryview(mixed), SIZE).read() in (first, second)
 
 
-def test_an_impossible_size_is_not_followed() -> None:
-    """A damaged head must not make the reader read elsewhere."""
+def test_an_impossible_size_is_rejected() -> None:
     memory, record = _record()
     record.write(b"whole")
     half = len(memory) // 2
@@ -85,7 +84,7 @@ def test_an_impossible_size_is_not_followed() -> None:
     assert record.read() is None
 
 
-def test_a_payload_too_long_is_our_own_fault() -> None:
+def test_an_oversized_payload_is_an_assertion_error() -> None:
     """It would overwrite the other slot."""
     with pytest.raises(AssertionError, match="too large"):
         _record()[1].write(b"x" * (SIZE + 1))
@@ -99,7 +98,7 @@ def test_a_new_page_says_off_and_has_no_node_process() -> None:
 
 
 def test_a_page_returns_the_written_records() -> None:
-    """Also the largest possible will."""
+    """Including the largest possible exit release."""
     page = SharedPage()
     watched = WatchedClaim(is_on=True, s=at(1000, 1001), hard_ns=SECOND)
     page.write_watched(watched)
@@ -111,7 +110,7 @@ def test_a_page_returns_the_written_records() -> None:
 
 
 def test_the_database_server_is_read_back_and_has_room_for_long_paths() -> None:
-    """The sentinel ends it if the guardian cannot."""
+    """The sentinel kills the server if the guardian cannot."""
     page = SharedPage()
     assert page.read_server() == ""
     page.write_server("s" * SERVER_SIZE)

@@ -1,4 +1,4 @@
-"""The repeated escalation hook: one run at a time, and only while the node is on."""
+"""Reruns of the escalation hook: one at a time, and only while the node holds the VIPs."""
 
 from collections.abc import Callable
 
@@ -11,7 +11,7 @@ ORDER = RepeatHook(5, 10 * SECOND, "vip_put_back")
 
 
 class FakeHooks:
-    """Runs nothing. `end` ends the guest that is running."""
+    """A fake HookRunner. `end` simulates the exit of the running program."""
 
     def __init__(self) -> None:
         self.started: list[HookData] = []
@@ -21,7 +21,6 @@ class FakeHooks:
     def run_guest(
         self, argv: tuple[str, ...], facts: HookData, ended: Callable[[int], None]
     ) -> int:
-        """As Hooks."""
         if self.fault:
             raise OSError(self.fault)
         self.started.append(facts)
@@ -33,11 +32,11 @@ class FakeLoop:
     """Time does not pass."""
 
     def call_in(self, delay_ns: int, callback: Callable[[], None]) -> None:
-        """As Loop."""
+        """Ignore the timer."""
 
 
 def repetition(hooks: FakeHooks, said: list[Input]) -> HookRepeater:
-    """A repetition on a node that is on."""
+    """Return a HookRepeater on a node that holds the VIPs."""
     made = HookRepeater(("/hook",), FakeLoop(), hooks, said.append)  # type: ignore[arg-type]
     made.is_settled = lambda: True
     return made
@@ -60,7 +59,7 @@ def test_requests_during_a_run_cause_one_more_run() -> None:
     assert facts.deadline_ms == 10_000
 
 
-def test_nothing_runs_once_the_node_goes_off() -> None:
+def test_nothing_runs_once_teardown_has_begun() -> None:
     """It would run beside the de-escalation hook."""
     hooks, said = FakeHooks(), []
     again = repetition(hooks, said)

@@ -35,6 +35,6 @@ def test_families_that_we_do_not_know_are_left_alone() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 7, 12, 17])
-def test_an_address_that_is_cut_is_none(size: int) -> None:
+def test_a_truncated_address_is_ignored(size: int) -> None:
     """Wrong lengths must not make the parser read beyond the message."""
     assert parse_address(address_body(V6)[:size]) is None

@@ -1,10 +1,10 @@
-"""Sentinel, hardware watchdog and self-fence: when each is informed, armed and released."""
+"""When sentinel, hardware watchdog and self-fence are armed and disarmed."""
 
 from typing import Any
 
 import pytest
 
-from tests.unit.watchdog.guardian.rig import HARD_MS, VIP_ONLY, Rig, names, only, policy, told
+from tests.unit.watchdog.guardian.rig import HARD_MS, VIP_ONLY, Rig, names, only, policy, sent
 from watchdog.child.packets import Off, OffFailed
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import ClaimPhase
@@ -19,15 +19,15 @@ def watched(**changes: bool | int | str) -> Rig:
     return Rig(policy(**VIP_ONLY, has_sentinel=True, **changes)).start()  # type: ignore[arg-type]
 
 
-def test_the_sentinel_knows_of_a_claim_before_its_first_act() -> None:
+def test_the_sentinel_is_armed_before_the_first_action_of_a_claim() -> None:
     """If the guardian dies at once, the sentinel must know what to remove (G10)."""
     rig = watched()
     rig.open()
     assert names(rig.escalate())[:3] == ["SaveLedger", "WatchClaim", "AddVips"]
 
 
-def test_the_sentinel_learns_of_every_extension_and_of_off() -> None:
-    """Otherwise it would end a lease that goes on."""
+def test_the_sentinel_learns_of_every_renewal_and_of_teardown() -> None:
+    """Otherwise it would tear down a valid lease."""
     rig = watched().on()
     rig.wait(200)
     rig.open()
@@ -37,14 +37,14 @@ def test_the_sentinel_learns_of_every_extension_and_of_off() -> None:
     assert ended.index("RemoveVips") < ended.index("UnwatchClaim")
 
 
-def test_a_lost_sentinel_takes_the_node_off_and_ends_the_guardian() -> None:
+def test_a_lost_sentinel_causes_teardown_and_the_guardian_exits() -> None:
     """Only a new guardian can fork a new sentinel. The service manager starts one."""
     rig = watched().on()
     lost = rig.feed(act.SentinelLost("it ended with code -9"))
     assert "RemoveVips" in names(lost)
     assert only(act.TerminateNode, lost)
     rig.open(2)
-    assert told(rig.escalate(epoch=6, no=2)) == [Off(2)]
+    assert sent(rig.escalate(epoch=6, no=2)) == [Off(2)]
     ended = rig.feed(act.NodeExited(0)) + rig.wait(100)
     assert only(act.ExitGuardian, ended)[0] == act.ExitGuardian(1, "the sentinel is gone")
 
@@ -62,7 +62,7 @@ def test_the_hardware_is_petted_only_while_its_reset_would_come_by_hard() -> Non
     assert rig.round == first + 1
 
 
-def test_a_hardware_watchdog_that_fails_takes_the_node_off_and_ends_the_guardian() -> None:
+def test_a_failing_hardware_watchdog_causes_teardown_and_the_guardian_exits() -> None:
     """The operator has configured it as protection.
 
     The next start reports what is wrong with it.
@@ -80,12 +80,11 @@ def test_a_claim_too_old_for_the_hardware_is_refused() -> None:
     rig.open()
     rig.wait(150)
     refused = rig.escalate(age_ms=150)
-    assert told(refused) == [Off(1)]
+    assert sent(refused) == [Off(1)]
     assert "PetWatchdog" not in names(refused)
 
 
-def test_the_hardware_is_disarmed_when_all_is_off() -> None:
-    """Then a reset would have no purpose."""
+def test_the_hardware_watchdog_is_disarmed_after_teardown() -> None:
     rig = Rig(policy(**VIP_ONLY, watchdog_ns=T_HW_MS * MS)).start().on()
     assert names(rig.deescalate())[-1] == "CloseWatchdog"
 
@@ -100,22 +99,22 @@ def test_the_hardware_stays_armed_while_a_vip_cannot_be_removed() -> None:
 
 
 @pytest.mark.parametrize("how", ["watchdog", "sysrq"])
-def test_a_machine_that_cannot_go_off_is_fenced_once(how: str) -> None:
-    """At hard - slack, if configured (G6): from `hard` on, another node may be on."""
+def test_a_machine_whose_teardown_fails_is_fenced_once(how: str) -> None:
+    """At hard - slack, if configured (G6): from `hard` on, another node may hold the VIPs."""
     rig = watched(self_fence=how).on()
     sent_ms = rig.ms
     rig.vip_fault = "still there"
     early = rig.deescalate() + rig.wait(sent_ms + HARD_MS - SLACK_MS - 10 - rig.ms)
-    assert (only(act.Fence, early), told(early)) == ([], [])
+    assert (only(act.Fence, early), sent(early)) == ([], [])
     seen = rig.wait(20)
-    assert told(seen) == [OffFailed(2, "vip: still there")]
+    assert sent(seen) == [OffFailed(2, "vip: still there")]
     seen += rig.wait(2 * HARD_MS)
     assert only(act.Fence, seen) == [act.Fence(how)]
     assert rig.deadline.phase is ClaimPhase.OFF_FAILED
 
 
-def test_a_guardian_that_was_stopped_until_long_after_fences_nothing() -> None:
-    """It begins to go off late, and this may still succeed."""
+def test_a_guardian_that_was_stalled_past_hard_does_not_fence_immediately() -> None:
+    """Its late teardown may still succeed."""
     rig = watched(self_fence="sysrq").on()
     rig.silent = {act.RemoveVips}
     rig.pass_to(rig.ms + 15_000)
@@ -143,7 +142,7 @@ def test_leftovers_at_the_start_fence_nothing() -> None:
 
 
 def test_a_failed_de_escalation_hook_keeps_the_hardware_armed_if_fencing_is_wanted() -> None:
-    """What the hook should have ended may still run."""
+    """What the hook should have stopped may still be running."""
     wanted: dict[str, Any] = {"watchdog_ns": T_HW_MS * MS, "self_fence": "watchdog"}
     rig = Rig(policy(**wanted)).start().on()
     rig.silent = {act.StartHook}

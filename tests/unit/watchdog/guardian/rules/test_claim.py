@@ -1,4 +1,4 @@
-"""Claims: which are accepted, what extends them, and what ends them (G1, G2, G5, G9)."""
+"""Claims: which are accepted, what renews them, and what ends them (G1, G2, G5, G9)."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from tests.unit.watchdog.guardian.rig import (
     names,
     only,
     policy,
-    told,
+    sent,
 )
 from watchdog.child.packets import (
     Escalate,
@@ -27,15 +27,15 @@ from watchdog.guardian.rules.claim import CLAIMED, TEARING_DOWN, WAITING, ClaimP
 from watchdog.timing.instant import MS
 
 
-def test_going_on_saves_then_adds_then_announces_then_runs_the_hook() -> None:
-    """G9 in this order. The epoch is durable before anything is on."""
+def test_escalation_saves_then_adds_then_announces_then_runs_the_hook() -> None:
+    """G9: the epoch is durable before anything is activated."""
     rig = Rig().start()
     rig.open()
     got = rig.escalate(epoch=5)
     assert names(got) == ["SaveLedger", "AddVips", "Announce", "StartHook"]
     assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(5, dirty=True)
     assert only(act.AddVips, got)[0].lifetime_s == 3
-    assert told(got) == [Escalated(1), HookEnded(1, True, "exit code 0")]
+    assert sent(got) == [Escalated(1), HookEnded(1, True, "exit code 0")]
 
 
 def test_without_a_hook_hook_ended_is_sent_at_once() -> None:
@@ -43,7 +43,7 @@ def test_without_a_hook_hook_ended_is_sent_at_once() -> None:
     rig = Rig(policy(**VIP_ONLY)).start()
     rig.open()
     got = rig.escalate()
-    assert told(got) == [Escalated(1), HookEnded(1, True, "")]
+    assert sent(got) == [Escalated(1), HookEnded(1, True, "")]
     assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(5, dirty=False)
 
 
@@ -58,24 +58,24 @@ def test_without_a_hook_hook_ended_is_sent_at_once() -> None:
         ({"epoch": 3}, "below the last one"),
     ],
 )
-def test_a_claim_that_cannot_stand_is_refused_with_off(change: dict[str, int], words: str) -> None:
+def test_an_invalid_claim_is_refused_with_off(change: dict[str, int], words: str) -> None:
     """G1: each reason is enough, and nothing has changed on the machine."""
     rig = Rig(ledger=act.LedgerRecord(4, False)).start()
     rig.open()
     if change.get("age_ms") == SOFT_MS:
         rig.pass_to(rig.ms + SOFT_MS)
     got = rig.escalate(**change)
-    assert told(got) == [Off(1)]
+    assert sent(got) == [Off(1)]
     assert names(got) == []
     assert words in only(act.WriteLog, got)[0].text
 
 
-def test_a_plan_whose_hard_bound_leaves_no_time_to_go_off_holds_nothing() -> None:
+def test_a_plan_that_leaves_no_time_for_teardown_refuses_all_claims() -> None:
     """G1: the guardian checks this itself, and does not rely on the configuration."""
     rig = Rig(policy(hard_ns=(SOFT_MS + 699) * MS)).start()
     rig.open()
     got = rig.escalate()
-    assert told(got) == [Off(1)]
+    assert sent(got) == [Off(1)]
     assert "no time for teardown" in only(act.WriteLog, got)[0].text
 
 
@@ -84,16 +84,16 @@ def test_an_epoch_belongs_to_one_tenure() -> None:
     rig = Rig().start().on(epoch=5)
     rig.deescalate()
     rig.open(no=2)
-    assert told(rig.escalate(epoch=5, no=2)) == [Off(3)]
+    assert sent(rig.escalate(epoch=5, no=2)) == [Off(3)]
     rig.open(no=1)
-    assert Escalated(4) in told(rig.escalate(epoch=5, no=1))
+    assert Escalated(4) in sent(rig.escalate(epoch=5, no=1))
     rig.deescalate()
     rig.feed(act.NodeExited(1))
     rig.wait(1000)
     rig.n = 0
     rig = _greet(rig)
     rig.open(no=1)
-    assert told(rig.escalate(epoch=5, no=1)) == [Off(1)], "another incarnation, another tenure"
+    assert sent(rig.escalate(epoch=5, no=1)) == [Off(1)], "another incarnation, another tenure"
 
 
 def _greet(rig: Rig) -> Rig:
@@ -103,7 +103,7 @@ def _greet(rig: Rig) -> Rig:
     return rig
 
 
-def test_a_claim_is_looked_at_again_when_it_is_durable() -> None:
+def test_a_claim_is_validated_again_when_it_is_durable() -> None:
     """The disk may take longer than the lease lasts."""
     rig = Rig().start()
     rig.silent = {act.SaveLedger}
@@ -111,7 +111,7 @@ def test_a_claim_is_looked_at_again_when_it_is_durable() -> None:
     assert names(rig.escalate()) == ["SaveLedger"]
     assert rig.deadline.phase is ClaimPhase.SAVING
     assert not rig.deadline.is_on
-    assert told(rig.wait(SOFT_MS + 10)) == [Off(1)]
+    assert sent(rig.wait(SOFT_MS + 10)) == [Off(1)]
     assert names(rig.feed(act.LedgerSaved(True, ""))) == []
     assert not rig.deadline.is_on
 
@@ -125,27 +125,27 @@ def test_a_ledger_that_cannot_be_saved_refuses_the_claim_and_readiness() -> None
     rig.open()
     rig.escalate()
     got = rig.feed(act.LedgerSaved(False, "no space left"))
-    assert told(got) == [Off(1)]
+    assert sent(got) == [Off(1)]
     assert only(act.RaiseAlarm, got)[0].name == "ledger_failed"
     got = rig.say(CheckReady(1))
-    assert told(got) == [ReadyChecked(1, False, "guardian cannot save its ledger")]
+    assert sent(got) == [ReadyChecked(1, False, "guardian cannot save its ledger")]
     assert names(got) == ["SaveLedger"], "and it is tried again"
 
 
 def test_extensions_during_the_save_keep_the_claim() -> None:
-    """The leader goes on sending rounds. A slow disk alone must not end its tenure."""
+    """The coordinator keeps sending rounds. A slow disk alone must not end its tenure."""
     rig = Rig().start()
     rig.silent = {act.SaveLedger}
     rig.open()
     rig.escalate()
     rig.wait(800)
     rig.open()
-    assert told(rig.extend()) == []
+    assert sent(rig.extend()) == []
     rig.wait(800)
-    assert Escalated(1) in told(rig.feed(act.LedgerSaved(True, "")))
+    assert Escalated(1) in sent(rig.feed(act.LedgerSaved(True, "")))
 
 
-def test_an_address_that_came_too_late_goes_at_once() -> None:
+def test_an_address_added_after_the_lease_expired_is_removed_immediately() -> None:
     """The clocks are read again after the address was added (G9)."""
     rig = Rig().start()
     rig.silent = {act.AddVips}
@@ -154,10 +154,10 @@ def test_an_address_that_came_too_late_goes_at_once() -> None:
     rig.pass_to(rig.ms + SOFT_MS)
     got = rig.feed(act.VipsAdded(True, ""))
     assert names(got)[0] == "RemoveVips"
-    assert Escalated(1) not in told(got)
+    assert Escalated(1) not in sent(got)
 
 
-def test_vips_that_cannot_be_added_take_everything_off() -> None:
+def test_a_failure_to_add_the_vips_causes_teardown() -> None:
     """All VIPs are held, or none."""
     rig = Rig(policy(**VIP_ONLY)).start()
     rig.silent = {act.AddVips}
@@ -165,16 +165,16 @@ def test_vips_that_cannot_be_added_take_everything_off() -> None:
     rig.escalate()
     got = rig.feed(act.VipsAdded(False, "no such interface"))
     assert names(got) == ["RemoveVips"]
-    assert told(got) == [Off(1, "vip_failed")]
+    assert sent(got) == [Off(1, "vip_failed")]
 
 
-def test_the_lease_ends_softly_without_an_extension() -> None:
+def test_the_lease_expires_at_soft_without_a_renewal() -> None:
     """G2: no packet is needed for this."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     assert names(rig.wait(SOFT_MS - 10)) == []
     got = rig.wait(20)
     assert names(got) == ["RemoveVips"]
-    assert told(got) == [Off(1, "lease_ended")], "unsolicited, under the last command's number"
+    assert sent(got) == [Off(1, "lease_ended")], "unsolicited, under the last command's number"
 
 
 def test_the_faster_clock_ends_the_lease() -> None:
@@ -185,8 +185,8 @@ def test_the_faster_clock_ends_the_lease() -> None:
     assert names(rig.feed(act.TimerFired())) == ["RemoveVips"]
 
 
-def test_a_suspend_takes_everything_off() -> None:
-    """BOOTTIME went on and RAW did not, so the machine was suspended."""
+def test_a_suspend_causes_teardown() -> None:
+    """BOOTTIME advanced and MONOTONIC_RAW did not, so the machine was suspended."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.ms += 300
     rig.raw_ms += 10
@@ -202,38 +202,38 @@ def test_an_extension_moves_the_end_and_an_older_one_does_not() -> None:
     first = rig.round
     rig.wait(300)
     rig.open()
-    assert told(rig.extend()) == []
-    assert told(rig.extend(age_ms=301, round=first)) == []
+    assert sent(rig.extend()) == []
+    assert sent(rig.extend(age_ms=301, round=first)) == []
     assert names(rig.wait(SOFT_MS - 20)).count("RemoveVips") == 0
     assert "RemoveVips" in names(rig.wait(30))
 
 
 @pytest.mark.parametrize("change", [{"epoch": 6}, {"no": 2}, {"round": 9}, {"age_ms": -1}])
-def test_an_extension_of_something_else_is_refused(change: dict[str, int]) -> None:
+def test_a_renewal_for_another_claim_is_refused(change: dict[str, int]) -> None:
     """Only a refusal is answered.
 
     After an accepted one, the next round shows that the guardian works.
     """
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.open()
-    assert told(rig.extend(**change)) == [ExtendRefused(2)]
+    assert sent(rig.extend(**change)) == [ExtendRefused(2)]
     assert "RemoveVips" in names(rig.wait(SOFT_MS))
 
 
-def test_an_extension_of_nothing_is_refused() -> None:
+def test_a_renewal_without_a_claim_is_refused() -> None:
     """Only Escalate can take the VIPs."""
     rig = Rig().start()
     rig.open()
-    assert told(rig.extend()) == [ExtendRefused(1)]
+    assert sent(rig.extend()) == [ExtendRefused(1)]
     assert not rig.deadline.is_on
 
 
-def test_going_off_forgets_all_rounds() -> None:
+def test_teardown_forgets_all_rounds() -> None:
     """A grant for an earlier round must not take the VIPs again."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.open()
     rig.deescalate()
-    assert told(rig.escalate()) == [Off(3)]
+    assert sent(rig.escalate()) == [Off(3)]
 
 
 def test_the_lifetime_is_renewed_at_most_once_a_second() -> None:
@@ -267,8 +267,8 @@ def test_announcements_are_repeated() -> None:
     assert [round(x) for x in heard] == [1, 5, 35, 65]
 
 
-def test_another_claimant_is_contradicted_five_times_a_second_at_most() -> None:
-    """Only while on. While off, another machine *should* have it."""
+def test_a_vip_is_defended_at_most_five_times_a_second() -> None:
+    """Only while it is held; otherwise another host *should* have it."""
     rig = Rig(policy(**VIP_ONLY)).start()
     assert rig.feed(act.VipClaimed("x")) == []
     rig.on()
@@ -284,8 +284,8 @@ def test_another_claimant_is_contradicted_five_times_a_second_at_most() -> None:
 def test_deescalate_is_answered_with_its_own_number() -> None:
     """An OFF that crossed an Escalate must not count as its answer."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
-    assert told(rig.deescalate()) == [Off(2)]
-    assert told(rig.deescalate()) == [Off(3)], "also when nothing is on"
+    assert sent(rig.deescalate()) == [Off(2)]
+    assert sent(rig.deescalate()) == [Off(3)], "also when nothing is on"
 
 
 def test_deescalate_during_the_save_ends_the_claim() -> None:
@@ -294,31 +294,31 @@ def test_deescalate_during_the_save_ends_the_claim() -> None:
     rig.silent = {act.SaveLedger}
     rig.open()
     rig.escalate()
-    assert told(rig.deescalate()) == [Off(2)]
+    assert sent(rig.deescalate()) == [Off(2)]
     rig.silent = set()
     assert names(rig.feed(act.LedgerSaved(True, ""))) == []
 
 
-def test_an_escalate_while_going_off_is_answered_by_the_off_that_follows() -> None:
+def test_an_escalate_during_teardown_is_answered_by_the_following_off() -> None:
     """Off(n) has the new number. The node process tries again at the next grant."""
     rig = Rig().start().on()
     rig.silent = {act.StartHook}
-    assert told(rig.deescalate()) == []
+    assert sent(rig.deescalate()) == []
     rig.open()
-    assert told(rig.escalate(epoch=6)) == []
+    assert sent(rig.escalate(epoch=6)) == []
     got = rig.feed(act.HookExited(act.HookKind.DE_ESCALATION, True, ""))
-    assert told(got) == [Off(3)]
+    assert sent(got) == [Off(3)]
 
 
-def test_an_escalate_while_on_is_a_fault_and_takes_everything_off() -> None:
-    """The node process does not know that it is on, so it has a bug."""
+def test_an_escalate_while_escalated_is_an_error_and_causes_teardown() -> None:
+    """The node process has lost track of its state, so it has a bug."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.open()
-    assert told(rig.escalate()) == [Off(2, "escalate_while_on")]
+    assert sent(rig.escalate()) == [Off(2, "escalate_while_on")]
     assert not rig.deadline.is_on
 
 
-def test_a_newer_escalate_takes_the_place_of_one_that_waits() -> None:
+def test_a_newer_escalate_replaces_a_waiting_one() -> None:
     """The answer to the newer one counts for both."""
     rig = Rig().start()
     rig.silent = {act.SaveLedger, act.AddVips}
@@ -332,17 +332,17 @@ def test_a_newer_escalate_takes_the_place_of_one_that_waits() -> None:
     assert len(only(act.AddVips, rig.feed(act.LedgerSaved(True, "")))) == 1
 
 
-def test_an_escalation_hook_that_hangs_is_killed_and_reported_while_on() -> None:
-    """The node process resigns then. The lease goes on until it does."""
+def test_a_hung_escalation_hook_is_killed_and_reported() -> None:
+    """The node process then steps down. The lease continues until it does."""
     rig = Rig(policy(escalation_timeout_ns=300_000_000)).start()
     rig.silent = {act.StartHook}
     rig.open()
     rig.escalate()
     got = rig.wait(310)
     assert names(got) == ["KillHooks"]
-    assert [p.ok for p in told(got) if isinstance(p, HookEnded)] == [False]
+    assert [p.ok for p in sent(got) if isinstance(p, HookEnded)] == [False]
     assert rig.deadline.phase is ClaimPhase.ON
-    assert told(rig.feed(act.HookExited(act.HookKind.ESCALATION, False, "killed"))) == []
+    assert sent(rig.feed(act.HookExited(act.HookKind.ESCALATION, False, "killed"))) == []
 
 
 def test_the_de_escalation_hook_waits_for_an_escalation_hook_that_does_not_die() -> None:
@@ -358,8 +358,8 @@ def test_the_de_escalation_hook_waits_for_an_escalation_hook_that_does_not_die()
     assert "StartHook" in names(rig.feed(act.HooksKilled(kill.ticket)))
 
 
-def test_it_is_settled_between_the_hooks_success_and_the_going_off() -> None:
-    """Only then may programs start that must end with the tenure."""
+def test_a_claim_is_settled_from_the_hooks_success_until_teardown() -> None:
+    """Only then may programs start that must be killed at teardown."""
     rig = Rig().start()
     rig.silent = {act.StartHook}
     rig.on()
@@ -376,8 +376,7 @@ def test_it_is_settled_between_the_hooks_success_and_the_going_off() -> None:
     assert not rig.deadline.is_settled
 
 
-def test_processes_of_restart_actions_must_end_before_off_also_without_hooks() -> None:
-    """G5 is about all processes that must end with the tenure."""
+def test_teardown_waits_for_restart_actions_even_without_hooks() -> None:
     rig = Rig(policy(**VIP_ONLY, has_escalated_restarts=True)).start()
     rig.on()
     assert rig.deadline.is_settled
@@ -386,11 +385,10 @@ def test_processes_of_restart_actions_must_end_before_off_also_without_hooks() -
     assert names(got) == ["RemoveVips", "KillHooks"]
     assert rig.deadline.phase is ClaimPhase.GOING_OFF
     ticket = only(act.KillHooks, got)[0].ticket
-    assert told(rig.feed(act.HooksKilled(ticket))) == [Off(2)]
+    assert sent(rig.feed(act.HooksKilled(ticket))) == [Off(2)]
 
 
-def test_a_witness_needs_no_means_at_all() -> None:
-    """It has neither VIPs nor hooks, so off is confirmed at once."""
+def test_a_witness_confirms_teardown_immediately() -> None:
     rig = Rig(policy(**BARE)).start()
     assert rig.deadline.phase is ClaimPhase.OFF
     assert names(rig.seen) == ["StartNode"]
@@ -412,9 +410,9 @@ def test_off_failed_is_the_answer_to_a_new_command() -> None:
     """Every command needs an answer."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.vip_fault = "device busy"
-    assert told(rig.deescalate()) == []
-    assert [type(p) for p in told(rig.wait(2000))] == [OffFailed]
-    assert told(rig.deescalate()) == [OffFailed(3, "vip: device busy")]
+    assert sent(rig.deescalate()) == []
+    assert [type(p) for p in sent(rig.wait(2000))] == [OffFailed]
+    assert sent(rig.deescalate()) == [OffFailed(3, "vip: device busy")]
 
 
 def test_a_claim_in_the_future_by_one_clock_is_refused() -> None:
@@ -422,7 +420,7 @@ def test_a_claim_in_the_future_by_one_clock_is_refused() -> None:
     rig = Rig().start()
     rig.open()
     s = at(rig.ms, rig.raw_ms + 1)
-    assert told(rig.say(Escalate(1, 1, 5, 1, s))) == [Off(1)]
+    assert sent(rig.say(Escalate(1, 1, 5, 1, s))) == [Off(1)]
 
 
 def put_back(rig: Rig) -> list[act.Action]:
@@ -484,8 +482,8 @@ def test_a_repetition_that_fails_is_an_alarm_and_moves_nothing() -> None:
     assert rig.feed(act.HookRepeated(False, "killed")) == [], "it was killed with the rest"
 
 
-def test_every_phase_but_off_belongs_to_a_claim_or_to_its_end() -> None:
-    """A new phase must be put into one of these groups. While a claim waits, nothing is on yet."""
+def test_every_phase_but_off_belongs_to_a_claim_or_to_a_teardown() -> None:
+    """A new phase must be added to one of these groups."""
     assert {ClaimPhase.OFF, *CLAIMED, *TEARING_DOWN} == set(ClaimPhase)
     assert not set(CLAIMED) & set(TEARING_DOWN)
     assert set(WAITING) < set(CLAIMED)

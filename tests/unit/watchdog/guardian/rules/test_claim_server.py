@@ -1,8 +1,8 @@
-"""A primary database server ends with the tenure, and only then (G12)."""
+"""The PostgreSQL primary and the services are killed at teardown, and only then (G12, G14)."""
 
 import pytest
 
-from tests.unit.watchdog.guardian.rig import VIP_ONLY, Rig, names, only, policy, told
+from tests.unit.watchdog.guardian.rig import VIP_ONLY, Rig, names, only, policy, sent
 from watchdog.child.packets import Escalated, Off, OffFailed
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import ClaimPhase
@@ -12,26 +12,25 @@ POLICY = policy(**VIP_ONLY, has_server=True)
 
 
 def on() -> Rig:
-    """A node that is on, with a primary."""
+    """Return a node that holds the VIPs and has a primary."""
     rig = Rig(POLICY).start()
     rig.feed(act.ServerRegistered(OLD))
     return rig.on()
 
 
-def test_the_server_is_killed_at_once_and_off_waits_for_its_end() -> None:
+def test_the_server_is_killed_immediately_and_off_waits_for_its_exit() -> None:
     """The kernel needs time to free its memory. No RELEASE may leave before."""
     rig = on()
     rig.silent = {act.KillServer}
     got = rig.deescalate()
     assert names(got) == ["RemoveVips", "KillServer"]
-    assert told(got) == []
+    assert sent(got) == []
     got = rig.feed(act.ServerKilled(OLD))
-    assert told(got) == [Off(2)]
+    assert sent(got) == [Off(2)]
     assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(5, dirty=False)
 
 
-def test_the_end_of_the_lease_of_the_node_process_or_of_the_order_ends_it() -> None:
-    """Whatever takes this node off."""
+def test_every_cause_of_teardown_kills_the_server() -> None:
     for event in (act.TimerFired(), act.NodeExited(-9), act.StopRequested()):
         rig = on()
         if isinstance(event, act.TimerFired):
@@ -41,19 +40,19 @@ def test_the_end_of_the_lease_of_the_node_process_or_of_the_order_ends_it() -> N
         assert [a.server for a in only(act.KillServer, got)] == [OLD] * (not ended)
 
 
-def test_a_server_that_does_not_end_is_killed_again_and_no_release_follows() -> None:
-    """A process in uninterruptible sleep ends when it wakes up, or with the machine."""
+def test_a_server_that_survives_is_killed_again_and_no_release_follows() -> None:
+    """A process in uninterruptible sleep dies only when it wakes up."""
     rig = on()
     rig.silent = {act.KillServer}
     rig.deescalate()
     got = rig.wait(1800)
     assert len(only(act.KillServer, got)) >= 20
-    assert told(got) == [OffFailed(2, "database server: it does not exit")]
+    assert sent(got) == [OffFailed(2, "database server: it does not exit")]
     assert rig.deadline.phase is ClaimPhase.OFF_FAILED
 
 
-def test_a_primary_runs_on_while_this_node_is_off() -> None:
-    """At the first start it is taken over as it is."""
+def test_a_primary_is_spared_on_a_node_without_the_lease() -> None:
+    """At the first start it is adopted as it is."""
     rig = Rig(POLICY)
     rig.feed(act.ServerRegistered(OLD))
     rig.start()
@@ -66,17 +65,17 @@ def test_a_primary_runs_on_while_this_node_is_off() -> None:
     assert only(act.SaveLedger, got)[0].ledger.server == "", "a later guardian spares it, too"
 
 
-def test_a_claim_without_a_named_primary_is_refused() -> None:
-    """Nothing could end it with the lease."""
+def test_a_claim_without_a_registered_primary_is_refused() -> None:
+    """Nothing could kill the server when the lease expires."""
     rig = Rig(POLICY).start()
     rig.open()
     got = rig.escalate()
-    assert told(got) == [Off(1)]
+    assert sent(got) == [Off(1)]
     assert only(act.WriteLog, got)[0].text == "no PostgreSQL server is registered with the guardian"
 
 
 def test_the_server_is_stored_before_the_vips_are_added_and_after_its_restart() -> None:
-    """If this process is killed, the next one must end it."""
+    """If the guardian is killed, the next one must kill the server."""
     rig = on()
     assert only(act.SaveLedger, rig.seen)[-1].ledger.server == OLD
     got = rig.feed(act.ServerRegistered(NEW))
@@ -84,8 +83,8 @@ def test_the_server_is_stored_before_the_vips_are_added_and_after_its_restart() 
     assert [a.server for a in only(act.KillServer, rig.deescalate())] == [NEW]
 
 
-def test_a_disk_that_does_not_store_the_restarted_server_ends_nothing() -> None:
-    """The sentinel knows it, too."""
+def test_a_failure_to_store_a_restarted_server_causes_no_teardown() -> None:
+    """The sentinel knows the server too."""
     rig = on()
     rig.silent = {act.SaveLedger}
     rig.feed(act.ServerRegistered(NEW))
@@ -93,29 +92,29 @@ def test_a_disk_that_does_not_store_the_restarted_server_ends_nothing() -> None:
     assert only(act.RaiseAlarm, got) == [act.RaiseAlarm("ledger_failed", "EIO")]
     assert rig.deadline.phase is ClaimPhase.ON
     rig.silent = set()
-    assert told(rig.deescalate()) == [Off(2)]
+    assert sent(rig.deescalate()) == [Off(2)]
 
 
 def test_a_server_that_came_back_as_a_standby_is_spared() -> None:
-    """It was ended in order, or its service manager has started it again."""
+    """It was shut down cleanly, or its service manager has restarted it."""
     rig = on()
     rig.feed(act.ServerRegistered(""))
     assert only(act.KillServer, rig.deescalate()) == []
-    assert told(rig.seen)[-1] == Off(2)
+    assert sent(rig.seen)[-1] == Off(2)
 
 
-def test_a_primary_that_is_started_while_going_off_is_ended_too() -> None:
+def test_a_primary_that_starts_during_teardown_is_killed_too() -> None:
     """A service manager may start it again as soon as it was killed."""
     rig = on()
     rig.silent = {act.KillServer}
     rig.deescalate()
     got = rig.feed(act.ServerRegistered(NEW), act.ServerKilled(OLD))
     assert [a.server for a in only(act.KillServer, got)] == [NEW]
-    assert told(got) == []
-    assert told(rig.feed(act.ServerKilled(NEW))) == [Off(2)]
+    assert sent(got) == []
+    assert sent(rig.feed(act.ServerKilled(NEW))) == [Off(2)]
 
 
-def test_the_server_of_a_killed_guardian_is_ended_at_the_start() -> None:
+def test_the_server_of_a_dead_guardian_is_killed_at_start_up() -> None:
     """G8. Before this node may vote for another one."""
     rig = Rig(POLICY, act.LedgerRecord(5, False, OLD))
     rig.silent = {act.KillServer}
@@ -146,11 +145,11 @@ def test_with_services_the_vips_wait_for_the_runner_of_this_epoch() -> None:
     assert names(rig.feed(act.ServicesReady(5))) == []
 
 
-def test_services_end_with_the_lease_also_before_the_vips_are_up() -> None:
-    """While a stop is owed, the node is not off."""
+def test_services_are_killed_with_the_lease_even_before_the_vips_are_up() -> None:
+    """Teardown is not confirmed while a stop is pending."""
     rig = _permitted()
     rig.silent = {act.KillServices}
-    assert told(rig.wait(1800)) == [OffFailed(1, "services: not all have stopped")]
+    assert sent(rig.wait(1800)) == [OffFailed(1, "services: not all have stopped")]
     assert "AddVips" not in names(rig.feed(act.ServicesReady(5)))
 
 
@@ -202,7 +201,7 @@ def with_both():
     rig.open()
     got = rig.escalate()
     assert only(act.PermitServices, got) == [act.PermitServices(5)]
-    assert told(got) == [Escalated(1)]
+    assert sent(got) == [Escalated(1)]
     assert only(act.SaveLedger, got)[-1].ledger == act.LedgerRecord(5, False, OLD, True)
     return rig
 
@@ -211,7 +210,7 @@ def test_services_do_not_stand_in_for_a_registered_server():
     rig = Rig(BOTH).start()
     rig.open()
     got = rig.escalate()
-    assert told(got) == [Off(1)]
+    assert sent(got) == [Off(1)]
     assert only(act.PermitServices, got) == []
 
 
@@ -237,9 +236,9 @@ def test_server_and_services_are_killed_together_and_off_waits_for_both(order):
     rig = with_both()
     rig.silent = {act.KillServer, act.KillServices}
     assert names(rig.deescalate()) == ["RemoveVips", "KillServer", "KillServices"]
-    assert told(rig.feed(first)) == []
+    assert sent(rig.feed(first)) == []
     got = rig.feed(last)
-    assert told(got) == [Off(2)]
+    assert sent(got) == [Off(2)]
     assert only(act.SaveLedger, got)[-1].ledger == act.LedgerRecord(5, False)
 
 

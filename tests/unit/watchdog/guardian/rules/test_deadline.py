@@ -1,4 +1,4 @@
-"""The deadline: which packets it accepts, its answers, and that it always wakes up in time."""
+"""`Deadline`: which packets it accepts, its replies, and that it always wakes up in time."""
 
 import random
 
@@ -14,7 +14,7 @@ from tests.unit.watchdog.guardian.rig import (
     names,
     only,
     policy,
-    told,
+    sent,
 )
 from watchdog.child.packets import (
     CLAIMS_MAX,
@@ -36,11 +36,11 @@ from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import ASKED_MAX
 
 
-def test_the_welcome_has_the_last_epoch_and_whether_all_is_off() -> None:
-    """The node's term is never below this epoch, and it stays LOADING until all is off."""
+def test_the_welcome_has_the_last_epoch_and_whether_teardown_is_confirmed() -> None:
+    """The node's term is never below this epoch, and it stays LOADING until teardown is done."""
     rig = Rig(ledger=act.LedgerRecord(7, False))
     rig.feed(act.GuardianStarted())
-    assert told(rig.say(NodeUp(INC))) == [Welcome(7, True)]
+    assert sent(rig.say(NodeUp(INC))) == [Welcome(7, True)]
 
 
 def test_the_first_packet_and_only_the_first_is_node_up() -> None:
@@ -70,29 +70,29 @@ def test_packets_without_a_node_process_are_ignored() -> None:
 
 def test_a_round_is_opened_at_once() -> None:
     """Without a gate there is nothing to wait for."""
-    assert told(Rig().start().say(OpenRound(4, 2))) == [RoundOpened(4, 2)]
+    assert sent(Rig().start().say(OpenRound(4, 2))) == [RoundOpened(4, 2)]
 
 
-def test_readiness_is_off_and_hooks_in_order() -> None:
+def test_readiness_requires_a_finished_teardown_and_runnable_hooks() -> None:
     """Needed for a transfer (READY)."""
     rig = Rig().start()
-    assert told(rig.say(CheckReady(1))) == [ReadyChecked(1, True, "")]
+    assert sent(rig.say(CheckReady(1))) == [ReadyChecked(1, True, "")]
     rig.on()
-    assert told(rig.say(CheckReady(2))) == [ReadyChecked(2, False, "guardian is on")]
+    assert sent(rig.say(CheckReady(2))) == [ReadyChecked(2, False, "guardian is on")]
 
 
 def test_an_answer_reaches_only_the_process_that_asked() -> None:
-    """Each node process counts its questions from the start."""
+    """Each node process restarts its request numbers."""
     rig = Rig().start()
     rig.silent = {act.ProbeVips}
     assert only(act.ProbeVips, rig.say(ProbeVip(1, 60))) == [act.ProbeVips(1, 60)]
     rig.feed(act.NodeExited(1))
     rig.wait(1000)
     rig.say(NodeUp(b"j" * 16))
-    assert told(rig.feed(act.VipsProbed(1, True, "x"))) == []
+    assert sent(rig.feed(act.VipsProbed(1, True, "x"))) == []
     rig.say(ProbeVip(1, 60))
-    assert told(rig.feed(act.VipsProbed(1, False, ""))) == [ProbeFinished(1, False, "")]
-    assert told(rig.feed(act.VipsProbed(1, False, ""))) == [], "once"
+    assert sent(rig.feed(act.VipsProbed(1, False, ""))) == [ProbeFinished(1, False, "")]
+    assert sent(rig.feed(act.VipsProbed(1, False, ""))) == [], "once"
 
 
 def test_the_claims_for_a_vip_are_sent_before_the_result() -> None:
@@ -105,20 +105,19 @@ def test_the_claims_for_a_vip_are_sent_before_the_result() -> None:
     claims = tuple(bytes((number,)) * 22 for number in range(CLAIMS_MAX + 1))
     for rid, count in ((1, 2), (2, CLAIMS_MAX), (3, CLAIMS_MAX + 1)):
         rig.say(ProbeVip(rid, 60))
-        answers = told(rig.feed(act.VipsProbed(rid, True, "x", claims[:count])))
+        answers = sent(rig.feed(act.VipsProbed(rid, True, "x", claims[:count])))
         wanted = [VipClaims(rid, claims[:count])] if count <= CLAIMS_MAX else []
         assert answers == [*wanted, ProbeFinished(rid, True, "x")]
-    assert told(rig.feed(act.VipsProbed(1, True, "x", claims[:1]))) == [], "once"
+    assert sent(rig.feed(act.VipsProbed(1, True, "x", claims[:1]))) == [], "once"
 
 
 def test_without_vips_a_probe_has_no_answer() -> None:
     """With hooks alone there is nothing to probe."""
     rig = Rig(policy(has_vips=False)).start()
-    assert told(rig.say(ProbeVip(1, 60))) == [ProbeFinished(1, False, "")]
+    assert sent(rig.say(ProbeVip(1, 60))) == [ProbeFinished(1, False, "")]
 
 
-def test_questions_are_bounded() -> None:
-    """A node process that asks without end has a bug."""
+def test_pending_requests_are_bounded() -> None:
     rig = Rig().start()
     rig.silent = {act.ProbeVips}
     for rid in range(ASKED_MAX):
@@ -133,7 +132,7 @@ def test_notifications_pass_through() -> None:
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_with_any_inputs_it_is_off_by_hard(seed: int) -> None:
+def test_teardown_completes_by_hard_for_any_inputs(seed: int) -> None:
     """Random commands and faults. The simulated machine checks its own VIP."""
     rng = random.Random(seed)
     rig = Rig(policy(**VIP_ONLY) if seed % 2 else policy()).start()
@@ -167,8 +166,7 @@ def test_with_any_inputs_it_is_off_by_hard(seed: int) -> None:
     assert not rig.deadline.is_on
 
 
-def test_it_always_wakes_while_anything_is_on() -> None:
-    """Without a timer no deadline would be kept."""
+def test_a_timer_is_always_set_while_anything_is_active() -> None:
     rig = Rig().start().on()
     assert rig.deadline.next_deadline is not None
     rig.silent = {act.StartHook, act.KillHooks}
@@ -182,8 +180,7 @@ def test_it_always_wakes_while_anything_is_on() -> None:
     assert rig.deadline.is_on
 
 
-def test_a_second_will_takes_the_place_of_the_first() -> None:
-    """Each incarnation has one will. The latest addresses count."""
+def test_a_second_exit_release_replaces_the_first() -> None:
     rig = Rig(policy(**VIP_ONLY)).start()
     rig.say(ArmExitRelease(b"newer", ()))
     assert (
@@ -191,7 +188,7 @@ def test_a_second_will_takes_the_place_of_the_first() -> None:
     )
 
 
-def test_stop_before_anything_was_on_ends_at_once() -> None:
+def test_a_stop_before_any_escalation_exits_immediately() -> None:
     """No node process is alive, so there is nothing to wait for."""
     rig = Rig(policy(**VIP_ONLY))
     rig.silent = {act.StartNode}
@@ -199,5 +196,5 @@ def test_stop_before_anything_was_on_ends_at_once() -> None:
     rig.feed(act.NodeExited(127))
     assert names(rig.feed(act.StopRequested())) == []
     assert only(act.ExitGuardian, rig.seen)[0].code == 0
-    assert told(rig.seen) == []
-    assert Off not in map(type, told(rig.seen))
+    assert sent(rig.seen) == []
+    assert Off not in map(type, sent(rig.seen))

@@ -1,12 +1,12 @@
-"""When something is due by two clocks, and when the timer fires."""
+"""Deadlines measured by two clocks, and when their timer fires."""
 
 from tests.support import at
 from watchdog.guardian.rules.due import Due, wake_ns
 from watchdog.timing.instant import MS
 
 
-def test_the_clock_that_ran_further_counts() -> None:
-    """The guardian holds a lease, so it must give up early rather than late."""
+def test_the_faster_clock_counts() -> None:
+    """The guardian holds a lease, so it must err on the early side."""
     due = Due(at(100), 50 * MS)
     assert not due.is_past(at(149, 140))
     assert due.is_past(at(150, 101))
@@ -23,7 +23,7 @@ def test_the_wake_up_is_early_and_never_in_the_past() -> None:
     assert wake_ns(now, [Due(at(0), 1)]) == now.boot_ns
 
 
-def test_looking_again_comes_to_an_end() -> None:
+def test_repeated_early_wake_ups_converge() -> None:
     """Each wake-up leaves a tenth, until the rest is waited for in one go."""
     now, due, looks = at(0), Due(at(0), 10_000 * MS), 0
     while not due.is_past(now):

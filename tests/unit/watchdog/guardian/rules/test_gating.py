@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support import at
-from tests.unit.watchdog.guardian.rig import SOFT_MS, VIP_ONLY, Rig, names, only, policy, told
+from tests.unit.watchdog.guardian.rig import SOFT_MS, VIP_ONLY, Rig, names, only, policy, sent
 from watchdog.child.packets import Escalated, Off, OpenRound, RoundOpened
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import ClaimPhase
@@ -25,31 +25,31 @@ def test_a_round_is_open_when_the_kernel_holds_its_ticket() -> None:
     rig.silent = {act.OpenTicket}
     opening = rig.say(OpenRound(1, 1))
     assert only(act.OpenTicket, opening) == [act.OpenTicket(1, 1, TICKET_MS * MS)]
-    assert told(opening) == []
-    assert told(rig.feed(act.TicketOpened(1, 1, True, ""))) == [RoundOpened(1, 1)]
+    assert sent(opening) == []
+    assert sent(rig.feed(act.TicketOpened(1, 1, True, ""))) == [RoundOpened(1, 1)]
 
 
-def test_a_round_without_a_ticket_is_sent_and_moves_nothing() -> None:
-    """If the kernel refuses a ticket, beacons must go on."""
+def test_a_round_without_a_ticket_is_sent_but_renews_nothing() -> None:
+    """If the kernel refuses a ticket, beacons must still be sent."""
     rig = gated()
     rig.silent = {act.OpenTicket}
     rig.say(OpenRound(1, 1))
     refused = rig.feed(act.TicketOpened(1, 1, False, "no memory"))
-    assert told(refused) == [RoundOpened(1, 1)]
+    assert sent(refused) == [RoundOpened(1, 1)]
     assert only(act.WriteLog, refused) == [act.WriteLog("ticket_refused", "no memory")]
     rig.round = 1
-    assert told(rig.escalate()) == [Off(1)]
+    assert sent(rig.escalate()) == [Off(1)]
 
 
-def test_a_ticket_that_was_asked_for_before_going_off_opens_nothing() -> None:
-    """Its answer may come during the next tenure, but going off has closed all rounds."""
+def test_a_ticket_requested_before_teardown_opens_no_round() -> None:
+    """Its reply may arrive during the next tenure."""
     rig = gated().on()
     rig.silent = {act.OpenTicket}
     rig.round += 1
     rig.say(OpenRound(1, rig.round))
     rig.deescalate()
     rig.feed(act.TicketOpened(1, rig.round, True, ""))
-    assert Off(3) in told(rig.escalate(epoch=6, no=1))
+    assert Off(3) in sent(rig.escalate(epoch=6, no=1))
 
 
 def test_tickets_without_answer_are_bounded() -> None:
@@ -61,7 +61,7 @@ def test_tickets_without_answer_are_bounded() -> None:
 
 
 def test_the_gate_is_armed_before_the_vips_are_added() -> None:
-    """Before that, the end of an address's traffic is not guaranteed (G9)."""
+    """Otherwise nothing would guarantee that the VIP's traffic stops (G9)."""
     rig = gated()
     rig.open()
     acts = names(rig.escalate())
@@ -74,21 +74,18 @@ def test_a_refused_gate_refuses_the_claim() -> None:
     rig.gate_fault = "the ticket has expired"
     rig.open()
     refused = rig.escalate()
-    assert told(refused) == [Off(1)]
+    assert sent(refused) == [Off(1)]
     assert "AddVips" not in names(refused)
     assert names(refused)[-1] == "CloseGate"
     assert rig.deadline.phase is ClaimPhase.OFF
     rig.gate_fault = ""
     rig.open()
-    assert Escalated(2) in told(rig.escalate())
+    assert Escalated(2) in sent(rig.escalate())
 
 
 @pytest.mark.parametrize("command", ["deescalate", "escalate"])
-def test_a_claim_that_waits_for_its_gate_can_be_called_off(command: str) -> None:
-    """Nothing was on yet, so off is confirmed at once.
-
-    A late answer of the gate changes nothing.
-    """
+def test_a_claim_that_waits_for_the_gate_can_be_cancelled(command: str) -> None:
+    """Nothing is active yet, so Off is sent immediately. A late reply of the gate is ignored."""
     rig = gated()
     rig.silent = {act.ArmGate}
     rig.open()
@@ -96,7 +93,7 @@ def test_a_claim_that_waits_for_its_gate_can_be_called_off(command: str) -> None
     assert rig.deadline.phase is ClaimPhase.ARMING
     assert not rig.deadline.is_on
     ended = rig.deescalate() if command == "deescalate" else rig.escalate(epoch=6, no=2)
-    assert Off(2) in told(ended)
+    assert Off(2) in sent(ended)
     assert "CloseGate" in names(ended)
     late = rig.feed(act.GateArmed(1, rig.round, True, ""))
     assert names(late) == []
@@ -112,31 +109,31 @@ def test_a_claim_that_waits_for_its_gate_ignores_answers_for_other_rounds() -> N
     for ok in (False, True):
         rig.feed(act.GateArmed(1, rig.round + 5, ok, "" if ok else "another was armed instead"))
         assert rig.deadline.phase is ClaimPhase.ARMING
-    assert Escalated(1) in told(rig.feed(act.GateArmed(1, rig.round, True, "")))
+    assert Escalated(1) in sent(rig.feed(act.GateArmed(1, rig.round, True, "")))
 
 
-def test_a_refused_claim_leaves_nothing_that_refuses_the_next() -> None:
+def test_a_refused_claim_does_not_block_the_next() -> None:
     """If another round had armed the gate, the gate is closed together with the claim."""
     rig = gated()
     rig.silent = {act.ArmGate}
     rig.open()
     rig.escalate()
     rig.feed(act.GateArmed(1, rig.round + 5, True, ""))
-    assert told(rig.feed(act.GateArmed(1, rig.round, False, "expired"))) == [Off(1)]
+    assert sent(rig.feed(act.GateArmed(1, rig.round, False, "expired"))) == [Off(1)]
     rig.silent = set()
     rig.wait(2 * SOFT_MS)
     rig.open(no=2)
-    assert Escalated(2) in told(rig.escalate(epoch=6, no=2))
+    assert Escalated(2) in sent(rig.escalate(epoch=6, no=2))
 
 
-def test_a_claim_that_grows_old_while_it_waits_for_its_gate_ends() -> None:
+def test_a_claim_expires_while_it_waits_for_the_gate() -> None:
     """Another program that loads rules may block the kernel for long."""
     rig = gated()
     rig.silent = {act.ArmGate}
     rig.open()
     rig.escalate()
     waited = rig.wait(SOFT_MS + 1)
-    assert told(waited) == [Off(1)]
+    assert sent(waited) == [Off(1)]
 
 
 @pytest.mark.parametrize(
@@ -148,7 +145,7 @@ def test_a_claim_that_grows_old_while_it_waits_for_its_gate_ends() -> None:
     ],
     ids=["disk", "gate", "addresses"],
 )
-def test_an_answer_that_comes_after_the_lease_begins_nothing(
+def test_a_gate_reply_after_the_lease_expired_activates_nothing(
     asked: type, answer: act.Input
 ) -> None:
     """This process was stopped while it waited, so no timer has fired in between."""
@@ -158,7 +155,7 @@ def test_an_answer_that_comes_after_the_lease_begins_nothing(
     rig.escalate()
     rig.pass_to(rig.ms + SOFT_MS)
     late = rig.feed(answer)
-    assert told(late)[-1:] in ([Off(1)], [Off(1, "lease_ended")])
+    assert sent(late)[-1:] in ([Off(1)], [Off(1, "lease_ended")])
     assert not {"ArmGate", "AddVips", "Announce"} & set(names(late))
     assert rig.deadline.phase is ClaimPhase.OFF
 
@@ -181,7 +178,7 @@ def test_an_extension_by_an_older_round_arms_nothing() -> None:
     assert only(act.ArmGate, rig.extend(age_ms=202, round=first)) == []
 
 
-def test_a_gate_that_shuts_by_itself_takes_the_node_off() -> None:
+def test_a_gate_that_times_out_causes_teardown() -> None:
     """A coordinator without traffic is useless. Another node may be able to open its gate."""
     rig = gated().on()
     rig.gate_fault = "the ticket has expired"
@@ -215,7 +212,7 @@ def test_a_gate_that_was_gone_is_an_alarm() -> None:
     assert rig.deadline.phase is ClaimPhase.ON
 
 
-def test_a_gate_that_cannot_be_made_again_ends_the_guardian() -> None:
+def test_a_gate_that_cannot_be_recreated_makes_the_guardian_exit() -> None:
     """Otherwise a preferred node could win every election and never take the VIPs."""
     rig = gated().on()
     failed = rig.feed(act.GateChecked(False, "not permitted"))
@@ -226,7 +223,7 @@ def test_a_gate_that_cannot_be_made_again_ends_the_guardian() -> None:
     assert only(act.ExitGuardian, ended)[0] == act.ExitGuardian(1, "the gate is gone")
 
 
-def test_going_off_closes_the_gate_after_the_vips() -> None:
+def test_teardown_closes_the_gate_after_removing_the_vips() -> None:
     """If the call to the gate is delayed, the gate still closes by itself (G3)."""
     rig = gated().on()
     assert names(rig.deescalate())[:2] == ["RemoveVips", "CloseGate"]
@@ -236,7 +233,7 @@ def test_going_off_closes_the_gate_after_the_vips() -> None:
 
 
 def renewed() -> Rig:
-    """A guardian that is on. Its gate was armed just now, with the ticket of the next round."""
+    """Return an escalated guardian whose gate was just armed, with the next round's ticket."""
     rig = gated(lead_ns=LEAD_MS * MS).on()
     (armed,) = only(act.ArmGate, rig.seen)
     assert armed == act.ArmGate(1, 1, SOFT_MS * MS, 2, (LEAD_MS + TICKET_MS) * MS)
@@ -254,7 +251,7 @@ def test_a_renewal_is_one_transaction() -> None:
     for _ in range(5):
         start = len(rig.seen)
         rig.wait(200)
-        assert told(rig.say(OpenRound(1, rig.round + 1))) == [RoundOpened(1, rig.round + 1)]
+        assert sent(rig.say(OpenRound(1, rig.round + 1))) == [RoundOpened(1, rig.round + 1)]
         rig.round += 1
         rig.pass_to(rig.ms + 1)
         rig.extend()
@@ -299,7 +296,7 @@ def test_a_ticket_ahead_that_the_kernel_has_not_acknowledged_opens_nothing() -> 
     assert asked_for(rig.say(OpenRound(1, 4))) == [act.OpenTicket]
 
 
-def test_going_off_deletes_a_ticket_that_was_added_ahead() -> None:
+def test_teardown_deletes_a_ticket_that_was_added_ahead() -> None:
     """The kernel has deleted it, and no lease may count from an earlier round."""
     rig = renewed()
     rig.deescalate()
@@ -321,7 +318,7 @@ def test_a_refused_lease_is_requested_once_more_for_the_remaining_time() -> None
     refused = rig.feed(act.GateArmed(1, 2, False, "the ticket has expired"))
     assert only(act.OpenTicket, refused) == [act.OpenTicket(1, 2, TICKET_MS * MS)]
     assert only(act.ArmGate, refused) == [act.ArmGate(1, 2, (SOFT_MS - 300) * MS)]
-    assert told(refused) == [], "the round was opened long ago"
+    assert sent(refused) == [], "the round was opened long ago"
     assert asked_for(rig.feed(act.GateArmed(1, 2, False, "the ticket has expired"))) == []
 
 
@@ -387,7 +384,7 @@ def test_a_round_opened_again_counts_from_the_later_opening() -> None:
 
 
 def test_forgotten_rounds_are_closed() -> None:
-    """After going off, a grant for an earlier round must not count."""
+    """After teardown, a grant for an earlier round must not count."""
     rounds = Rounds()
     rounds.open(1, 1, at(100))
     rounds.forget()

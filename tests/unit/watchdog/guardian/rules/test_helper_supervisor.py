@@ -13,8 +13,7 @@ def started(ms: float = 0) -> HelperSupervisor:
     return supervisor
 
 
-def test_it_starts_once_the_node_is_up_and_not_again_with_the_next_node() -> None:
-    """It goes on while the node process restarts."""
+def test_a_helper_starts_once_and_survives_restarts_of_the_node_process() -> None:
     supervisor = HelperSupervisor()
     assert supervisor.poll(at(0)) == []
     assert supervisor.dues == []
@@ -27,7 +26,7 @@ def test_it_starts_once_the_node_is_up_and_not_again_with_the_next_node() -> Non
     assert supervisor.dues == []
 
 
-def test_the_back_off_doubles_to_five_seconds_and_ends_with_a_steady_one() -> None:
+def test_the_backoff_doubles_to_five_seconds_and_is_reset_by_a_stable_run() -> None:
     """A helper that always exits at once must cost the guardian little."""
     supervisor, now, delays = started(), 0.0, []
     for _ in range(9):
@@ -40,7 +39,7 @@ def test_the_back_off_doubles_to_five_seconds_and_ends_with_a_steady_one() -> No
     assert supervisor.on_exited(at(now + 10_000), 1) == 50 * 1_000_000
 
 
-def test_one_that_cannot_be_started_is_tried_again_with_the_same_back_off() -> None:
+def test_a_failed_spawn_is_retried_with_the_same_backoff() -> None:
     """There may be enough memory later."""
     supervisor = HelperSupervisor()
     supervisor.allow(at(0))
@@ -88,8 +87,7 @@ def test_a_stop_before_the_start_or_during_the_back_off_starts_nothing() -> None
     assert supervisor.poll(at(5_000)) == []
 
 
-def test_a_condemned_one_is_killed_at_once_and_comes_back_slowly() -> None:
-    """It has broken the protocol. The next process may work."""
+def test_a_misbehaving_helper_is_killed_immediately_and_restarted_with_backoff() -> None:
     supervisor = started()
     supervisor.force_kill(at(10))
     assert supervisor.poll(at(10)) == [HelperAction.KILL]
@@ -99,8 +97,8 @@ def test_a_condemned_one_is_killed_at_once_and_comes_back_slowly() -> None:
     assert supervisor.poll(at(62)) == [HelperAction.START]
 
 
-def test_one_that_is_ending_may_be_given_a_moment() -> None:
-    """Its socket closes shortly before the process has ended."""
+def test_an_exiting_helper_gets_a_grace_period() -> None:
+    """Its socket closes shortly before the process exits."""
     supervisor = started()
     supervisor.force_kill(at(10), 1_000_000_000)
     assert supervisor.poll(at(1009)) == []
@@ -113,8 +111,7 @@ def test_one_that_is_ending_may_be_given_a_moment() -> None:
     assert supervisor.poll(at(9000)) == [HelperAction.START]
 
 
-def test_a_stop_of_a_condemned_one_still_ends_it() -> None:
-    """The earlier of the two times counts."""
+def test_stopping_a_helper_does_not_postpone_a_pending_kill() -> None:
     supervisor = started()
     supervisor.force_kill(at(10))
     supervisor.stop(at(10))

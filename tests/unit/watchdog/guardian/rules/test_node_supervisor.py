@@ -1,4 +1,4 @@
-"""The node process: its end, its will, the next process, and the stop in order (G7)."""
+"""The node process: its exit, its exit release, its restart, and a clean shutdown (G7)."""
 
 from tests.unit.watchdog.guardian.rig import BARE, HARD_MS, VIP_ONLY, WILL, Rig, names, only, policy
 from watchdog.child.packets import ArmExitRelease, NodeUp
@@ -7,8 +7,7 @@ from watchdog.guardian.rules import actions as act
 DE = act.HookKind.DE_ESCALATION
 
 
-def test_after_the_death_of_a_node_come_off_then_its_will_then_a_new_one() -> None:
-    """The will is for an incarnation that has ended, with everything off."""
+def test_a_dead_node_process_is_followed_by_teardown_exit_release_and_restart() -> None:
     rig = Rig(policy(**VIP_ONLY)).start().on()
     got = rig.feed(act.NodeExited(-9))
     assert names(got) == ["RemoveVips", "SendExitRelease"]
@@ -17,8 +16,8 @@ def test_after_the_death_of_a_node_come_off_then_its_will_then_a_new_one() -> No
     assert {action.exit_release for action in only(act.SendExitRelease, rig.seen)} == {WILL}
 
 
-def test_the_will_waits_for_off() -> None:
-    """An earlier RELEASE would let another node go on at the same time."""
+def test_the_exit_release_waits_for_teardown() -> None:
+    """An earlier RELEASE would let another node escalate at the same time."""
     rig = Rig().start().on()
     rig.silent = {act.StartHook}
     rig.feed(act.NodeExited(1))
@@ -27,7 +26,7 @@ def test_the_will_waits_for_off() -> None:
     assert len(only(act.SendExitRelease, got)) == 1
 
 
-def test_the_will_is_sent_after_any_exit_code_also_if_nothing_was_on() -> None:
+def test_the_exit_release_is_sent_after_any_exit_code_even_without_a_lease() -> None:
     """It also frees the promises that a candidate had got."""
     rig = Rig(policy(**BARE)).start()
     rig.feed(act.NodeExited(0))
@@ -35,8 +34,8 @@ def test_the_will_is_sent_after_any_exit_code_also_if_nothing_was_on() -> None:
     assert len(only(act.SendExitRelease, rig.seen)) == 3
 
 
-def test_no_will_follows_a_failed_hook_until_the_promises_are_over() -> None:
-    """What the hook should have ended may run elsewhere."""
+def test_no_exit_release_follows_a_failed_hook_until_the_promises_expire() -> None:
+    """What the hook should have stopped may run on another host."""
     rig = Rig().start().on()
     rig.silent = {act.StartHook}
     rig.feed(act.NodeExited(1))
@@ -51,8 +50,8 @@ def test_no_will_follows_a_failed_hook_until_the_promises_are_over() -> None:
     assert {a.exit_release.datagram for a in only(act.SendExitRelease, rig.seen)} == {b"second"}
 
 
-def test_a_successor_starts_at_hard_when_off_cannot_be_confirmed() -> None:
-    """Its state is LOADING. The will follows when all is off."""
+def test_a_successor_starts_at_hard_if_teardown_cannot_be_confirmed() -> None:
+    """It stays in LOADING. The exit release follows after teardown."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.vip_fault = "device busy"
     rig.feed(act.NodeExited(-9))
@@ -84,7 +83,7 @@ def test_restarts_back_off_and_recover() -> None:
 
 
 def test_a_closed_socket_kills_the_process_and_waits_for_it() -> None:
-    """A closed socket does not prove that the process has ended."""
+    """A closed socket does not prove that the process has exited."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.silent = {act.KillNode}
     got = rig.feed(act.NodeClosed("closed"))
@@ -103,8 +102,8 @@ def test_a_process_that_cannot_be_started_is_tried_again() -> None:
     assert "StartNode" in names(rig.wait(60))
 
 
-def test_a_stop_lets_the_node_resign_and_ends_when_all_is_off() -> None:
-    """First SIGTERM to the node process, then its exit, its will, and the guardian's exit."""
+def test_a_stop_lets_the_node_step_down_and_exits_after_teardown() -> None:
+    """The order is SIGTERM, exit of the node process, exit release, exit of the guardian."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     assert len(only(act.TerminateNode, rig.feed(act.StopRequested()))) == 1
     rig.deescalate()
@@ -136,7 +135,7 @@ def test_a_node_that_does_not_stop_is_killed() -> None:
     assert len(only(act.KillNode, rig.feed(act.StopRequested()))) == 1
 
 
-def test_a_stop_that_cannot_confirm_off_ends_with_a_fault() -> None:
+def test_a_stop_that_cannot_confirm_teardown_exits_with_an_error() -> None:
     """The service manager must see that something is left."""
     rig = Rig(policy(stop_timeout_ns=1_000_000_000, **VIP_ONLY)).start().on()
     rig.vip_fault = "device busy"

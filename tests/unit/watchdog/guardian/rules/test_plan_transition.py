@@ -1,4 +1,4 @@
-"""A new plan: the backstops cover a VIP first and release it last, and the lease goes on."""
+"""Plan changes: the backstops cover a VIP first and release it last, and the lease continues."""
 
 import pytest
 
@@ -91,8 +91,8 @@ def test_a_refusal_at_any_step_keeps_the_plan_and_the_lead(story: list[act.Input
     assert steps(rig.feed(ADD)) == ["ProtectVips"]
 
 
-def test_a_stuck_vip_stays_covered_and_ends_the_guardian() -> None:
-    """It is in no plan, so only going off removes it."""
+def test_a_vip_that_cannot_be_rolled_back_stays_covered_and_the_guardian_exits() -> None:
+    """It is in no plan, so only teardown removes it."""
     rig = Rig().start().on()
     got = rig.feed(ADD, COVERED, FREE, act.VipsSwitched("busy", is_stuck=True))
     assert only(act.RemoveVips, got)
@@ -102,7 +102,7 @@ def test_a_stuck_vip_stays_covered_and_ends_the_guardian() -> None:
 
 
 def test_nothing_is_added_after_the_lease_has_ended() -> None:
-    """The switch waits until the node is off."""
+    """The switch waits for teardown to finish."""
     rig = Rig().start().on()
     rig.feed(ADD, COVERED)
     rig.silent.add(act.RemoveVips)
@@ -111,7 +111,7 @@ def test_nothing_is_added_after_the_lease_has_ended() -> None:
     assert only(act.SwitchVips, rig.feed(act.VipsRemoved(True, ""))) == [act.SwitchVips(0)]
 
 
-def test_a_node_that_goes_on_meanwhile_probes_first() -> None:
+def test_a_node_that_escalates_meanwhile_probes_first() -> None:
     """The probe of its election has not asked for the added VIP."""
     rig = Rig().start()
     rig.feed(ADD)
@@ -132,7 +132,7 @@ def test_the_first_vip_waits_for_a_lease_of_the_new_gate() -> None:
     assert names(rig.feed(SWITCHED)) == ["RemoveVips", "CloseGate"]
 
 
-def test_what_a_removed_hook_has_started_ends_with_the_tenure() -> None:
+def test_processes_of_a_removed_hook_are_killed_at_teardown() -> None:
     """The next tenure starts no hook."""
     rig = Rig(policy(**VIP_ONLY | {"has_escalation": True})).start().on()
     rig.feed(act.PlanChangeRequested(policy(**VIP_ONLY)), COVERED, SWITCHED, UNCOVERED)
@@ -151,7 +151,7 @@ def test_a_hanging_disk_gets_one_answer_and_no_late_switch() -> None:
     assert "waited 10 s for the data directory" in why
 
 
-def test_a_disk_that_hangs_after_the_switch_is_no_refusal() -> None:
+def test_a_disk_that_hangs_after_the_switch_does_not_cause_a_refusal() -> None:
     """The new plan is valid, so the other processes must get it."""
     rig = Rig().start()
     rig.feed(REMOVE, COVERED, SWITCHED)
@@ -159,8 +159,7 @@ def test_a_disk_that_hangs_after_the_switch_is_no_refusal() -> None:
     assert answers(rig) == [""]
 
 
-def test_a_daemon_that_stops_takes_no_plan() -> None:
-    """The next start reads the file."""
+def test_a_stopping_daemon_refuses_a_new_plan() -> None:
     rig = Rig().start()
     rig.feed(ADD, act.StopRequested(), COVERED, UNCOVERED)
     assert answers(rig) == ["the daemon is being stopped"]

@@ -1,4 +1,4 @@
-"""The end of a claim, and the lifetime of its addresses."""
+"""The expiry of a claim, the lifetime of its addresses, and the policy of a plan."""
 
 from typing import Any
 
@@ -14,7 +14,7 @@ def claim(hard_ms: int) -> Claim:
     return Claim(1, 1, 1, 1, at(100), 900 * MS, hard_ms * MS)
 
 
-def test_a_claim_ends_softly_after_its_sending() -> None:
+def test_a_claim_expires_soft_after_its_round_was_sent() -> None:
     """Not after its arrival: delays may only shorten a lease."""
     assert not claim(1200).soft.is_past(at(999))
     assert claim(1200).soft.is_past(at(1000))
@@ -27,8 +27,8 @@ def test_the_lifetime_of_an_address_is_beyond_hard_in_whole_seconds() -> None:
     assert claim(180).lifetime_s == 2
 
 
-def test_hooks_are_there_when_either_is() -> None:
-    """Then their processes must have ended before OFF is confirmed."""
+def test_either_hook_counts_as_having_hooks() -> None:
+    """Their processes must then have exited before teardown is confirmed."""
     for up, down in ((False, False), (True, False), (False, True), (True, True)):
         policy = Policy(1, 1, 1, 1, 1, SECOND, False, has_escalation=up, has_de_escalation=down)
         assert policy.has_hooks == (up or down)
@@ -37,7 +37,7 @@ def test_hooks_are_there_when_either_is() -> None:
 
 
 def test_a_stop_may_take_longer_with_a_database_server() -> None:
-    """It ends in order, and a standby takes over."""
+    """The server shuts down cleanly, and a standby takes over."""
     plain = plan_for("alpha", ("alpha",), 9000)
     server = PostgresqlPlan("/pg", 26, takes_over=True, drain_ms=5_000)
     assert policy_of(plain).stop_timeout_ns == 10 * SECOND
@@ -71,8 +71,8 @@ def test_a_witness_has_neither_vips_nor_hooks() -> None:
     assert not policy.has_hooks
 
 
-def test_an_escalated_restart_makes_a_group_that_must_be_empty() -> None:
-    """Even without hooks: its processes must end with the tenure."""
+def test_an_escalated_restart_action_counts_as_a_hook() -> None:
+    """Its processes must be killed at teardown."""
     always, escalated = (CheckPlan("a", when, RESTART, ()) for when in ("always", "escalated"))
     released = CheckPlan("b", "escalated", OnFail("release"), ())
     assert policy_of(plan_with(always, escalated)).has_hooks

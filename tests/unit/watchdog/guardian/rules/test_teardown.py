@@ -1,4 +1,4 @@
-"""Going off: the order, the time limits, repeated attempts, and when it is done (G3-G6)."""
+"""Teardown: its order, time limits and retries, and when it is complete (G3-G6)."""
 
 from tests.unit.watchdog.guardian.rig import (
     HARD_MS,
@@ -8,7 +8,7 @@ from tests.unit.watchdog.guardian.rig import (
     names,
     only,
     policy,
-    told,
+    sent,
 )
 from watchdog.child.packets import Off, OffFailed
 from watchdog.guardian.rules import actions as act
@@ -17,17 +17,16 @@ from watchdog.guardian.rules.claim import ClaimPhase
 DE = act.HookKind.DE_ESCALATION
 
 
-def test_the_vip_goes_first_then_the_hook_runs_then_all_is_killed() -> None:
+def test_the_vip_is_removed_then_the_hook_runs_then_everything_is_killed() -> None:
     """G3. Services that the escalation hook has started are left for this hook to stop."""
     rig = Rig().start().on()
     got = rig.deescalate()
     assert names(got) == ["RemoveVips", "StartHook", "KillHooks", "SaveLedger"]
-    assert told(got) == [Off(2)]
+    assert sent(got) == [Off(2)]
     assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(5, dirty=False)
 
 
-def test_by_order_the_hook_goes_first_but_the_vip_waits_for_its_bound_only() -> None:
-    """With `hook-first` the VIP is removed at `deesc` at the latest."""
+def test_with_hook_first_the_vip_waits_only_for_the_hooks_timeout() -> None:
     rig = Rig(policy(is_hook_first=True)).start().on()
     rig.silent = {act.StartHook}
     assert names(rig.deescalate()) == ["StartHook"]
@@ -52,15 +51,15 @@ def test_an_escalation_hook_that_still_runs_is_killed_before_the_other_starts() 
     assert names(rig.feed(act.HooksKilled(ticket))) == ["StartHook"]
 
 
-def test_a_hook_that_is_not_done_at_its_bound_is_killed_and_has_failed() -> None:
-    """G4. No RELEASE may follow, although this machine is off."""
+def test_a_hook_that_times_out_is_killed_and_counts_as_failed() -> None:
+    """G4: no RELEASE may follow, although local teardown is complete."""
     rig = Rig().start().on()
     rig.silent = {act.StartHook}
     got = rig.deescalate()
     assert only(act.StartHook, got)[0].bound_ns == 500_000_000
     got = rig.wait(510)
     assert names(got) == ["KillHooks"]
-    assert told(got) == [OffFailed(2, "timed out during teardown"), Off(2)]
+    assert sent(got) == [OffFailed(2, "timed out during teardown"), Off(2)]
 
 
 def test_a_hook_that_fails_is_reported_and_runs_again_at_the_next_start() -> None:
@@ -69,12 +68,12 @@ def test_a_hook_that_fails_is_reported_and_runs_again_at_the_next_start() -> Non
     rig.silent = {act.StartHook}
     rig.deescalate()
     got = rig.feed(act.HookExited(DE, False, "exit code 1"))
-    assert told(got) == [OffFailed(2, "exit code 1"), Off(2)]
+    assert sent(got) == [OffFailed(2, "exit code 1"), Off(2)]
     assert only(act.SaveLedger, got) == []
 
 
 def test_the_hook_is_bounded_by_hard_when_it_starts_late() -> None:
-    """It must end by hard - slack - drop, however late it started."""
+    """The hook must exit by hard - slack - drop, however late it started."""
     rig = Rig().start().on()
     rig.silent = {act.StartHook}
     rig.pass_to(1400)
@@ -92,7 +91,7 @@ def test_a_hook_for_which_no_time_is_left_is_not_started() -> None:
     got = rig.feed(act.TimerFired())
     assert names(got) == ["RemoveVips", "KillHooks"]
     assert act.RaiseAlarm("de_escalation_failed", "no time was left to run it") in got
-    assert [type(packet) for packet in told(got)] == [OffFailed, Off]
+    assert [type(packet) for packet in sent(got)] == [OffFailed, Off]
 
 
 def test_a_vip_that_cannot_be_removed_is_tried_again_with_one_alarm() -> None:
@@ -103,22 +102,22 @@ def test_a_vip_that_cannot_be_removed_is_tried_again_with_one_alarm() -> None:
     got = rig.wait(1000)
     assert 15 <= names(got).count("RemoveVips") <= 21
     got = rig.wait(2000)
-    assert told(got) == [OffFailed(2, "vip: device busy")]
+    assert sent(got) == [OffFailed(2, "vip: device busy")]
     assert rig.deadline.phase is ClaimPhase.OFF_FAILED
     assert [a.name for a in only(act.RaiseAlarm, got)] == ["off_failed"]
     rig.vip_fault = ""
-    assert told(rig.wait(60)) == [Off(2)]
+    assert sent(rig.wait(60)) == [Off(2)]
 
 
-def test_hooks_that_do_not_end_are_killed_again() -> None:
-    """A process in uninterruptible sleep dies when it wakes up. Until then off is not confirmed."""
+def test_hooks_that_survive_are_killed_again() -> None:
+    """A process in uninterruptible sleep dies when it wakes up. Teardown waits for that."""
     rig = Rig().start().on()
     rig.silent = {act.KillHooks}
     ticket = only(act.KillHooks, rig.deescalate())[0].ticket
     got = rig.wait(220)
     assert {a.ticket for a in only(act.KillHooks, got)} == {ticket}
     assert rig.deadline.is_on
-    assert told(rig.feed(act.HooksKilled(ticket))) == [Off(2)]
+    assert sent(rig.feed(act.HooksKilled(ticket))) == [Off(2)]
 
 
 def test_off_is_confirmed_only_when_vip_and_hooks_are_gone() -> None:
@@ -132,7 +131,7 @@ def test_off_is_confirmed_only_when_vip_and_hooks_are_gone() -> None:
     assert not rig.deadline.is_on
 
 
-def test_going_off_begins_at_soft_and_leaves_the_hook_its_time() -> None:
+def test_teardown_begins_at_soft_and_leaves_the_hook_its_time() -> None:
     """I2: soft + deesc + drop + slack <= hard."""
     rig = Rig().start().on()
     rig.silent = {act.StartHook}
@@ -140,18 +139,18 @@ def test_going_off_begins_at_soft_and_leaves_the_hook_its_time() -> None:
     assert only(act.StartHook, got)[0].bound_ns >= 490_000_000
 
 
-def test_the_end_of_a_lease_is_explained_by_late_wake_ups() -> None:
-    """Then an operator does not search for a fault in the network."""
+def test_a_lease_expiry_is_attributed_to_scheduling_delays() -> None:
+    """The operator then does not search for a network problem."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.pass_to(rig.ms + SOFT_MS + 400)
     got = rig.feed(act.TimerLate(500, 450))
     why = "lease_ended; it woke 500 ms late, 450 ms taken by its hypervisor"
-    assert told(got) == [Off(1, why)]
+    assert sent(got) == [Off(1, why)]
     assert act.WriteLog("going_off", "lease_ended") in got, "the word in the log stays one word"
 
 
-def test_other_ends_are_not_explained_by_late_wake_ups() -> None:
+def test_other_teardown_reasons_are_not_attributed_to_scheduling_delays() -> None:
     """If an interface was deleted, the hypervisor is not the reason."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.feed(act.TimerLate(60, 60))
-    assert told(rig.feed(act.VipsAdded(False, "no such interface"))) == [Off(1, "vip_failed")]
+    assert sent(rig.feed(act.VipsAdded(False, "no such interface"))) == [Off(1, "vip_failed")]

@@ -10,14 +10,14 @@ def alarms(actions: list[act.Action]) -> list[str]:
     return [alarm.name for alarm in only(act.RaiseAlarm, actions)]
 
 
-def test_the_machine_is_looked_at_every_second() -> None:
-    """Any program of root may add or remove an address."""
+def test_the_interfaces_are_checked_every_second() -> None:
+    """Any root process may add or remove an address."""
     rig = Rig(policy(**VIP_ONLY)).start()
     assert len(only(act.CheckMachine, rig.wait(5001))) == 5
 
 
-def test_a_standby_wakes_once_for_each_look() -> None:
-    """A check is no lease. If the timer fired early, several wake-ups would be needed."""
+def test_a_standby_wakes_once_for_each_check() -> None:
+    """If the timer fired early, as it does for a lease, several wake-ups would be needed."""
     rig = Rig(policy(**VIP_ONLY)).start()
     rig.wait(3000)
     rig.wakes = 0
@@ -25,14 +25,12 @@ def test_a_standby_wakes_once_for_each_look() -> None:
     assert len(looks) == rig.wakes == 10
 
 
-def test_a_node_without_vips_looks_at_nothing() -> None:
-    """It has no addresses to compare."""
+def test_a_node_without_vips_checks_nothing() -> None:
     rig = Rig(policy(**BARE)).start()
     assert only(act.CheckMachine, rig.wait(3000)) == []
 
 
-def test_a_look_without_an_answer_is_not_repeated() -> None:
-    """Checks must not pile up."""
+def test_an_unanswered_check_is_not_repeated() -> None:
     rig = Rig(policy(**VIP_ONLY)).start()
     rig.silent = {act.CheckMachine}
     assert len(only(act.CheckMachine, rig.wait(5001))) == 1
@@ -65,7 +63,7 @@ def test_a_vip_added_again_by_a_refresh_is_reported_each_time() -> None:
         assert "Announce" in names(back)
 
 
-def test_a_vip_that_is_there_while_off_is_removed() -> None:
+def test_a_vip_found_without_a_lease_is_removed() -> None:
     """Another node has it, or will have it."""
     rig = Rig(policy(**VIP_ONLY)).start()
     gone = rig.feed(act.MachineChecked(1, 0))
@@ -79,8 +77,7 @@ def test_without_a_difference_nothing_is_reported() -> None:
     assert rig.feed(act.MachineChecked(1, 0)) == []
 
 
-def test_an_answer_that_comes_while_going_off_changes_nothing() -> None:
-    """The answer is outdated."""
+def test_a_check_result_during_teardown_is_ignored() -> None:
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.silent = {act.RemoveVips}
     rig.deescalate()
@@ -94,13 +91,13 @@ def test_the_vips_are_announced_again_when_part_of_the_network_is_back() -> None
     assert names(rig.say(Reannounce())) == ["Announce"]
 
 
-def test_while_off_nothing_is_announced() -> None:
+def test_nothing_is_announced_without_a_lease() -> None:
     """An announcement would send clients to this node."""
     rig = Rig(policy(**VIP_ONLY)).start()
     assert names(rig.say(Reannounce())) == []
 
 
-def test_a_removal_that_the_kernel_tells_is_looked_at_at_once() -> None:
+def test_a_removal_reported_by_the_kernel_is_checked_immediately() -> None:
     """Until it is added again, clients have no service."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.wait(300)
@@ -111,8 +108,7 @@ def test_a_removal_that_the_kernel_tells_is_looked_at_at_once() -> None:
     assert "Announce" in names(back)
 
 
-def test_a_fight_about_the_address_is_looked_at_five_times_a_second() -> None:
-    """Another program removes it again and again, and the guardian has other work."""
+def test_repeated_removals_are_checked_at_most_five_times_a_second() -> None:
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.open()
     rig.extend()
@@ -122,7 +118,7 @@ def test_a_fight_about_the_address_is_looked_at_five_times_a_second() -> None:
     assert 4 <= len(looks) <= 6
 
 
-def test_a_removal_while_off_is_our_own() -> None:
+def test_a_removal_without_a_lease_is_ignored() -> None:
     """The guardian has removed it itself."""
     rig = Rig(policy(**VIP_ONLY)).start()
     rig.wait(300)
@@ -133,29 +129,29 @@ def test_a_changed_interface_is_announced_at_once_and_logged() -> None:
     """Otherwise clients would use the old hardware address until the next repetition."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.wait(300)
-    told = rig.feed(act.InterfaceChanged("eth0 is up again"))
-    assert names(told) == ["Announce"]
-    assert [log.text for log in only(act.WriteLog, told)] == ["eth0 is up again"]
+    sent = rig.feed(act.InterfaceChanged("eth0 is up again"))
+    assert names(sent) == ["Announce"]
+    assert [log.text for log in only(act.WriteLog, sent)] == ["eth0 is up again"]
 
 
 def test_an_interface_that_changes_all_the_time_is_announced_five_times_a_second() -> None:
     """The last change is announced, too."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.wait(300)
-    told = []
+    sent = []
     for _ in range(30):
-        told += names(rig.feed(act.InterfaceChanged("again")) + rig.wait(10))
-    assert told.count("Announce") == 2
+        sent += names(rig.feed(act.InterfaceChanged("again")) + rig.wait(10))
+    assert sent.count("Announce") == 2
     assert "Announce" in names(rig.wait(200))
 
 
-def test_an_interface_that_changes_while_off_is_not_announced() -> None:
+def test_an_interface_change_without_a_lease_is_not_announced() -> None:
     """Another node has the address."""
     rig = Rig(policy(**VIP_ONLY)).start()
     assert rig.feed(act.InterfaceChanged("eth0 is up again")) == []
 
 
-def test_a_vip_that_cannot_be_here_is_an_alarm_until_it_can() -> None:
+def test_an_unusable_vip_raises_an_alarm_until_it_can_be_added() -> None:
     """The others are held.
 
     When it can be added, this does not count as removed by another program.

@@ -1,4 +1,4 @@
-"""The socket to nf_tables: transactions, questions, and unexpected answers."""
+"""The nf_tables socket: transactions, queries and unexpected replies."""
 
 import errno
 import socket
@@ -22,7 +22,7 @@ GONE = batch.NftRequest(batch.DELTABLE, 0, batch.INET, attribute.text(1, "never"
 
 @pytest.fixture
 def kernel() -> Iterator[NftSocket]:
-    """A socket in a network of its own."""
+    """Return an nf_tables socket in a private network namespace."""
     with private_network():
         made = NftSocket()
         yield made
@@ -37,15 +37,13 @@ def tables(kernel: NftSocket) -> list[str]:
 
 
 def test_a_transaction_is_done_when_the_call_returns(kernel: NftSocket) -> None:
-    """A question is answered then, too."""
     assert tables(kernel) == []
     kernel.do([TABLE])
     assert tables(kernel) == ["t"]
     assert len(kernel.ask(listing.table_question("t", batch.INET))) == 1
 
 
-def test_one_fault_undoes_the_transaction_and_is_named(kernel: NftSocket) -> None:
-    """A transaction is done as a whole or not at all."""
+def test_one_error_rolls_the_transaction_back_and_is_reported(kernel: NftSocket) -> None:
     with pytest.raises(NftRefusedError) as caught:
         kernel.do([TABLE, GONE, TABLE])
     assert caught.value.errors == [(2, errno.ENOENT)]
@@ -55,7 +53,6 @@ def test_one_fault_undoes_the_transaction_and_is_named(kernel: NftSocket) -> Non
 
 
 def test_a_missing_object_is_an_error_with_the_kernels_errno(kernel: NftSocket) -> None:
-    """An OSError with the kernel's errno."""
     with pytest.raises(FileNotFoundError):
         kernel.ask(listing.table_question("never", batch.INET))
 
@@ -87,8 +84,7 @@ def test_an_unexpected_answer_closes_the_socket(kernel: NftSocket) -> None:
     assert tables(kernel) == ["t"]
 
 
-def test_an_acknowledgement_left_from_before_is_no_success(kernel: NftSocket) -> None:
-    """All answers are read. With two of them it is unclear which one counts."""
+def test_a_stale_acknowledgement_does_not_count_as_success(kernel: NftSocket) -> None:
     kernel.do([TABLE])
     kernel._open().send(batch.batch([TABLE]))
     with pytest.raises(OSError, match="2 acknowledgements, not one"):
@@ -96,16 +92,14 @@ def test_an_acknowledgement_left_from_before_is_no_success(kernel: NftSocket) ->
     kernel.do([TABLE])
 
 
-def test_bytes_that_are_no_batch_are_an_error(kernel: NftSocket) -> None:
-    """Whatever the kernel answers, it must not count as success."""
+def test_a_malformed_batch_is_an_error(kernel: NftSocket) -> None:
     with pytest.raises(OSError, match="No data"):
         kernel.transact(b"", 1)
     with pytest.raises(OSError, match="not one"):
         kernel.transact(batch.batch([TABLE, TABLE]), 1)
 
 
-def test_without_the_right_it_is_an_error() -> None:
-    """A normal user cannot use nf_tables."""
+def test_an_unprivileged_user_gets_an_error() -> None:
     kernel = NftSocket()
     kernel._open().close()
     kernel._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)

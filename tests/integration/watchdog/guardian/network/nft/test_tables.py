@@ -21,7 +21,7 @@ NAME = "quorumdog_test"
 
 @pytest.fixture
 def kernel() -> Iterator[NftSocket]:
-    """A socket in a network of its own."""
+    """Return an nf_tables socket in a private network namespace."""
     with private_network():
         made = NftSocket()
         yield made
@@ -70,8 +70,7 @@ def has_lease() -> bool:
     return found == 3
 
 
-def test_a_ticket_arms_once(made: tables.GateTables) -> None:
-    """It is deleted by that. Without it nothing changes."""
+def test_a_ticket_opens_the_gate_only_once(made: tables.GateTables) -> None:
     assert not has_lease()
     assert made.open(1, 1, 5000) == tables.GateResult("")
     assert made.arm(1, 1, 900) == tables.GateResult("")
@@ -98,8 +97,8 @@ def test_an_expired_ticket_arms_nothing(made: tables.GateTables) -> None:
     assert not has_lease()
 
 
-def test_a_ticket_of_the_same_number_is_a_new_one(made: tables.GateTables) -> None:
-    """A new node process counts from the start again. Tickets of the old one do not count."""
+def test_a_ticket_with_the_same_number_replaces_the_old_one(made: tables.GateTables) -> None:
+    """A new node process restarts its round numbers."""
     made.open(1, 1, 50)
     assert made.open(1, 1, 5000) == tables.GateResult("")
     time.sleep(0.15)
@@ -107,7 +106,7 @@ def test_a_ticket_of_the_same_number_is_a_new_one(made: tables.GateTables) -> No
     assert made.arm(1, 1, 900).why
 
 
-def test_a_renewal_puts_the_ticket_of_the_next_round(
+def test_a_renewal_adds_the_ticket_of_the_next_round(
     made: tables.GateTables, kernel: NftSocket
 ) -> None:
     """Each in one transaction. The ticket arms once, within its own timeout."""
@@ -123,14 +122,12 @@ def test_a_renewal_puts_the_ticket_of_the_next_round(
 
 
 def test_a_renewal_that_is_refused_puts_no_ticket(made: tables.GateTables) -> None:
-    """A transaction is done as a whole or not at all."""
     assert made.arm(1, 1, 900, 2, 5000).why
     assert made.arm(1, 2, 900).why
     assert not has_lease()
 
 
-def test_closing_ends_everything_and_may_be_repeated(made: tables.GateTables) -> None:
-    """The lease, and all unused tickets."""
+def test_closing_deletes_lease_and_tickets_and_is_idempotent(made: tables.GateTables) -> None:
     for number in (1, 2, 3):
         made.open(1, number, 5000)
     made.arm(1, 1, 900)
@@ -151,8 +148,9 @@ def expires_ms(kernel: NftSocket) -> list[int]:
     return found
 
 
-def test_every_renewal_begins_a_new_time(made: tables.GateTables, kernel: NftSocket) -> None:
-    """Also with the same timeout. No table keeps the old end."""
+def test_every_renewal_restarts_the_timeout_in_all_tables(
+    made: tables.GateTables, kernel: NftSocket
+) -> None:
     made.open(1, 1, 5000)
     made.arm(1, 1, 600_000)
     for number, timeout_ms in ((2, 600_000), (3, 500_000)):
@@ -165,7 +163,7 @@ def test_every_renewal_begins_a_new_time(made: tables.GateTables, kernel: NftSoc
             assert old - (600_000 - timeout_ms) < new <= timeout_ms
 
 
-def test_the_first_lease_of_a_time_is_read_back(made: tables.GateTables) -> None:
+def test_the_first_lease_of_an_escalation_is_read_back(made: tables.GateTables) -> None:
     """Here it is deleted in between, so the kernel does not have what it has acknowledged."""
     made.open(1, 1, 5000)
     transact = made._transact
@@ -178,7 +176,7 @@ def test_the_first_lease_of_a_time_is_read_back(made: tables.GateTables) -> None
     assert "does not read back from arp" in made.arm(1, 1, 900).why
 
 
-def test_a_check_needs_one_question_if_no_other_program_changed_rules(
+def test_a_check_needs_one_query_if_no_other_program_changed_rules(
     made: tables.GateTables,
 ) -> None:
     """Our own renewals do not count as changes. Those of others cause a full comparison."""
@@ -206,7 +204,7 @@ def test_a_check_needs_one_question_if_no_other_program_changed_rules(
     assert has_lease()
 
 
-def test_an_interface_that_came_back_between_two_looks_has_another_number(
+def test_an_interface_recreated_between_two_checks_is_noticed(
     wired: tables.GateTables,
 ) -> None:
     """Its chains may have been deleted with it, which does not change the generation."""
@@ -217,7 +215,7 @@ def test_an_interface_that_came_back_between_two_looks_has_another_number(
     assert wired.check() == tables.GateResult("")
 
 
-def test_an_interface_that_is_absent_makes_the_tables_anew_once(wired: tables.GateTables) -> None:
+def test_a_missing_interface_recreates_the_tables_only_once(wired: tables.GateTables) -> None:
     """And once more when it is back.
 
     A gate that was created again at every check would never open.
@@ -234,7 +232,7 @@ def test_an_interface_that_is_absent_makes_the_tables_anew_once(wired: tables.Ga
     assert nft(f"list table netdev {NAME}").count("devices = { v0, v1 }") == 2
 
 
-def test_an_interface_that_was_renamed_has_gone(wired: tables.GateTables) -> None:
+def test_a_renamed_interface_counts_as_missing(wired: tables.GateTables) -> None:
     """The configuration has its old name. The chains of other interfaces stay."""
     link("set v0 name other0")
     assert "interface v0 has gone" in wired.check().remade
@@ -282,7 +280,7 @@ def test_the_error_for_tables_that_cannot_be_created_names_the_reason(kernel: Nf
     assert found.check() == tables.GateResult("")
 
 
-def test_a_look_that_is_not_answered_loses_nothing_but_five_in_a_row_do(
+def test_the_gate_is_lost_only_after_five_failed_checks_in_a_row(
     made: tables.GateTables, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A program that changes rules all the time can delay a listing.
@@ -301,10 +299,9 @@ def test_a_look_that_is_not_answered_loses_nothing_but_five_in_a_row_do(
     assert made.check() == tables.GateResult("")
 
 
-def test_removal_leaves_nothing_and_needs_nothing(
+def test_removal_deletes_all_tables_and_tolerates_missing_ones(
     made: tables.GateTables, kernel: NftSocket
 ) -> None:
-    """Some or all tables may be deleted already."""
     nft(f"delete table arp {NAME}")
     nft("add table ip foreign")
     made.remove()

@@ -1,4 +1,4 @@
-"""The jobs of the gate's thread: urgent ones first, each ticket and arming answered in order."""
+"""The job queue of the gate's thread: urgent jobs first, and one reply for each request."""
 
 from watchdog.guardian.network.nft.backlog import TICKETS_MAX, DeleteTables, GateJobQueue, Job
 from watchdog.guardian.rules import actions as act
@@ -22,7 +22,7 @@ def drained(backlog: GateJobQueue) -> list[Job]:
     return found
 
 
-def test_the_urgent_comes_first() -> None:
+def test_urgent_jobs_come_first() -> None:
     """Close, arm, tickets in their order, check."""
     backlog = GateJobQueue()
     looks: list[Job] = [act.CheckMachine(), act.CheckMachine()]
@@ -52,7 +52,7 @@ def test_closing_refuses_waiting_jobs_but_not_later_ones() -> None:
     assert [job for job, _ in backlog.refused] == [ticket(1), ticket(2), arm(1)]
 
 
-def test_too_many_tickets_cost_the_oldest() -> None:
+def test_the_oldest_ticket_is_dropped_when_the_queue_is_full() -> None:
     """If the kernel does not answer for long, memory stays bounded."""
     backlog = GateJobQueue()
     for number in range(TICKETS_MAX + 2):
@@ -61,8 +61,7 @@ def test_too_many_tickets_cost_the_oldest() -> None:
     assert drained(backlog)[0] == ticket(2)
 
 
-def test_the_end_is_before_everything_and_stays() -> None:
-    """All other jobs are refused."""
+def test_deleting_the_tables_precedes_and_refuses_all_other_jobs() -> None:
     backlog = GateJobQueue()
     for job in (ticket(1), act.CloseGate(), DeleteTables()):
         backlog.put(job)

@@ -47,7 +47,7 @@ def test_no_element_of_a_lease_is_ever_without_a_timeout() -> None:
             assert (900).to_bytes(8, "big") in message.body
 
 
-def test_a_ticket_that_is_opened_takes_the_place_of_an_older_one() -> None:
+def test_a_new_ticket_replaces_an_older_one() -> None:
     """An older one may be there, added ahead or by an earlier guardian, with another timeout."""
     kinds = [m.kind & 255 for m in filled(leasing.opening("x"), 1, 2, 900)[1:-1]]
     assert kinds == [batch.NEWSETELEM, batch.DELSETELEM, batch.NEWSETELEM]
@@ -88,7 +88,7 @@ def test_a_filled_template_equals_a_new_batch(no: int, round_no: int, timeout_ms
 
 
 @pytest.mark.parametrize("timeout_ms", [0, 9, 600_001, -1])
-def test_a_timeout_that_may_be_none_is_an_error(timeout_ms: int) -> None:
+def test_a_timeout_that_could_round_to_zero_is_an_error(timeout_ms: int) -> None:
     """An element with timeout 0 would stay for ever."""
     with pytest.raises(AssertionError, match="a timeout of"):
         leasing.BatchTemplate(leasing.opening("x")).fill(1, 1, timeout_ms)

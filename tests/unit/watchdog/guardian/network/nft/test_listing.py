@@ -14,13 +14,11 @@ def table(handle: int = 1, flags: int = 0, use: int = 4, name: str = "x") -> Nft
 
 
 def rule(handle: int, chain: str = "output", name: str = "x") -> NftReply:
-    """A rule."""
     found = attribute.text(1, name) + attribute.text(2, chain) + attribute.u64(3, handle)
     return NftReply(batch.NEWRULE, INET, found)
 
 
-def test_everything_of_every_table_is_asked_for() -> None:
-    """Each chain and set by name, and all rules."""
+def test_every_object_of_every_table_is_queried() -> None:
     kinds = [(q.kind, q.family) for q in listing.questions("x", (INET, ARP, NETDEV), ("lo",))]
     assert kinds.count((batch.GETCHAIN, INET)) == 2
     assert kinds.count((batch.GETSET, INET)) == 2
@@ -30,7 +28,7 @@ def test_everything_of_every_table_is_asked_for() -> None:
     assert (batch.GETCHAIN, NETDEV) not in no_chains
 
 
-def test_another_handle_flag_or_number_is_another_thing() -> None:
+def test_another_handle_flag_or_use_count_is_a_different_object() -> None:
     """For example, a dormant table drops nothing."""
     made = listing.objects([table(), rule(1)], "x")
     assert listing.objects([table(), rule(1)], "x") == made
@@ -44,7 +42,7 @@ def test_another_handle_flag_or_number_is_another_thing() -> None:
         assert listing.objects(other, "x") != made
 
 
-def test_tables_of_others_are_passed_over() -> None:
+def test_foreign_tables_are_ignored() -> None:
     """The kernel may list more than was asked for."""
     assert listing.objects([table(name="y"), rule(1, name="y")], "x") == []
 

@@ -100,7 +100,7 @@ def test_without_an_interface_there_are_no_chains_for_it() -> None:
     assert kinds == [batch.NEWTABLE, batch.DELTABLE, batch.NEWTABLE, batch.NEWSET]
 
 
-def test_names_are_of_the_tag() -> None:
+def test_table_names_contain_the_tag() -> None:
     """So two clusters on one machine have different tables."""
     assert ruleset.table_name("0123456789ab") == "quorumdog_0123456789ab"
     assert [r.kind for r in ruleset.removal("x", [1, 3])] == [batch.DELTABLE] * 2
