@@ -133,7 +133,7 @@ def test_a_device_that_stays_armed_after_its_close_is_reported(tmp_path: Path) -
     with device() as made:
         dog = HardwareWatchdog(made.path, 2, made.class_folder(tmp_path, nowayout="1"))
         dog.pet()
-        assert "has nowayout: it goes on" in dog.close()
+        assert "has nowayout: it stays armed" in dog.close()
 
 
 @pytest.mark.parametrize(
