@@ -26,7 +26,7 @@ ROOMS: Final = (
     "lifecheck/",
 )
 LOGGERS: Final = re.compile(r"((self\.)?(_?log\.)?(info|warning|error|alarm)|say|self\._warn_if)$")
-OUTBOX: Final = re.compile(r"(([a-z_.]*\.)?out\.(note|alarm)|self\.note)$")
+OUTBOX: Final = re.compile(r"(([a-z_.]*\.)?out\.(log|alarm)|self\.log)$")
 ACTIONS: Final = re.compile(r"(act\.)?(WriteLog|RaiseAlarm)$")
 LEVELLED: Final = "self._line"
 """Its first argument is the level."""
@@ -121,7 +121,7 @@ def test_the_collection_sees_every_way_to_say_something() -> None:
         'NAME: Final = "c"\n'
         'event, why = "f", "no name"\n'
         'self._log.warning("a")\n'
-        'parts.out.note("b")\n'
+        'parts.out.log("b")\n'
         "self._ctx.out.alarm(NAME, text)\n"
         'act.RaiseAlarm("d", why)\n'
         'self._warn_if("e", why)\n'

@@ -188,11 +188,11 @@ def _short_frame(right: Function) -> Function:
 
 def _second_vote(right: Function) -> Function:
     def may_vote(voter: Voter, vote: Any, now: Any) -> bool:
-        held, voter._ledger.voted_for = voter._ledger.voted_for, None
+        held, voter._store.voted_for = voter._store.voted_for, None
         try:
             return bool(right(voter, vote, now))
         finally:
-            voter._ledger.voted_for = held
+            voter._store.voted_for = held
 
     return may_vote
 

@@ -372,7 +372,7 @@ class Story:
 
     def do_expect_stopped(self, name: str, *services: str) -> None:
         """`expect-stopped b app`: by the store of b, exactly these services are stopped."""
-        entries = self.machine(name).node._parts.planned.services
+        entries = self.machine(name).node._parts.maintenance.services
         self.expect([one.node for one in entries if one.for_ms] == [*services], f"{services}")
 
     def do_wall_clock(self, name: str, by: str) -> None:
@@ -473,7 +473,7 @@ class Story:
         )
         leading = {n for n, m in self._running().items() if _state(m) == "COORDINATOR"}
         self.expect(leading == holders, "the holder of the VIP to be the only coordinator")
-        term = max(m.node._parts.ledger.term for m in self._running().values() if m.node)
+        term = max(m.node._parts.store.term for m in self._running().values() if m.node)
         self.expect(term >= self._term, "the term never to fall")
         self._term = term
 

@@ -182,7 +182,7 @@ def _obeyed_at_once(right: Function) -> Function:
     def accept_if_moved(formation: Bootstrap, now: Any) -> None:
         context = formation._ctx
         if not context.voter.is_sitting_out(now):
-            context.ledger.membership_accepted()
+            context.store.membership_accepted()
             formation._become_intact(now)
 
     return accept_if_moved
@@ -288,7 +288,7 @@ def _verdict_ends_promise(right: Function) -> Function:
 
 def _sick_is_off(right: Function) -> Function:
     def leave(health: LocalHealth, lead: Any, reason: str, now: Any) -> None:
-        health._parts.lead = None
+        health._parts.leadership = None
         health._parts.handover.forget(now)
         health._parts.voter.promise = None
 
@@ -329,7 +329,7 @@ def _leads_though_drained(right: Function) -> Function:
 def _paused_lease(right: Function) -> Function:
     def act_on_lease(lead: Leadership, now: Any) -> None:
         lease = lead.lease
-        if lead._fitness.planned.is_paused and lease._newest is not None:
+        if lead._eligibility.maintenance.is_paused and lease._newest is not None:
             lease._move_to(lease._newest)
         right(lead, now)
 
@@ -338,7 +338,7 @@ def _paused_lease(right: Function) -> Function:
 
 def _moves_in_a_pause(right: Function) -> Function:
     def tick(health: LocalHealth, now: Any) -> None:
-        planned = health._parts.planned
+        planned = health._parts.maintenance
         held, planned.is_paused = planned.is_paused, False
         try:
             right(health, now)
@@ -349,10 +349,10 @@ def _moves_in_a_pause(right: Function) -> Function:
 
 
 def _no_consent(right: Function) -> Function:
-    def has_consent(fitness: Eligibility, epoch: int) -> bool:
+    def is_ready_for(fitness: Eligibility, epoch: int) -> bool:
         return True
 
-    return has_consent
+    return is_ready_for
 
 
 def _unprepared(right: Function) -> Function:
@@ -435,7 +435,7 @@ PLANTS: Final = (
         _always,
         "members: an empty disk and an old list",
     ),
-    Plant("VIPs without the consent of the keeper", Eligibility, "has_consent", _no_consent),
+    Plant("VIPs without the consent of the keeper", Eligibility, "is_ready_for", _no_consent),
     Plant(
         "a planned resignation that prepares nothing", HandoverPreparation, "prepare", _unprepared
     ),

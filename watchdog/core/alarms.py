@@ -13,22 +13,22 @@ from typing import Final
 from watchdog.timing.instant import SECOND
 
 ALARMS_MAX: Final = 32
-UNSEEN_NS: Final = 600 * SECOND
+SELF_CLEARING_NS: Final = 600 * SECOND
 """How long an alarm stands if the end of its cause cannot be noticed."""
-MENDED_NS: Final = 5 * SECOND
+REPAIRED_NS: Final = 5 * SECOND
 """How long an alarm about a repaired fault stands. The guardian looks again sooner than that."""
-OFTEN: Final = 3
-OFTEN_WITHIN_NS: Final = 120 * SECOND
-OFTEN_NS: Final = 60 * SECOND
+RECURRING_COUNT: Final = 3
+RECURRING_WINDOW_NS: Final = 120 * SECOND
+RECURRING_NS: Final = 60 * SECOND
 """An alarm that began OFTEN times within OFTEN_WITHIN_NS stands this long after the last time."""
 
-MENDED: Final = frozenset({"GATE_WAS_GONE", "VIP_WAS_GONE", "VIP_WAS_LEFT"})
+REPAIRED: Final = frozenset({"GATE_WAS_GONE", "VIP_WAS_GONE", "VIP_WAS_LEFT"})
 """Alarms of the guardian about a fault that it has already repaired."""
-SEEN: Final = frozenset(
+CLEARED_BY_NODE: Final = frozenset(
     {"LEDGER_FAILED", "OFF_FAILED", "VIP_CLAIMED", "VIP_FAILED", "VIP_LEFT_OUT"}
 )
 """Alarms of the guardian that this process ends, because it notices the end of the cause."""
-UNSEEN: Final = frozenset(
+SELF_CLEARING: Final = frozenset(
     {
         "HANDOVER_FAILED",
         "HOOK_FAILED",
@@ -49,22 +49,22 @@ class AlarmHistory:
     times: int = 0
     last_ns: int = 0
     """When it was last raised."""
-    began_ns: deque[int] = field(default_factory=lambda: deque(maxlen=OFTEN))
-    """The last times at which it began. Alarms within MENDED_NS have one cause: a restart of the
+    began_ns: deque[int] = field(default_factory=lambda: deque(maxlen=RECURRING_COUNT))
+    """The last times at which it began. Alarms within REPAIRED_NS have one cause: a restart of the
     network takes several VIPs away, one after the other."""
 
     def again(self, now_ns: int) -> None:
         """The alarm is raised (again)."""
         self.times += 1
         self.last_ns = now_ns
-        if not self.began_ns or now_ns - self.began_ns[-1] >= MENDED_NS:
+        if not self.began_ns or now_ns - self.began_ns[-1] >= REPAIRED_NS:
             self.began_ns.append(now_ns)
 
     @property
-    def is_often(self) -> bool:
+    def is_recurring(self) -> bool:
         """True if the alarm keeps coming back."""
         began = self.began_ns
-        return len(began) == OFTEN and began[-1] - began[0] <= OFTEN_WITHIN_NS
+        return len(began) == RECURRING_COUNT and began[-1] - began[0] <= RECURRING_WINDOW_NS
 
 
 class Alarms:
@@ -79,19 +79,19 @@ class Alarms:
 
     def raised(self, name: str, text: str) -> None:
         """Store an alarm of this process. The caller reports each text only once."""
-        if self._stand(name, text, is_new=name not in self.standing) and name in UNSEEN:
-            self._ends_ns[name] = self.now_ns + UNSEEN_NS
+        if self._activate(name, text, is_new=name not in self.standing) and name in SELF_CLEARING:
+            self._ends_ns[name] = self.now_ns + SELF_CLEARING_NS
 
     def warned(self, name: str, text: str) -> None:
         """Store an alarm of the guardian, which may repeat it."""
-        if not self._stand(name, text, is_new=True) or name in SEEN:
+        if not self._activate(name, text, is_new=True) or name in CLEARED_BY_NODE:
             return
-        stands_ns = UNSEEN_NS
-        if name in MENDED:
-            stands_ns = OFTEN_NS if self.history[name].is_often else MENDED_NS
-        self._ends_ns[name] = self.now_ns + stands_ns
+        active_ns = SELF_CLEARING_NS
+        if name in REPAIRED:
+            active_ns = RECURRING_NS if self.history[name].is_recurring else REPAIRED_NS
+        self._ends_ns[name] = self.now_ns + active_ns
 
-    def _stand(self, name: str, text: str, *, is_new: bool) -> bool:
+    def _activate(self, name: str, text: str, *, is_new: bool) -> bool:
         """Store that the alarm stands; False if there is no room for another one."""
         if name not in self.standing and len(self.standing) >= ALARMS_MAX:
             return False
@@ -106,11 +106,11 @@ class Alarms:
             past.again(self.now_ns)
         return True
 
-    def mended(self, name: str) -> None:
+    def repaired(self, name: str) -> None:
         """End the alarm now, or a minute after it was last raised if it keeps coming back."""
         if name in self.standing:
             past = self.history[name]
-            self._ends_ns[name] = past.last_ns + OFTEN_NS if past.is_often else self.now_ns
+            self._ends_ns[name] = past.last_ns + RECURRING_NS if past.is_recurring else self.now_ns
 
     def past(self) -> list[tuple[str, AlarmHistory]]:
         """The alarms that have ended, the newest first."""

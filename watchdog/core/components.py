@@ -45,10 +45,10 @@ class NodeComponents:
         self, settings: Settings, loaded: HardState | None, rng: random.Random, inc: bytes
     ) -> None:
         self.state = NodeState()
-        self.lead: Leadership | None = None
+        self.leadership: Leadership | None = None
         self.has_exited = False
         self.lateness = LagAccumulator()
-        self.hook_marks: tuple[tuple[str, bytes], ...] = ()
+        self.hook_digests: tuple[tuple[str, bytes], ...] = ()
         """Digests of the hook programs. HELLO carries them beside those of the configuration. They
         may change while the node runs."""
         self.inherited = 0
@@ -62,15 +62,15 @@ class NodeComponents:
 
     def assemble(self, *, amnesiac: bool, now: Instant, wall_ms: int) -> None:
         """Create the parts. Each comes after those that it uses."""
-        settings, guard = self._settings, GuardianState()
-        ledger = StableStore(settings, self._loaded, now)
+        settings, guardian = self._settings, GuardianState()
+        store = StableStore(settings, self._loaded, now)
         roster = Roster(settings)
-        voter = Voter(settings, ledger, roster, guard, now)
+        voter = Voter(settings, store, roster, guardian, now)
         self.out = EffectBuffer()
         self.ctx = NodeContext(
-            settings, self._inc, self._rng, ledger, roster, guard, voter, self.out
+            settings, self._inc, self._rng, store, roster, guardian, voter, self.out
         )
-        self.ledger, self.roster, self.guard, self.voter = ledger, roster, guard, voter
+        self.store, self.roster, self.guardian, self.voter = store, roster, guardian, voter
         deciding = {
             LIFECHECK: settings.follows_service,
             KEEPER: settings.has_keeper,
@@ -79,15 +79,15 @@ class NodeComponents:
         self.sources = HealthSources(
             self.ctx.me, [name for name, decides in deciding.items() if decides]
         )
-        self.fitness = Eligibility(self.ctx)
-        self.planned = self.fitness.planned
-        self.fitness.elsewhere = self.sources.elsewhere
-        self.verdicts = PeerHealthPolicy(self.ctx, self.fitness)
-        self.formation = Bootstrap(self.ctx, amnesiac=amnesiac, now=now, wall_ms=wall_ms)
-        self.candidacy = Candidacy(self.ctx, self.fitness)
-        self.claimants = VipConflicts(self.ctx)
-        self.probe = VipProbe(self.ctx, self.claimants)
-        self.handover = Handover(self.ctx, self.fitness)
+        self.eligibility = Eligibility(self.ctx)
+        self.maintenance = self.eligibility.maintenance
+        self.eligibility.elsewhere = self.sources.elsewhere
+        self.verdicts = PeerHealthPolicy(self.ctx, self.eligibility)
+        self.bootstrap = Bootstrap(self.ctx, amnesiac=amnesiac, now=now, wall_ms=wall_ms)
+        self.candidacy = Candidacy(self.ctx, self.eligibility)
+        self.vip_conflicts = VipConflicts(self.ctx)
+        self.probe = VipProbe(self.ctx, self.vip_conflicts)
+        self.handover = Handover(self.ctx, self.eligibility)
         self.preparation = HandoverPreparation(self.ctx)
         self.resources = ResourceManagers(self.ctx)
 
@@ -102,9 +102,9 @@ class NodeComponents:
         ballot = self.candidacy.ballot
         assert ballot is not None, "won without a ballot"
         self.candidacy.ballot = None
-        self.lead = Leadership(self.ctx, self.fitness, self.probe, ballot, now)
-        self.out.note("elected", term=ballot.term, votes=",".join(sorted(ballot.votes)))
-        self.lead.beacon(now)
+        self.leadership = Leadership(self.ctx, self.eligibility, self.probe, ballot, now)
+        self.out.log("elected", term=ballot.term, votes=",".join(sorted(ballot.votes)))
+        self.leadership.beacon(now)
 
     def leave(
         self,
@@ -121,7 +121,7 @@ class NodeComponents:
         Call it for every resignation that can wait. `is_asked`: by an operator. `must`: this node
         resigns even if the preparation fails. `is_pausable`: a pause ends the preparation.
         """
-        is_on = self.lead is not None and self.lead.phase is LeadershipPhase.ESCALATED
+        is_on = self.leadership is not None and self.leadership.phase is LeadershipPhase.ESCALATED
         if not is_on or not self.preparation.prepare(
             reason, successor, now, is_asked=is_asked, must=must, is_pausable=is_pausable
         ):
@@ -137,34 +137,34 @@ class NodeComponents:
         is_prepared: bool = False,
     ) -> None:
         """Go off. The tenure is released when OFF is confirmed, or never if not `releases`."""
-        lead = self.lead
+        leadership = self.leadership
         self.preparation.drop()
-        if lead is None:
+        if leadership is None:
             return
         self.last_end = (self.ctx.me, reason)
-        if lead.phase is not LeadershipPhase.RESIGNING:
+        if leadership.phase is not LeadershipPhase.RESIGNING:
             self.out.clear_alarm(PROMISE_REFUSED)
             if reason.code is ReasonCode.NOT_ESCALATED:
-                self.fitness.start_penalty(now)
-            self.handover.resign(lead, successor, reason, now, is_prepared=is_prepared)
+                self.eligibility.start_penalty(now)
+            self.handover.resign(leadership, successor, reason, now, is_prepared=is_prepared)
         if not releases:
             self.end_without_release(now)
-        elif self.guard.is_off:
+        elif self.guardian.is_off:
             self.end_tenure(now)
 
     def end_tenure(self, now: Instant) -> None:
         """End the tenure and release it, because OFF is confirmed."""
-        lead = self.lead
-        assert lead is not None, "no tenure to end"
-        self.lead = None
-        self.handover.release(lead, now)
-        if lead.was_on:
+        leadership = self.leadership
+        assert leadership is not None, "no tenure to end"
+        self.leadership = None
+        self.handover.release(leadership, now)
+        if leadership.was_on:
             self.probe.holder_released()
         self.candidacy.redraw()
 
     def end_without_release(self, now: Instant) -> None:
         """End the tenure but keep the promises to it, because OFF is not confirmed."""
-        self.lead = None
+        self.leadership = None
         self.handover.forget(now)
 
     def promise_ended(self, holder: str, now: Instant) -> None:
@@ -195,6 +195,6 @@ class NodeComponents:
 
     def coordinator(self) -> str | None:
         """The name of the leader; None if it is unknown."""
-        if self.lead is not None and self.lead.phase is not LeadershipPhase.RESIGNING:
+        if self.leadership is not None and self.leadership.phase is not LeadershipPhase.RESIGNING:
             return self.ctx.me
         return self.voter.follows()

@@ -22,9 +22,9 @@ class NodeContext:
     settings: Settings
     inc: bytes
     rng: random.Random
-    ledger: StableStore
+    store: StableStore
     roster: Roster
-    guard: GuardianState
+    guardian: GuardianState
     voter: Voter
     out: EffectBuffer
     me: str = field(init=False)

@@ -55,7 +55,7 @@ GROUP: Final[dict[type, int]] = {
 """The place of each kind of effect in the output of a step."""
 
 
-def _word(value: object) -> str:
+def _format_value(value: object) -> str:
     """The value as operators read it."""
     if value is None:
         return "none"
@@ -81,9 +81,9 @@ class EffectBuffer:
         """Add one effect."""
         self.effects.append(effect)
 
-    def note(self, name: str, **fields: object) -> None:
+    def log(self, name: str, **fields: object) -> None:
         """Add one line for the log."""
-        self.put(LogEvent(name, tuple((k, _word(v)) for k, v in fields.items())))
+        self.put(LogEvent(name, tuple((k, _format_value(v)) for k, v in fields.items())))
 
     def alarm(self, name: str, text: str) -> None:
         """Raise an alarm. It is published if it is new or its text has changed."""
@@ -100,7 +100,7 @@ class EffectBuffer:
         """End an alarm, because its cause is over."""
         if name in self.alarms:
             self.all_alarms.drop(name)
-            self.note("alarm_over", alarm=name)
+            self.log("alarm_over", alarm=name)
 
     def drain(self) -> tuple[Effect, ...]:
         """Remove the effects of this step, in the order in which they must be performed."""

@@ -15,25 +15,25 @@ class Invariants:
 
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
-        self._term = parts.ledger.term
+        self._term = parts.store.term
 
     def check(self) -> None:
         """Raise AssertionError if an invariant is broken."""
         parts = self._parts
-        lead, ballot, pre = parts.lead, parts.candidacy.ballot, parts.candidacy.pre
-        state, term = parts.state.now, parts.ledger.term
+        leadership, ballot, pre = parts.leadership, parts.candidacy.ballot, parts.candidacy.pre
+        state, term = parts.state.now, parts.store.term
         assert term >= self._term, "the term fell"
         self._term = term
-        assert lead is None or ballot is None, "a leader stands for election"
+        assert leadership is None or ballot is None, "a leader stands for election"
         if ballot is not None or pre is not None:
             assert state is State.STANDBY, f"a ballot in {state.value}"
         if ballot is not None:
             assert parts.voter.is_promised_to(ballot.tenure), "a candidate without its own promise"
-        if lead is None:
-            assert not parts.guard.is_on, "on without a tenure"
+        if leadership is None:
+            assert not parts.guardian.is_on, "on without a tenure"
             return
-        if lead.phase is LeadershipPhase.RESIGNING:
-            assert not parts.guard.is_on, "resigning without having told the guardian"
+        if leadership.phase is LeadershipPhase.RESIGNING:
+            assert not parts.guardian.is_on, "resigning without having told the guardian"
             return
         assert state is State.COORDINATOR, f"a live tenure in {state.value}"
-        assert parts.voter.is_promised_to(lead.tenure), "a leader without its own promise"
+        assert parts.voter.is_promised_to(leadership.tenure), "a leader without its own promise"

@@ -89,7 +89,7 @@ class Maintenance:
         self.stored: Entries = ()
         """All entries, most important first, with their ages at the last refresh. The object stays
         the same until something changes."""
-        self.told: Entries = ()
+        self.announced: Entries = ()
         """The entries for HELLO: `stored` without those whose age is unconfirmed."""
         self.services: Entries = ()
         """The entries for the service runner."""
@@ -129,7 +129,7 @@ class Maintenance:
                 self._refresh(now)
             known.since_ns = min(known.since_ns, sent.since_ns)
             self._next_ns = min(self._next_ns, known.end_ns)
-        elif not has_ended(sent.work) and known.work in split_for_0_2(self.told)[1]:
+        elif not has_ended(sent.work) and known.work in split_for_0_2(self.announced)[1]:
             known.needed_ns = now.boot_ns
             self._refresh(now)
 
@@ -178,7 +178,7 @@ class Maintenance:
                 self._known[subject_of(known.work)] = known
         self.stored = tuple(_aged(known, now) for known in self._known.values())
         sure = [_aged(known, now) for known in self._known.values() if not known.doubt_ns]
-        self.told = self.stored if len(sure) == len(self.stored) else tuple(sure)
+        self.announced = self.stored if len(sure) == len(self.stored) else tuple(sure)
         self.services = tuple(work for work in self.stored if work.kind in SERVICE_KINDS)
         valid = self.valid(now)
         self.is_paused = any(work.kind == PAUSE for work in valid)
@@ -251,7 +251,7 @@ def split_for_0_2(entries: Sequence[MaintenanceEntry]) -> tuple[Entries, Entries
     return tuple(readable), tuple(work for work in entries if work not in readable)
 
 
-def told_by(work: MaintenanceEntry) -> str:
+def attribution(work: MaintenanceEntry) -> str:
     """Describe who gave a command and why, such as `by root: new disk`."""
     return f"by {work.by}: {work.reason}" if work.reason else f"by {work.by}"
 

@@ -51,6 +51,6 @@ def reconfigure(
         parts.handover.restart_failback()
     if not event.follows_service:
         parts.sources.stop_following(LIFECHECK)
-    elif parts.lead is None:  # a coordinator leads on until the new check has a result
+    elif parts.leadership is None:  # a coordinator leads on until the new check has a result
         parts.sources.follow(LIFECHECK)
     health.reconfigured(now)

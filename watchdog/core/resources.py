@@ -74,21 +74,23 @@ class ResourceManagers:
         others = (report for name, report in self._reports.items() if name != manager)
         return epoch > 0 and any(report.completed != epoch for report in others)
 
-    def promotion_deadline_ns(self, lead: Leadership | None) -> int | None:
+    def promotion_deadline_ns(self, leadership: Leadership | None) -> int | None:
         """Return when a coordinator whose PostgreSQL is still not the primary must step down.
 
         Beside services the guardian confirms the escalation before the promotion, so the time limit
         of the escalation does not cover it. Fencing has limits of its own.
         """
-        if lead is None or lead.phase is not LeadershipPhase.ESCALATED:
+        if leadership is None or leadership.phase is not LeadershipPhase.ESCALATED:
             return None
-        is_pending = self._ctx.settings.consent_wait_ns and self._promoted < lead.epoch
-        return self._promote_by_ns if is_pending and self._fenced == lead.epoch else None
+        is_pending = self._ctx.settings.consent_wait_ns and self._promoted < leadership.epoch
+        return self._promote_by_ns if is_pending and self._fenced == leadership.epoch else None
 
-    def is_ready(self, lead: Leadership) -> bool:
+    def is_ready(self, leadership: Leadership) -> bool:
         """Return True if the escalation hook has succeeded and the services have started."""
-        has_started = not self._ctx.settings.has_services or self._services.started == lead.epoch
-        return lead.is_armed and has_started
+        has_started = (
+            not self._ctx.settings.has_services or self._services.started == leadership.epoch
+        )
+        return leadership.is_armed and has_started
 
     @property
     def is_steady(self) -> bool:

@@ -96,9 +96,9 @@ nodes cannot raise it as far, so no lost node knows such a high term, and it is 
 before."""
 
 
-def is_before_left_out(said_term: int, term: int) -> bool:
+def is_before_left_out(command_term: int, term: int) -> bool:
     """True if nodes lost their votes after an operator's command in `said_term`."""
-    return term - said_term >= LEFT_OUT_STEP // 2
+    return term - command_term >= LEFT_OUT_STEP // 2
 
 
 def promise_covers(promise_ms: int, hard_ms: int) -> bool:

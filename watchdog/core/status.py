@@ -81,7 +81,7 @@ class StatusSummary(NamedTuple):
     """The coordinator, whichever node it is, has its VIPs up, and its hook has succeeded."""
 
 
-def glance(parts: NodeComponents, now: Instant) -> StatusSummary:
+def summary(parts: NodeComponents, now: Instant) -> StatusSummary:
     """Return the part of the status that subscribers are notified of."""
     roster, candidacy = parts.roster, parts.candidacy
     return StatusSummary(
@@ -89,7 +89,7 @@ def glance(parts: NodeComponents, now: Instant) -> StatusSummary:
         is_candidate=candidacy.ballot is not None,
         coordinator=parts.coordinator(),
         has_quorum=roster.is_quorum_connected(now),
-        is_on=parts.guard.is_on,
+        is_on=parts.guardian.is_on,
         armed_epoch=_armed_epoch(parts),
         is_ready=_is_ready(parts),
         states=tuple(
@@ -101,12 +101,16 @@ def glance(parts: NodeComponents, now: Instant) -> StatusSummary:
 
 def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterView:
     """Return the view for one resource manager. It is compared after every step."""
-    roster, lead, settings = parts.roster, parts.lead, parts.ctx.settings
-    epoch = lead.epoch if lead is not None and lead.phase is not LeadershipPhase.RESIGNING else 0
+    roster, leadership, settings = parts.roster, parts.leadership, parts.ctx.settings
+    epoch = (
+        leadership.epoch
+        if leadership is not None and leadership.phase is not LeadershipPhase.RESIGNING
+        else 0
+    )
     plan = parts.preparation.plan_for(manager)
     is_runner = manager == RUNNER or (settings.has_services and not settings.has_two_managers)
     peers = roster.peers if is_runner else {}
-    commands = parts.planned.services if is_runner else ()
+    commands = parts.maintenance.services if is_runner else ()
     return ClusterView(
         epoch=epoch,
         coordinator=parts.coordinator(),
@@ -120,10 +124,11 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
         preparation=0 if plan is None else plan.no,
         successor=(plan and plan.successor) or "",
         must=plan is not None and plan.must,
-        escalated=lead is not None and lead.phase is LeadershipPhase.ESCALATED,
-        armed=lead is not None and lead.is_armed,
+        escalated=leadership is not None and leadership.phase is LeadershipPhase.ESCALATED,
+        armed=leadership is not None and leadership.is_armed,
         blocked=parts.resources.is_blocked(manager, epoch),
-        off=not settings.has_two_managers or (parts.guard.is_connected and parts.guard.is_off),
+        off=not settings.has_two_managers
+        or (parts.guardian.is_connected and parts.guardian.is_off),
         released=parts.resources.released,
         fit=tuple(name for name in peers if roster.is_candidate(name, now)),
         witnesses=tuple(name for name, peer in peers.items() if peer.member.witness),
@@ -134,10 +139,10 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
             if peer.hello is not None and peer.hello.commands is not None
         ),
         inherited=parts.inherited,
-        paused=parts.planned.is_paused,
+        paused=parts.maintenance.is_paused,
         coming=votes_of(roster.membership.seats) if roster.membership.before else (),
         eligible=parts.ctx.voter.is_sitting_out(now)
-        or not parts.fitness.unfit_reason(now, is_prepared=True),
+        or not parts.eligibility.ineligibility_reason(now, is_prepared=True),
     )
 
 
@@ -146,8 +151,12 @@ def _armed_epoch(parts: NodeComponents) -> int:
 
 
 def _ready_epoch(parts: NodeComponents) -> int:
-    lead = parts.lead
-    return lead.epoch if lead and parts.resources.is_ready(lead) and parts.guard.is_on else 0
+    leadership = parts.leadership
+    return (
+        leadership.epoch
+        if leadership and parts.resources.is_ready(leadership) and parts.guardian.is_on
+        else 0
+    )
 
 
 def _is_ready(parts: NodeComponents) -> bool:
@@ -164,27 +173,27 @@ def _is_ready(parts: NodeComponents) -> bool:
 
 def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
     """How long the escalation hook of this node has been running; None if it is not."""
-    lead = parts.lead
+    leadership = parts.leadership
     if (
-        lead is None
-        or lead.phase is not LeadershipPhase.ESCALATED
-        or parts.resources.is_ready(lead)
+        leadership is None
+        or leadership.phase is not LeadershipPhase.ESCALATED
+        or parts.resources.is_ready(leadership)
     ):
         return None
-    return 0 if lead.on_since_ns is None else (now.boot_ns - lead.on_since_ns) // MS
+    return 0 if leadership.on_since_ns is None else (now.boot_ns - leadership.on_since_ns) // MS
 
 
 def report(parts: NodeComponents, uplink_why: str, now: Instant) -> CoreStatus:
     """The cluster as this node sees it at `now`."""
-    lead, roster = parts.lead, parts.roster
+    leadership, roster = parts.leadership, parts.roster
     have = roster.reachable_weight(now)
-    lease_left_ns = max(0, lead.lease.left_ns(now)) if lead else 0
-    unfit = parts.fitness.unfit_reason(now) or NO_REASON
+    lease_left_ns = max(0, leadership.lease.left_ns(now)) if leadership else 0
+    unfit = parts.eligibility.ineligibility_reason(now) or NO_REASON
     return {
         "state": parts.state.now.value,
         "phase": _phase(parts),
-        "term": parts.ledger.term,
-        "epoch": lead.epoch if lead else 0,
+        "term": parts.store.term,
+        "epoch": leadership.epoch if leadership else 0,
         "coordinator": parts.coordinator(),
         "quorum": {
             "have": have,
@@ -193,11 +202,11 @@ def report(parts: NodeComponents, uplink_why: str, now: Instant) -> CoreStatus:
         },
         "lease_left_ms": lease_left_ns // MS,
         "sitout_left_ms": max(0, parts.voter.sitout_left_ns(now)) // MS,
-        "memory": parts.formation.memory.value,
-        "waiting_for": parts.formation.waiting_for(),
-        "may_form": parts.formation.may_form(now),
-        "escalated": parts.guard.is_on,
-        "gate": "nft" if parts.guard.has_gate else "none",
+        "memory": parts.bootstrap.recovery.value,
+        "waiting_for": parts.bootstrap.waiting_for(),
+        "may_form": parts.bootstrap.may_form(now),
+        "escalated": parts.guardian.is_on,
+        "gate": "nft" if parts.guardian.has_gate else "none",
         "watchdog": _watchdog(parts),
         "armed_epoch": _armed_epoch(parts),
         "coordinator_ready": _is_ready(parts),
@@ -206,9 +215,9 @@ def report(parts: NodeComponents, uplink_why: str, now: Instant) -> CoreStatus:
         "called_dead": parts.sources.called_dead(),
         "unfit": unfit.text,
         "unfit_code": unfit.code,
-        "uplink": "" if parts.fitness.has_uplink else uplink_why,
+        "uplink": "" if parts.eligibility.has_uplink else uplink_why,
         "membership": _membership(parts, now),
-        "planned_work": list(parts.planned.valid(now)),
+        "planned_work": list(parts.maintenance.valid(now)),
         "alarms": [[name, text] for name, text in sorted(parts.out.alarms.items())],
         "past_alarms": [
             ({"name": name, "text": past.text}, (now.boot_ns - past.last_ns) // MS, past.times)
@@ -235,39 +244,39 @@ def _membership(parts: NodeComponents, now: Instant) -> MembershipStatus:
 
 def _watchdog(parts: NodeComponents) -> str:
     """Return the state of the hardware watchdog, which is armed while the node holds the VIPs."""
-    if not parts.guard.has_watchdog:
+    if not parts.guardian.has_watchdog:
         return "off"
-    return "armed" if parts.guard.is_on else "ready"
+    return "armed" if parts.guardian.is_on else "ready"
 
 
 def _phase(parts: NodeComponents) -> str:
-    if parts.lead is not None:
-        return parts.lead.phase.value
+    if parts.leadership is not None:
+        return parts.leadership.phase.value
     if parts.candidacy.poll is not None:
         return parts.candidacy.poll.value
     return "following" if parts.voter.follows() else "leaderless"
 
 
 def _own(parts: NodeComponents, now: Instant) -> CoreNodeStatus:
-    me, reason = parts.roster.me, parts.fitness.unfit_reason(now) or NO_REASON
+    me, reason = parts.roster.me, parts.eligibility.ineligibility_reason(now) or NO_REASON
     return {
         "name": me.name,
         "state": parts.state.now.value,
         "role": _role(parts, me.name, witness=me.witness),
-        "priority": parts.fitness.priority,
+        "priority": parts.eligibility.priority,
         "weight": me.weight,
-        "eligible": parts.fitness.is_fit(now),
-        "heir": parts.fitness.is_waiting and parts.fitness.is_heir(now),
-        "healthy": parts.fitness.is_healthy,
-        "elsewhere": bool(parts.fitness.elsewhere),
-        "drained": parts.planned.drain is not None,
+        "eligible": parts.eligibility.is_fit(now),
+        "heir": parts.eligibility.is_waiting and parts.eligibility.is_heir(now),
+        "healthy": parts.eligibility.is_healthy,
+        "elsewhere": bool(parts.eligibility.elsewhere),
+        "drained": parts.maintenance.drain is not None,
         "reachable": True,
         "last_heard_ms": 0,
-        "term": parts.ledger.term,
+        "term": parts.store.term,
         "reason": reason.text,
         "reason_code": reason.code,
         "verdicts": sorted(parts.verdicts.dead),
-        "vetoed": parts.fitness.is_vetoed,
+        "vetoed": parts.eligibility.is_vetoed,
         "alarms": sorted(parts.out.alarms),
         "config_differs": [],
     }
@@ -290,7 +299,7 @@ def _peer(parts: NodeComponents, name: str, now: Instant) -> CoreNodeStatus:
         "heir": bool(hello and hello.heir),
         "healthy": hello.healthy if hello else None,
         "elsewhere": unfit.code in ELSEWHERE_CODES,
-        "drained": parts.planned.find(DRAIN, name) is not None,
+        "drained": parts.maintenance.find(DRAIN, name) is not None,
         "reachable": lost is None,
         "last_heard_ms": heard_ms,
         "term": hello.term if hello else None,
@@ -308,7 +317,7 @@ def _differing(parts: NodeComponents, name: str) -> list[str]:
     if hello is None:
         return []
     theirs = dict(hello.config_digests)
-    ours = dict((*parts.ctx.settings.config_digests, *parts.hook_marks))
+    ours = dict((*parts.ctx.settings.config_digests, *parts.hook_digests))
     return sorted(k for k in ours.keys() & theirs.keys() if ours[k] != theirs[k])
 
 

@@ -329,7 +329,7 @@ class NodeDaemon:
         return status | {"gate": "nft"} if self._reloads.has_gate else status
 
     def _summary(self) -> StatusSummary:
-        return self._election.node.glance()
+        return self._election.node.summary()
 
     def _is_holder(self) -> bool:
         glance = self._summary()

@@ -37,10 +37,10 @@ class Bootstrap:
         self._ctx = ctx
         self._started = now
         self._wall_ms = wall_ms
-        self.memory = RecoveryState.AMNESIAC if amnesiac else RecoveryState.INTACT
-        if not amnesiac and ctx.ledger.old_members:
-            self.memory = RecoveryState.ACCEPTING
-        self._old_weights = Weights(dict(ctx.ledger.old_members))
+        self.recovery = RecoveryState.AMNESIAC if amnesiac else RecoveryState.INTACT
+        if not amnesiac and ctx.store.old_members:
+            self.recovery = RecoveryState.ACCEPTING
+        self._old_weights = Weights(dict(ctx.store.old_members))
         self._answers: dict[str, StateReply] = {}
         self._with_other_list: set[str] = set()
         self._answered_by: set[str] = set()
@@ -56,22 +56,22 @@ class Bootstrap:
         self._is_written = False
         self._is_counted = False
         self._asked_ns = now.boot_ns
-        self._loaded_seq = ctx.ledger.seq
+        self._loaded_seq = ctx.store.seq
         self._began_intact = not amnesiac
-        self._least_term = ctx.ledger.term
-        ctx.voter.is_amnesiac = self.memory is not RecoveryState.INTACT
+        self._least_term = ctx.store.term
+        ctx.voter.is_amnesiac = self.recovery is not RecoveryState.INTACT
         if amnesiac:
-            ctx.ledger.durable = None
-            ctx.ledger.is_held = True
-        elif self.memory is RecoveryState.ACCEPTING:
+            ctx.store.durable = None
+            ctx.store.is_held = True
+        elif self.recovery is RecoveryState.ACCEPTING:
             # As long as no other node relies on the change, the disk keeps the old list.
-            ctx.ledger.is_held = not self._is_list_stored
-            ctx.ledger.touch()
+            ctx.store.is_held = not self._is_list_stored
+            ctx.store.touch()
 
     @property
     def _is_list_stored(self) -> bool:
         """True if the list that this node is accepting is on its disk."""
-        durable = self._ctx.ledger.durable
+        durable = self._ctx.store.durable
         if durable is None or durable.membership != self._ctx.settings.membership:
             return False
         return durable.digest == self._ctx.roster.digest
@@ -82,7 +82,7 @@ class Bootstrap:
         return settings.file_seats or tuple(member.seat for member in settings.members)
 
     @property
-    def has_list_of_file(self) -> bool:
+    def matches_config_file(self) -> bool:
         """True if the file has the members that count. It cannot say which ones are left out."""
         seats = self._ctx.roster.membership.seats
         left_out = {seat.name for seat in seats if not seat.weight}
@@ -91,20 +91,20 @@ class Bootstrap:
 
     def members_changed(self, now: Instant) -> None:
         """The node has taken over another list: the answers about the former one do not count."""
-        if self.memory is RecoveryState.ACCEPTING:
+        if self.recovery is RecoveryState.ACCEPTING:
             self._become_intact(now)
-        elif self.memory is RecoveryState.AMNESIAC:
-            self._ask_anew()
+        elif self.recovery is RecoveryState.AMNESIAC:
+            self._restart_query()
             self._is_asked = False
 
     @property
     def is_over(self) -> bool:
         """True if the state is intact, and this very process has written it once."""
-        ledger = self._ctx.ledger
+        store = self._ctx.store
         return (
-            self.memory is RecoveryState.INTACT
-            and ledger.has_written
-            and ledger.holds_term(self._least_term)
+            self.recovery is RecoveryState.INTACT
+            and store.has_written
+            and store.holds_term(self._least_term)
         )
 
     def unix_ms(self, now: Instant) -> int:
@@ -113,21 +113,21 @@ class Bootstrap:
 
     def force(self) -> bool:
         """`quorumdog form`: do not wait for every configured node. False if it is not needed."""
-        if self.memory is not RecoveryState.AMNESIAC:
+        if self.recovery is not RecoveryState.AMNESIAC:
             return False
         self._is_forced = True
         return True
 
     def may_form(self, now: Instant) -> bool:
         """True if `form` would work at once: a quorum has answered, all with the same members."""
-        if self.memory is not RecoveryState.AMNESIAC or self._with_other_list:
+        if self.recovery is not RecoveryState.AMNESIAC or self._with_other_list:
             return False
         has_quorum = self._ctx.roster.weights.has_quorum([self._ctx.me, *self._answers])
         return has_quorum and not self._ctx.voter.is_sitting_out(now)
 
     def waiting_for(self) -> list[str]:
         """The members whose answer is missing; [] if none is needed."""
-        if self.memory is RecoveryState.INTACT:
+        if self.recovery is RecoveryState.INTACT:
             return []
         return sorted(self._joined_peers() - set(self._answers))
 
@@ -142,7 +142,7 @@ class Bootstrap:
     def tick(self, now: Instant) -> None:
         """Ask all peers every beacon interval: after the sit-out if amnesiac, else during it."""
         sitting_out = self._ctx.voter.is_sitting_out(now)
-        if self.memory is RecoveryState.INTACT:
+        if self.recovery is RecoveryState.INTACT:
             if not sitting_out:
                 if not self._is_written:
                     self._write_once()
@@ -152,19 +152,19 @@ class Bootstrap:
         if self._is_asked and now.boot_ns - self._asked_ns < self._ctx.timing.beacon_ns:
             return
         if not self._is_asked:
-            self._ask_anew()
+            self._restart_query()
             self._first_asked_ns = now.boot_ns
         self._asked_ns = now.boot_ns
-        request = StateRequest(self._rid, self._ctx.ledger.durable_seq)
+        request = StateRequest(self._rid, self._ctx.store.durable_seq)
         self._ctx.broadcast(request, now)
         self._recover_if_possible(now)
 
     def _write_once(self) -> None:
         """Write the state once, so that a broken disk is noticed before others rely on it."""
         self._is_written = True
-        self._ctx.ledger.touch()
+        self._ctx.store.touch()
 
-    def _ask_anew(self) -> None:
+    def _restart_query(self) -> None:
         self._rid += 1
         self._is_asked = True
         self._answers.clear()
@@ -174,7 +174,7 @@ class Bootstrap:
     def next_ns(self, now: Instant) -> int | None:
         """BOOTTIME at which to ask (again); None if there is nothing to ask."""
         sitting_out = self._ctx.voter.is_sitting_out(now)
-        if self.memory is RecoveryState.INTACT:
+        if self.recovery is RecoveryState.INTACT:
             if not sitting_out:
                 return None
         elif sitting_out:
@@ -186,19 +186,19 @@ class Bootstrap:
     def answer(self, peer: str, request: StateRequest, now: Instant) -> None:
         """Send `peer` the state of this node, and the highest seq that it remembers of `peer`."""
         ctx = self._ctx
-        if self.memory is RecoveryState.ACCEPTING and not ctx.ledger.has_written:
+        if self.recovery is RecoveryState.ACCEPTING and not ctx.store.has_written:
             # The change to the new list must be durable before another node counts on it.
-            ctx.ledger.is_held = ctx.ledger.is_held and ctx.roster.peers[peer].hello is None
+            ctx.store.is_held = ctx.store.is_held and ctx.roster.peers[peer].hello is None
             return
         known = ctx.roster.peers[peer]
         known.remembered_seq = max(known.remembered_seq, request.seq)
         reply = StateReply(
             rid=request.rid,
             inc=ctx.inc,
-            seq=ctx.ledger.durable_seq,
-            term=ctx.ledger.term,
-            max_promise_ms=max(ctx.ledger.max_promise_ms, ctx.voter.needed_ms),
-            amnesiac=self.memory is not RecoveryState.INTACT,
+            seq=ctx.store.durable_seq,
+            term=ctx.store.term,
+            max_promise_ms=max(ctx.store.max_promise_ms, ctx.voter.needed_ms),
+            amnesiac=self.recovery is not RecoveryState.INTACT,
             digest=ctx.roster.digest,
             wall_ms=max(0, self.unix_ms(now)),
             remembered_seq=known.earlier_seq,
@@ -213,20 +213,20 @@ class Bootstrap:
         if reply.rid != self._rid or not self._is_asked:
             return
         rolled_back = self._began_intact and reply.remembered_seq > self._loaded_seq
-        ctx.ledger.raise_seq(reply.remembered_seq)
-        if self.memory is RecoveryState.INTACT:
+        ctx.store.raise_seq(reply.remembered_seq)
+        if self.recovery is RecoveryState.INTACT:
             if ctx.voter.is_sitting_out(now):
                 ctx.voter.prolong_sitout(reply.max_promise_ms, now)
             if rolled_back:
                 self._found_rolled_back(peer, now)
             return
         if ctx.voter.prolong_sitout(reply.max_promise_ms, now):
-            ctx.ledger.promise(reply.max_promise_ms, now)
+            ctx.store.promise(reply.max_promise_ms, now)
             self._is_asked = False
             return
         self._answered_by.add(peer)
         if reply.digest != ctx.roster.digest:
-            self._note_other_list(peer, reply)
+            self._record_other_list(peer, reply)
             return
         self._with_other_list.discard(peer)
         self._answers[peer] = reply
@@ -239,13 +239,13 @@ class Bootstrap:
         )
         self._ctx.out.alarm(ROLLED_BACK, text)
         if self._ctx.voter.is_sitting_out(now):
-            self.memory = RecoveryState.AMNESIAC
+            self.recovery = RecoveryState.AMNESIAC
             self._ctx.voter.is_amnesiac = True
-            self._ctx.ledger.is_held = True
+            self._ctx.store.is_held = True
             self._is_asked = False
 
-    def _note_other_list(self, peer: str, reply: StateReply) -> None:
-        if reply.amnesiac and self.memory is RecoveryState.AMNESIAC:
+    def _record_other_list(self, peer: str, reply: StateReply) -> None:
+        if reply.amnesiac and self.recovery is RecoveryState.AMNESIAC:
             return
         self._answers.pop(peer, None)
         if self._ctx.roster.membership.number:
@@ -262,10 +262,10 @@ class Bootstrap:
             self._ctx.out.alarm(CLOCKS, text)
 
     def _recover_if_possible(self, now: Instant) -> None:
-        if self.memory is RecoveryState.ACCEPTING:
+        if self.recovery is RecoveryState.ACCEPTING:
             self._accept_if_moved(now)
-        elif self.memory is RecoveryState.AMNESIAC and not self._with_other_list:
-            self._remember_if_known(now)
+        elif self.recovery is RecoveryState.AMNESIAC and not self._with_other_list:
+            self._recover_from_answers(now)
 
     def _accept_if_moved(self, now: Instant) -> None:
         """Use the new list when the members that have not accepted it are no quorum of the old.
@@ -273,25 +273,25 @@ class Bootstrap:
         What earlier processes of the counted members promised under the old list must be over too.
         So a whole sit-out passes between the count and the change.
         """
-        voter, ledger = self._ctx.voter, self._ctx.ledger
+        voter, store = self._ctx.voter, self._ctx.store
         moved = {self._ctx.me, *self._answers}
         if voter.is_sitting_out(now) or not self._old_weights.meets_every_quorum(moved):
             return
-        if not ledger.has_written:
-            ledger.is_held = False
+        if not store.has_written:
+            store.is_held = False
             return
         if not self._is_counted:
             self._is_counted = True
             voter.restart_sitout(now)
             return
-        ledger.membership_accepted()
+        store.membership_accepted()
         # At least one member that has moved knows of each election under the old list.
         highest = max([reply.term for reply in self._answers.values()], default=0)
-        if highest > ledger.term:
-            ledger.adopt(highest, BLOCKED)
+        if highest > store.term:
+            store.adopt(highest, BLOCKED)
         self._become_intact(now)
 
-    def _remember_if_known(self, now: Instant) -> None:
+    def _recover_from_answers(self, now: Instant) -> None:
         """Rule 3 of formation: (i) enough peers with intact state, or (ii) a quorum of any."""
         if self._ctx.voter.is_sitting_out(now) or not self._has_outlived_promises(now):
             return
@@ -307,12 +307,12 @@ class Bootstrap:
         if weights.has_quorum([ctx.me, *self._answers]) and (is_enough or self._is_forced):
             # A new disk often comes with a new machine, whose clock may be years behind.
             walls = [reply.wall_ms for reply in self._answers.values()]
-            self._recover(max([*terms, *walls, ctx.guard.last_epoch, self.unix_ms(now)]), now)
+            self._recover(max([*terms, *walls, ctx.guardian.last_epoch, self.unix_ms(now)]), now)
 
     def _is_list_known(self) -> bool:
         """False if only peers vouch for the list. This node may have lost a newer one."""
         roster = self._ctx.roster
-        return not roster.is_changing and self.has_list_of_file
+        return not roster.is_changing and self.matches_config_file
 
     def _have_all_answered(self) -> bool:
         """True if no voter is silent, and the file has no machine that could know a newer list."""
@@ -337,20 +337,20 @@ class Bootstrap:
         return False
 
     def _recover(self, term: int, now: Instant) -> None:
-        ledger = self._ctx.ledger
-        ledger.adopt(max(term, ledger.term, self._ctx.guard.last_epoch), BLOCKED)
-        ledger.promise(self._ctx.timing.promise_ms, now)
-        self._least_term = ledger.term
+        store = self._ctx.store
+        store.adopt(max(term, store.term, self._ctx.guardian.last_epoch), BLOCKED)
+        store.promise(self._ctx.timing.promise_ms, now)
+        self._least_term = store.term
         self._become_intact(now)
-        self._ctx.out.note("recovered", term=ledger.term, answers=",".join(sorted(self._answers)))
+        self._ctx.out.log("recovered", term=store.term, answers=",".join(sorted(self._answers)))
 
     def _become_intact(self, now: Instant) -> None:
-        self.memory = RecoveryState.INTACT
-        voter, ledger = self._ctx.voter, self._ctx.ledger
+        self.recovery = RecoveryState.INTACT
+        voter, store = self._ctx.voter, self._ctx.store
         voter.is_amnesiac = False
         voter.free_since = now
         self._ctx.out.clear_alarm(OTHER_LIST)
-        if ledger.term < self._ctx.guard.last_epoch:
-            ledger.adopt(self._ctx.guard.last_epoch, BLOCKED)
-        ledger.is_held = False
-        ledger.touch()
+        if store.term < self._ctx.guardian.last_epoch:
+            store.adopt(self._ctx.guardian.last_epoch, BLOCKED)
+        store.is_held = False
+        store.touch()

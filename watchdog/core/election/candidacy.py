@@ -57,9 +57,9 @@ class Ballot:
 class Candidacy:
     """The candidacy of this node, and when the next one may start."""
 
-    def __init__(self, ctx: NodeContext, fitness: Eligibility) -> None:
+    def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
-        self._fitness = fitness
+        self._eligibility = eligibility
         self.pre: PreBallot | None = None
         self.ballot: Ballot | None = None
         self._no = 0
@@ -86,7 +86,7 @@ class Candidacy:
 
     def next_term(self) -> int:
         """The term of the next candidacy."""
-        return max(self._ctx.ledger.term, self._hint) + 1
+        return max(self._ctx.store.term, self._hint) + 1
 
     # --- when
 
@@ -94,9 +94,9 @@ class Candidacy:
         """BOOTTIME from which this node may ask for pre-votes."""
         ctx, timing = self._ctx, self._ctx.timing
         free_ns = ctx.voter.free_since.boot_ns
-        rank = len(ctx.roster.better_than(self._fitness.order(now), now))
+        rank = len(ctx.roster.better_than(self._eligibility.order(now), now))
         start = max(free_ns + rank * timing.slot_ns + self._jitter_ns, self._retry_ns)
-        if self._fitness.is_standing_down(now):
+        if self._eligibility.is_standing_down(now):
             start = max(start, free_ns + timing.window_ns)
         return start
 
@@ -106,7 +106,7 @@ class Candidacy:
         return (
             ctx.voter.promise is None
             and ctx.roster.is_quorum_connected(now)
-            and self._fitness.is_eligible(now)
+            and self._eligibility.is_eligible(now)
         )
 
     def is_reserved_for_another(self) -> bool:
@@ -141,7 +141,7 @@ class Candidacy:
             rid=self.pre.rid,
             next_term=self.pre.next_term,
             tenure=Tenure(ctx.me, ctx.inc, self._no + 1),
-            priority=self._fitness.priority,
+            priority=self._eligibility.priority,
             hard_ms=timing.hard_ms,
             digest=ctx.roster.digest,
         )
@@ -153,7 +153,7 @@ class Candidacy:
         ctx = self._ctx
         reason = self._refusal_of(peer, ask, now)
         left_ms = -(-ctx.voter.promise_left_ns(now) // MS)
-        reply = PreVoteReply(ask.rid, not reason, ctx.ledger.term, reason, max(0, left_ms))
+        reply = PreVoteReply(ask.rid, not reason, ctx.store.term, reason, max(0, left_ms))
         ctx.send(peer, reply, now)
 
     def _refusal_of(self, peer: str, ask: PreVote, now: Instant) -> str:
@@ -169,7 +169,9 @@ class Candidacy:
             roster = self._ctx.roster
             order = roster.order_of(peer)
             others = [name for name in roster.better_than(order, now) if name != peer]
-            if others or (self._fitness.is_eligible(now) and self._fitness.order(now) > order):
+            if others or (
+                self._eligibility.is_eligible(now) and self._eligibility.order(now) > order
+            ):
                 return "better"
         return ""
 
@@ -178,7 +180,7 @@ class Candidacy:
 
     def count_pre_vote(self, peer: str, reply: PreVoteReply, now: Instant) -> bool:
         """Count one answer; True if the pre-vote is won."""
-        if not reply.ok and reply.term > self._ctx.ledger.term:
+        if not reply.ok and reply.term > self._ctx.store.term:
             self.hint(reply.term)
         pre = self.pre
         if pre is None or reply.rid != pre.rid:
@@ -202,19 +204,19 @@ class Candidacy:
         self.pre = None
         self._no += 1
         tenure = Tenure(ctx.me, ctx.inc, self._no)
-        ctx.ledger.vote(self.next_term(), ctx.me)
+        ctx.store.vote(self.next_term(), ctx.me)
         self._hint = 0
         ctx.voter.give(tenure, 0, now)
         lease = Lease(ctx, tenure)
-        self.ballot = Ballot(ctx.ledger.term, tenure, lease, transfer, now)
-        ctx.out.note("stands", term=ctx.ledger.term, tenure=self._no)
+        self.ballot = Ballot(ctx.store.term, tenure, lease, transfer, now)
+        ctx.out.log("stands", term=ctx.store.term, tenure=self._no)
 
     def vote_is_durable(self, now: Instant) -> None:
         """Ask for the first round if the own vote has just reached the disk."""
         ballot = self.ballot
         if ballot is None or ballot.round_ns is not None:
             return
-        if self._ctx.ledger.holds_vote(ballot.term, self._ctx.me):
+        if self._ctx.store.holds_vote(ballot.term, self._ctx.me):
             self._open(ballot, now)
 
     def _open(self, ballot: Ballot, now: Instant) -> None:

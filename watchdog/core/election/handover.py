@@ -68,9 +68,9 @@ class _Repeat:
 class Handover:
     """Everything from the wish to hand over to the last RELEASE."""
 
-    def __init__(self, ctx: NodeContext, fitness: Eligibility) -> None:
+    def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
-        self._fitness = fitness
+        self._eligibility = eligibility
         self.offer: TransferOffer | None = None
         self.resignation: Resignation | None = None
         self._repeats: list[_Repeat] = []
@@ -78,14 +78,14 @@ class Handover:
         self._check_rid = 0
         self._offered: int | None = None
         """The number of the tenure that was offered to the best node."""
-        self._fit_since_ns: dict[str, int] = {}
+        self._eligible_since_ns: dict[str, int] = {}
         self._failback_delay_ns = ctx.timing.failback_delay_ns
         self._failed_back: Instant | None = None
         """When this node last gave the lead back; None once the result is known."""
 
     # --- the leader's side of a transfer
 
-    def objection_to(self, target: str, lead: Leadership, now: Instant) -> str:
+    def objection_to(self, target: str, leadership: Leadership, now: Instant) -> str:
         """Why `target` cannot take over; "" if it can."""
         roster = self._ctx.roster
         if target not in roster.peers:
@@ -97,31 +97,33 @@ class Handover:
         unfit = roster.objection_to(target)
         if unfit:
             return f"{target} {unfit}"
-        if not lead.lease.granted_within(target, 2 * self._ctx.timing.beacon_ns, now):
+        if not leadership.lease.granted_within(target, 2 * self._ctx.timing.beacon_ns, now):
             return f"{target} has not granted a beacon within two intervals"
         return ""
 
-    def ask_ready(self, offer: TransferOffer, lead: Leadership, now: Instant) -> None:
+    def ask_ready(self, offer: TransferOffer, leadership: Leadership, now: Instant) -> None:
         """Ask the successor whether it is ready. It has two beacon intervals to answer."""
         self._drop(f"gave way to {offer.reason.text}", now)
         offer.until_ns = now.boot_ns + 2 * self._ctx.timing.beacon_ns
         self.offer = offer
-        self._ctx.send(offer.target, Transfer(lead.tenure), now)
+        self._ctx.send(offer.target, Transfer(leadership.tenure), now)
 
-    def ask_best(self, lead: Leadership, reason: Reason, now: Instant) -> bool:
+    def ask_best(self, leadership: Leadership, reason: Reason, now: Instant) -> bool:
         """Offer the lead to the best node, once per tenure. False if there is no answer to expect.
 
         If a handover is already in progress, its answer is waited for, whatever its reason.
         """
-        has_offered, self._offered = self._offered == lead.tenure.no, lead.tenure.no
+        has_offered, self._offered = self._offered == leadership.tenure.no, leadership.tenure.no
         if self.offer is not None:
             return True
         best = self._ctx.roster.best(now)
         if has_offered or best is None:
             return False
-        if self.objection_to(best, lead, now):
+        if self.objection_to(best, leadership, now):
             return False
-        self.ask_ready(TransferOffer(best, reason, is_named=False, is_pausable=True), lead, now)
+        self.ask_ready(
+            TransferOffer(best, reason, is_named=False, is_pausable=True), leadership, now
+        )
         return True
 
     def answer(self, asker: str | None, rid: int, text: str, now: Instant, *, ok: bool) -> None:
@@ -132,20 +134,20 @@ class Handover:
             self._ctx.send(asker, ResignReply(rid, ok, text[:ANSWER_MAX]), now)
 
     def ready_received(
-        self, peer: str, ready: Ready, lead: Leadership | None, now: Instant
+        self, peer: str, ready: Ready, leadership: Leadership | None, now: Instant
     ) -> TransferOffer | None:
         """Process READY: the offer to act on, or None if the answer is stale or a refusal."""
         offer = self.offer
-        if offer is None or lead is None or peer != offer.target:
+        if offer is None or leadership is None or peer != offer.target:
             return None
-        if ready.tenure != lead.tenure:
+        if ready.tenure != leadership.tenure:
             return None
         if ready.ok:
             self.offer = None
             self.answer(offer.asker, offer.rid, f"handing over to {peer}", now, ok=True)
             return offer
         self._drop(f"{peer} is not ready: {ready.reason}", now)
-        self._ctx.out.note("transfer_refused", to=peer, reason=ready.reason)
+        self._ctx.out.log("transfer_refused", to=peer, reason=ready.reason)
         return None
 
     def expire(self, now: Instant) -> None:
@@ -166,15 +168,15 @@ class Handover:
         if offer is not None:
             self.answer(offer.asker, offer.rid, why, now, ok=False)
 
-    def target_covering_me(self, lead: Leadership, now: Instant) -> str | None:
+    def target_covering_me(self, leadership: Leadership, now: Instant) -> str | None:
         """For a leader whose hard bound is refused: a fit node that the refusing voters support.
 
         Its bound must be smaller, and their promises must cover it.
         """
         roster, hard_ms = self._ctx.roster, self._ctx.timing.hard_ms
-        refusing = [name for name, why in lead.lease.refusals.items() if why == "promise"]
-        said = [roster.peers[name].hello for name in refusing]
-        promised_ms = [hello.promise_ms for hello in said if hello is not None]
+        refusing = [name for name, why in leadership.lease.refusals.items() if why == "promise"]
+        hellos = [roster.peers[name].hello for name in refusing]
+        promised_ms = [hello.promise_ms for hello in hellos if hello is not None]
         for name in roster.better_than((False, -1, -(2**31)), now):
             hello = roster.peers[name].hello
             if hello is None or hello.hard_ms >= hard_ms:
@@ -187,8 +189,8 @@ class Handover:
 
     def transfer_asked(self, peer: str, tenure: Tenure, now: Instant) -> None:
         """Answer TRANSFER. The guardian checks this node before it says READY."""
-        if not (self._fitness.is_eligible(now) or self._fitness.is_heir(now)):
-            unfit = self._fitness.unfit_reason(now)
+        if not (self._eligibility.is_eligible(now) or self._eligibility.is_heir(now)):
+            unfit = self._eligibility.ineligibility_reason(now)
             reason = unfit.text if unfit else "its guardian is not off"
             self._ctx.send(peer, Ready(tenure, ok=False, reason=reason[:200]), now)
             return
@@ -207,7 +209,7 @@ class Handover:
 
     def resign(
         self,
-        lead: Leadership,
+        leadership: Leadership,
         successor: str | None,
         reason: Reason,
         now: Instant,
@@ -215,38 +217,38 @@ class Handover:
         is_prepared: bool = False,
     ) -> None:
         """Stop leading. The command to go off comes before everything else."""
-        assert lead.phase is not LeadershipPhase.RESIGNING, "resigned twice"
-        lead.phase = LeadershipPhase.RESIGNING
+        assert leadership.phase is not LeadershipPhase.RESIGNING, "resigned twice"
+        leadership.phase = LeadershipPhase.RESIGNING
         self._drop(f"resigned meanwhile: {reason.text}", now)
         if reason.code is ReasonCode.FAILBACK:
             self._failed_back = now
         self.resignation = Resignation(successor, reason, is_prepared)
-        self._fitness.stand_down(now)
-        self._ctx.out.note(
+        self._eligibility.stand_down(now)
+        self._ctx.out.log(
             "resigns",
-            term=lead.term,
+            term=leadership.term,
             reason=reason.text,
             successor=successor,
             reason_code=reason.code.value,
         )
-        if not self._ctx.guard.is_off:
-            self._ctx.out.put(self._ctx.guard.deescalate(reason.text, now))
+        if not self._ctx.guardian.is_off:
+            self._ctx.out.put(self._ctx.guardian.deescalate(reason.text, now))
 
-    def release(self, lead: Leadership, now: Instant) -> None:
+    def release(self, leadership: Leadership, now: Instant) -> None:
         """The node is off and the tenure has ended: send its RELEASE, three times."""
-        assert self._ctx.guard.is_off, "release before off"
+        assert self._ctx.guardian.is_off, "release before off"
         resignation, self.resignation = self.resignation, None
         successor = resignation.successor if resignation else None
         reason = resignation.reason if resignation else NO_REASON
         release = Release(
-            lead.tenure,
-            lead.term,
+            leadership.tenure,
+            leadership.term,
             successor,
             gone=False,
-            was_on=lead.was_on,
+            was_on=leadership.was_on,
             reason=reason.text[:REASON_MAX],
             reason_code=reason.code.value,
-            prepared=lead.epoch if resignation and resignation.is_prepared else 0,
+            prepared=leadership.epoch if resignation and resignation.is_prepared else 0,
         )
         self._ctx.voter.release(release, now)
         self._ctx.broadcast(release, now)
@@ -279,23 +281,23 @@ class Handover:
 
     # --- failback
 
-    def choose_failback(self, lead: Leadership, now: Instant) -> str | None:
+    def choose_failback(self, leadership: Leadership, now: Instant) -> str | None:
         """A better node that has been fit for long enough; None if there is none.
 
         Every choice doubles the delay before the next one, up to an hour.
         """
         if not self._ctx.settings.failback or self.offer is not None:
             return None
-        if self._fitness.planned.is_paused:
-            self._fit_since_ns.clear()  # after the pause, the delay begins anew
+        if self._eligibility.maintenance.is_paused:
+            self._eligible_since_ns.clear()  # after the pause, the delay begins anew
             return None
-        self._judge_last_failback(now)
-        better = self._ctx.roster.better_than(self._fitness.order(now), now)
-        fit = [name for name in better if not self.objection_to(name, lead, now)]
-        self._fit_since_ns = {n: self._fit_since_ns.get(n, now.boot_ns) for n in fit}
+        self._evaluate_last_failback(now)
+        better = self._ctx.roster.better_than(self._eligibility.order(now), now)
+        fit = [name for name in better if not self.objection_to(name, leadership, now)]
+        self._eligible_since_ns = {n: self._eligible_since_ns.get(n, now.boot_ns) for n in fit}
         for name in fit:
-            if now.boot_ns - self._fit_since_ns[name] >= self._failback_delay_ns:
-                self._fit_since_ns[name] = now.boot_ns
+            if now.boot_ns - self._eligible_since_ns[name] >= self._failback_delay_ns:
+                self._eligible_since_ns[name] = now.boot_ns
                 doubled = 2 * self._failback_delay_ns
                 self._failback_delay_ns = min(doubled, FAILBACK_DELAY_MAX_NS)
                 return name
@@ -304,9 +306,9 @@ class Handover:
     def restart_failback(self) -> None:
         """The options of failback have changed: the configured delay begins now."""
         self._failback_delay_ns = self._ctx.timing.failback_delay_ns
-        self._fit_since_ns.clear()
+        self._eligible_since_ns.clear()
 
-    def _judge_last_failback(self, now: Instant) -> None:
+    def _evaluate_last_failback(self, now: Instant) -> None:
         """This node leads again: reset the delay if the other node kept the lead for long.
 
         If it did not, for whatever reason, the doubled delay stays.

@@ -48,29 +48,9 @@ class Announced(NamedTuple):
     membership: Membership | None
 
 
-Facts = tuple[
-    bool,
-    bool,
-    bool,
-    str,
-    str | None,
-    int,
-    bool,
-    tuple[str, ...],
-    tuple[str, ...],
-    int,
-    bool,
-    int,
-    tuple[bytes, ...],
-    tuple[bytes, ...],
-    bool,
-    tuple[str, str],
-    tuple[MaintenanceEntry, ...],
-    bool,
-    Membership | None,
-]
-"""The fields of `Announced`."""
-Marks = tuple[tuple[str, bytes], ...]
+Facts = tuple[object, ...]
+"""The fields of `Announced` as a plain tuple, which is cheaper to build in every step."""
+Digests = tuple[tuple[str, bytes], ...]
 
 
 class HelloSender:
@@ -81,46 +61,45 @@ class HelloSender:
         self._count = 0
         self._next_ns = 0
         self._sent: Facts | None = None
-        self._hello: tuple[tuple[Facts, int, Reason, Marks], Hello] | None = None
+        self._hello: tuple[tuple[Facts, int, Reason, Digests], Hello] | None = None
         self._grace_ns = parts.ctx.timing.beacon_ns // GRACE_DIVISOR
 
     def _facts(self, now: Instant) -> Facts:
-        """The fields of `Announced`, as a plain tuple, because every step reads them."""
         parts = self._parts
-        guard, fitness = parts.guard, parts.fitness
+        guardian, eligibility = parts.guardian, parts.eligibility
         leader = parts.coordinator()
         dead, alarms = parts.verdicts.dead, parts.out.alarms
         return (
-            guard.is_connected
-            and (guard.is_off or parts.lead is not None)
-            and not fitness.unfit_reason(now),
-            fitness.is_standing_down(now),
+            guardian.is_connected
+            and (guardian.is_off or parts.leadership is not None)
+            and not eligibility.ineligibility_reason(now),
+            eligibility.is_standing_down(now),
             parts.roster.is_quorum_connected(now),
             parts.state.word,
             leader,
-            parts.ledger.term,
-            fitness.is_healthy,
+            parts.store.term,
+            eligibility.is_healthy,
             _verdicts(dead, leader) if dead else (),
             tuple(sorted(alarms)[:ALARMS_SENT_MAX]) if alarms else (),
-            fitness.priority,
-            fitness.is_vetoed,
-            fitness.vip_links.down,
-            parts.claimants.others if guard.is_on else (),
-            parts.claimants.foreign,
-            parts.lead is not None and not parts.resources.is_ready(parts.lead),
+            eligibility.priority,
+            eligibility.is_vetoed,
+            eligibility.vip_links.down,
+            parts.vip_conflicts.others if guardian.is_on else (),
+            parts.vip_conflicts.foreign,
+            parts.leadership is not None and not parts.resources.is_ready(parts.leadership),
             parts.resources.payloads,
-            parts.planned.told,
-            fitness.is_waiting and fitness.is_heir(now),
-            None if parts.ledger.old_members else parts.roster.membership,
+            parts.maintenance.announced,
+            eligibility.is_waiting and eligibility.is_heir(now),
+            None if parts.store.old_members else parts.roster.membership,
         )
 
     def hello(self, now: Instant) -> Hello:
         """The present HELLO: the same object as long as it has the same contents."""
-        announced, seq = self._facts(now), self._parts.ctx.ledger.durable_seq
-        unfit = self._parts.fitness.unfit_reason(now) or NO_REASON
-        facts = announced, seq, unfit, self._parts.hook_marks
+        announced, seq = self._facts(now), self._parts.ctx.store.durable_seq
+        unfit = self._parts.eligibility.ineligibility_reason(now) or NO_REASON
+        facts = announced, seq, unfit, self._parts.hook_digests
         if self._hello is None or self._hello[0] != facts:
-            self._hello = facts, self._make(Announced(*announced), seq, facts[2])
+            self._hello = facts, self._make(Announced._make(announced), seq, facts[2])
         return self._hello[1]
 
     def _make(self, announced: Announced, seq: int, unfit: Reason) -> Hello:
@@ -145,7 +124,7 @@ class HelloSender:
             healthy=announced.healthy,
             verdicts=announced.verdicts,
             alarms=announced.alarms,
-            config_digests=(*ctx.settings.config_digests, *self._parts.hook_marks),
+            config_digests=(*ctx.settings.config_digests, *self._parts.hook_digests),
             unfit=unfit.text[:UNFIT_SENT_MAX],
             unfit_code=unfit.code.value,
             vetoed=announced.vetoed,

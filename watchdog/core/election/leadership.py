@@ -47,10 +47,15 @@ class Leadership:
     """One won tenure, from the election to its end."""
 
     def __init__(
-        self, ctx: NodeContext, fitness: Eligibility, probe: VipProbe, ballot: Ballot, now: Instant
+        self,
+        ctx: NodeContext,
+        eligibility: Eligibility,
+        probe: VipProbe,
+        ballot: Ballot,
+        now: Instant,
     ) -> None:
         self._ctx = ctx
-        self._fitness = fitness
+        self._eligibility = eligibility
         self._probe = probe
         self.lease = ballot.lease
         self.tenure: Tenure = ballot.tenure
@@ -85,7 +90,7 @@ class Leadership:
         if self.phase is LeadershipPhase.RESIGNING:
             return
         if self.phase is LeadershipPhase.ESCALATED:
-            self._probe.look_again(now)
+            self._probe.recheck(now)
         if now.boot_ns >= self._round_due_ns() and not self.lease.is_opening:
             self.beacon(now)
         self.vote_is_durable(now)
@@ -164,21 +169,21 @@ class Leadership:
 
     def _extend(self, start: LeaseRound) -> None:
         self._extended_to = start
-        self._ctx.out.put(self._ctx.guard.extend(self.tenure.no, self.epoch, start))
+        self._ctx.out.put(self._ctx.guardian.extend(self.tenure.no, self.epoch, start))
 
     def _escalate_if_allowed(self, start: LeaseRound, now: Instant) -> None:
         ctx, timing = self._ctx, self._ctx.timing
-        if not ctx.guard.is_connected or not ctx.guard.is_off or start == self._refused:
+        if not ctx.guardian.is_connected or not ctx.guardian.is_off or start == self._refused:
             return
         if self.lease.left_ns(now) < timing.min_left_ns or not self.has_beacon_quorum():
             return
-        if not self._fitness.is_fit(now) or not self._fitness.has_consent(self.epoch):
+        if not self._eligibility.is_fit(now) or not self._eligibility.is_ready_for(self.epoch):
             return
         if not self._probe.allows_escalation(now):
             return
         self.phase = LeadershipPhase.ESCALATING
         self._extended_to = start
-        ctx.out.put(ctx.guard.escalate(self.tenure.no, self.epoch, start, now))
+        ctx.out.put(ctx.guardian.escalate(self.tenure.no, self.epoch, start, now))
 
     def escalated(self, now: Instant) -> None:
         """The guardian has the VIPs up: from here on the lease is extended."""
@@ -186,7 +191,7 @@ class Leadership:
             self.phase = LeadershipPhase.ESCALATED
             self.was_on = True
             self.on_since_ns = now.boot_ns
-            self._ctx.out.note("escalated", epoch=self.epoch, term=self.term)
+            self._ctx.out.log("escalated", epoch=self.epoch, term=self.term)
             self._probe.follow_up(now)
             self.act_on_lease(now)
 
@@ -195,7 +200,7 @@ class Leadership:
         self._escalation_from_ns = now.boot_ns
         self.act_on_lease(now)
 
-    def consented(self, now: Instant) -> None:
+    def managers_ready(self, now: Instant) -> None:
         """The keeper agrees: the time limit for the escalation starts again."""
         self._escalation_from_ns = now.boot_ns
         self.act_on_lease(now)
@@ -210,14 +215,14 @@ class Leadership:
             self.phase, self._refused = LeadershipPhase.ELECTED, self._extended_to
             self.act_on_lease(now)
 
-    def fault(self, now: Instant) -> ReasonCode | None:
+    def reason_to_resign(self, now: Instant) -> ReasonCode | None:
         """Return why this node must step down now, if it must."""
         timing = self._ctx.timing
         if self.phase is LeadershipPhase.RESIGNING:
             return None
         if self.lease.start is not None and self.lease.left_ns(now) <= 0:
             return ReasonCode.LEASE_LOST
-        if self._ctx.guard.unanswered_ns(now) >= timing.soft_ns:
+        if self._ctx.guardian.unanswered_ns(now) >= timing.soft_ns:
             return ReasonCode.GUARDIAN_SILENT
         if self.phase is not LeadershipPhase.ESCALATED and now.boot_ns >= self._escalation_end_ns():
             return ReasonCode.NOT_ESCALATED
@@ -226,7 +231,7 @@ class Leadership:
     def _escalation_end_ns(self) -> int:
         timing = self._ctx.timing
         end_ns = self._escalation_from_ns + timing.vote_wait_ns
-        if self._may_be_promoting or not self._fitness.has_consent(self.epoch):
+        if self._may_be_promoting or not self._eligibility.is_ready_for(self.epoch):
             end_ns += self._ctx.settings.consent_wait_ns
         return end_ns + (PROBE_GRACE_NS if self._probe.is_answered() else 0)
 
@@ -239,10 +244,10 @@ class Leadership:
             return
         if self.lease.left_ns(now) <= 0:
             return
-        ledger = self._ctx.ledger
-        ledger.vote(max(ledger.term, nack.term) + 1, self._ctx.me)
+        store = self._ctx.store
+        store.vote(max(store.term, nack.term) + 1, self._ctx.me)
         self._reelected = now
-        self._reelection = Reelection(ledger.term, now)
+        self._reelection = Reelection(store.term, now)
 
     def pending_term(self) -> int | None:
         """The term of a re-election in progress; None if there is none."""
@@ -253,7 +258,7 @@ class Leadership:
         pending = self._reelection
         if pending is None or pending.is_open:
             return
-        is_durable = self._ctx.ledger.holds_vote(pending.term, self._ctx.me)
+        is_durable = self._ctx.store.holds_vote(pending.term, self._ctx.me)
         if is_durable and not self.lease.is_opening:
             pending.is_open = True
             self.beacon(now)
@@ -275,7 +280,7 @@ class Leadership:
     def _count_reelection(self, pending: Reelection, peer: str) -> None:
         pending.votes.add(peer)
         if self._ctx.roster.weights.has_quorum(self.lease.with_own(pending.votes)):
-            self._ctx.out.note("reelected", term=pending.term, was=self.term, epoch=self.epoch)
+            self._ctx.out.log("reelected", term=pending.term, was=self.term, epoch=self.epoch)
             self.term = pending.term
             self._reelection = None
 
@@ -284,7 +289,7 @@ class Leadership:
     def next_ns(self, now: Instant) -> int:
         """BOOTTIME at which this part needs the next step."""
         lease, soft_ns = self.lease, self._ctx.timing.soft_ns
-        first_ns = now.boot_ns + soft_ns - self._ctx.guard.unanswered_ns(now)
+        first_ns = now.boot_ns + soft_ns - self._ctx.guardian.unanswered_ns(now)
         if not lease.is_opening:
             first_ns = min(first_ns, self._round_due_ns())
         if lease.start is not None:

@@ -41,7 +41,7 @@ class Lease:
 
     def open_round(self, now: Instant) -> OpenRound:
         """Start a round. Nothing is sent before the guardian has opened it."""
-        self._ctx.guard.asked(now)
+        self._ctx.guardian.asked(now)
         self._last_round += 1
         self._opening = self._last_round
         return OpenRound(self.tenure.no, self._last_round)
@@ -92,7 +92,7 @@ class Lease:
         """The members that carry the present lease, and have the present list on their disks."""
         ctx, first = self._ctx, self.start.round if self.start else 0
         stored = {name: self._stored[name] for name, r in self._grants.items() if r.round >= first}
-        stored[ctx.me] = ctx.ledger.stored_list
+        stored[ctx.me] = ctx.store.stored_list
         return {name for name in self.followers(now) if stored.get(name) == ctx.roster.digest}
 
     def forget(self, voter: str) -> None:
@@ -151,17 +151,17 @@ class Lease:
 
     def _last_sent(self, now: Instant) -> str:
         sent = "no round sent" if self._newest is None else f"last round {_ago(self._newest, now)}"
-        waits_ms = self._ctx.guard.unanswered_ns(now) // MS
+        waits_ms = self._ctx.guardian.unanswered_ns(now) // MS
         return f"{sent}, the guardian silent for {waits_ms} ms" if waits_ms else sent
 
     def _grants_of(self, voter: str, now: Instant) -> str:
         granted = self._grants.get(voter)
-        said = "granted none" if granted is None else f"granted one of {_ago(granted, now)}"
+        text = "granted none" if granted is None else f"granted one of {_ago(granted, now)}"
         refusal = self.refusals.get(voter)
         if refusal is not None:
-            return f"{said}, refuses ({refusal})"
+            return f"{text}, refuses ({refusal})"
         lost = self._ctx.roster.lost_reason(voter, now)
-        return said if lost is None else f"{said}, {lost.value}"
+        return text if lost is None else f"{text}, {lost.value}"
 
 
 def _ago(sent: LeaseRound, now: Instant) -> str:

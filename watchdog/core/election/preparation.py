@@ -115,7 +115,7 @@ class HandoverPreparation:
         self.plan = PendingResignation(self._no, reason, successor, must, until_ns, is_pausable)
         self.plan.stage = STOP_ORDER.index(awaited[0])
         self._ctx.out.clear_alarm(HANDOVER_FAILED)
-        self._ctx.out.note("prepares", reason=reason.text, successor=successor)
+        self._ctx.out.log("prepares", reason=reason.text, successor=successor)
         return True
 
     def finished(self, now: Instant) -> PendingResignation | None:

@@ -45,16 +45,16 @@ class Voter:
     def __init__(
         self,
         settings: Settings,
-        ledger: StableStore,
+        store: StableStore,
         roster: Roster,
-        guard: GuardianState,
+        guardian: GuardianState,
         now: Instant,
     ) -> None:
         self._me = settings.name
         self._timing = settings.timing
-        self._ledger = ledger
+        self._store = store
         self._roster = roster
-        self._guard = guard
+        self._guardian = guardian
         self.is_amnesiac = False
         self.promise: Promise | None = None
         self.reserve: VoteReservation | None = None
@@ -62,7 +62,7 @@ class Voter:
         """When the last promise ended (t0). The starts of candidates and the windows count
         from it."""
         self._sitout_since = now
-        self._sitout_ns = max(self._timing.promise_ns, ledger.max_promise_ms * MS)
+        self._sitout_ns = max(self._timing.promise_ns, store.max_promise_ms * MS)
         self._is_sitting_out = True
         self._released: dict[str, OrderedDict[bytes, int]] = {}
         self._granted: dict[str, OrderedDict[bytes, tuple[int, int]]] = {}
@@ -81,7 +81,7 @@ class Voter:
 
     def restart_sitout(self, now: Instant) -> None:
         """Start the sit-out again, for example because a suspend makes elapsed time unreliable."""
-        self._sitout_ns = max(self._sitout_ns, self._ledger.max_promise_ms * MS)
+        self._sitout_ns = max(self._sitout_ns, self._store.max_promise_ms * MS)
         self._sitout_since, self._is_sitting_out = now, True
 
     def prolong_sitout(self, max_promise_ms: int, now: Instant) -> bool:
@@ -97,8 +97,8 @@ class Voter:
     @property
     def needed_ms(self) -> int:
         """The length of the longest promise that this node, or a peer by its last HELLO, needs."""
-        said = [peer.hello or peer.old_hello for peer in self._roster.peers.values()]
-        hard_ms = max([hello.hard_ms for hello in said if hello is not None], default=0)
+        hellos = [peer.hello or peer.old_hello for peer in self._roster.peers.values()]
+        hard_ms = max([hello.hard_ms for hello in hellos if hello is not None], default=0)
         return min(self.length_ms(hard_ms), self.longest_ms)
 
     @property
@@ -168,7 +168,7 @@ class Voter:
         mine = tenure.node == self._me
         if self.is_amnesiac or not self._agrees_on_members(tenure, digest):
             return False
-        if not (mine or self._guard.is_off) or self.is_released(tenure):
+        if not (mine or self._guardian.is_off) or self.is_released(tenure):
             return False
         if not mine and tenure.inc != self._roster.current_inc(tenure.node):
             return False
@@ -185,8 +185,8 @@ class Voter:
 
     def may_vote(self, vote: Vote, now: Instant) -> bool:
         """True if this VOTE can be granted: `may_promise`, and only one vote per term."""
-        ledger, node = self._ledger, vote.tenure.node
-        if self.is_sitting_out(now) or ledger.is_bad(now) or not self._is_own_list(vote.digest):
+        store, node = self._store, vote.tenure.node
+        if self.is_sitting_out(now) or store.is_bad(now) or not self._is_own_list(vote.digest):
             return False
         if self.reserve is not None and self.reserve.node != node:
             return False
@@ -194,20 +194,20 @@ class Voter:
             return False
         if not self.may_promise(vote.tenure, vote.round, vote.digest):
             return False
-        free = ledger.voted_for is None or ledger.voted_for == node
-        return vote.term > ledger.term or (vote.term == ledger.term and free)
+        free = store.voted_for is None or store.voted_for == node
+        return vote.term > store.term or (vote.term == store.term and free)
 
     def refusal_of(self, beacon: Beacon, now: Instant) -> str:
         """Why this BEACON cannot be granted, as the word for the NACK; "" if it can."""
-        ledger = self._ledger
+        store = self._store
         if not self._agrees_on_members(beacon.tenure, beacon.digest):
             return "members"
         if not promise_covers(self.longest_ms, beacon.hard_ms):
             return "promise"
-        known = self.is_promised_to(beacon.tenure) and ledger.voted_for == beacon.tenure.node
-        if beacon.term < ledger.term and not known:
+        known = self.is_promised_to(beacon.tenure) and store.voted_for == beacon.tenure.node
+        if beacon.term < store.term and not known:
             return "term"
-        if ledger.is_bad(now) and not ledger.holds_term(beacon.term):
+        if store.is_bad(now) and not store.holds_term(beacon.term):
             return "storage"
         if not self.may_promise(beacon.tenure, beacon.round, beacon.digest):
             return "promised"
@@ -219,7 +219,7 @@ class Voter:
         return held is not None and held.tenure == tenure and held.round == round_no
 
     @property
-    def owed_ms(self) -> int:
+    def required_sitout_ms(self) -> int:
         """How long the next process of this node must sit out, at least."""
         own_ms = self._timing.promise_ms
         return own_ms if self.promise is None else max(own_ms, self.promise.ms)
@@ -231,7 +231,7 @@ class Voter:
         """
         length_ms = self.length_ms(hard_ms)
         self.promise = Promise(tenure, round_no, now, length_ms)
-        self._ledger.promise(length_ms, now)
+        self._store.promise(length_ms, now)
         self._remember(self._granted, tenure, (tenure.no, round_no))
 
     # --- releases
@@ -266,9 +266,9 @@ class Voter:
             peer.is_ranked = False
         if tenure.no == GONE_NO:
             peer.retire(tenure.inc)
-            self.end_reserve_of(tenure.node)
+            self.cancel_reservation(tenure.node)
 
-    def end_reserve_of(self, node: str) -> None:
+    def cancel_reservation(self, node: str) -> None:
         """Any node may get the vote again, because the successor `node` cannot take over."""
         if self.reserve is not None and self.reserve.node == node:
             self.reserve = None

@@ -57,13 +57,13 @@ class GuardianHandler:
 
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
-        self._has_sealed_will = False
+        self._has_sealed_exit_release = False
         self._checked_ns = -SELF_CHECK_GAP_NS
 
     def receive(self, answer: Answer, now: Instant) -> None:
         """Process one packet."""
         parts = self._parts
-        parts.guard.answered()
+        parts.guardian.answered()
         parts.out.clear_alarm(GUARDIAN_SILENT)
         match answer:
             case Welcome():
@@ -77,8 +77,8 @@ class GuardianHandler:
             case ExtendRefused():
                 pass
             case Escalated():
-                if parts.guard.escalated(answer.n) and parts.lead is not None:
-                    parts.lead.escalated(now)
+                if parts.guardian.escalated(answer.n) and parts.leadership is not None:
+                    parts.leadership.escalated(now)
                     self._end_escalation_alarms()
             case Off():
                 self._went_off(answer, now)
@@ -103,111 +103,111 @@ class GuardianHandler:
         """If this node does not lead, ask its guardian every 5 s whether it could go on."""
         parts = self._parts
         is_due = now.boot_ns - self._checked_ns >= SELF_CHECK_GAP_NS
-        if not is_due or parts.lead is not None or parts.roster.me.witness:
+        if not is_due or parts.leadership is not None or parts.roster.me.witness:
             return
-        if parts.guard.is_connected and parts.guard.is_off:
-            if parts.guard.unanswered_ns(now) >= SELF_CHECK_GAP_NS:
+        if parts.guardian.is_connected and parts.guardian.is_off:
+            if parts.guardian.unanswered_ns(now) >= SELF_CHECK_GAP_NS:
                 parts.out.alarm(GUARDIAN_SILENT, SILENT_TEXT)
             self._checked_ns = now.boot_ns
-            parts.guard.asked(now)
+            parts.guardian.asked(now)
             parts.out.put(CheckReady(SELF_CHECK))
 
     def _self_checked(self, event: ReadyChecked) -> None:
         parts = self._parts
-        if not parts.guard.is_off or not (event.ok or event.reason):
+        if not parts.guardian.is_off or not (event.ok or event.reason):
             return  # asked before this node went on
         if event.reason:
-            parts.fitness.guardian_fault = event.reason
+            parts.eligibility.guardian_error = event.reason
             parts.out.alarm(NOT_READY, event.reason)
         else:
-            if parts.fitness.guardian_fault:
+            if parts.eligibility.guardian_error:
                 parts.out.clear_alarm("HOOK_FAILED")  # the fault of the hook is repaired
             self._end_escalation_alarms()
 
     def _end_escalation_alarms(self) -> None:
         """The node has gone on, or could: end the alarms that say otherwise."""
-        self._parts.fitness.guardian_fault = ""
+        self._parts.eligibility.guardian_error = ""
         for name in (NOT_READY, "LEDGER_FAILED", "VIP_FAILED"):
             self._parts.out.clear_alarm(name)
 
     def _warned(self, name: str, text: str, now: Instant) -> None:
         parts = self._parts
         if name == LEFT_OUT:
-            parts.fitness.guardian_fault = text  # prefer a node that can hold every VIP
+            parts.eligibility.guardian_error = text  # prefer a node that can hold every VIP
         if not text:
             parts.out.clear_alarm(name)
             return
         parts.out.warned(name, text)
         if name == CLAIMED:
-            parts.probe.claimed(now, leads=parts.lead is not None)
+            parts.probe.claimed(now, leads=parts.leadership is not None)
 
     # --- one method per kind
 
     def _round_opened(self, event: RoundOpened, now: Instant) -> None:
         parts = self._parts
-        if parts.lead is not None:
-            parts.lead.round_opened(event.no, event.round, now)
+        if parts.leadership is not None:
+            parts.leadership.round_opened(event.no, event.round, now)
         elif parts.candidacy.round_opened(event.no, event.round, now):
             parts.win(now)
 
     def _went_off(self, event: Off, now: Instant) -> None:
-        parts, lead = self._parts, self._parts.lead
-        if not parts.guard.went_off(event.n):
+        parts, leadership = self._parts, self._parts.leadership
+        if not parts.guardian.went_off(event.n):
             return
         parts.out.clear_alarm(OFF_FAILED)
         parts.out.clear_alarm("HOOK_NOT_REPEATED")  # the next escalation runs the hook anew
-        if lead is None:
+        if leadership is None:
             return
-        if lead.phase is LeadershipPhase.RESIGNING:
+        if leadership.phase is LeadershipPhase.RESIGNING:
             parts.end_tenure(now)
-        elif lead.phase is LeadershipPhase.ESCALATING:
-            lead.refused(now)
-        elif lead.phase is LeadershipPhase.ESCALATED:
+        elif leadership.phase is LeadershipPhase.ESCALATING:
+            leadership.refused(now)
+        elif leadership.phase is LeadershipPhase.ESCALATED:
             parts.resign(Reason.of(ReasonCode.GUARDIAN_WENT_OFF, event.why), now)
 
     def _off_failed(self, event: OffFailed, now: Instant) -> None:
         parts = self._parts
-        if not parts.guard.failed_to_go_off(event.n, event.why):
+        if not parts.guardian.failed_to_go_off(event.n, event.why):
             return
         parts.out.alarm(OFF_FAILED, f"this node cannot go off: {event.why}")
-        if parts.lead is not None:
+        if parts.leadership is not None:
             parts.end_without_release(now)
 
     def _hook_ended(self, event: HookEnded, now: Instant) -> None:
         parts = self._parts
         if event.detail or not event.ok:
-            parts.out.note("hook_ended", hook="escalation", ok=event.ok, detail=event.detail)
-        if parts.lead is None or not parts.guard.is_latest_escalation(event.n):
+            parts.out.log("hook_ended", hook="escalation", ok=event.ok, detail=event.detail)
+        if parts.leadership is None or not parts.guardian.is_latest_escalation(event.n):
             return
         if event.ok:
-            parts.lead.is_armed = True
+            parts.leadership.is_armed = True
             parts.out.clear_alarm("HOOK_FAILED")
-        elif parts.lead.phase is not LeadershipPhase.RESIGNING:
+        elif parts.leadership.phase is not LeadershipPhase.RESIGNING:
             parts.out.alarm("HOOK_FAILED", f"the escalation hook failed: {event.detail}")
-            parts.fitness.start_penalty(now)
+            parts.eligibility.start_penalty(now)
             parts.resign(Reason.of(ReasonCode.HOOK_FAILED), now)
 
     def _probe_finished(self, event: ProbeFinished, now: Instant) -> None:
         parts = self._parts
-        leads = parts.lead is not None
+        leads = parts.leadership is not None
         again = parts.probe.finished(
             event.rid, answered=event.answered, detail=event.detail, leads=leads
         )
-        if parts.lead is None or not again:
+        if parts.leadership is None or not again:
             return
-        if parts.probe.is_lost() and parts.lead.phase is LeadershipPhase.ELECTED:
-            parts.fitness.start_penalty(now)
+        if parts.probe.is_lost() and parts.leadership.phase is LeadershipPhase.ELECTED:
+            parts.eligibility.start_penalty(now)
             parts.resign(Reason.of(ReasonCode.VIP_CONFLICT), now)
         else:
-            parts.lead.probe_ended(now)
+            parts.leadership.probe_ended(now)
 
     def _guardian_ready(self, event: Welcome) -> None:
         parts = self._parts
-        parts.guard.welcomed(event)
-        if parts.ledger.term < event.last_epoch and not parts.voter.is_amnesiac:
-            parts.ledger.adopt(event.last_epoch, BLOCKED)
-        if not self._has_sealed_will:
-            self._has_sealed_will = True
+        parts.guardian.welcomed(event)
+        if parts.store.term < event.last_epoch and not parts.voter.is_amnesiac:
+            parts.store.adopt(event.last_epoch, BLOCKED)
+        if not self._has_sealed_exit_release:
+            self._has_sealed_exit_release = True
             parts.out.put(SealExitRelease())
 
     def _guardian_lost(self, now: Instant) -> None:
@@ -215,5 +215,5 @@ class GuardianHandler:
         parts.out.alarm("GUARDIAN_LOST", "the guardian is gone; this process ends")
         parts.candidacy.abandon(now)
         parts.resign(Reason.of(ReasonCode.GUARDIAN_LOST), now, releases=False)
-        parts.guard.lost()
+        parts.guardian.lost()
         parts.exit(1, "the guardian is gone")

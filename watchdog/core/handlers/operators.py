@@ -21,11 +21,11 @@ from watchdog.core.maintenance import (
     SWITCHOVER,
     WORK_MAX,
     MaintenanceChange,
+    attribution,
     entries_of,
     has_ended,
     has_entries,
     lasting,
-    told_by,
 )
 from watchdog.core.members.changes import MemberChanges
 from watchdog.core.members.vote_removal import ACCEPTING, VoteRemoval
@@ -47,7 +47,7 @@ LATE_MAX_NS: Final = 60 * SECOND
 JUST_MOVED_NS: Final = 10 * SECOND
 """A coordinator that escalated less than this long ago skips a scheduled switchover without a
 target: that very switchover may have made it the coordinator."""
-SPREADS_NS: Final = 1 * SECOND
+REPLICATION_WAIT_NS: Final = 1 * SECOND
 """How long the reply waits for all reachable nodes to confirm a command."""
 UNPLANNED: Final = "SWITCHOVER_FAILED"
 NO_LEADER: Final = "no coordinator is known here; try again"
@@ -119,7 +119,7 @@ class OperatorHandler:
     def _switchover(self, command: CommandReceived, now: Instant) -> None:
         parts = self._parts
         reason = (command.reason or "switchover")[:REASON_MAX]
-        if parts.lead is not None:
+        if parts.leadership is not None:
             self._hand_over(command.target, reason, parts.ctx.me, command.rid, now)
             return
         leader = parts.coordinator()
@@ -137,8 +137,8 @@ class OperatorHandler:
     def _hand_over(
         self, target: str | None, reason: str, asker: str, rid: int, now: Instant
     ) -> None:
-        parts, lead = self._parts, self._parts.lead
-        if lead is None:
+        parts, leadership = self._parts, self._parts.leadership
+        if leadership is None:
             parts.handover.answer(asker, rid, "this node does not lead", now, ok=False)
             return
         chosen = target or parts.roster.best(now)
@@ -151,13 +151,13 @@ class OperatorHandler:
             TransferOffer(
                 chosen, Reason(ReasonCode.SWITCHOVER, reason), asker, rid, is_named=is_named
             ),
-            lead,
+            leadership,
             now,
         )
 
     def _objection(self, target: str | None, now: Instant) -> str:
-        parts, lead = self._parts, self._parts.lead
-        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
+        parts, leadership = self._parts, self._parts.leadership
+        if leadership is None or leadership.phase is LeadershipPhase.RESIGNING:
             return "the coordinator is already handing over"
         if target is None:
             return "no other member is fit to lead (see `quorumdog status`)"
@@ -167,17 +167,21 @@ class OperatorHandler:
             return f"a handover to {parts.handover.offer.target} is under way"
         if parts.preparation.plan is not None:
             return "the coordinator is already handing over"
-        return parts.handover.objection_to(target, lead, now)
+        return parts.handover.objection_to(target, leadership, now)
 
     def resign_requested(self, peer: str, request: ResignRequest, now: Instant) -> None:
         """Handle a forwarded switchover, or a peer that considers this coordinator unhealthy."""
-        parts, lead = self._parts, self._parts.lead
+        parts, leadership = self._parts, self._parts.leadership
         if not request.by_verdict:
             self._hand_over(request.target, request.reason, peer, request.rid, now)
             return
-        if lead is None or lead.phase is LeadershipPhase.RESIGNING or request.rid != lead.tenure.no:
+        if (
+            leadership is None
+            or leadership.phase is LeadershipPhase.RESIGNING
+            or request.rid != leadership.tenure.no
+        ):
             return
-        if parts.verdicts.resign_requested(peer, lead.tenure, now):
+        if parts.verdicts.resign_requested(peer, leadership.tenure, now):
             parts.resign(Reason.of(ReasonCode.CALLED_DEAD), now)
 
     def resign_answered(self, reply: ResignReply) -> None:
@@ -216,24 +220,24 @@ class OperatorHandler:
 
     def _accept(self, work: MaintenanceEntry, asker: str, rid: int, now: Instant) -> None:
         """Validate a command and add it to the store, or reply with the reason for refusing it."""
-        handover, planned = self._parts.handover, self._parts.planned
-        before = planned.find(work.kind, work.node)
+        handover, maintenance = self._parts.handover, self._parts.maintenance
+        before = maintenance.find(work.kind, work.node)
         if not has_ended(work):
             if objection := self._objection_to(work, now):
                 handover.answer(asker, rid, objection, now, ok=False)
                 return
             text = self._describe_effect(work, now)
             if before is not None:
-                text += f"; this replaces the order {told_by(before)}"
+                text += f"; this replaces the order {attribution(before)}"
         elif before is not None:
-            text = f"{_named(before)} is over now; it was ordered {told_by(before)}"
+            text = f"{_named(before)} is over now; it was ordered {attribution(before)}"
         else:
             handover.answer(asker, rid, f"nothing to end: {_nothing(work)}", now, ok=True)
             return
-        work = work._replace(stamp=planned.next_stamp(work.stamp), age_ms=0)
-        planned.learn(work, now)
+        work = work._replace(stamp=maintenance.next_stamp(work.stamp), age_ms=0)
+        maintenance.learn(work, now)
         self._replicating.append(
-            _PendingReplication(asker, rid, text, work, now.boot_ns + SPREADS_NS)
+            _PendingReplication(asker, rid, text, work, now.boot_ns + REPLICATION_WAIT_NS)
         )
 
     def _reply_when_replicated(self, now: Instant) -> None:
@@ -268,23 +272,23 @@ class OperatorHandler:
 
     def _objection_to(self, work: MaintenanceEntry, now: Instant) -> str:
         """Return why a maintenance command must be refused, or ""."""
-        parts, lead = self._parts, self._parts.lead
+        parts, leadership = self._parts, self._parts.leadership
         members = {seat.name: seat for seat in parts.roster.membership.present}
         if old := self._earlier_versions(now):
             return _too_old(old)
-        if len(parts.planned.valid(now)) >= WORK_MAX:
+        if len(parts.maintenance.valid(now)) >= WORK_MAX:
             return f"there are {WORK_MAX} orders already; end one first (see `quorumdog status`)"
         if work.node is not None and work.node not in members:
             return f"no node is called {work.node}; the nodes are: {', '.join(members)}"
         if work.node is not None and members[work.node].witness:
             return f"{work.node} is a witness, and never leads"
-        if work.kind != DRAIN or work.node != parts.ctx.me or lead is None:
+        if work.kind != DRAIN or work.node != parts.ctx.me or leadership is None:
             return ""
         best = parts.roster.best(now)
         if best is None:
             others = [f"{name} {self._unfit(name, now)}" for name in parts.roster.peers]
             return f"no other node could lead now: {'; '.join(others) or 'there is none'}"
-        return parts.handover.objection_to(best, lead, now)
+        return parts.handover.objection_to(best, leadership, now)
 
     def _unfit(self, name: str, now: Instant) -> str:
         lost = self._parts.roster.lost_reason(name, now)
@@ -322,29 +326,29 @@ class OperatorHandler:
     def work_loaded(self, event: MaintenanceLoaded, now: Instant) -> None:
         """Restore the stored entries, without logging them a second time."""
         for work in event.work:
-            self._parts.planned.learn(work, now, is_from_disk=True)
-        self._parts.planned.take_changes()
-        self._saved = self._parts.planned.stored
+            self._parts.maintenance.learn(work, now, is_from_disk=True)
+        self._parts.maintenance.take_changes()
+        self._saved = self._parts.maintenance.stored
 
     # --- maintenance: acting on the store
 
     def _apply_maintenance(self, now: Instant) -> None:
         parts = self._parts
-        for change in parts.planned.take_changes():
+        for change in parts.maintenance.take_changes():
             self._log_change(change)
             if change.is_due and change.before is not None and change.before.kind == SWITCHOVER:
                 self._due, self._last_error = (change.before, now.boot_ns + LATE_MAX_NS), ""
-        if parts.planned.stored is not self._saved:
-            self._saved = parts.planned.stored
+        if parts.maintenance.stored is not self._saved:
+            self._saved = parts.maintenance.stored
             parts.out.put(SaveMaintenance(self._saved))
-        lead = parts.lead
-        if parts.planned.drain is not None:
+        leadership = parts.leadership
+        if parts.maintenance.drain is not None:
             parts.candidacy.abandon(now)
-            if lead is not None and lead.phase is not LeadershipPhase.RESIGNING:
-                self._leave_for_drain(lead, parts.planned.drain, now)
+            if leadership is not None and leadership.phase is not LeadershipPhase.RESIGNING:
+                self._leave_for_drain(leadership, parts.maintenance.drain, now)
         if self._due is not None:
-            self._run_scheduled_switchover(lead, *self._due, now)
-        is_leaving = parts.planned.drain is not None and lead is not None
+            self._run_scheduled_switchover(leadership, *self._due, now)
+        is_leaving = parts.maintenance.drain is not None and leadership is not None
         self._wake_ns = max(self._try_ns, now.boot_ns + TRY_GAP_NS // 4)
         if self._due is None and not is_leaving:
             self._wake_ns = None
@@ -352,7 +356,7 @@ class OperatorHandler:
     def _log_change(self, change: MaintenanceChange) -> None:
         before, after = change
         if not has_ended(after):
-            self._parts.out.note(
+            self._parts.out.log(
                 "planned_work",
                 kind=after.kind,
                 node=after.node,
@@ -364,25 +368,31 @@ class OperatorHandler:
             return
         assert before is not None, "a tombstone was reported without the entry that it ends"
         why = "its time is over" if change.is_due else f"ended by {after.by} on {after.author}"
-        self._parts.out.note("planned_work_over", kind=before.kind, node=before.node, why=why)
+        self._parts.out.log("planned_work_over", kind=before.kind, node=before.node, why=why)
 
-    def _leave_for_drain(self, lead: Leadership, drain: MaintenanceEntry, now: Instant) -> None:
+    def _leave_for_drain(
+        self, leadership: Leadership, drain: MaintenanceEntry, now: Instant
+    ) -> None:
         """Hand over because of a drain. The VIPs stay here until another node is ready."""
-        reason = Reason(ReasonCode.DRAINED, legacy.DRAINED + told_by(drain))
-        if lead.phase is LeadershipPhase.ELECTED:
+        reason = Reason(ReasonCode.DRAINED, legacy.DRAINED + attribution(drain))
+        if leadership.phase is LeadershipPhase.ELECTED:
             self._parts.resign(reason, now)  # it holds no VIPs yet
         else:
-            self._offer(lead, drain, None, reason, now)
+            self._offer(leadership, drain, None, reason, now)
 
     def _run_scheduled_switchover(
-        self, lead: Leadership | None, work: MaintenanceEntry, until_ns: int, now: Instant
+        self, leadership: Leadership | None, work: MaintenanceEntry, until_ns: int, now: Instant
     ) -> None:
         """Attempt a scheduled switchover that is due, if this node is the coordinator."""
         parts = self._parts
-        if lead is None or lead.phase is LeadershipPhase.RESIGNING or work.node == parts.ctx.me:
+        if (
+            leadership is None
+            or leadership.phase is LeadershipPhase.RESIGNING
+            or work.node == parts.ctx.me
+        ):
             self._due = None
             return
-        on_ns = lead.on_since_ns
+        on_ns = leadership.on_since_ns
         if work.node is None and (on_ns is None or now.boot_ns - on_ns < JUST_MOVED_NS):
             self._due = None
             return
@@ -391,13 +401,15 @@ class OperatorHandler:
             parts.out.alarm(UNPLANNED, f"the planned switchover did not happen: {self._last_error}")
         else:
             reason = Reason(
-                ReasonCode.SCHEDULED_SWITCHOVER, legacy.SCHEDULED_SWITCHOVER + told_by(work)
+                ReasonCode.SCHEDULED_SWITCHOVER, legacy.SCHEDULED_SWITCHOVER + attribution(work)
             )
-            self._last_error = self._offer(lead, work, work.node, reason, now) or self._last_error
+            self._last_error = (
+                self._offer(leadership, work, work.node, reason, now) or self._last_error
+            )
 
     def _offer(
         self,
-        lead: Leadership,
+        leadership: Leadership,
         work: MaintenanceEntry,
         target: str | None,
         reason: Reason,
@@ -409,7 +421,7 @@ class OperatorHandler:
         attempt counts as an operator's request, so that retries back off after a failed handover.
         """
         parts = self._parts
-        is_early = lead.phase is not LeadershipPhase.ESCALATED or now.boot_ns < self._try_ns
+        is_early = leadership.phase is not LeadershipPhase.ESCALATED or now.boot_ns < self._try_ns
         if is_early or parts.handover.offer is not None:
             return ""
         self._try_ns, is_named = now.boot_ns + TRY_GAP_NS, target is not None
@@ -425,38 +437,38 @@ class OperatorHandler:
         is_first = tried != self._attempted_entry
         reason = reason._replace(text=reason.text[:REASON_MAX])
         offer = TransferOffer(target, reason, is_ordered=is_first, is_named=is_named)
-        parts.handover.ask_ready(offer, lead, now)
+        parts.handover.ask_ready(offer, leadership, now)
         return f"{target} was not ready"
 
     # --- form and stop
 
     def _form(self, command: CommandReceived, now: Instant) -> None:
-        formation = self._parts.formation
-        if formation.force():
+        bootstrap = self._parts.bootstrap
+        if bootstrap.force():
             text = "forms with a quorum, without the missing members"
-            if not formation.may_form(now):
+            if not bootstrap.may_form(now):
                 text += "; but no quorum has answered yet"
             self._reply(command.rid, text, ok=True)
         else:
-            is_intact = formation.memory is RecoveryState.INTACT
+            is_intact = bootstrap.recovery is RecoveryState.INTACT
             self._reply(command.rid, NOTHING_TO_FORM if is_intact else ACCEPTING, ok=False)
 
     def _stop(self, command: CommandReceived, now: Instant) -> None:
         parts = self._parts
         self._reply(command.rid, "stopping", ok=True)
-        if parts.fitness.is_stopping:
+        if parts.eligibility.is_stopping:
             return
-        parts.fitness.is_stopping = True
+        parts.eligibility.is_stopping = True
         parts.candidacy.abandon(now)
-        lead = parts.lead
-        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
+        leadership = parts.leadership
+        if leadership is None or leadership.phase is LeadershipPhase.RESIGNING:
             return
         best = parts.roster.best(now)
-        if best is None or parts.handover.objection_to(best, lead, now):
+        if best is None or parts.handover.objection_to(best, leadership, now):
             parts.leave(Reason.of(ReasonCode.STOP), now, must=True)
         else:
             parts.handover.ask_ready(
-                TransferOffer(best, Reason.of(ReasonCode.STOP), is_named=False), lead, now
+                TransferOffer(best, Reason.of(ReasonCode.STOP), is_named=False), leadership, now
             )
 
     # --- time
@@ -470,17 +482,17 @@ class OperatorHandler:
         if self._replicating:
             self._reply_when_replicated(now)
         self._apply_maintenance(now)
-        lead = parts.lead
-        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
+        leadership = parts.leadership
+        if leadership is None or leadership.phase is LeadershipPhase.RESIGNING:
             return
-        if parts.fitness.is_stopping and parts.handover.offer is None:
+        if parts.eligibility.is_stopping and parts.handover.offer is None:
             parts.leave(Reason.of(ReasonCode.STOP), now, must=True)
             return
-        if lead.phase is LeadershipPhase.ESCALATED and parts.preparation.plan is None:
-            target = parts.handover.choose_failback(lead, now)
+        if leadership.phase is LeadershipPhase.ESCALATED and parts.preparation.plan is None:
+            target = parts.handover.choose_failback(leadership, now)
             if target is not None:
                 parts.handover.ask_ready(
-                    TransferOffer(target, FAILBACK, is_pausable=True), lead, now
+                    TransferOffer(target, FAILBACK, is_pausable=True), leadership, now
                 )
 
     def _expire_requests(self, now: Instant) -> None:

@@ -61,7 +61,7 @@ class PeerHandler:
     def __init__(
         self,
         parts: NodeComponents,
-        orders: OperatorHandler,
+        operators: OperatorHandler,
         health: LocalHealth,
         vote_removal: VoteRemoval,
         lists: MemberLists,
@@ -72,7 +72,7 @@ class PeerHandler:
         self._lists = lists
         self._members = members
         self._health = health
-        self._from_operators = orders
+        self._operator_handler = operators
         self._ctx = parts.ctx
         self._waiting: dict[bool, tuple[str, Grant]] = {}
         """The grant of a VOTE (True) and of a BEACON (False) that wait for the disk. A re-election
@@ -86,13 +86,13 @@ class PeerHandler:
         if isinstance(message, Hello):
             self._hello(peer, message, now)
             return
-        is_will = isinstance(message, Release) and message.tenure.no == GONE_NO
-        if inc != roster.peers[peer].inc and not is_will:
+        is_exit_release = isinstance(message, Release) and message.tenure.no == GONE_NO
+        if inc != roster.peers[peer].inc and not is_exit_release:
             return
         if _highest_in(message) > PLAUSIBLE_MAX:
             self._ctx.out.put(CloseLink(peer, "it speaks of a term or seq that cannot be"))
             return
-        if not is_will:
+        if not is_exit_release:
             roster.message_arrived(peer, now)
         if self._parts.state.now is State.IN_NW_TROUBLE and not isinstance(message, Release):
             return
@@ -106,7 +106,7 @@ class PeerHandler:
             case Grant():
                 self._grant(peer, message, now)
             case PreVote():
-                if parts.lead is None and message.tenure.node == peer:
+                if parts.leadership is None and message.tenure.node == peer:
                     parts.candidacy.answer_pre_vote(peer, message, now)
             case PreVoteReply():
                 self._pre_vote_reply(peer, message, now)
@@ -123,18 +123,18 @@ class PeerHandler:
             case Ready():
                 self._ready(peer, message, now)
             case ResignRequest():
-                self._from_operators.resign_requested(peer, message, now)
+                self._operator_handler.resign_requested(peer, message, now)
             case ResignReply():
-                self._from_operators.resign_answered(message)
+                self._operator_handler.resign_answered(message)
                 self._members.answered(message, now)
             case MembersRequest():
                 self._members.requested(peer, message, now)
             case StateRequest():
-                parts.formation.answer(peer, message, now)
+                parts.bootstrap.answer(peer, message, now)
             case StateReply():
-                parts.formation.answered(peer, message, now)
+                parts.bootstrap.answered(peer, message, now)
             case WorkRequest():
-                self._from_operators.work_requested(peer, message, now)
+                self._operator_handler.work_requested(peer, message, now)
             case Hello() | KeyState() | KeyOffer() | TickleRequest() | TickleReply():
                 pass  # handled in `receive`, or by the shell
             case HistoryRequest() | HistoryReply() | CheckRequest() | CheckReply():  # for the shell
@@ -152,13 +152,13 @@ class PeerHandler:
             self._vote_removal.hello_received(peer, hello, now)
             return
         if hello.alarms and (before is None or before.alarms != hello.alarms):
-            self._ctx.out.note("peer_alarms", peer=peer, alarms=",".join(hello.alarms))
+            self._ctx.out.log("peer_alarms", peer=peer, alarms=",".join(hello.alarms))
         if hello is not before:
             for work in entries_of(hello):
-                self._parts.planned.learn(work, now)
-        self._parts.claimants.hello_received(peer, hello, now)
+                self._parts.maintenance.learn(work, now)
+        self._parts.vip_conflicts.hello_received(peer, hello, now)
         if not hello.eligible:
-            self._ctx.voter.end_reserve_of(peer)
+            self._ctx.voter.cancel_reservation(peer)
         if inc not in (None, hello.inc):
             self._health.restarted(peer, now)
 
@@ -168,26 +168,26 @@ class PeerHandler:
         parts, voter = self._parts, self._ctx.voter
         if vote.tenure.node != peer:
             return
-        self._vote_removal.look_for_rival(peer, vote, now)
+        self._vote_removal.check_for_rival(peer, vote, now)
         if vote.transfer is not None and vote.transfer.node in self._ctx.roster.peers:
             implied = Release(vote.transfer, vote.term, peer, gone=False, was_on=True)
             self._release(implied, now)
-        if voter.is_copy(vote.tenure, vote.round) and self._ctx.ledger.voted_for == peer:
+        if voter.is_copy(vote.tenure, vote.round) and self._ctx.store.voted_for == peer:
             self._answer(peer, vote, now, is_vote=True)
             return
-        if parts.lead is not None or not voter.may_vote(vote, now):
+        if parts.leadership is not None or not voter.may_vote(vote, now):
             return
         parts.candidacy.abandon(now)
-        self._ctx.ledger.vote(vote.term, peer)
+        self._ctx.store.vote(vote.term, peer)
         voter.give(vote.tenure, vote.round, now, vote.hard_ms)
         self._answer(peer, vote, now, is_vote=True)
 
     def _beacon(self, peer: str, beacon: Beacon, now: Instant) -> None:
-        parts, voter, ledger = self._parts, self._ctx.voter, self._ctx.ledger
+        parts, voter, store = self._parts, self._ctx.voter, self._ctx.store
         if beacon.tenure.node != peer:
             return
-        self._vote_removal.look_for_rival(peer, beacon, now)
-        if parts.lead is not None:
+        self._vote_removal.check_for_rival(peer, beacon, now)
+        if parts.leadership is not None:
             self._rival_beaconed(peer, beacon, now)
             return
         if voter.is_copy(beacon.tenure, beacon.round):
@@ -195,14 +195,14 @@ class PeerHandler:
             return
         reason = voter.refusal_of(beacon, now)
         if reason:
-            self._ctx.send(peer, Nack(ledger.term, leading=False, reason=reason), now)
+            self._ctx.send(peer, Nack(store.term, leading=False, reason=reason), now)
             return
         if parts.verdicts.decide_to_withhold(peer, now):
             parts.verdicts.ask_to_resign(peer, beacon.tenure, now)
             return
         parts.candidacy.abandon(now)
-        if beacon.term > ledger.term:
-            ledger.adopt(beacon.term)
+        if beacon.term > store.term:
+            store.adopt(beacon.term)
         voter.give(beacon.tenure, beacon.round, now, beacon.hard_ms)
         parts.resources.followed = beacon
         parts.probe.another_node_leads()
@@ -210,7 +210,7 @@ class PeerHandler:
 
     def _answer(self, peer: str, ask: Vote | Beacon, now: Instant, *, is_vote: bool) -> None:
         """Send a GRANT: at once, or when everything that it relies on is on disk."""
-        inc, stored = self._ctx.inc, self._ctx.ledger.stored_list
+        inc, stored = self._ctx.inc, self._ctx.store.stored_list
         grant = Grant(ask.term, ask.tenure, ask.round, ask.sent, inc, is_vote, stored)
         self._waiting[is_vote] = peer, grant
         self.grant_if_durable(now)
@@ -223,15 +223,15 @@ class PeerHandler:
 
     def _still_waits(self, peer: str, grant: Grant, now: Instant) -> bool:
         """False if the grant was sent now, or is out of date."""
-        ledger, voter = self._ctx.ledger, self._ctx.voter
+        store, voter = self._ctx.store, self._ctx.voter
         if not voter.is_copy(grant.tenure, grant.round):
             return False
-        if grant.is_vote and (ledger.term, ledger.voted_for) != (grant.term, peer):
+        if grant.is_vote and (store.term, store.voted_for) != (grant.term, peer):
             return False
         is_durable = (
-            ledger.holds_vote(grant.term, peer) if grant.is_vote else ledger.holds_term(grant.term)
+            store.holds_vote(grant.term, peer) if grant.is_vote else store.holds_term(grant.term)
         )
-        if not is_durable or not ledger.holds_promise(voter.owed_ms):
+        if not is_durable or not store.holds_promise(voter.required_sitout_ms):
             return True
         self._ctx.send(peer, grant, now)
         return False
@@ -240,37 +240,37 @@ class PeerHandler:
 
     def _pre_vote_reply(self, peer: str, reply: PreVoteReply, now: Instant) -> None:
         parts = self._parts
-        is_won = parts.lead is None and parts.candidacy.count_pre_vote(peer, reply, now)
+        is_won = parts.leadership is None and parts.candidacy.count_pre_vote(peer, reply, now)
         if is_won and parts.candidacy.may_start(now):
             parts.stand(now)
 
     def _grant(self, peer: str, grant: Grant, now: Instant) -> None:
         parts = self._parts
-        if parts.lead is not None:
-            parts.lead.granted(peer, grant, now)
-            self._alarm_about_refusals(parts.lead, now)
+        if parts.leadership is not None:
+            parts.leadership.granted(peer, grant, now)
+            self._alarm_about_refusals(parts.leadership, now)
         elif parts.candidacy.count_vote(peer, grant, now):
             parts.win(now)
 
     def _nack(self, peer: str, nack: Nack, now: Instant) -> None:
-        parts, lead = self._parts, self._parts.lead
-        if lead is None:
+        parts, leadership = self._parts, self._parts.leadership
+        if leadership is None:
             parts.candidacy.hint(nack.term)
             return
-        lead.lease.refusals[peer] = nack.reason
-        if lead.phase is LeadershipPhase.RESIGNING or nack.reason == "members":
+        leadership.lease.refusals[peer] = nack.reason
+        if leadership.phase is LeadershipPhase.RESIGNING or nack.reason == "members":
             return
         if nack.reason == "promise":
-            self._alarm_about_refusals(lead, now)
+            self._alarm_about_refusals(leadership, now)
             self._hand_to_covered(now)
-        elif nack.leading and nack.term > self._own_term(lead, nack):
+        elif nack.leading and nack.term > self._own_term(leadership, nack):
             self._rival_nacked(peer, nack, now)
-        elif nack.term > lead.term and nack.term != lead.pending_term():
-            lead.reelect(nack, now)
+        elif nack.term > leadership.term and nack.term != leadership.pending_term():
+            leadership.reelect(nack, now)
 
-    def _alarm_about_refusals(self, lead: Leadership, now: Instant) -> None:
+    def _alarm_about_refusals(self, leadership: Leadership, now: Instant) -> None:
         """Raise an alarm while voters refuse this leader: the next fault may cost the VIP."""
-        refusals, roster = lead.lease.refusals.items(), self._ctx.roster
+        refusals, roster = leadership.lease.refusals.items(), self._ctx.roster
         refusing = sorted(n for n, w in refusals if w == "promise" and roster.is_reachable(n, now))
         if not refusing:
             self._ctx.out.clear_alarm(PROMISE_REFUSED)
@@ -283,9 +283,9 @@ class PeerHandler:
         )
 
     @staticmethod
-    def _own_term(lead: Leadership, nack: Nack) -> int:
+    def _own_term(leadership: Leadership, nack: Nack) -> int:
         # SPLIT_BRAIN answers a beacon of this tenure, which may have been re-elected since.
-        return lead.epoch if nack.reason == SPLIT_BRAIN else lead.term
+        return leadership.epoch if nack.reason == SPLIT_BRAIN else leadership.term
 
     def _rival_nacked(self, peer: str, nack: Nack, now: Instant) -> None:
         """Another leader has answered while this lease is valid: send it one NACK, and resign."""
@@ -296,13 +296,13 @@ class PeerHandler:
         self._parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     def _hand_to_covered(self, now: Instant) -> None:
-        parts, lead = self._parts, self._parts.lead
-        if lead is None or parts.handover.offer is not None:
+        parts, leadership = self._parts, self._parts.leadership
+        if leadership is None or parts.handover.offer is not None:
             return
-        target = parts.handover.target_covering_me(lead, now)
+        target = parts.handover.target_covering_me(leadership, now)
         if target is not None:
             parts.handover.ask_ready(
-                TransferOffer(target, Reason.of(ReasonCode.PROMISES_TOO_SHORT)), lead, now
+                TransferOffer(target, Reason.of(ReasonCode.PROMISES_TOO_SHORT)), leadership, now
             )
 
     def _rival_beaconed(self, peer: str, beacon: Beacon, now: Instant) -> None:
@@ -311,18 +311,18 @@ class PeerHandler:
         A lower term may be an old beacon that was delayed: answer NACK. An equal or higher term
         during a valid lease must be impossible: raise an alarm, and both give up.
         """
-        parts, lead, ledger = self._parts, self._parts.lead, self._ctx.ledger
-        assert lead is not None
+        parts, leadership, store = self._parts, self._parts.leadership, self._ctx.store
+        assert leadership is not None
         if beacon.digest != self._ctx.roster.digest:
-            self._ctx.send(peer, Nack(lead.term, leading=True, reason="members"), now)
-        elif beacon.term < lead.term:
-            self._ctx.send(peer, Nack(lead.term, leading=True, reason="term"), now)
-        elif lead.phase is not LeadershipPhase.RESIGNING:
-            text = f"{peer} leads term {beacon.term} while this node leads {lead.term}"
+            self._ctx.send(peer, Nack(leadership.term, leading=True, reason="members"), now)
+        elif beacon.term < leadership.term:
+            self._ctx.send(peer, Nack(leadership.term, leading=True, reason="term"), now)
+        elif leadership.phase is not LeadershipPhase.RESIGNING:
+            text = f"{peer} leads term {beacon.term} while this node leads {leadership.term}"
             self._ctx.out.alarm(SPLIT_BRAIN, f"{text}: both give up")
             nack = Nack(beacon.term + 1, leading=True, reason=SPLIT_BRAIN)
             self._ctx.send(peer, nack, now)
-            ledger.adopt(max(ledger.term, beacon.term + 1))
+            store.adopt(max(store.term, beacon.term + 1))
             parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     # --- releases and transfers
@@ -338,16 +338,20 @@ class PeerHandler:
         reserve = self._ctx.voter.reserve
         if release.successor != self._ctx.me or reserve is None or reserve.node != self._ctx.me:
             return
-        is_idle = parts.lead is None and parts.candidacy.ballot is None
+        is_idle = parts.leadership is None and parts.candidacy.ballot is None
         if is_idle and parts.state.now is State.STANDBY and parts.candidacy.may_start(now):
             parts.stand(now, release.tenure)
 
     def _ready(self, peer: str, ready: Ready, now: Instant) -> None:
-        parts, lead = self._parts, self._parts.lead
-        offer = parts.handover.ready_received(peer, ready, lead, now)
-        if offer is not None and lead is not None and lead.phase is not LeadershipPhase.RESIGNING:
+        parts, leadership = self._parts, self._parts.leadership
+        offer = parts.handover.ready_received(peer, ready, leadership, now)
+        if (
+            offer is not None
+            and leadership is not None
+            and leadership.phase is not LeadershipPhase.RESIGNING
+        ):
             is_asked = offer.asker is not None or offer.is_ordered
-            must = parts.fitness.is_stopping
+            must = parts.eligibility.is_stopping
             chosen = peer if offer.is_named or not parts.preparation.is_needed else None
             parts.leave(
                 offer.reason,

@@ -10,7 +10,7 @@ from typing import Final
 
 from watchdog.core.context import NodeContext
 from watchdog.core.health.vip_links import VipLinks
-from watchdog.core.maintenance import Maintenance, told_by
+from watchdog.core.maintenance import Maintenance, attribution
 from watchdog.core.members.membership import MemberRole
 from watchdog.core.members.roster import Order
 from watchdog.core.messages import Hello
@@ -29,7 +29,7 @@ class Eligibility:
 
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
-        self.planned = Maintenance(ctx.me, [ctx.me, *ctx.roster.peers])
+        self.maintenance = Maintenance(ctx.me, [ctx.me, *ctx.roster.peers])
         self.is_healthy = True
         self.health_reason = ""
         self.handicap = 0
@@ -37,7 +37,7 @@ class Eligibility:
         self.veto = ""
         """Why another node should lead, if one can; "" if there is no reason."""
         self.vip_links = VipLinks()
-        self.guardian_fault = ""
+        self.guardian_error = ""
         """Why an escalation would fail here, according to the guardian of a standby; "" if it would
         not."""
         self.elsewhere: Reason | None = None
@@ -46,7 +46,7 @@ class Eligibility:
         """The keeper waits for the coordinator's preparation. Nothing else speaks against us."""
         self.elsewhere_prepared: Reason | None = None
         """As `elsewhere`, but without the reason that ends with that preparation."""
-        self.consent = 0
+        self.ready_epoch = 0
         """The last epoch in which the keeper lets the VIPs come here."""
         self._healthy_since_ns = -HEALTHY_FOR_NS
         self._standdown_until_ns = 0
@@ -82,7 +82,7 @@ class Eligibility:
         """True while this node ranks behind every other one."""
         return now.boot_ns < self._standdown_until_ns
 
-    def unfit_reason(self, now: Instant, *, is_prepared: bool = False) -> Reason | None:
+    def ineligibility_reason(self, now: Instant, *, is_prepared: bool = False) -> Reason | None:
         """Why this node may not lead; None if it may. Does not check that the guardian is off.
 
         `is_prepared`: judge as if the coordinator had prepared its resignation.
@@ -96,9 +96,9 @@ class Eligibility:
             return Reason(ReasonCode.STATE_LOST, "state lost")
         if ctx.voter.is_sitting_out(now):
             return Reason(ReasonCode.SITTING_OUT, "sitting out")
-        if self.planned.drain is not None:
-            return Reason(ReasonCode.DRAINED, legacy.DRAINED + told_by(self.planned.drain))
-        if not self.planned.is_paused:
+        if self.maintenance.drain is not None:
+            return Reason(ReasonCode.DRAINED, legacy.DRAINED + attribution(self.maintenance.drain))
+        if not self.maintenance.is_paused:
             if not self.is_healthy:
                 return Reason(ReasonCode.UNHEALTHY, self.health_reason or "unhealthy")
             if elsewhere:
@@ -122,9 +122,9 @@ class Eligibility:
             return Reason(ReasonCode.NETWORK_LOST, "no uplink")
         if self.is_stopping:
             return Reason(ReasonCode.STOP, "stopping")
-        if ctx.guard.unanswered_ns(now) >= ctx.timing.soft_ns:
+        if ctx.guardian.unanswered_ns(now) >= ctx.timing.soft_ns:
             return Reason(ReasonCode.GUARDIAN_SILENT, "its guardian does not answer")
-        if ctx.ledger.is_bad(now):
+        if ctx.store.is_bad(now):
             return Reason(ReasonCode.STORAGE_BAD, "storage is bad")
         if not ctx.roster.is_quorum_connected(now):
             return Reason(ReasonCode.NO_QUORUM, "hears no quorum")
@@ -133,23 +133,23 @@ class Eligibility:
         return None
 
     @property
-    def _paused_fault(self) -> str:
+    def _paused_veto(self) -> str:
         """What checks and verdicts say against this node, while a pause makes it a mere veto."""
-        if not self.planned.is_paused:
+        if not self.maintenance.is_paused:
             return ""
         if not self.is_healthy:
             return self.health_reason or "unhealthy"
         return self.elsewhere.text if self.elsewhere else ""
 
-    def has_consent(self, epoch: int) -> bool:
+    def is_ready_for(self, epoch: int) -> bool:
         """True if the VIPs may be taken in this epoch, as far as the keeper is concerned."""
-        return self.consent == epoch or not self._ctx.settings.has_keeper
+        return self.ready_epoch == epoch or not self._ctx.settings.has_keeper
 
     @property
     def is_vetoed(self) -> bool:
         """True if another node should lead, provided that one is better off."""
-        is_worse = self.veto or self.guardian_fault or self.vip_links.down
-        return bool(is_worse or self._paused_fault)
+        is_worse = self.veto or self.guardian_error or self.vip_links.down
+        return bool(is_worse or self._paused_veto)
 
     def effective_veto(self, now: Instant) -> str:
         """Why another node should lead, while a fit one is better off; "" otherwise.
@@ -160,8 +160,8 @@ class Eligibility:
         roster = self._ctx.roster
         for name, peer in roster.peers.items():
             if peer.hello and self.is_worse_than(peer.hello) and roster.is_candidate(name, now):
-                why = self.vip_links.why or self.guardian_fault
-                return why or self._paused_fault or self.veto
+                why = self.vip_links.why or self.guardian_error
+                return why or self._paused_veto or self.veto
         return ""
 
     def is_worse_than(self, hello: Hello) -> bool:
@@ -177,18 +177,18 @@ class Eligibility:
 
     def is_fit(self, now: Instant) -> bool:
         """True if this node may lead or go on leading. The guardian need not be off."""
-        return not self.unfit_reason(now)
+        return not self.ineligibility_reason(now)
 
     def is_eligible(self, now: Instant) -> bool:
         """True if this node may stand for election now."""
-        guard = self._ctx.guard
-        return guard.is_connected and guard.is_off and self.is_fit(now)
+        guardian = self._ctx.guardian
+        return guardian.is_connected and guardian.is_off and self.is_fit(now)
 
     def is_heir(self, now: Instant) -> bool:
         """True if this node will be eligible once the coordinator has prepared its resignation."""
-        guard = self._ctx.guard
-        is_off = self.is_waiting and guard.is_connected and guard.is_off
-        return is_off and not self.unfit_reason(now, is_prepared=True)
+        guardian = self._ctx.guardian
+        is_off = self.is_waiting and guardian.is_connected and guardian.is_off
+        return is_off and not self.ineligibility_reason(now, is_prepared=True)
 
     def order(self, now: Instant) -> Order:
         """The preference of this node, on the scale of `Roster.order_of`."""

@@ -69,38 +69,38 @@ class LocalHealth:
         if event.subject != parts.ctx.me and event.subject not in parts.roster.peers:
             return
         if self._sources.reported(event):
-            parts.out.note(
+            parts.out.log(
                 "verdict",
                 subject=event.subject,
                 verdict=event.verdict.value,
                 source=event.source,
                 reason=event.reason,
             )
-        self._update_fitness(now)
+        self._update_eligibility(now)
 
     def standing_reported(self, event: StandingReported, now: Instant) -> None:
         """A source lowers this node's priority, or wants another node to lead."""
         self._source_reported(event.source)
         self._sources.standing_reported(event)
-        self._update_fitness(now)
+        self._update_eligibility(now)
 
     def resource_reported(self, event: ResourceReported, now: Instant) -> None:
         """Store a manager's report, and escalate if only its readiness was missing."""
         parts = self._parts
         parts.resources.reported(event, now)
-        is_new = parts.resources.ready_epoch != parts.fitness.consent
-        parts.fitness.consent = parts.resources.ready_epoch
-        if is_new and parts.lead is not None:
-            parts.lead.consented(now)
+        is_new = parts.resources.ready_epoch != parts.eligibility.ready_epoch
+        parts.eligibility.ready_epoch = parts.resources.ready_epoch
+        if is_new and parts.leadership is not None:
+            parts.leadership.managers_ready(now)
 
     def vip_links_changed(self, event: VipLinksChanged, now: Instant) -> None:
         """Process the state of the VIPs' interfaces. A witness never has a VIP."""
-        links = self._parts.fitness.vip_links
+        links = self._parts.eligibility.vip_links
         if self._parts.roster.me.witness:
             return
         was_down = links.is_down_now
         links.changed(event, now)
-        if was_down and not links.is_down_now and self._parts.guard.is_on:
+        if was_down and not links.is_down_now and self._parts.guardian.is_on:
             self._parts.out.put(Reannounce())  # the link may lead to another switch now
 
     def lost(self, event: LifecheckLost, now: Instant) -> None:
@@ -109,17 +109,17 @@ class LocalHealth:
         self._parts.preparation.lost(event.source)
         if event.source == LIFECHECK and self._parts.ctx.settings.on_loss_release:
             self._lost = self._lost or now
-        self._update_fitness(now)
+        self._update_eligibility(now)
 
     def restarted(self, peer: str, now: Instant) -> None:
         """A peer has a new process: the verdicts of operators were about the old one."""
         self._sources.restarted(peer)
-        self._update_fitness(now)
+        self._update_eligibility(now)
 
     def removed(self, peer: str, now: Instant) -> None:
         """A machine is no member any more: the verdicts about it end."""
         self._sources.removed(peer)
-        self._update_fitness(now)
+        self._update_eligibility(now)
 
     def reconfigured(self, now: Instant) -> None:
         """The settings have changed. A lifecheck that was lost before stays lost."""
@@ -127,25 +127,25 @@ class LocalHealth:
             self._lost = None
         elif self._lost is None and not self._sources.knows(LIFECHECK):
             self._lost = now._replace(boot_ns=now.boot_ns + LIFECHECK_START_NS)
-        self._update_fitness(now)
+        self._update_eligibility(now)
 
     def _source_reported(self, source: str) -> None:
         if source == LIFECHECK:
             self._lost = None
 
-    def _update_fitness(self, now: Instant) -> None:
+    def _update_eligibility(self, now: Instant) -> None:
         parts, sources = self._parts, self._sources
-        fitness = parts.fitness
+        eligibility = parts.eligibility
         parts.verdicts.dead = sources.dead_peers()
-        fitness.handicap, fitness.veto = sources.handicap, sources.veto
-        fitness.elsewhere = sources.elsewhere
-        fitness.elsewhere_prepared = sources.elsewhere_without(KEEPER)
-        fault = sources.own_fault() or (LOST if self._is_long_lost(now) else "")
-        if fault and fitness.is_healthy:
-            parts.out.note("unhealthy", reason=fault)
-        elif not fault and not fitness.is_healthy:
-            parts.out.note("healthy")
-        fitness.report_health(healthy=not fault, reason=fault, now=now)
+        eligibility.handicap, eligibility.veto = sources.handicap, sources.veto
+        eligibility.elsewhere = sources.elsewhere
+        eligibility.elsewhere_prepared = sources.elsewhere_without(KEEPER)
+        fault = sources.own_failure() or (LOST if self._is_long_lost(now) else "")
+        if fault and eligibility.is_healthy:
+            parts.out.log("unhealthy", reason=fault)
+        elif not fault and not eligibility.is_healthy:
+            parts.out.log("healthy")
+        eligibility.report_health(healthy=not fault, reason=fault, now=now)
 
     def _lost_end_ns(self) -> int | None:
         if self._lost is None:
@@ -160,99 +160,105 @@ class LocalHealth:
 
     def tick(self, now: Instant) -> None:
         """Give up a candidacy or the lead if this node's health requires it."""
-        parts, lead, fitness = self._parts, self._parts.lead, self._parts.fitness
-        if self._lost is not None and self._is_long_lost(now) and fitness.is_healthy:
-            self._update_fitness(now)
-        fitness.vip_links.tick(now)
-        is_vetoed = fitness.is_vetoed and bool(fitness.effective_veto(now))
-        self._alarm(now, is_outdone=is_vetoed)
+        parts, leadership, eligibility = (
+            self._parts,
+            self._parts.leadership,
+            self._parts.eligibility,
+        )
+        if self._lost is not None and self._is_long_lost(now) and eligibility.is_healthy:
+            self._update_eligibility(now)
+        eligibility.vip_links.tick(now)
+        is_vetoed = eligibility.is_vetoed and bool(eligibility.effective_veto(now))
+        self._alarm(now, has_better_peer=is_vetoed)
         self._vetoed = (self._vetoed or now) if is_vetoed else None
-        is_paused = parts.planned.is_paused
-        has_no_place = bool(fitness.elsewhere) or not fitness.is_healthy
-        if is_vetoed or fitness.vip_links.is_missing or (has_no_place and not is_paused):
+        is_paused = parts.maintenance.is_paused
+        is_ineligible = bool(eligibility.elsewhere) or not eligibility.is_healthy
+        if is_vetoed or eligibility.vip_links.is_missing or (is_ineligible and not is_paused):
             parts.candidacy.abandon(now)
-        if lead is None or lead.phase is LeadershipPhase.RESIGNING:
+        if leadership is None or leadership.phase is LeadershipPhase.RESIGNING:
             return
-        if is_paused and lead.phase is not LeadershipPhase.ELECTED:
+        if is_paused and leadership.phase is not LeadershipPhase.ELECTED:
             return
-        if reason := self._reason_to_leave(lead, now):
-            self._leave(lead, reason, now)
-        elif lead.phase is LeadershipPhase.ESCALATED and (is_vetoed or fitness.handicap):
-            self._offer(lead, now)
+        if reason := self._reason_to_leave(leadership, now):
+            self._leave(leadership, reason, now)
+        elif leadership.phase is LeadershipPhase.ESCALATED and (is_vetoed or eligibility.handicap):
+            self._offer(leadership, now)
         else:
             self._offer_gap_ns = OFFER_GAP_NS
 
-    def _reason_to_leave(self, lead: Leadership, now: Instant) -> Reason | None:
-        fitness = self._parts.fitness
-        if not self._parts.planned.is_paused:
-            if not fitness.is_healthy:
-                return Reason.of(ReasonCode.UNHEALTHY, fitness.health_reason)
-            if fitness.elsewhere:
-                return fitness.elsewhere
-        if lead.phase is LeadershipPhase.ELECTED and self._vetoed is not None:
+    def _reason_to_leave(self, leadership: Leadership, now: Instant) -> Reason | None:
+        eligibility = self._parts.eligibility
+        if not self._parts.maintenance.is_paused:
+            if not eligibility.is_healthy:
+                return Reason.of(ReasonCode.UNHEALTHY, eligibility.health_reason)
+            if eligibility.elsewhere:
+                return eligibility.elsewhere
+        if leadership.phase is LeadershipPhase.ELECTED and self._vetoed is not None:
             return self._why_replaced(now)  # nothing is on yet, so nothing is interrupted
-        if lead.phase is not LeadershipPhase.ESCALATED or not lead.is_armed:
+        if leadership.phase is not LeadershipPhase.ESCALATED or not leadership.is_armed:
             return None
         if not self._parts.resources.is_steady:
             return None  # the service runner is at work, and decides itself whether to leave
-        fault = self._sources.own_fault(lead.epoch)
-        if fault and self._penalised != lead.tenure.no:
-            self._penalised = lead.tenure.no
-            fitness.start_penalty(now)
+        fault = self._sources.own_failure(leadership.epoch)
+        if fault and self._penalised != leadership.tenure.no:
+            self._penalised = leadership.tenure.no
+            eligibility.start_penalty(now)
         return Reason.of(ReasonCode.UNHEALTHY, fault) if fault else None
 
     def _veto_settled_ns(self) -> int | None:
         """BOOTTIME from which a coordinator leaves for a better node."""
         if self._vetoed is None:
             return None
-        is_link = self._parts.fitness.vip_links.down > 0
+        is_link = self._parts.eligibility.vip_links.down > 0
         return self._vetoed.boot_ns + (LINK_SETTLES_NS if is_link else VETO_SETTLES_NS)
 
-    def _leave(self, lead: Leadership, reason: Reason, now: Instant) -> None:
-        is_on = lead.phase is LeadershipPhase.ESCALATED
-        if not is_on or not self._parts.handover.ask_best(lead, reason, now):
+    def _leave(self, leadership: Leadership, reason: Reason, now: Instant) -> None:
+        is_on = leadership.phase is LeadershipPhase.ESCALATED
+        if not is_on or not self._parts.handover.ask_best(leadership, reason, now):
             self._parts.leave(reason, now, is_pausable=True)
 
-    def _offer(self, lead: Leadership, now: Instant) -> None:
+    def _offer(self, leadership: Leadership, now: Instant) -> None:
         """Ask a better node to lead. The VIPs stay here until it is ready."""
         parts = self._parts
         is_leaving = parts.handover.offer is not None or parts.preparation.plan is not None
         if is_leaving or now.boot_ns < self._offer_ns:
             return
-        for name in parts.roster.better_than(parts.fitness.order(now), now):
+        for name in parts.roster.better_than(parts.eligibility.order(now), now):
             reason = self._reason_to_offer(name, now)
-            if reason and not parts.handover.objection_to(name, lead, now):
+            if reason and not parts.handover.objection_to(name, leadership, now):
                 self._offer_ns = now.boot_ns + self._offer_gap_ns
                 self._offer_gap_ns = min(2 * self._offer_gap_ns, OFFER_GAP_MAX_NS)
-                parts.handover.ask_ready(TransferOffer(name, reason, is_pausable=True), lead, now)
+                parts.handover.ask_ready(
+                    TransferOffer(name, reason, is_pausable=True), leadership, now
+                )
                 return
 
     def _reason_to_offer(self, name: str, now: Instant) -> Reason | None:
         """Why `name` should lead in place of this node; None if it should not."""
-        fitness, hello = self._parts.fitness, self._parts.roster.peers[name].hello
+        eligibility, hello = self._parts.eligibility, self._parts.roster.peers[name].hello
         assert hello is not None, "a candidate has said HELLO"
         settled_ns = self._veto_settled_ns()
         # If the link is up again at this moment, it may stay up: do not move.
-        is_steady = not fitness.vip_links.down or fitness.vip_links.is_down_now
+        is_steady = not eligibility.vip_links.down or eligibility.vip_links.is_down_now
         if settled_ns is not None and now.boot_ns >= settled_ns and is_steady:
-            return self._why_replaced(now) if fitness.is_worse_than(hello) else None
-        is_lowered = fitness.handicap > 0 and hello.priority > fitness.priority
+            return self._why_replaced(now) if eligibility.is_worse_than(hello) else None
+        is_lowered = eligibility.handicap > 0 and hello.priority > eligibility.priority
         return Reason(ReasonCode.PRIORITY_LOWERED, legacy.PRIORITY_LOWERED) if is_lowered else None
 
     def _why_replaced(self, now: Instant) -> Reason:
         """The reason that is given for a move to a node that is better off."""
-        fitness = self._parts.fitness
-        code = ReasonCode.VIP_LINK_DOWN if fitness.vip_links.down else ReasonCode.UNHEALTHY
-        return Reason.of(code, fitness.effective_veto(now))
+        eligibility = self._parts.eligibility
+        code = ReasonCode.VIP_LINK_DOWN if eligibility.vip_links.down else ReasonCode.UNHEALTHY
+        return Reason.of(code, eligibility.effective_veto(now))
 
-    def _alarm(self, now: Instant, *, is_outdone: bool) -> None:
-        fitness, out = self._parts.fitness, self._parts.out
-        if fitness.veto and not is_outdone and (veto := self._sources.check_veto):
+    def _alarm(self, now: Instant, *, has_better_peer: bool) -> None:
+        eligibility, out = self._parts.eligibility, self._parts.out
+        if eligibility.veto and not has_better_peer and (veto := self._sources.check_veto):
             text = f"{veto}; no other fit node is better off, so nothing moves"
             out.alarm(TARGETS_SILENT, text)
         else:
             out.clear_alarm(TARGETS_SILENT)
-        links = fitness.vip_links
+        links = eligibility.vip_links
         if links.is_down_now and links.lasted_ns(now) >= LINK_SETTLES_NS:
             out.alarm(VIP_LINK_DOWN, links.why)
         elif not links.down:
@@ -260,11 +266,11 @@ class LocalHealth:
 
     def next_ns(self, now: Instant) -> int | None:
         """BOOTTIME at which this part needs the next step; None if it needs none."""
-        parts, links = self._parts, self._parts.fitness.vip_links
+        parts, links = self._parts, self._parts.eligibility.vip_links
         if self._lost is None and self._vetoed is None and not links.down:
             return None
-        ends = [self._lost_end_ns()] if parts.fitness.is_healthy else []
-        ends += [self._veto_settled_ns()] if parts.lead is not None else []
+        ends = [self._lost_end_ns()] if parts.eligibility.is_healthy else []
+        ends += [self._veto_settled_ns()] if parts.leadership is not None else []
         if links.down:
             ends += [links.next_ns(), now.boot_ns + LINK_SETTLES_NS - links.lasted_ns(now)]
         return min([end for end in ends if end is not None and end > now.boot_ns], default=None)

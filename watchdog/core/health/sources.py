@@ -112,7 +112,7 @@ class HealthSources:
             if name != self._me
         }
 
-    def own_fault(self, epoch: int = ALWAYS) -> str:
+    def own_failure(self, epoch: int = ALWAYS) -> str:
         """Why this node is called dead; "" if no source does so.
 
         `epoch`: only verdicts about services that run where the VIP is, watched in this epoch.

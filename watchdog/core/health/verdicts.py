@@ -21,9 +21,9 @@ WANDERING: Final = "VERDICTS_WANDER"
 class PeerHealthPolicy:
     """The members that this node calls dead, and what it does about a leader among them."""
 
-    def __init__(self, ctx: NodeContext, fitness: Eligibility) -> None:
+    def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
-        self._fitness = fitness
+        self._eligibility = eligibility
         self.dead: set[str] = set()
         self._withholding: tuple[str, int] | None = None
         self._deposed_ns: int | None = None
@@ -47,7 +47,7 @@ class PeerHealthPolicy:
 
     def _has_alternative(self, leader: str, now: Instant) -> bool:
         ctx = self._ctx
-        if self._fitness.is_eligible(now) and not self.is_called_dead(ctx.me, now):
+        if self._eligibility.is_eligible(now) and not self.is_called_dead(ctx.me, now):
             return True
         others = (name for name in ctx.roster.peers if name != leader)
         return any(
@@ -57,7 +57,7 @@ class PeerHealthPolicy:
 
     def decide_to_withhold(self, leader: str, now: Instant) -> bool:
         """True if the beacon of `leader` gets no grant. Remembers since when."""
-        if self._fitness.planned.is_paused or not self.is_called_dead(leader, now):
+        if self._eligibility.maintenance.is_paused or not self.is_called_dead(leader, now):
             self._ctx.out.clear_alarm(WANDERING)
             self._withholding = None
             return False
@@ -84,7 +84,7 @@ class PeerHealthPolicy:
 
     def resign_requested(self, peer: str, tenure: Tenure, now: Instant) -> bool:
         """A voter withholds its grant from this leader; True once a quorum does."""
-        if self._fitness.planned.is_paused:
+        if self._eligibility.maintenance.is_paused:
             return False  # the voter does not know of the pause yet
         self._requests[peer] = (tenure, now.boot_ns)
         fresh = {

@@ -62,7 +62,7 @@ class VipConflicts:
             self._store_list(self._ctx.me, frozenset(self.others), now_ns)
         return bool(others)
 
-    def may_defy(self, claims: Collection[bytes], now_ns: int) -> bool:
+    def may_override(self, claims: Collection[bytes], now_ns: int) -> bool:
         """True if the last coordinator held the VIPs although all these machines answered."""
         return bool(claims) and not self.suspects(claims, now_ns)
 
@@ -72,12 +72,12 @@ class VipConflicts:
         The others are of no member: the last coordinator listed them while it held the VIPs, and
         every other member says that the hardware address is not its own.
         """
-        is_told = self._own is not None and now_ns - self._listed_ns <= KEPT_NS
+        is_current = self._own is not None and now_ns - self._listed_ns <= KEPT_NS
         others = [name for name in self._ctx.roster.peers if name != self._holder]
         return [
             claim[:MAC_SIZE].hex(":")
             for claim in claims
-            if not is_told
+            if not is_current
             or claim not in self._listed
             or claim[:MAC_SIZE] in (self._own or ())
             or any(claim not in self._foreign_to.get(name, ()) for name in others)

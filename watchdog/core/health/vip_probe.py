@@ -16,9 +16,9 @@ from watchdog.timing.instant import MS, SECOND, Instant
 LONG_PROBE_NS: Final = 1 * SECOND
 LONG_PROBES: Final = 2
 """After so many long probes that are still answered, an elected node resigns."""
-LOOK_NS: Final = 5 * SECOND
+CHECK_INTERVAL_NS: Final = 5 * SECOND
 """A leader that is on checks this often whether another machine has the VIP too."""
-AGAIN_NS: Final = 2 * SECOND
+RECHECK_INTERVAL_NS: Final = 2 * SECOND
 """The same while there is an alarm about it, to notice the end of the conflict."""
 CONFLICT: Final = "VIP_CONFLICT"
 CLAIMED: Final = "VIP_CLAIMED"
@@ -31,10 +31,10 @@ class VipProbe:
 
     def __init__(self, ctx: NodeContext, claimants: VipConflicts) -> None:
         self._ctx = ctx
-        self._claimants = claimants
+        self._vip_conflicts = claimants
         self._claims: tuple[bytes, ...] = ()
         """The claims that answered the running probe."""
-        self._may_defy = False
+        self._may_override = False
         """The last coordinator held the VIPs although the same machines answered for them."""
         self._rid = 0
         self._running: int | None = None
@@ -59,8 +59,8 @@ class VipProbe:
     def allows_escalation(self, now: Instant) -> bool:
         """True if the VIP may go up now. Starts a probe if one is missing."""
         settings = self._ctx.settings
-        is_defied = self._answered > 0 and (settings.takeover or self._may_defy)
-        if not settings.has_vip or self._is_clear or is_defied:
+        is_overridden = self._answered > 0 and (settings.takeover or self._may_override)
+        if not settings.has_vip or self._is_clear or is_overridden:
             return True
         if self._running is None or now.boot_ns >= self._due_ns:
             self._start(LONG_PROBE_NS if self._answered else self._ctx.timing.probe_ns, now)
@@ -72,8 +72,8 @@ class VipProbe:
 
     def is_lost(self) -> bool:
         """True if another machine keeps answering: this node must not escalate."""
-        is_defied = self._ctx.settings.takeover or self._may_defy
-        return self._answered > LONG_PROBES and not is_defied
+        is_overridden = self._ctx.settings.takeover or self._may_override
+        return self._answered > LONG_PROBES and not is_overridden
 
     def follow_up(self, now: Instant) -> None:
         """The VIP is up here: check whether another machine answers too. Only for an alarm."""
@@ -81,10 +81,12 @@ class VipProbe:
             self._is_follow_up = True
             self._start(self._ctx.timing.probe_ns, now)
 
-    def look_again(self, now: Instant) -> None:
+    def recheck(self, now: Instant) -> None:
         """Repeat the check of `follow_up` from time to time while this leader is on."""
         alarms = self._ctx.out.alarms
-        gap_ns = AGAIN_NS if CONFLICT in alarms or CLAIMED in alarms else LOOK_NS
+        gap_ns = (
+            RECHECK_INTERVAL_NS if CONFLICT in alarms or CLAIMED in alarms else CHECK_INTERVAL_NS
+        )
         if self._running is None and self._rid and now.boot_ns >= self._due_ns + gap_ns:
             self.follow_up(now)
 
@@ -112,28 +114,28 @@ class VipProbe:
         was_follow_up, self._is_follow_up = self._is_follow_up, False
         claims, self._claims = self._claims, ()
         if was_follow_up and leads:
-            is_other = self._claimants.record(claims, self._began_ns)
+            is_other = self._vip_conflicts.record(claims, self._began_ns)
             answered = answered and (is_other or not claims)
         if answered:
             self._answered += 0 if was_follow_up else 1
             if not was_follow_up:
-                self._may_defy = self._claimants.may_defy(claims, self._began_ns)
+                self._may_override = self._vip_conflicts.may_override(claims, self._began_ns)
             if leads:
                 self._alarm(claims, detail, is_follow_up=was_follow_up)
         else:
             self._is_clear = True
             self._answered = 0
-            self._may_defy = False
+            self._may_override = False
             self._ctx.out.clear_alarm(CONFLICT)
-            self._ctx.out.all_alarms.mended(CLAIMED)
+            self._ctx.out.all_alarms.repaired(CLAIMED)
         return not was_follow_up
 
     def _alarm(self, claims: tuple[bytes, ...], detail: str, *, is_follow_up: bool) -> None:
         text = f"another machine answers for the VIP: {detail}"
-        if not is_follow_up and self._may_defy:
-            self._ctx.out.note("vip_contested", why=f"{detail}; the last holder defied it, too")
+        if not is_follow_up and self._may_override:
+            self._ctx.out.log("vip_contested", why=f"{detail}; the last holder defied it, too")
         elif not is_follow_up and not self._ctx.settings.takeover:
-            macs = self._claimants.suspects(claims, self._began_ns)
+            macs = self._vip_conflicts.suspects(claims, self._began_ns)
             text += f"; it has to go first: {', '.join(macs)}" if macs else ""
         self._ctx.out.alarm(CONFLICT, text)
 

@@ -56,8 +56,8 @@ class MemberChanges:
         self._parts = parts
         self._lists = lists
         self._wait_ns = WAIT_NS + 4 * parts.ctx.timing.soft_ns
-        self._order: _PendingChange | None = None
-        self._passed_on: _PendingChange | None = None
+        self._pending: _PendingChange | None = None
+        self._forwarded: _PendingChange | None = None
         """An order of this node that the coordinator has not answered yet."""
 
     # --- orders
@@ -67,40 +67,43 @@ class MemberChanges:
         parts, leader = self._parts, self._parts.coordinator()
         request = MembersRequest(rid, change.base, change.seats, by[:BY_MAX])
         objection = objection_to(change.seats) or objection_to(change.base)
-        objection = objection or self._objection_of_peers(now) or (BUSY if self._passed_on else "")
+        objection = objection or self._objection_of_peers(now) or (BUSY if self._forwarded else "")
         if objection or leader is None:
             parts.out.put(CommandReply(rid, ok=False, text=objection or NO_LEADER))
         elif leader == parts.ctx.me:
             self.requested(leader, request, now)
         else:
-            self._passed_on = _PendingChange(
+            self._forwarded = _PendingChange(
                 parts.ctx.me, request, now.boot_ns + self._wait_ns + SECOND
             )
             parts.ctx.send(leader, request, now)
 
     def requested(self, asker: str, request: MembersRequest, now: Instant) -> None:
         """Take an order that was given on `asker`, or refuse it."""
-        lead, order = self._lead, _PendingChange(asker, request, now.boot_ns + self._wait_ns)
-        if lead is None:
+        leadership, order = (
+            self._leadership,
+            _PendingChange(asker, request, now.boot_ns + self._wait_ns),
+        )
+        if leadership is None:
             self._answer(order, "the coordinator has changed; try again", now, ok=False)
-        elif objection := BUSY if self._order else self._objection_to(request, lead, now):
+        elif objection := BUSY if self._pending else self._objection_to(request, leadership, now):
             self._answer(order, objection, now, ok=False)
         else:
-            self._order = order
+            self._pending = order
 
     def answered(self, reply: ResignReply, now: Instant) -> None:
         """Return the coordinator's answer to the operator."""
-        if self._passed_on is not None and self._passed_on.request.rid == reply.rid:
-            self._answer(self._passed_on, reply.reason, now, ok=reply.ok)
+        if self._forwarded is not None and self._forwarded.request.rid == reply.rid:
+            self._answer(self._forwarded, reply.reason, now, ok=reply.ok)
 
     def _answer(self, order: _PendingChange, text: str, now: Instant, *, ok: bool) -> None:
-        if order is self._order:
-            self._order = None
-        if order is self._passed_on:
-            self._passed_on = None
+        if order is self._pending:
+            self._pending = None
+        if order is self._forwarded:
+            self._forwarded = None
         self._parts.handover.answer(order.asker, order.request.rid, text, now, ok=ok)
 
-    def _objection_to(self, request: MembersRequest, lead: Leadership, now: Instant) -> str:
+    def _objection_to(self, request: MembersRequest, leadership: Leadership, now: Instant) -> str:
         roster, me = self._parts.roster, self._parts.ctx.me
         if not are_same(request.base, roster.membership.seats):
             return OUTDATED
@@ -109,7 +112,7 @@ class MemberChanges:
             return objection
         if not any(s.name == me and not (s.joining or s.witness) for s in seats):
             return f"{me} is the coordinator: it must hand over first (`quorumdog switchover`)"
-        following = lead.lease.followers(now)
+        following = leadership.lease.followers(now)
         if not Weights(dict(votes_of(seats))).has_quorum(following):
             away = ", ".join(name for name, _ in votes_of(seats) if name not in following)
             return f"the members that stay would have no quorum, because {away} cannot vote now"
@@ -132,69 +135,77 @@ class MemberChanges:
     # --- the steps of a change
 
     @property
-    def _lead(self) -> Leadership | None:
-        lead = self._parts.lead
-        return None if lead is None or lead.phase is LeadershipPhase.RESIGNING else lead
+    def _leadership(self) -> Leadership | None:
+        leadership = self._parts.leadership
+        return (
+            None
+            if leadership is None or leadership.phase is LeadershipPhase.RESIGNING
+            else leadership
+        )
 
     def tick(self, now: Instant) -> None:
         """Make the next list if one is due. The steps for HELLO are often enough for the limits."""
-        if not (self._order or self._passed_on or self._parts.roster.is_changing):
+        if not (self._pending or self._forwarded or self._parts.roster.is_changing):
             self._cancel_unfinished(now)
             return
-        lead, order = self._lead, self._order
-        if self._passed_on is not None and now.boot_ns >= self._passed_on.until_ns:
+        leadership, order = self._leadership, self._pending
+        if self._forwarded is not None and now.boot_ns >= self._forwarded.until_ns:
             text = f"the coordinator did not answer; {UNCONFIRMED}"
-            self._answer(self._passed_on, text, now, ok=False)
-        if order is not None and (lead is None or now.boot_ns >= order.until_ns):
-            why = order.delay if lead else "the coordinator has changed"
+            self._answer(self._forwarded, text, now, ok=False)
+        if order is not None and (leadership is None or now.boot_ns >= order.until_ns):
+            why = order.delay if leadership else "the coordinator has changed"
             result = UNCONFIRMED if order.is_begun else "the members were not changed"
             self._answer(order, f"{why}; {result}", now, ok=False)
-        elif lead is not None:
-            self._advance(lead, now)
+        elif leadership is not None:
+            self._advance(leadership, now)
 
     def _cancel_unfinished(self, now: Instant) -> None:
         """Confirm a stored list once the VIPs are up, so that no failover waits for the write.
 
         Otherwise the unfinished change of a dead coordinator could take effect when it returns.
         """
-        lead, membership = self._parts.lead, self._parts.roster.membership
-        if lead is None or lead.phase is not LeadershipPhase.ESCALATED or not membership.number:
+        leadership, membership = self._parts.leadership, self._parts.roster.membership
+        if (
+            leadership is None
+            or leadership.phase is not LeadershipPhase.ESCALATED
+            or not membership.number
+        ):
             return
-        if not self._is_confirmed(membership, lead):
-            self._lists.confirm(lead, now)
+        if not self._is_confirmed(membership, leadership):
+            self._lists.confirm(leadership, now)
 
-    def _advance(self, lead: Leadership, now: Instant) -> None:
+    def _advance(self, leadership: Leadership, now: Instant) -> None:
         membership = self._parts.roster.membership
-        if not self._is_confirmed(membership, lead):
-            self._lists.confirm(lead, now)
+        if not self._is_confirmed(membership, leadership):
+            self._lists.confirm(leadership, now)
             return
-        stored_by = lead.lease.stored_by(now)
+        stored_by = leadership.lease.stored_by(now)
         if not self._is_committed(stored_by):
             return
-        if self._order is not None and self._order.is_begun:
-            self._answer(self._order, "a quorum has stored the change", now, ok=True)
+        if self._pending is not None and self._pending.is_begun:
+            self._answer(self._pending, "a quorum has stored the change", now, ok=True)
         if membership.before:
-            self._make(membership.seats, lead, now)
-        elif self._order is not None:
-            self._begin(self._order, lead, now)
+            self._make(membership.seats, leadership, now)
+        elif self._pending is not None:
+            self._begin(self._pending, leadership, now)
         else:
-            self._give_votes(stored_by & self._having_the_records(lead), lead, now)
+            self._give_votes(stored_by & self._members_with_records(leadership), leadership, now)
 
     @staticmethod
-    def _is_confirmed(membership: Membership, lead: Leadership) -> bool:
-        return membership.number > 0 and membership.term >= lead.epoch
+    def _is_confirmed(membership: Membership, leadership: Leadership) -> bool:
+        return membership.number > 0 and membership.term >= leadership.epoch
 
     def _is_committed(self, stored_by: set[str]) -> bool:
         """True if no earlier list can have a quorum any more."""
         return self._parts.roster.weights.has_quorum(stored_by)
 
-    def _begin(self, order: _PendingChange, lead: Leadership, now: Instant) -> None:
+    def _begin(self, order: _PendingChange, leadership: Leadership, now: Instant) -> None:
         request = order.request
-        if objection := self._objection_to(request, lead, now):
+        if objection := self._objection_to(request, leadership, now):
             self._answer(order, objection, now, ok=False)
             return
         votes = dict(votes_of(self._with_joining(request.seats)))
-        if not Weights(votes).has_quorum(knowing := self._having_the_records(lead)):
+        if not Weights(votes).has_quorum(knowing := self._members_with_records(leadership)):
             names = ", ".join(name for name in votes if name not in knowing)
             order.delay = f"the keeper of {names} has not stored which server is the primary"
             settings = self._parts.ctx.settings
@@ -205,33 +216,36 @@ class MemberChanges:
             return
         order.is_begun, order.delay = True, NOT_STORED
         members = listed(request.seats)
-        self._parts.out.note("members_ordered", members=members, by=request.by, on=order.asker)
-        self._make(self._with_joining(request.seats), lead, now)
+        self._parts.out.log("members_ordered", members=members, by=request.by, on=order.asker)
+        self._make(self._with_joining(request.seats), leadership, now)
 
-    def _having_the_records(self, lead: Leadership) -> set[str]:
+    def _members_with_records(self, leadership: Leadership) -> set[str]:
         """Return the members that have stored the records of all local resource managers.
 
         They must be a quorum of the next voters. Otherwise that quorum could accept an outdated
         primary, or forget a node that has to be fenced.
         """
         parts, resources = self._parts, self._parts.resources
-        if not parts.fitness.has_consent(lead.epoch) or not resources.are_records_complete:
+        if (
+            not parts.eligibility.is_ready_for(leadership.epoch)
+            or not resources.are_records_complete
+        ):
             return set()
         peers = parts.roster.peers
         return {parts.ctx.me, *(name for name in peers if resources.has_records(peers[name].hello))}
 
-    def _give_votes(self, stored_by: set[str], lead: Leadership, now: Instant) -> None:
+    def _give_votes(self, stored_by: set[str], leadership: Leadership, now: Instant) -> None:
         """Give their votes to the new machines that have stored the list and follow this node."""
         seats = self._parts.roster.membership.seats
         joined = tuple(s._replace(joining=s.joining and s.name not in stored_by) for s in seats)
         if joined != seats:
-            self._make(joined, lead, now)
+            self._make(joined, leadership, now)
 
-    def _make(self, seats: Seats, lead: Leadership, now: Instant) -> None:
+    def _make(self, seats: Seats, leadership: Leadership, now: Instant) -> None:
         """Make the next list: a joint one if `seats` has other voters."""
         was = self._parts.roster.membership
         before = () if _voters(seats) == _voters(was.seats) else was.seats
-        self._lists.use(Membership(was.era, lead.term, was.number + 1, seats, before), now)
+        self._lists.use(Membership(was.era, leadership.term, was.number + 1, seats, before), now)
 
 
 def _voters(seats: Seats) -> dict[tuple[str, str, int], int]:

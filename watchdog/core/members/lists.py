@@ -48,9 +48,9 @@ class MemberLists:
     def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
         """Take over the list of a peer if it is newer than the own one."""
         parts, theirs, ours = self._parts, hello.membership, self._parts.roster.membership
-        if theirs is None or not parts.roster.is_believed(peer, hello):
+        if theirs is None or not parts.roster.is_trusted(peer, hello):
             return
-        if parts.formation.memory is RecoveryState.ACCEPTING:
+        if parts.bootstrap.recovery is RecoveryState.ACCEPTING:
             if self._was_missed(theirs) and self._vote_removal.allows(theirs, now):
                 self.use(theirs, now)
         elif theirs > ours and self._vote_removal.allows(theirs, now):
@@ -58,20 +58,23 @@ class MemberLists:
 
     def _was_missed(self, theirs: Membership) -> bool:
         """True if this node has missed a change by command, and is accepting its result."""
-        stored, accepted = self._parts.ledger.durable, self._parts.roster.membership.seats
+        stored, accepted = self._parts.store.durable, self._parts.roster.membership.seats
         if stored is not None and stored.membership is not None and theirs <= stored.membership:
             return False
         return theirs.number > 0 and not theirs.before and are_same(theirs.seats, accepted)
 
     def _follow(self, theirs: Membership, now: Instant) -> None:
-        parts, lead, ours = self._parts, self._parts.lead, self._parts.roster.membership
+        parts, leadership, ours = self._parts, self._parts.leadership, self._parts.roster.membership
         has_same_votes = theirs.digest(parts.ctx.settings.cluster_id) == parts.roster.digest
-        if has_same_votes and (lead is None or theirs.term <= lead.term):
+        if has_same_votes and (leadership is None or theirs.term <= leadership.term):
             self.use(theirs, now)
         elif self._has_left_out_since(theirs):
-            self.use(theirs.replaced_by(ours.seats, lead.term if lead else parts.ledger.term), now)
-        elif lead is not None and self._was_abandoned(theirs, lead):
-            self.confirm(lead, now)
+            self.use(
+                theirs.replaced_by(ours.seats, leadership.term if leadership else parts.store.term),
+                now,
+            )
+        elif leadership is not None and self._was_abandoned(theirs, leadership):
+            self.confirm(leadership, now)
         else:
             parts.resign(Reason.of(ReasonCode.MEMBERS_CHANGED), now)
             self.use(theirs, now)
@@ -83,35 +86,39 @@ class MemberLists:
             return False
         if not any(seat.weight and seat.name in roster.left_out for seat in theirs.present):
             return False
-        return bool(roster.me.weight) and is_before_left_out(theirs.term, self._parts.ledger.term)
+        return bool(roster.me.weight) and is_before_left_out(theirs.term, self._parts.store.term)
 
-    def _was_abandoned(self, theirs: Membership, lead: Leadership) -> bool:
+    def _was_abandoned(self, theirs: Membership, leadership: Leadership) -> bool:
         """True for the last list of an earlier coordinator: the voters of this one never had it."""
         ours = self._parts.roster.membership
         is_next = theirs.era == ours.era and theirs.number <= ours.number + 1
-        return is_next and theirs.term < lead.epoch and lead.phase is not LeadershipPhase.RESIGNING
+        return (
+            is_next
+            and theirs.term < leadership.epoch
+            and leadership.phase is not LeadershipPhase.RESIGNING
+        )
 
-    def confirm(self, lead: Leadership, now: Instant) -> None:
+    def confirm(self, leadership: Leadership, now: Instant) -> None:
         """Make the present list newer than all that earlier coordinators have begun."""
         ours = self._parts.roster.membership
-        self.use(ours._replace(term=lead.term, number=max(1, ours.number)), now)
+        self.use(ours._replace(term=leadership.term, number=max(1, ours.number)), now)
 
     def use(self, membership: Membership, now: Instant) -> None:
         """Count by this list from now on, and store it."""
         parts, was = self._parts, self._parts.roster.membership
         parts.candidacy.abandon(now)
         gone = parts.roster.use(membership)
-        parts.ledger.use(membership)
-        parts.formation.members_changed(now)
-        parts.planned.members_changed([parts.ctx.me, *parts.roster.peers], now)
+        parts.store.use(membership)
+        parts.bootstrap.members_changed(now)
+        parts.maintenance.members_changed([parts.ctx.me, *parts.roster.peers], now)
         for name in gone:
             self._health.removed(name, now)
-            if parts.lead is not None:
-                parts.lead.forget(name)
+            if parts.leadership is not None:
+                parts.leadership.forget(name)
             parts.out.put(Send(name, self._hello_sender.hello(now)))  # it learns of its removal
         parts.out.put(UseMembers(membership))
         if membership.present != was.present:
-            parts.out.note("members_changed", members=listed(membership.present))
+            parts.out.log("members_changed", members=listed(membership.present))
         self.update_alarms()
 
     def update_alarms(self) -> None:
@@ -122,7 +129,7 @@ class MemberLists:
             parts.out.alarm(NOT_A_MEMBER, REMOVED_TEXT)
         else:
             parts.out.clear_alarm(NOT_A_MEMBER)
-        if roster.membership.is_stored and not (is_out or parts.formation.has_list_of_file):
+        if roster.membership.is_stored and not (is_out or parts.bootstrap.matches_config_file):
             parts.out.alarm(FILE_OUTDATED, OUTDATED_TEXT)
         else:
             parts.out.clear_alarm(FILE_OUTDATED)

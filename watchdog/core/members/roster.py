@@ -100,14 +100,14 @@ class Roster:
         self._weighed_until_ns = 0
         self._reachable = 0
         self._is_connected = self._is_covered = False
-        self.counts_heirs = False
+        self.counts_successors = False
         """This node leads and would prepare its resignation, so heirs are candidates too."""
         self.priorities = {member.name: member.priority for member in settings.members}
         """From the file. A member that is not in it says its priority in HELLO."""
         self.me = next(m for m in settings.members if m.name == settings.name)
         self.peers: dict[str, PeerState] = {}
         self.membership, self.digest = settings.first_list()
-        self._take_seats()
+        self._apply_membership()
 
     def use(self, membership: Membership) -> list[str]:
         """Count by another list. Returns the peers whose machines are not in it."""
@@ -116,10 +116,10 @@ class Roster:
         gone = [n for n, peer in self.peers.items() if peer.member.seat.machine not in machines]
         for name in gone:
             del self.peers[name]
-        self._take_seats()
+        self._apply_membership()
         return gone
 
-    def _take_seats(self) -> None:
+    def _apply_membership(self) -> None:
         membership, known, own = self.membership, self.peers, self.me.seat
         self.me, self.peers = replace(self.me, weight=0), {}
         for order, seat in enumerate(membership.present):
@@ -145,7 +145,7 @@ class Roster:
         weights = Weights(dict(votes_of(membership.seats)))
         return Weights(dict(votes_of(membership.before)), weights) if membership.before else weights
 
-    def is_believed(self, name: str, hello: Hello) -> bool:
+    def is_trusted(self, name: str, hello: Hello) -> bool:
         """True if the HELLO is of a living process of this cluster, so that its list may count."""
         is_ours = hello.cluster_id == self._settings.cluster_id and hello.proto == PROTOCOL
         return is_ours and hello.inc not in self.peers[name].gone
@@ -225,7 +225,7 @@ class Roster:
         """The same HELLO as last time: the peer is alive, and ranked again."""
         peer.is_linked = peer.is_ranked = True
         peer.refused = None
-        self._note_alive(peer, now.boot_ns)
+        self._record_alive(peer, now.boot_ns)
         return True
 
     def message_arrived(self, name: str, now: Instant) -> None:
@@ -234,9 +234,9 @@ class Roster:
         if peer.hello is None and peer.old_hello is not None:
             peer.hello, peer.old_hello = peer.old_hello, None  # unranked until its next HELLO
         if peer.hello is not None:
-            self._note_alive(peer, now.boot_ns)
+            self._record_alive(peer, now.boot_ns)
 
-    def _note_alive(self, peer: PeerState, boot_ns: int) -> None:
+    def _record_alive(self, peer: PeerState, boot_ns: int) -> None:
         """Store the time of the message. The weights change only if the peer had been lost."""
         if peer.heard_ns is None or boot_ns - peer.heard_ns >= peer.reach_ns:
             self._weighed_until_ns = 0
@@ -298,7 +298,7 @@ class Roster:
         )
 
     def _may_lead(self, hello: Hello) -> bool:
-        return hello.eligible or (hello.heir and self.counts_heirs)
+        return hello.eligible or (hello.heir and self.counts_successors)
 
     def objection_to(self, name: str) -> str:
         """Why a reachable peer is no candidate, as text; "" if it is one."""

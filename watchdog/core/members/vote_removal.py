@@ -61,24 +61,24 @@ class VoteRemoval:
         objection = self._objection_to(names, now)
         if not objection:
             parts = self._parts
-            known = max(parts.ledger.term, parts.guard.last_epoch)
+            known = max(parts.store.term, parts.guardian.last_epoch)
             self._rid = rid
-            self._store(names, max(known + LEFT_OUT_STEP, parts.formation.unix_ms(now) + 1), now)
+            self._store(names, max(known + LEFT_OUT_STEP, parts.bootstrap.unix_ms(now) + 1), now)
         return objection
 
     def _objection_to(self, names: Collection[str], now: Instant) -> str:
         parts = self._parts
         voters = [s for s in parts.roster.membership.present if s.weight and not s.joining]
         others = {m.name for m in voters} - {parts.ctx.me}
-        if not parts.fitness.has_uplink:
+        if not parts.eligibility.has_uplink:
             return "this node has no network itself, so the others may be running"
         if not parts.roster.me.weight:
             return NO_VOTE
-        if parts.formation.memory is RecoveryState.ACCEPTING:
+        if parts.bootstrap.recovery is RecoveryState.ACCEPTING:
             return ACCEPTING  # nodes with the old list could not follow this one
-        if strange := set(names) - others:
+        if unknown := set(names) - others:
             known = _listed(others) or "none"
-            return f"no other node with a vote is called {_listed(strange)} (there are: {known})"
+            return f"no other node with a vote is called {_listed(unknown)} (there are: {known})"
         if leader := parts.coordinator():
             return f"{leader} leads: the cluster needs no help"
         if parts.roster.is_quorum_connected(now):
@@ -111,17 +111,17 @@ class VoteRemoval:
             return
         if hello.membership is not None:
             return  # `member_lists` takes it over
-        if not hello.left_out or hello.term <= self._parts.ledger.term or self._digest is not None:
+        if not hello.left_out or hello.term <= self._parts.store.term or self._digest is not None:
             return
         if self._digest_without(hello.left_out) != hello.digest or self._is_old_list(hello.digest):
             return
-        is_blank = self._parts.formation.memory is RecoveryState.AMNESIAC
+        is_blank = self._parts.bootstrap.recovery is RecoveryState.AMNESIAC
         if is_blank and self._parts.voter.is_sitting_out(now):
             return  # its earlier promises are unknown: no vote before the sit-out is over
         is_survivor = self._parts.ctx.me not in hello.left_out
         if is_survivor and any(self._disagrees(name, now) for name in hello.left_out):
             return
-        self._parts.out.note("left_out", nodes=_listed(hello.left_out), by=peer)
+        self._parts.out.log("left_out", nodes=_listed(hello.left_out), by=peer)
         self._store(hello.left_out, hello.term, now)
 
     def allows(self, theirs: Membership, now: Instant) -> bool:
@@ -132,7 +132,7 @@ class VoteRemoval:
 
     def _is_old_list(self, digest: bytes) -> bool:
         """True if this is the old list of a membership change that an operator has ordered."""
-        old = self._parts.ledger.old_members
+        old = self._parts.store.old_members
         return digest == members_digest(self._settings.cluster_id, old)
 
     def _disagrees(self, name: str, now: Instant) -> bool:
@@ -140,7 +140,7 @@ class VoteRemoval:
             return False
         return name not in self._agreed or self._parts.roster.peers[name].hello is not None
 
-    def look_for_rival(self, peer: str, asked: Vote | Beacon, now: Instant) -> None:
+    def check_for_rival(self, peer: str, asked: Vote | Beacon, now: Instant) -> None:
         """A node without a vote leads by the earlier list, or is about to: two may be on.
 
         This node gives way for as long as a promise to that node would last.
@@ -148,8 +148,8 @@ class VoteRemoval:
         parts = self._parts
         if peer not in parts.roster.left_out or asked.digest == parts.roster.digest:
             return
-        parts.fitness.give_way(peer, now.boot_ns + parts.voter.length_ms(asked.hard_ms) * MS)
-        if parts.lead is not None:
+        parts.eligibility.give_way(peer, now.boot_ns + parts.voter.length_ms(asked.hard_ms) * MS)
+        if parts.leadership is not None:
             text = f"{peer} leads, though it was left out: this node gives up"
             parts.out.alarm(SPLIT_BRAIN, text)
             parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
@@ -169,25 +169,25 @@ class VoteRemoval:
         parts = self._parts
         parts.candidacy.abandon(now)
         parts.resign(Reason.of(ReasonCode.LEFT_OUT), now)
-        if parts.formation.memory is RecoveryState.AMNESIAC:
+        if parts.bootstrap.recovery is RecoveryState.AMNESIAC:
             # The promises of this node are forgotten: its next process sits out for the longest.
-            parts.ledger.promise(parts.voter.longest_ms, now)
+            parts.store.promise(parts.voter.longest_ms, now)
         self._digest = self._digest_without(names)
-        parts.ledger.replace_members(self._without(names, term), term)
+        parts.store.replace_members(self._without(names, term), term)
 
     def tick(self, now: Instant) -> None:
         """End this process when the list is on disk: the next one obeys it."""
-        parts, durable = self._parts, self._parts.ledger.durable
+        parts, durable = self._parts, self._parts.store.durable
         if self._digest is None:
             return
         is_stored = durable is not None and durable.digest == self._digest
-        if self._rid is not None and (is_stored or parts.ledger.failed_at is not None):
+        if self._rid is not None and (is_stored or parts.store.failed_at is not None):
             text = "done: the election begins anew" if is_stored else "the list cannot be written"
             parts.out.put(CommandReply(self._rid, is_stored, text))
             self._rid = None
         if is_stored and self._exit_ns is None:
             self._exit_ns = now.boot_ns + ANSWER_NS
-        if self._exit_ns is not None and now.boot_ns >= self._exit_ns and parts.lead is None:
+        if self._exit_ns is not None and now.boot_ns >= self._exit_ns and parts.leadership is None:
             parts.exit(1, "the members have changed: the next process obeys the new list")
 
     def next_ns(self) -> int | None:
@@ -195,7 +195,7 @@ class VoteRemoval:
 
         The end of a tenure comes with an event.
         """
-        return None if self._parts.lead is not None else self._exit_ns
+        return None if self._parts.leadership is not None else self._exit_ns
 
 
 def _listed(names: Collection[str]) -> str:

@@ -4,11 +4,11 @@ import pytest
 
 from watchdog.core.alarms import (
     ALARMS_MAX,
-    MENDED_NS,
-    OFTEN,
-    OFTEN_NS,
-    OFTEN_WITHIN_NS,
-    UNSEEN_NS,
+    RECURRING_COUNT,
+    RECURRING_NS,
+    RECURRING_WINDOW_NS,
+    REPAIRED_NS,
+    SELF_CLEARING_NS,
     Alarms,
 )
 from watchdog.timing.instant import SECOND
@@ -26,10 +26,10 @@ def stands_ns(alarms: Alarms, name: str) -> int:
 @pytest.mark.parametrize(
     ("name", "is_warned", "ns"),
     [
-        ("VIP_WAS_GONE", True, MENDED_NS),
-        ("DE_ESCALATION_FAILED", True, UNSEEN_NS),
-        ("WHAT_A_LATER_GUARDIAN_SAYS", True, UNSEEN_NS),
-        ("SPLIT_BRAIN", False, UNSEEN_NS),
+        ("VIP_WAS_GONE", True, REPAIRED_NS),
+        ("DE_ESCALATION_FAILED", True, SELF_CLEARING_NS),
+        ("WHAT_A_LATER_GUARDIAN_SAYS", True, SELF_CLEARING_NS),
+        ("SPLIT_BRAIN", False, SELF_CLEARING_NS),
     ],
 )
 def test_an_alarm_without_a_visible_end_of_its_cause_ends_by_time(
@@ -48,32 +48,34 @@ def test_an_alarm_with_a_visible_end_of_its_cause_waits_for_it(name: str, is_war
     (alarms.warned if is_warned else alarms.raised)(name, "text")
     alarms.now_ns += 3600 * SECOND
     assert alarms.over() == []
-    alarms.mended(name)
+    alarms.repaired(name)
     assert alarms.over() == [name]
     alarms.drop(name)
-    alarms.mended(name)
+    alarms.repaired(name)
     assert (alarms.standing, alarms.over()) == ({}, [])
 
 
 def test_an_alarm_that_keeps_coming_back_does_not_end_in_between() -> None:
     """For example a program that removes the VIP every half minute."""
     alarms = Alarms()
-    for _ in range(OFTEN):
+    for _ in range(RECURRING_COUNT):
         alarms.warned("VIP_WAS_GONE", "again")
-        alarms.now_ns += OFTEN_WITHIN_NS // OFTEN
-    assert stands_ns(alarms, "VIP_WAS_GONE") == OFTEN_NS - OFTEN_WITHIN_NS // OFTEN
-    alarms.now_ns += OFTEN_WITHIN_NS
+        alarms.now_ns += RECURRING_WINDOW_NS // RECURRING_COUNT
+    assert (
+        stands_ns(alarms, "VIP_WAS_GONE") == RECURRING_NS - RECURRING_WINDOW_NS // RECURRING_COUNT
+    )
+    alarms.now_ns += RECURRING_WINDOW_NS
     alarms.warned("VIP_WAS_GONE", "once more, much later")
-    assert stands_ns(alarms, "VIP_WAS_GONE") == MENDED_NS
+    assert stands_ns(alarms, "VIP_WAS_GONE") == REPAIRED_NS
 
 
 def test_alarms_about_several_vips_at_once_count_as_one() -> None:
     """A restart of the network removes the VIPs one by one. It is over when they are back."""
     alarms = Alarms()
-    for _ in range(2 * OFTEN):
+    for _ in range(2 * RECURRING_COUNT):
         alarms.warned("VIP_WAS_GONE", "one of them")
         alarms.now_ns += SECOND // 10
-    assert stands_ns(alarms, "VIP_WAS_GONE") <= MENDED_NS
+    assert stands_ns(alarms, "VIP_WAS_GONE") <= REPAIRED_NS
 
 
 def test_an_alarm_every_second_counts_as_frequent() -> None:
@@ -82,17 +84,17 @@ def test_an_alarm_every_second_counts_as_frequent() -> None:
     for _ in range(20):
         alarms.warned("VIP_WAS_GONE", "again")
         alarms.now_ns += SECOND
-    assert stands_ns(alarms, "VIP_WAS_GONE") == OFTEN_NS - SECOND
+    assert stands_ns(alarms, "VIP_WAS_GONE") == RECURRING_NS - SECOND
 
 
 def test_a_frequent_alarm_ends_a_minute_after_the_last_time() -> None:
     """For example a machine that claims the VIP twice a minute, and never answers a probe."""
     alarms = Alarms()
-    for _ in range(OFTEN):
+    for _ in range(RECURRING_COUNT):
         alarms.now_ns += 30 * SECOND
         alarms.warned("VIP_CLAIMED", "02:00")
-        alarms.mended("VIP_CLAIMED")
-    assert stands_ns(alarms, "VIP_CLAIMED") == OFTEN_NS
+        alarms.repaired("VIP_CLAIMED")
+    assert stands_ns(alarms, "VIP_CLAIMED") == RECURRING_NS
 
 
 def test_the_history_has_the_ended_alarms_newest_first() -> None:

@@ -32,17 +32,17 @@ def test_a_leader_that_was_never_on_releases_at_once() -> None:
     rig.mute.add(packets.ProbeVip)
     rig.advance(1260)
     for _ in range(100):
-        if rig.parts.lead is not None:
+        if rig.parts.leadership is not None:
             break
         rig.advance(1)
-    assert rig.parts.lead is not None
-    rig.parts.guard.is_off = True
-    rig.parts.guard.is_on = False
+    assert rig.parts.leadership is not None
+    rig.parts.guardian.is_off = True
+    rig.parts.guardian.is_on = False
     rig.parts.resign(Reason.of(ReasonCode.STOP), rig.now)
     effects = rig.parts.out.drain()
     assert len(sent(effects, Release)) == 2
     assert not [e for e in effects if isinstance(e, packets.Deescalate)]
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 @pytest.mark.parametrize("move", ["win", "end_tenure"])

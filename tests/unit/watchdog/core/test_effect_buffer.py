@@ -55,7 +55,7 @@ def test_draining_empties() -> None:
     """An effect is performed once."""
     out = EffectBuffer()
     assert out.drain() == ()
-    out.note("x", term=1)
+    out.log("x", term=1)
     assert out.drain() == (LogEvent("x", (("term", "1"),)),)
     assert out.drain() == ()
 

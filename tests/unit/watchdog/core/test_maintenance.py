@@ -17,11 +17,11 @@ from watchdog.core.maintenance import (
     SWITCHOVER,
     WORK_MAX,
     Maintenance,
+    attribution,
     has_ended,
     has_entries,
     lasting,
     split_for_0_2,
-    told_by,
 )
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.timing.instant import MS
@@ -39,10 +39,10 @@ def order(
 
 def knowing(*orders: MaintenanceEntry) -> Maintenance:
     """What node a has learnt at START."""
-    planned = Maintenance("a")
+    maintenance = Maintenance("a")
     for work in orders:
-        planned.learn(work, START)
-    return planned
+        maintenance.learn(work, START)
+    return maintenance
 
 
 def test_a_drain_concerns_its_node_and_a_pause_all() -> None:
@@ -57,10 +57,10 @@ def test_a_drain_concerns_its_node_and_a_pause_all() -> None:
 
 def test_an_order_about_a_removed_member_is_forgotten() -> None:
     """No command could end it, because they accept only names of members."""
-    planned = Maintenance("a", ["a", "b"])
+    maintenance = Maintenance("a", ["a", "b"])
     for work in (order(node="c"), order(SWITCHOVER, "c"), order(PAUSE, None), order(node="b")):
-        planned.learn(work, START)
-    assert [(work.kind, work.node) for work in planned.valid(START)] == [
+        maintenance.learn(work, START)
+    assert [(work.kind, work.node) for work in maintenance.valid(START)] == [
         (PAUSE, None),
         (DRAIN, "b"),
     ]
@@ -68,26 +68,26 @@ def test_an_order_about_a_removed_member_is_forgotten() -> None:
 
 def test_an_order_ends_by_itself() -> None:
     """The change says that its time was over."""
-    planned = knowing(order())
-    planned.take_changes()
-    planned.expire(after(MINUTE_MS - 1))
-    assert planned.drain is not None
-    planned.expire(after(MINUTE_MS))
-    assert planned.drain is None
-    (change,) = planned.take_changes()
+    maintenance = knowing(order())
+    maintenance.take_changes()
+    maintenance.expire(after(MINUTE_MS - 1))
+    assert maintenance.drain is not None
+    maintenance.expire(after(MINUTE_MS))
+    assert maintenance.drain is None
+    (change,) = maintenance.take_changes()
     assert change.is_due
     assert change.before is not None
-    assert planned.take_changes() == []
+    assert maintenance.take_changes() == []
 
 
 def test_an_order_without_an_end_stays() -> None:
     """Only an operator ends it."""
-    planned = knowing(order(for_ms=FOREVER_MS))
-    planned.expire(after(3_000_000_000))
-    assert planned.drain is not None
-    planned.learn(order(stamp=6, for_ms=0), after(3_000_000_000))
-    assert planned.drain is None
-    assert [change.is_due for change in planned.take_changes()] == [False, False]
+    maintenance = knowing(order(for_ms=FOREVER_MS))
+    maintenance.expire(after(3_000_000_000))
+    assert maintenance.drain is not None
+    maintenance.learn(order(stamp=6, for_ms=0), after(3_000_000_000))
+    assert maintenance.drain is None
+    assert [change.is_due for change in maintenance.take_changes()] == [False, False]
 
 
 def test_all_nodes_agree_whatever_the_order_of_arrival() -> None:
@@ -108,68 +108,68 @@ def test_all_nodes_agree_whatever_the_order_of_arrival() -> None:
 
 def test_an_ended_order_never_comes_back() -> None:
     """A node that was off has it on its disk, perhaps with a clock that was set back."""
-    planned = knowing(order())
-    planned.expire(after(MINUTE_MS))
-    planned.learn(order(age_ms=0), after(2 * MINUTE_MS))
-    assert planned.drain is None
+    maintenance = knowing(order())
+    maintenance.expire(after(MINUTE_MS))
+    maintenance.learn(order(age_ms=0), after(2 * MINUTE_MS))
+    assert maintenance.drain is None
     back = knowing(order())
-    for work in planned.told:
+    for work in maintenance.announced:
         back.learn(work, START)
     assert back.drain is None
 
 
 def test_the_age_counts_and_not_the_clock_of_the_sender() -> None:
     """The oldest age that is known is right: messages take time."""
-    planned = Maintenance("a")
-    planned.learn(order(age_ms=20_000), START)
-    planned.learn(order(age_ms=50_000), START)
-    planned.learn(order(age_ms=10_000), START)
-    planned.expire(after(9_999))
-    assert planned.drain is not None
-    planned.expire(after(10_000))
-    assert planned.drain is None
+    maintenance = Maintenance("a")
+    maintenance.learn(order(age_ms=20_000), START)
+    maintenance.learn(order(age_ms=50_000), START)
+    maintenance.learn(order(age_ms=10_000), START)
+    maintenance.expire(after(9_999))
+    assert maintenance.drain is not None
+    maintenance.expire(after(10_000))
+    assert maintenance.drain is None
 
 
 def test_an_order_that_is_over_on_arrival_changes_nothing() -> None:
     """It was read from a disk after a long time."""
-    planned = knowing(order(age_ms=MINUTE_MS))
-    assert planned.drain is None
-    assert planned.take_changes() == []
-    assert all(has_ended(work) for work in planned.told)
+    maintenance = knowing(order(age_ms=MINUTE_MS))
+    assert maintenance.drain is None
+    assert maintenance.take_changes() == []
+    assert all(has_ended(work) for work in maintenance.announced)
 
 
 def test_a_wrong_clock_at_the_boot_ends_no_order() -> None:
     """After a boot only the wall clock can tell the age of a stored order."""
-    planned = Maintenance("a")
-    planned.learn(order(age_ms=3 * MINUTE_MS), START, is_from_disk=True)
-    assert planned.drain is not None
-    assert planned.told == ()
-    assert len(planned.stored) == 1
-    planned.learn(order(age_ms=1000), after(1))
-    planned.expire(after(CONFIRMED_NS / MS))
-    assert planned.drain is not None
-    assert [work.age_ms for work in planned.told] == [1000]
+    maintenance = Maintenance("a")
+    maintenance.learn(order(age_ms=3 * MINUTE_MS), START, is_from_disk=True)
+    assert maintenance.drain is not None
+    assert maintenance.announced == ()
+    assert len(maintenance.stored) == 1
+    maintenance.learn(order(age_ms=1000), after(1))
+    maintenance.expire(after(CONFIRMED_NS / MS))
+    assert maintenance.drain is not None
+    assert [work.age_ms for work in maintenance.announced] == [1000]
 
 
 def test_without_a_peer_that_knows_it_a_stored_order_ends_by_the_clock() -> None:
     """All nodes were off, and the time of the order has passed."""
-    planned = Maintenance("a")
-    planned.learn(order(age_ms=3 * MINUTE_MS), START, is_from_disk=True)
-    planned.expire(after(CONFIRMED_NS / MS))
-    assert planned.drain is None
-    assert all(has_ended(work) for work in planned.told)
-    assert planned.take_changes()[1:] == [], "a switchover that was missed does not follow now"
+    maintenance = Maintenance("a")
+    maintenance.learn(order(age_ms=3 * MINUTE_MS), START, is_from_disk=True)
+    maintenance.expire(after(CONFIRMED_NS / MS))
+    assert maintenance.drain is None
+    assert all(has_ended(work) for work in maintenance.announced)
+    assert maintenance.take_changes()[1:] == [], "a switchover that was missed does not follow now"
 
 
 def test_the_ages_are_brought_up_to_date_once_a_minute() -> None:
     """So that a restart does not begin anew, and HELLO changes rarely."""
-    planned = knowing(order(for_ms=10 * MINUTE_MS))
-    told = planned.told
-    planned.expire(after(REFRESH_NS / MS - 1))
-    assert planned.told is told
-    assert planned.next_ns() == START.boot_ns + REFRESH_NS
-    planned.expire(after(REFRESH_NS / MS))
-    assert [work.age_ms for work in planned.told] == [MINUTE_MS]
+    maintenance = knowing(order(for_ms=10 * MINUTE_MS))
+    told = maintenance.announced
+    maintenance.expire(after(REFRESH_NS / MS - 1))
+    assert maintenance.announced is told
+    assert maintenance.next_ns() == START.boot_ns + REFRESH_NS
+    maintenance.expire(after(REFRESH_NS / MS))
+    assert [work.age_ms for work in maintenance.announced] == [MINUTE_MS]
 
 
 def test_without_valid_orders_there_is_nothing_to_wait_for() -> None:
@@ -180,9 +180,9 @@ def test_without_valid_orders_there_is_nothing_to_wait_for() -> None:
 
 def test_what_another_version_could_send_is_ignored() -> None:
     """An unknown kind, and a stamp from which no node could count on."""
-    planned = knowing(order("holiday"), order(stamp=STAMP_MAX + 1))
-    assert planned.told == ()
-    assert planned.next_stamp(9) == 9
+    maintenance = knowing(order("holiday"), order(stamp=STAMP_MAX + 1))
+    assert maintenance.announced == ()
+    assert maintenance.next_stamp(9) == 9
 
 
 def test_a_new_order_is_newer_than_all_that_are_known() -> None:
@@ -192,13 +192,13 @@ def test_a_new_order_is_newer_than_all_that_are_known() -> None:
 
 
 def test_only_tombstones_of_former_members_are_evicted():
-    planned = Maintenance("a", ["a", "b"])
-    planned.learn(order(), START)
-    planned.learn(order(node="b", for_ms=0), START)
+    maintenance = Maintenance("a", ["a", "b"])
+    maintenance.learn(order(), START)
+    maintenance.learn(order(node="b", for_ms=0), START)
     for number in range(100):
-        planned.learn(order(node=f"x{number}", stamp=100 + number, for_ms=0), START)
-    assert len(planned.told) == CAPACITY[DRAIN]
-    assert [work.node for work in planned.told[:3]] == ["a", "b", "x99"]
+        maintenance.learn(order(node=f"x{number}", stamp=100 + number, for_ms=0), START)
+    assert len(maintenance.announced) == CAPACITY[DRAIN]
+    assert [work.node for work in maintenance.announced[:3]] == ["a", "b", "x99"]
 
 
 def test_whether_a_peer_has_an_entry():
@@ -226,60 +226,64 @@ def test_durations_are_written_for_people(for_ms: int, text: str) -> None:
 
 def test_who_and_why() -> None:
     """The reason may be missing."""
-    assert told_by(order()) == "by root: new disk"
-    assert told_by(order(reason="")) == "by root"
+    assert attribution(order()) == "by root: new disk"
+    assert attribution(order(reason="")) == "by root"
 
 
 NODES = [f"n{number}" for number in range(31)]
 
 
 def test_a_cancelled_drain_stays_cancelled_in_the_largest_cluster():
-    planned = Maintenance("n0", NODES)
+    maintenance = Maintenance("n0", NODES)
     for stamp, node in enumerate(NODES, 10):
-        planned.learn(order(node=node, stamp=stamp, for_ms=0), START)
+        maintenance.learn(order(node=node, stamp=stamp, for_ms=0), START)
     for node in NODES:
-        planned.learn(order(node=node), START)
-    assert planned.valid(START) == []
+        maintenance.learn(order(node=node), START)
+    assert maintenance.valid(START) == []
 
 
 @pytest.mark.parametrize("is_drained_again", [False, True])
 def test_a_cancelled_drain_stays_cancelled_when_its_node_is_removed_and_added(is_drained_again):
-    planned = Maintenance("a", ["a", "b", "c"])
-    planned.learn(order(node="c", stamp=6, for_ms=0), START)
+    maintenance = Maintenance("a", ["a", "b", "c"])
+    maintenance.learn(order(node="c", stamp=6, for_ms=0), START)
     if is_drained_again:
-        planned.learn(order(node="c", stamp=7), START)
-    planned.members_changed(["a", "b"], START)
-    planned.members_changed(["a", "b", "c"], START)
-    planned.learn(order(node="c", stamp=5), START)
-    assert planned.valid(START) == []
+        maintenance.learn(order(node="c", stamp=7), START)
+    maintenance.members_changed(["a", "b"], START)
+    maintenance.members_changed(["a", "b", "c"], START)
+    maintenance.learn(order(node="c", stamp=5), START)
+    assert maintenance.valid(START) == []
 
 
 def test_a_lagging_member_list_does_not_cancel_a_drain_on_other_nodes():
     lagging, current = knowing(order(node="c")), knowing(order(node="c"))
     lagging.members_changed(["a", "b"], START)
     assert lagging.valid(START) == []
-    for work in lagging.told:
+    for work in lagging.announced:
         current.learn(work, START)
     assert current.find(DRAIN, "c")
 
 
 def test_a_peer_of_0_2_is_sent_the_tombstone_of_a_drain_that_it_still_has():
     tombstones = [order(node=node, stamp=stamp, for_ms=0) for stamp, node in enumerate(NODES, 10)]
-    planned = knowing(*tombstones)
-    assert tombstones[0] not in split_for_0_2(planned.told)[0]
-    planned.learn(order(node="n0"), after(1))
-    readable, _ = split_for_0_2(planned.told)
+    maintenance = knowing(*tombstones)
+    assert tombstones[0] not in split_for_0_2(maintenance.announced)[0]
+    maintenance.learn(order(node="n0"), after(1))
+    readable, _ = split_for_0_2(maintenance.announced)
     assert tombstones[0] in readable
     assert len(readable) == WORK_MAX
 
 
 def test_a_stored_service_stop_is_sent_immediately_and_is_not_maintenance():
     stop = order(STOP, "app", author="", for_ms=FOREVER_MS)
-    planned = Maintenance("a", ["a", "b"])
-    planned.learn(stop, START, is_from_disk=True)
-    planned.members_changed(["a"], after(5))
-    assert planned.told == planned.services == (stop,)
-    assert (planned.valid(START), planned.take_changes(), planned.next_ns()) == ([], [], None)
+    maintenance = Maintenance("a", ["a", "b"])
+    maintenance.learn(stop, START, is_from_disk=True)
+    maintenance.members_changed(["a"], after(5))
+    assert maintenance.announced == maintenance.services == (stop,)
+    assert (maintenance.valid(START), maintenance.take_changes(), maintenance.next_ns()) == (
+        [],
+        [],
+        None,
+    )
 
 
 def test_a_service_stop_wins_over_a_start_with_the_same_stamp_as_in_0_2():
@@ -289,7 +293,7 @@ def test_a_service_stop_wins_over_a_start_with_the_same_stamp_as_in_0_2():
 
 
 def test_the_second_file_does_not_confirm_the_age_in_the_first():
-    planned = Maintenance("a")
+    maintenance = Maintenance("a")
     for _ in range(2):
-        planned.learn(order(), START, is_from_disk=True)
-    assert planned.told == ()
+        maintenance.learn(order(), START, is_from_disk=True)
+    assert maintenance.announced == ()

@@ -29,7 +29,7 @@ def test_priorities_count_by_name_and_add_no_member() -> None:
     rig = leader()
     reload(rig, priorities=(("a", 4), ("c", 9), ("d", 7)))
     peers = {name: peer.member.priority for name, peer in rig.parts.roster.peers.items()}
-    assert (rig.parts.fitness.priority, peers) == (4, {"b": 0, "c": 9})
+    assert (rig.parts.eligibility.priority, peers) == (4, {"b": 0, "c": 9})
     assert phase(rig) == "escalated"
 
 

@@ -138,28 +138,28 @@ def test_a_member_that_stopped_is_shown_as_stopped() -> None:
 
 
 def test_a_glance_is_the_status_in_short() -> None:
-    """Subscribers get the whole status whenever the glance has changed."""
+    """Subscribers get the whole status whenever the summary has changed."""
     rig = leader()
     (escalate,) = (effect for effect in rig.log if isinstance(effect, Escalate))
     rig.step(packets.HookEnded(escalate.n, ok=True, detail=""))
-    glance, status = rig.node.glance(), rig.node.status()
-    assert (glance.state, glance.coordinator) == (status["state"], status["coordinator"])
-    assert (glance.has_quorum, glance.is_on) == (True, True)
-    assert glance.armed_epoch == status["armed_epoch"] == status["epoch"] == 8
-    assert glance.states == ("STANDBY", "STANDBY")
+    summary, status = rig.node.summary(), rig.node.status()
+    assert (summary.state, summary.coordinator) == (status["state"], status["coordinator"])
+    assert (summary.has_quorum, summary.is_on) == (True, True)
+    assert summary.armed_epoch == status["armed_epoch"] == status["epoch"] == 8
+    assert summary.states == ("STANDBY", "STANDBY")
     rig.cut.add("b")
     rig.advance(1000)
-    assert rig.node.glance() == glance._replace(states=(None, "STANDBY"))
+    assert rig.node.summary() == summary._replace(states=(None, "STANDBY"))
 
 
 def test_a_glance_shows_a_candidate() -> None:
     """Clients of pgpool know a state for it."""
     rig = standby()
-    assert not rig.node.glance().is_candidate
+    assert not rig.node.summary().is_candidate
     rig.unanswered.add(Vote)
     rig.parts.stand(rig.now)
-    assert rig.node.glance().is_candidate
-    assert rig.node.glance().armed_epoch == 0
+    assert rig.node.summary().is_candidate
+    assert rig.node.summary().armed_epoch == 0
 
 
 def test_a_status_is_of_the_instant_of_the_question() -> None:

@@ -43,9 +43,9 @@ def blank(names: str = "abc") -> NodeComponents:
     """An amnesiac node after its sit-out. It has just asked its peers."""
     given = settings(names=names, members=members(names))
     parts = parts_of(amnesiac=True, given=given)
-    parts.guard.welcomed(Welcome(0, off_clean=True))
+    parts.guardian.welcomed(Welcome(0, off_clean=True))
     hear_all(parts, after(OVER_MS))
-    parts.formation.tick(after(OVER_MS))
+    parts.bootstrap.tick(after(OVER_MS))
     return parts
 
 
@@ -53,7 +53,7 @@ def outlived(names: str = "abc") -> NodeComponents:
     """The same so late that all forgotten promises are over, whatever the timing of the others."""
     parts = blank(names)
     for ms in (LENT_MAX_MS, LENT_MAX_MS + BEACON_MS):
-        parts.formation.tick(after(ms))
+        parts.bootstrap.tick(after(ms))
     return parts
 
 
@@ -61,7 +61,7 @@ def intact() -> NodeComponents:
     """A node that has loaded its state and is still sitting out."""
     parts = parts_of()
     hear_all(parts, after(0))
-    parts.formation.tick(after(0))
+    parts.bootstrap.tick(after(0))
     return parts
 
 
@@ -71,21 +71,21 @@ def accepting() -> NodeComponents:
     parts = parts_of(loaded=record(), given=given)
     save_all(parts, after(0))
     hear_all(parts, after(OVER_MS))
-    parts.formation.tick(after(OVER_MS))
+    parts.bootstrap.tick(after(OVER_MS))
     return parts
 
 
 def told(parts: NodeComponents, node: str, ms: float = LATE_MS, **changes: Any) -> RecoveryState:
     """A member answers the newest question. Returns the memory of the node after that."""
-    answer = state_reply(parts.formation._rid, node, inc=inc_of(node), **changes)
-    parts.formation.answered(node, answer, after(ms))
-    return parts.formation.memory
+    answer = state_reply(parts.bootstrap._rid, node, inc=inc_of(node), **changes)
+    parts.bootstrap.answered(node, answer, after(ms))
+    return parts.bootstrap.recovery
 
 
 def answer_of(parts: NodeComponents, seq: int = 0, ms: float = OVER_MS) -> StateReply:
     """The answer of this node to a question of b."""
     parts.out.drain()
-    parts.formation.answer("b", StateRequest(4, seq), after(ms))
+    parts.bootstrap.answer("b", StateRequest(4, seq), after(ms))
     ((peer, reply),) = sent(parts.out.drain(), StateReply)
     assert (peer, reply.rid) == ("b", 4)
     return reply
@@ -98,10 +98,10 @@ def test_an_amnesiac_asks_after_its_sit_out_and_not_before() -> None:
     """Only then are the promises that it has forgotten over."""
     parts = parts_of(amnesiac=True)
     assert parts.voter.is_amnesiac
-    assert parts.formation.next_ns(after(0)) is None
-    parts.formation.tick(after(PROMISE_MS - 1))
+    assert parts.bootstrap.next_ns(after(0)) is None
+    parts.bootstrap.tick(after(PROMISE_MS - 1))
     assert parts.out.drain() == ()
-    parts.formation.tick(after(PROMISE_MS))
+    parts.bootstrap.tick(after(PROMISE_MS))
     asked = sent(parts.out.drain(), StateRequest)
     assert [peer for peer, _ in asked] == ["b", "c"]
     assert {request.seq for _, request in asked} == {0}
@@ -111,10 +111,10 @@ def test_an_amnesiac_repeats_its_question_each_interval_with_the_same_rid() -> N
     """An answer may get lost."""
     parts = blank()
     first = sent(parts.out.drain(), StateRequest)[0][1].rid
-    parts.formation.tick(after(OVER_MS + BEACON_MS - 1))
+    parts.bootstrap.tick(after(OVER_MS + BEACON_MS - 1))
     assert sent(parts.out.drain(), StateRequest) == []
-    assert parts.formation.next_ns(after(OVER_MS)) == after(OVER_MS + BEACON_MS).boot_ns
-    parts.formation.tick(after(OVER_MS + BEACON_MS))
+    assert parts.bootstrap.next_ns(after(OVER_MS)) == after(OVER_MS + BEACON_MS).boot_ns
+    parts.bootstrap.tick(after(OVER_MS + BEACON_MS))
     assert {request.rid for _, request in sent(parts.out.drain(), StateRequest)} == {first}
 
 
@@ -123,15 +123,15 @@ def test_an_answer_to_another_question_does_not_count() -> None:
     parts = blank()
     for rid in (0, 2):
         for node in "bc":
-            parts.formation.answered(node, state_reply(rid, node), after(OVER_MS))
-    assert parts.formation.memory is RecoveryState.AMNESIAC
+            parts.bootstrap.answered(node, state_reply(rid, node), after(OVER_MS))
+    assert parts.bootstrap.recovery is RecoveryState.AMNESIAC
 
 
 def test_a_node_that_was_never_asked_ignores_answers() -> None:
     """There was no question."""
     parts = parts_of(amnesiac=True)
-    parts.formation.answered("b", state_reply(0), after(0))
-    assert parts.formation.waiting_for() == ["b", "c"]
+    parts.bootstrap.answered("b", state_reply(0), after(0))
+    assert parts.bootstrap.waiting_for() == ["b", "c"]
 
 
 # --- recovering
@@ -142,10 +142,10 @@ def test_rule_i_takes_the_highest_term_of_the_answers() -> None:
     heavy = settings(members=members("abc", b={"weight": 3}))
     parts = parts_of(amnesiac=True, given=heavy)
     hear_all(parts, after(OVER_MS))
-    parts.formation.tick(after(OVER_MS))
+    parts.bootstrap.tick(after(OVER_MS))
     assert told(parts, "c", term=30, amnesiac=True) is RecoveryState.AMNESIAC
     assert told(parts, "b", term=9) is RecoveryState.INTACT
-    assert parts.ledger.term == 30
+    assert parts.store.term == 30
 
 
 def test_rule_ii_needs_a_quorum_of_answers_and_one_that_remembers() -> None:
@@ -153,7 +153,7 @@ def test_rule_ii_needs_a_quorum_of_answers_and_one_that_remembers() -> None:
     parts = outlived("abcde")
     assert told(parts, "b", ALONE_MS, term=9) is RecoveryState.AMNESIAC
     assert told(parts, "c", ALONE_MS, term=11, amnesiac=True) is RecoveryState.INTACT
-    assert parts.ledger.term == WALL_MS + round(ALONE_MS)
+    assert parts.store.term == WALL_MS + round(ALONE_MS)
 
 
 def test_a_silent_member_delays_recovery_until_no_promise_to_it_can_stand() -> None:
@@ -162,7 +162,7 @@ def test_a_silent_member_delays_recovery_until_no_promise_to_it_can_stand() -> N
     assert told(parts, "b", LENT_MAX_MS - 1, term=9) is RecoveryState.AMNESIAC
     assert told(parts, "b", LENT_MAX_MS, term=9) is RecoveryState.AMNESIAC
     parts.out.drain()
-    parts.formation.tick(after(LENT_MAX_MS + 1))
+    parts.bootstrap.tick(after(LENT_MAX_MS + 1))
     asked = sent(parts.out.drain(), StateRequest)
     assert {request.rid for _, request in asked} == {2}, "what was said before does not count"
     assert told(parts, "b", ALONE_MS, term=9) is RecoveryState.INTACT
@@ -173,7 +173,7 @@ def test_a_silent_witness_does_not_delay_recovery() -> None:
     given = settings(members=members("abc", c={"witness": True}))
     parts = parts_of(amnesiac=True, given=given)
     hear_all(parts, after(OVER_MS))
-    parts.formation.tick(after(OVER_MS))
+    parts.bootstrap.tick(after(OVER_MS))
     assert told(parts, "b", term=9) is RecoveryState.INTACT
 
 
@@ -182,16 +182,16 @@ def test_rule_ii_leaves_rule_i_an_interval_to_keep_the_term() -> None:
     parts = blank()
     assert told(parts, "b", ms=LATE_MS - 1, term=9) is RecoveryState.AMNESIAC
     assert told(parts, "c", ms=LATE_MS - 1, term=11) is RecoveryState.INTACT
-    assert parts.ledger.term == 11
+    assert parts.store.term == 11
 
 
 def test_rule_ii_needs_every_voter_if_none_has_intact_state() -> None:
     """Blank nodes with an edited file must not form a cluster beside the old members."""
     parts = blank()
     assert told(parts, "b", amnesiac=True, term=0) is RecoveryState.AMNESIAC
-    assert parts.formation.waiting_for() == ["c"]
+    assert parts.bootstrap.waiting_for() == ["c"]
     assert told(parts, "c", amnesiac=True, term=0) is RecoveryState.INTACT
-    assert parts.formation.waiting_for() == []
+    assert parts.bootstrap.waiting_for() == []
 
 
 def test_rule_ii_takes_a_term_that_no_epoch_has_reached() -> None:
@@ -199,43 +199,43 @@ def test_rule_ii_takes_a_term_that_no_epoch_has_reached() -> None:
     parts = blank()
     told(parts, "b", amnesiac=True, term=0)
     told(parts, "c", amnesiac=True, term=0)
-    assert parts.ledger.term == WALL_MS + round(LATE_MS)
+    assert parts.store.term == WALL_MS + round(LATE_MS)
     parts = blank()
     told(parts, "b", amnesiac=True, term=2 * WALL_MS)
     told(parts, "c", amnesiac=True, term=0)
-    assert parts.ledger.term == 2 * WALL_MS
+    assert parts.store.term == 2 * WALL_MS
 
 
 def test_rule_ii_takes_the_latest_clock_of_all_who_answer() -> None:
     """The clock of a new machine may say 1970. Node c knows the term, but is silent."""
     parts = outlived()
-    parts.formation._wall_ms = 0
+    parts.bootstrap._wall_ms = 0
     assert (
         told(parts, "b", ALONE_MS, term=WALL_MS - 5000, wall_ms=WALL_MS + 7) is RecoveryState.INTACT
     )
-    assert parts.ledger.term == WALL_MS + 7
+    assert parts.store.term == WALL_MS + 7
 
 
 def test_the_term_is_never_below_the_guardians_last_epoch() -> None:
     """The guardian has its own file, which may still be there."""
     parts = blank()
-    parts.guard.welcomed(Welcome(3 * WALL_MS, off_clean=True))
+    parts.guardian.welcomed(Welcome(3 * WALL_MS, off_clean=True))
     told(parts, "b", term=9)
     told(parts, "c", term=9)
-    assert parts.ledger.term == 3 * WALL_MS
+    assert parts.store.term == 3 * WALL_MS
 
 
 def test_form_recovers_without_the_missing_members() -> None:
     """But not without a quorum."""
     parts = outlived()
-    assert parts.formation.force()
-    assert parts.formation.memory is RecoveryState.AMNESIAC
+    assert parts.bootstrap.force()
+    assert parts.bootstrap.recovery is RecoveryState.AMNESIAC
     assert told(parts, "b", ALONE_MS, amnesiac=True, term=0) is RecoveryState.INTACT
 
 
 def test_form_does_nothing_for_a_node_that_remembers() -> None:
     """It has its state, so there is nothing to form."""
-    assert not intact().formation.force()
+    assert not intact().bootstrap.force()
 
 
 def test_a_recovered_node_has_no_vote_in_its_term_and_writes_first() -> None:
@@ -243,13 +243,13 @@ def test_a_recovered_node_has_no_vote_in_its_term_and_writes_first() -> None:
     parts = blank()
     told(parts, "b", term=9)
     told(parts, "c", term=9)
-    assert parts.ledger.voted_for == BLOCKED
+    assert parts.store.voted_for == BLOCKED
     assert not parts.voter.is_amnesiac
-    assert parts.ledger.max_promise_ms == TIMING.promise_ms
-    assert not parts.formation.is_over
+    assert parts.store.max_promise_ms == TIMING.promise_ms
+    assert not parts.bootstrap.is_over
     save_all(parts, after(OVER_MS))
-    assert parts.formation.is_over
-    assert parts.ledger.holds_vote(parts.ledger.term, BLOCKED)
+    assert parts.bootstrap.is_over
+    assert parts.store.holds_vote(parts.store.term, BLOCKED)
 
 
 def test_an_answer_that_remembers_longer_promises_prolongs_the_sit_out() -> None:
@@ -259,13 +259,13 @@ def test_an_answer_that_remembers_longer_promises_prolongs_the_sit_out() -> None
     assert told(parts, "c", ms=OVER_MS + 1) is RecoveryState.AMNESIAC
     assert parts.voter.is_sitting_out(after(4999))
     parts.out.drain()
-    parts.formation.tick(after(4999))
+    parts.bootstrap.tick(after(4999))
     assert parts.out.drain() == ()
-    parts.formation.tick(after(5000))
+    parts.bootstrap.tick(after(5000))
     assert {request.rid for _, request in sent(parts.out.drain(), StateRequest)} == {2}
     told(parts, "b", ms=5000 + BEACON_MS, max_promise_ms=5000)
     assert told(parts, "c", ms=5000 + BEACON_MS, max_promise_ms=5000) is RecoveryState.INTACT
-    assert parts.ledger.max_promise_ms == 5000
+    assert parts.store.max_promise_ms == 5000
 
 
 def test_answers_during_a_new_sit_out_do_not_count() -> None:
@@ -282,7 +282,7 @@ def test_a_member_with_another_list_is_waited_for() -> None:
     told(parts, "c", digest=OTHER_DIGEST)
     assert told(parts, "b", term=9) is RecoveryState.AMNESIAC
     assert OTHER_LIST in parts.out.alarms
-    assert parts.formation.waiting_for() == ["c"]
+    assert parts.bootstrap.waiting_for() == ["c"]
     assert told(parts, "c", term=9) is RecoveryState.INTACT
     assert OTHER_LIST not in parts.out.alarms
 
@@ -310,14 +310,14 @@ def test_intact_state_asks_too_during_its_sit_out_and_writes_before_it_is_over()
     parts = intact()
     asked = sent(parts.out.drain(), StateRequest)
     assert {request.seq for _, request in asked} == {5}
-    assert parts.formation.next_ns(after(0)) == after(BEACON_MS).boot_ns
-    parts.formation.tick(after(OVER_MS))
-    assert parts.formation.next_ns(after(OVER_MS)) is None
-    assert not parts.formation.is_over
+    assert parts.bootstrap.next_ns(after(0)) == after(BEACON_MS).boot_ns
+    parts.bootstrap.tick(after(OVER_MS))
+    assert parts.bootstrap.next_ns(after(OVER_MS)) is None
+    assert not parts.bootstrap.is_over
     save_all(parts, after(OVER_MS))
-    assert parts.formation.is_over
-    parts.formation.tick(after(OVER_MS + 1))
-    assert parts.ledger.next_save(after(OVER_MS + 1)) is None
+    assert parts.bootstrap.is_over
+    parts.bootstrap.tick(after(OVER_MS + 1))
+    assert parts.store.next_save(after(OVER_MS + 1)) is None
 
 
 def test_state_stays_intact_if_no_peer_remembers_a_newer_one() -> None:
@@ -334,10 +334,10 @@ def test_a_copy_put_back_is_amnesia_while_the_node_sits_out() -> None:
     assert parts.voter.is_amnesiac
     assert ROLLED_BACK in parts.out.alarms
     hear_all(parts, after(OVER_MS))
-    parts.formation.tick(after(OVER_MS))
+    parts.bootstrap.tick(after(OVER_MS))
     told(parts, "b", remembered_seq=6, term=9)
     assert told(parts, "c", term=9) is RecoveryState.INTACT
-    save = parts.ledger.next_save(after(OVER_MS))
+    save = parts.store.next_save(after(OVER_MS))
     assert save is not None
     assert save.record.seq == 7
     assert save.record.voted_for == BLOCKED
@@ -348,7 +348,7 @@ def test_a_higher_answer_after_the_sit_out_only_raises_the_seq_and_alarms() -> N
     parts = intact()
     assert told(parts, "b", ms=OVER_MS, remembered_seq=60) is RecoveryState.INTACT
     assert ROLLED_BACK in parts.out.alarms
-    assert parts.ledger.seq == 60
+    assert parts.store.seq == 60
 
 
 # --- answering
@@ -380,7 +380,7 @@ def test_the_answer_contains_the_seq_of_earlier_processes_of_the_asker() -> None
 
 def test_unix_time_is_read_once_and_carried_on_by_boottime() -> None:
     """Because the wall clock may jump."""
-    assert intact().formation.unix_ms(after(5000, 10)) == WALL_MS + 5000
+    assert intact().bootstrap.unix_ms(after(5000, 10)) == WALL_MS + 5000
 
 
 # --- accepting another list
@@ -391,16 +391,16 @@ def test_an_accepting_node_answers_as_amnesiac_and_promises_nothing() -> None:
     parts = accepting()
     assert parts.voter.is_amnesiac
     assert answer_of(parts).amnesiac
-    assert parts.formation.waiting_for() == ["b", "c", "d", "e"]
+    assert parts.bootstrap.waiting_for() == ["b", "c", "d", "e"]
 
 
 def test_an_accepting_node_keeps_silent_until_its_switch_is_durable() -> None:
     """Other nodes count on the new list then, and a crash must not bring back the old one."""
     given = settings(members=members("abcde"), old_members=OLD)
     parts = parts_of(loaded=record(), given=given)
-    parts.formation.answer("b", StateRequest(4, 0), after(1))
+    parts.bootstrap.answer("b", StateRequest(4, 0), after(1))
     assert parts.out.drain() == ()
-    save = parts.ledger.next_save(after(1))
+    save = parts.store.next_save(after(1))
     assert save is not None
     assert save.record.old_members == OLD
 
@@ -417,12 +417,12 @@ def test_the_new_list_is_used_a_sit_out_after_the_old_one_has_lost_its_quorum() 
     parts = accepting()
     assert told(parts, "b", amnesiac=True) is RecoveryState.ACCEPTING
     end_ms = LATE_MS + PROMISE_MS
-    parts.formation.tick(after(end_ms - 1))
-    assert parts.formation.memory is RecoveryState.ACCEPTING
-    parts.formation.tick(after(end_ms))
-    assert parts.formation.memory is RecoveryState.INTACT
-    assert parts.ledger.old_members == ()
-    assert parts.ledger.voted_for is None
+    parts.bootstrap.tick(after(end_ms - 1))
+    assert parts.bootstrap.recovery is RecoveryState.ACCEPTING
+    parts.bootstrap.tick(after(end_ms))
+    assert parts.bootstrap.recovery is RecoveryState.INTACT
+    assert parts.store.old_members == ()
+    assert parts.store.voted_for is None
     assert not parts.voter.is_amnesiac
 
 
@@ -430,8 +430,8 @@ def test_a_member_that_still_uses_the_old_list_is_not_counted() -> None:
     """Its answer has another digest."""
     parts = accepting()
     assert told(parts, "b", digest=OTHER_DIGEST) is RecoveryState.ACCEPTING
-    parts.formation.tick(after(OVER_MS + 3 * PROMISE_MS))
-    assert parts.formation.memory is RecoveryState.ACCEPTING
+    parts.bootstrap.tick(after(OVER_MS + 3 * PROMISE_MS))
+    assert parts.bootstrap.recovery is RecoveryState.ACCEPTING
     assert OTHER_LIST in parts.out.alarms
 
 
@@ -439,7 +439,7 @@ def test_an_unfinished_switch_is_finished_by_the_next_process() -> None:
     """The record contains the old list."""
     given = settings(members=members("abcde"))
     loaded = replace(record(), old_members=OLD)
-    assert parts_of(loaded=loaded, given=given).formation.memory is RecoveryState.ACCEPTING
+    assert parts_of(loaded=loaded, given=given).bootstrap.recovery is RecoveryState.ACCEPTING
 
 
 @pytest.mark.parametrize("trouble", ["sitting out", "not written"])
@@ -449,15 +449,15 @@ def test_nothing_is_accepted_in_a_sit_out_or_before_the_switch_is_durable(troubl
     if trouble == "sitting out":
         parts.voter.restart_sitout(after(OVER_MS))
     else:
-        parts.ledger.has_written = False
+        parts.store.has_written = False
     told(parts, "b", amnesiac=True)
-    assert not parts.formation._is_counted
+    assert not parts.bootstrap._is_counted
 
 
 def test_a_node_that_accepted_is_not_below_the_guardians_epoch() -> None:
     """Epochs must never fall."""
     parts = accepting()
-    parts.guard.welcomed(Welcome(50, off_clean=True))
+    parts.guardian.welcomed(Welcome(50, off_clean=True))
     told(parts, "b", amnesiac=True)
-    parts.formation.tick(after(LATE_MS + PROMISE_MS))
-    assert (parts.ledger.term, parts.ledger.voted_for) == (50, BLOCKED)
+    parts.bootstrap.tick(after(LATE_MS + PROMISE_MS))
+    assert (parts.store.term, parts.store.voted_for) == (50, BLOCKED)

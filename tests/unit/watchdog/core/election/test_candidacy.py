@@ -88,7 +88,7 @@ def test_priority_decides_who_starts_first() -> None:
 def test_a_node_that_stands_down_starts_after_the_window() -> None:
     """It ranks behind all others, and waits for t0 + window at least."""
     parts = free(fit_parts())
-    parts.fitness.stand_down(READY)
+    parts.eligibility.stand_down(READY)
     assert start_ms(parts) >= 2 * SLOT_MS
     for name in "bc":
         parts.roster.peers[name].is_ranked = False
@@ -107,7 +107,7 @@ def test_a_node_does_not_start_under_a_promise() -> None:
 def test_a_node_does_not_start_without_a_quorum_or_if_it_is_unfit() -> None:
     """The node could not win, and would only disturb the others."""
     parts = free(fit_parts())
-    parts.fitness.is_stopping = True
+    parts.eligibility.is_stopping = True
     assert not parts.candidacy.may_start(READY)
     parts = free(fit_parts())
     parts.roster.forget_hellos()
@@ -134,7 +134,7 @@ def test_a_pre_vote_asks_all_members_and_changes_nothing() -> None:
     asked = sent(parts.out.drain(), PreVote)
     assert [peer for peer, _ in asked] == ["b", "c"]
     assert {ask.next_term for _, ask in asked} == {8}
-    assert parts.ledger.term == 7
+    assert parts.store.term == 7
     assert parts.voter.promise is None
     assert parts.candidacy.poll is CandidacyPhase.PRE_VOTE
 
@@ -188,9 +188,9 @@ def test_a_refusal_with_a_higher_term_is_a_hint_for_the_next() -> None:
     reply(parts, "b", ok=False, term=40)
     reply(parts, "c", ok=False, term=30)
     assert parts.candidacy.next_term() == 41
-    assert parts.ledger.term == 7
+    assert parts.store.term == 7
     parts.stand(READY)
-    assert parts.ledger.term == 41
+    assert parts.store.term == 41
     assert parts.candidacy.next_term() == 42
 
 
@@ -216,7 +216,7 @@ def refusal(parts: NodeComponents, ms: float = 0, **changes: Any) -> str:
     ((peer, answer),) = sent(parts.out.drain(), PreVoteReply)
     assert peer == "b"
     assert answer.ok is (not answer.reason)
-    assert answer.term == parts.ledger.term
+    assert answer.term == parts.store.term
     return answer.reason
 
 
@@ -243,7 +243,7 @@ def test_a_voter_that_is_better_itself_refuses_within_the_window() -> None:
     for name in "bc":
         parts.roster.hello_received(name, hello(name), READY)
     assert refusal(parts) == "better"
-    parts.fitness.stand_down(READY)
+    parts.eligibility.stand_down(READY)
     assert refusal(parts) == ""
 
 
@@ -313,7 +313,7 @@ def test_a_candidate_promises_itself_and_spends_its_vote_first() -> None:
     ballot = parts.candidacy.ballot
     assert ballot is not None
     assert parts.voter.is_promised_to(ballot.tenure)
-    assert (parts.ledger.term, parts.ledger.voted_for) == (8, "a")
+    assert (parts.store.term, parts.store.voted_for) == (8, "a")
     assert parts.candidacy.poll is CandidacyPhase.VOTE
 
 

@@ -69,7 +69,7 @@ def test_a_transfer_asks_for_ready_goes_off_and_then_names_its_successor() -> No
     effects = rig.step(packets.Off(off.n))
     assert [r.successor for _, r in sent(effects, Release)] == ["b", "b"]
     assert all(r.was_on and not r.gone for _, r in sent(effects, Release))
-    assert rig.parts.fitness.is_standing_down(rig.now)
+    assert rig.parts.eligibility.is_standing_down(rig.now)
     assert state(rig) == "STANDBY"
 
 
@@ -158,9 +158,9 @@ def test_the_leader_objects_to_a_successor_that_cannot_take_over(how: str, text:
     elif how == "gave up":
         rig.parts.roster.peers["b"].is_ranked = False
     elif how == "no grants":
-        lead = rig.parts.lead
-        assert lead is not None
-        lead.lease._grants.pop("b")
+        leadership = rig.parts.leadership
+        assert leadership is not None
+        leadership.lease._grants.pop("b")
     ask(rig, target)
     assert replies(rig) == [(1, False, text)]
     assert sent(rig.log, Transfer) == []
@@ -174,7 +174,7 @@ def test_there_is_no_release_when_off_failed() -> None:
     effects = rig.step(packets.OffFailed(off.n, "hook does not end"))
     rig.advance(200)
     assert sent(effects, Release) == sent(rig.log, Release) == []
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
     assert rig.parts.voter.promise is not None
     assert state(rig) == "LOADING"
     rig.step(packets.Off(off.n))
@@ -187,7 +187,7 @@ def test_an_off_failure_answers_the_operator_who_waits_for_a_handover() -> None:
     rig = leader()
     rig.unanswered.add(Transfer)
     ask(rig)
-    rig.step(packets.OffFailed(rig.parts.guard._n, "VIP resists"))
+    rig.step(packets.OffFailed(rig.parts.guardian._n, "VIP resists"))
     assert replies(rig) == [(1, False, "the tenure ended")]
 
 
@@ -196,7 +196,7 @@ def test_resigning_for_another_reason_answers_the_operator_who_waits() -> None:
     rig = leader()
     rig.unanswered.add(Transfer)
     ask(rig)
-    rig.step(packets.Off(rig.parts.guard._n))
+    rig.step(packets.Off(rig.parts.guardian._n))
     assert replies(rig) == [(1, False, "resigned meanwhile: guardian_went_off")]
 
 
@@ -223,7 +223,7 @@ def test_an_unfit_successor_refuses_without_asking_its_guardian() -> None:
     assert sent(effects, Ready) == [("b", Ready(tenure("b"), ok=False, reason="disk full"))]
     assert all_of(effects, packets.CheckReady) == []
     rig = standby()
-    rig.parts.guard.is_off = False
+    rig.parts.guardian.is_off = False
     ((_, ready),) = sent(rig.hear("b", Transfer(tenure("b"))), Ready)
     assert ready.reason == "its guardian is not off"
 
@@ -316,7 +316,7 @@ def test_failback_waits_until_a_better_node_was_fit_for_the_delay() -> None:
     assert sent(rig.log, Transfer) == []
     rig.advance(600)
     assert [peer for peer, _ in sent(rig.log, Transfer)] == ["b"]
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_without_failback_a_better_node_waits() -> None:
@@ -343,12 +343,12 @@ def test_each_failed_attempt_doubles_the_delay_up_to_an_hour() -> None:
     assert gaps == [4, 8]
     handover = rig.parts.handover
     handover._failback_delay_ns = FAILBACK_DELAY_MAX_NS
-    lead = rig.parts.lead
-    assert lead is not None
-    handover._fit_since_ns = {"b": 0}
+    leadership = rig.parts.leadership
+    assert leadership is not None
+    handover._eligible_since_ns = {"b": 0}
     rig.now = rig.now._replace(boot_ns=rig.now.boot_ns)
-    handover._fit_since_ns["b"] = rig.now.boot_ns - FAILBACK_DELAY_MAX_NS
-    assert handover.choose_failback(lead, rig.now) == "b"
+    handover._eligible_since_ns["b"] = rig.now.boot_ns - FAILBACK_DELAY_MAX_NS
+    assert handover.choose_failback(leadership, rig.now) == "b"
     assert handover._failback_delay_ns == FAILBACK_DELAY_MAX_NS
 
 
@@ -359,7 +359,7 @@ def test_a_node_that_soon_loses_the_lead_again_waits_longer_for_failback(
     """Each attempt interrupts the service."""
     rig = failing_back(timing=SHORT)
     rig.advance(2000)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
     rig.unanswered.add(PreVote)  # b leads meanwhile
     rig.advance(1000 * led_s)
     rig.unanswered.clear()
@@ -410,8 +410,8 @@ def test_a_member_without_a_hello_gets_no_handover() -> None:
     """Its hard bound is unknown."""
     rig = leader()
     rig.parts.roster.forget_hellos()
-    assert rig.parts.lead is not None
-    assert rig.parts.handover.target_covering_me(rig.parts.lead, rig.now) is None
+    assert rig.parts.leadership is not None
+    assert rig.parts.handover.target_covering_me(rig.parts.leadership, rig.now) is None
 
 
 def test_no_handover_to_a_node_whose_hard_bound_is_not_covered_either() -> None:

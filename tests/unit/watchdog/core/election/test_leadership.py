@@ -75,8 +75,8 @@ def test_min_left_is_exact(left_ms: float) -> None:
     rig = Rig(settings(timing=replace(TIMING, vote_wait_ns=5_000 * MS)))
     rig.unanswered.add(Beacon)
     elected(rig)
-    lead = rig.parts.lead
-    assert lead is not None
+    leadership = rig.parts.leadership
+    assert leadership is not None
     beacon = sent(rig.log, Beacon)[0][1]
     rig.mute.add(packets.OpenRound)
     wait_until(rig, beacon.sent, SOFT_MS - left_ms)
@@ -91,9 +91,9 @@ def test_there_is_no_escalation_without(lack: str) -> None:
     rig.unanswered.add(Beacon)
     elected(rig, packets.ProbeVip)
     if lack == "guardian":
-        rig.parts.guard.is_off = False
+        rig.parts.guardian.is_off = False
     elif lack == "health":
-        rig.parts.fitness._penalty_until_ns = rig.now.boot_ns + 10**10
+        rig.parts.eligibility._penalty_until_ns = rig.now.boot_ns + 10**10
     beacon = sent(rig.log, Beacon)[0][1]
     rig.hear("b", grant_to(beacon, "b"))
     assert phase(rig) == "elected"
@@ -150,24 +150,24 @@ def test_a_stale_off_does_not_answer_an_escalation() -> None:
     (escalate,) = all_of(rig.log, packets.Escalate)
     rig.step(packets.Off(escalate.n - 1))
     assert phase(rig) == "escalating"
-    assert not rig.parts.guard.is_off
+    assert not rig.parts.guardian.is_off
 
 
 def test_an_unsolicited_off_makes_the_leader_resign_with_release() -> None:
     """The guardian went off by itself."""
     rig = leader()
     start = len(rig.log)
-    rig.step(packets.Off(rig.parts.guard._n))
+    rig.step(packets.Off(rig.parts.guardian._n))
     assert notes(rig, "resigns")[-1]["reason"] == "guardian_went_off"
     assert {peer for peer, _ in sent(rig.log[start:], Release)} == {"b", "c"}
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_the_guardians_reason_reaches_every_node() -> None:
     """An operator may ask any node why the VIP moved."""
     rig = leader()
     start = len(rig.log)
-    rig.step(packets.Off(rig.parts.guard._n, "gate_shut; it woke 300 ms late"))
+    rig.step(packets.Off(rig.parts.guardian._n, "gate_shut; it woke 300 ms late"))
     reason = "guardian_went_off: gate_shut; it woke 300 ms late"
     assert {release.reason for _, release in sent(rig.log[start:], Release)} == {reason}
 
@@ -248,12 +248,12 @@ def test_a_lost_lease_gives_up_at_soft_and_releases_when_off() -> None:
     """The RELEASE must wait for OFF."""
     rig = leader()
     rig.advance(0.1)
-    lead = rig.parts.lead
-    assert lead is not None
-    assert lead.lease.start is not None
+    leadership = rig.parts.leadership
+    assert leadership is not None
+    assert leadership.lease.start is not None
     rig.cut = {"b", "c"}
     rig.mute.add(packets.Deescalate)
-    left_ms = lead.lease.left_ns(rig.now) / MS
+    left_ms = leadership.lease.left_ns(rig.now) / MS
     rig.advance(left_ms - 1)
     assert phase(rig) == "escalated"
     start = len(rig.log)
@@ -280,10 +280,10 @@ def test_a_resigning_leader_counts_nothing_any_more() -> None:
     rig.advance(50)
     assert all_of(rig.log[start:], packets.Extend) == []
     assert sent(rig.log[start:], Beacon) == []
-    lead = rig.parts.lead
-    assert lead is not None
-    assert lead.phase is LeadershipPhase.RESIGNING
-    assert lead.fault(rig.now) is None
+    leadership = rig.parts.leadership
+    assert leadership is not None
+    assert leadership.phase is LeadershipPhase.RESIGNING
+    assert leadership.reason_to_resign(rig.now) is None
 
 
 def test_a_leader_without_an_answer_of_its_guardian_for_soft_releases_nothing() -> None:
@@ -291,9 +291,9 @@ def test_a_leader_without_an_answer_of_its_guardian_for_soft_releases_nothing() 
     rig = leader()
     rig.mute.update({packets.Extend, packets.OpenRound, packets.Deescalate})
     start, asked = len(rig.log), rig.now
-    rig.parts.guard.asked(asked)
+    rig.parts.guardian.asked(asked)
     rig.advance(600)
-    lease = rig.parts.lead.lease if rig.parts.lead else None
+    lease = rig.parts.leadership.lease if rig.parts.leadership else None
     assert lease is not None
     lease.start = LeaseRound(999, rig.now)  # otherwise the lease would end first
     wait_until(rig, asked, SOFT_MS - 1)
@@ -302,7 +302,7 @@ def test_a_leader_without_an_answer_of_its_guardian_for_soft_releases_nothing() 
     assert notes(rig, "resigns")[-1]["reason"] == "guardian_silent"
     assert len(all_of(rig.log[start:], packets.Deescalate)) == 1
     assert sent(rig.log[start:], Release) == []
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
     assert state(rig) == "LOADING"
 
 
@@ -310,15 +310,15 @@ def test_a_leader_whose_guardian_does_not_go_off_ends_after_hard() -> None:
     """The node must neither wait for ever nor say that it is off."""
     rig = leader()
     rig.mute.update({packets.Deescalate, packets.OpenRound})
-    rig.parts.guard.answered()
+    rig.parts.guardian.answered()
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "x"))
     rig.advance(TIMING.hard_ns / MS - 1)
     assert phase(rig) == "resigning"
     rig.advance(1)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
     assert "GUARDIAN_SILENT" in dict(rig.node.status()["alarms"])
     assert sent(rig.log, Release) == []
-    rig.step(packets.Off(rig.parts.guard._n))
+    rig.step(packets.Off(rig.parts.guardian._n))
     assert "GUARDIAN_SILENT" not in dict(rig.node.status()["alarms"])
 
 
@@ -331,8 +331,8 @@ def test_an_escalation_has_more_time_while_another_machine_has_the_vip() -> None
     rig.vip_answered = True
     elected(rig, packets.ProbeVip)
     rig.parts.probe.finished(rig.parts.probe._rid, answered=True, detail="x")
-    lead = rig.parts.lead
-    assert lead is not None
+    leadership = rig.parts.leadership
+    assert leadership is not None
     rig.mute.add(packets.ProbeVip)
     rig.unanswered.add(PreVote)
     wait_until(rig, won(rig), VOTE_WAIT_MS + PROBE_GRACE_NS / MS - 1)
@@ -347,10 +347,10 @@ def test_an_escalation_has_more_time_while_another_machine_has_the_vip() -> None
 def test_answers_that_come_in_another_phase_change_nothing() -> None:
     """Each answer is for one phase."""
     rig = leader()
-    lead = rig.parts.lead
-    assert lead is not None
-    lead.refused(rig.now)
-    lead.escalated(rig.now)
+    leadership = rig.parts.leadership
+    assert leadership is not None
+    leadership.refused(rig.now)
+    leadership.escalated(rig.now)
     assert phase(rig) == "escalated"
     assert len(notes(rig, "escalated")) == 1
 
@@ -358,12 +358,12 @@ def test_answers_that_come_in_another_phase_change_nothing() -> None:
 def test_a_resigning_leader_acts_on_no_lease() -> None:
     """The same for a leader whose lease is over."""
     rig = leader()
-    lead = rig.parts.lead
-    assert lead is not None
+    leadership = rig.parts.leadership
+    assert leadership is not None
     rig.parts.out.drain()
-    lead.act_on_lease(rig.now._replace(boot_ns=rig.now.boot_ns + TIMING.soft_ns))
-    lead.phase = LeadershipPhase.RESIGNING
-    lead.act_on_lease(rig.now)
+    leadership.act_on_lease(rig.now._replace(boot_ns=rig.now.boot_ns + TIMING.soft_ns))
+    leadership.phase = LeadershipPhase.RESIGNING
+    leadership.act_on_lease(rig.now)
     assert rig.parts.out.drain() == ()
 
 
@@ -372,10 +372,10 @@ def test_a_leader_without_a_lease_yet_has_a_next_step() -> None:
     rig = Rig()
     rig.unanswered.add(Beacon)
     elected(rig)
-    lead = rig.parts.lead
-    assert lead is not None
-    lead.lease.start = None
-    assert lead.next_ns(rig.now) <= won(rig).boot_ns + TIMING.vote_wait_ns
+    leadership = rig.parts.leadership
+    assert leadership is not None
+    leadership.lease.start = None
+    assert leadership.next_ns(rig.now) <= won(rig).boot_ns + TIMING.vote_wait_ns
 
 
 # --- re-election in place
@@ -439,7 +439,7 @@ def test_a_nack_that_needs_no_reelection_is_ignored(what: str, change: dict[str,
     """Its reason is `members`, or its term is not higher."""
     rig = leader()
     reelection(rig, **change)
-    assert rig.parts.ledger.term == 8, what
+    assert rig.parts.store.term == 8, what
 
 
 def test_a_nack_that_names_the_own_pending_term_is_ignored() -> None:
@@ -449,7 +449,7 @@ def test_a_nack_that_names_the_own_pending_term_is_ignored() -> None:
     reelection(rig)
     rig.advance(SOFT_MS + 10)
     reelection(rig, by="c", term=21)
-    assert rig.parts.ledger.term == 21
+    assert rig.parts.store.term == 21
 
 
 def test_reelections_come_at_most_once_per_soft() -> None:
@@ -457,26 +457,26 @@ def test_reelections_come_at_most_once_per_soft() -> None:
     rig = leader()
     reelection(rig)
     reelection(rig, by="c", term=30)
-    assert rig.parts.ledger.term == 21
+    assert rig.parts.store.term == 21
     rig.advance(SOFT_MS)
     reelection(rig, by="c", term=30)
-    assert rig.parts.ledger.term == 31
+    assert rig.parts.store.term == 31
 
 
 def test_there_is_no_reelection_without_a_live_lease() -> None:
     """A leader without a lease must resign."""
     rig = leader()
-    lead = rig.parts.lead
-    assert lead is not None
-    lead.reelect(Nack(20, leading=False, reason="term"), rig.now)
-    assert rig.parts.ledger.term == 21
+    leadership = rig.parts.leadership
+    assert leadership is not None
+    leadership.reelect(Nack(20, leading=False, reason="term"), rig.now)
+    assert rig.parts.store.term == 21
     rig = leader()
-    lead = rig.parts.lead
-    assert lead is not None
+    leadership = rig.parts.leadership
+    assert leadership is not None
     rig.cut = {"b", "c"}
     late = rig.now._replace(boot_ns=rig.now.boot_ns + TIMING.soft_ns)
-    lead.reelect(Nack(20, leading=False, reason="term"), late)
-    assert rig.parts.ledger.term == 8
+    leadership.reelect(Nack(20, leading=False, reason="term"), late)
+    assert rig.parts.store.term == 8
 
 
 def test_a_grant_of_a_vote_renews_the_lease_too() -> None:
@@ -488,8 +488,8 @@ def test_a_grant_of_a_vote_renews_the_lease_too() -> None:
     rig.advance(BEACON_MS)
     rig.hear("b", hello("b"))
     assert phase(rig) == "escalated"
-    assert rig.parts.lead is not None
-    assert rig.parts.lead.term == 21
+    assert rig.parts.leadership is not None
+    assert rig.parts.leadership.term == 21
     assert start
 
 
@@ -504,10 +504,10 @@ def test_only_peers_that_have_not_voted_are_asked_again() -> None:
     rig.advance(10)
     asked = {peer: v for peer, v in sent(rig.log, Vote) if v.term == 21}
     rig.hear("b", grant_to(asked["b"], "b"))
-    assert rig.parts.lead is not None
-    assert rig.parts.lead.term == 8
+    assert rig.parts.leadership is not None
+    assert rig.parts.leadership.term == 8
     start = len(rig.log)
     rig.advance(BEACON_MS)
     assert [peer for peer, _ in sent(rig.log[start:], Vote)] == ["c", "d", "e"]
     rig.hear("c", grant_to(asked["c"], "c"))
-    assert rig.parts.lead.term == 21
+    assert rig.parts.leadership.term == 21

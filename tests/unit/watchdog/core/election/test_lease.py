@@ -233,7 +233,7 @@ def test_the_reason_names_the_last_grant_or_refusal_of_each_voter() -> None:
     lease.credit("b", Grant(1, MINE, first, ready(0), inc_of("b"), False), ready(5))
     lease.refusals["c"] = "term"
     sent_at(lease, 200)
-    parts.guard.answered()
+    parts.guardian.answered()
     said = lease.why_lost(ready(900))
     assert said.split("; ") == [
         "last round 700 ms ago",

@@ -26,76 +26,76 @@ def ledger_of(loaded: HardState | None = None) -> StableStore:
 
 def test_a_node_starts_from_what_it_loaded() -> None:
     """It keeps term, vote, longest promise and seq."""
-    ledger = ledger_of(record(seq=9, term=12, voted_for="c"))
-    assert (ledger.seq, ledger.term, ledger.voted_for) == (9, 12, "c")
-    assert ledger.max_promise_ms == TIMING.promise_ms
-    assert ledger.durable_seq == 9
-    assert not ledger.has_written
+    store = ledger_of(record(seq=9, term=12, voted_for="c"))
+    assert (store.seq, store.term, store.voted_for) == (9, 12, "c")
+    assert store.max_promise_ms == TIMING.promise_ms
+    assert store.durable_seq == 9
+    assert not store.has_written
 
 
 def test_a_blank_node_has_nothing_durable() -> None:
     """So no message that relies on the disk may leave."""
-    ledger = StableStore(settings(), None, START)
-    assert ledger.durable_seq == 0
-    assert not ledger.holds_term(0)
-    assert not ledger.holds_vote(0, "a")
-    assert not ledger.holds_promise(0)
+    store = StableStore(settings(), None, START)
+    assert store.durable_seq == 0
+    assert not store.holds_term(0)
+    assert not store.holds_vote(0, "a")
+    assert not store.holds_promise(0)
 
 
 def test_a_vote_is_durable_only_after_its_write() -> None:
     """VOTE and GRANT wait for it."""
-    ledger = ledger_of()
-    ledger.vote(8, "b")
-    save = ledger.next_save(START)
+    store = ledger_of()
+    store.vote(8, "b")
+    save = store.next_save(START)
     assert save is not None
     assert (save.record.term, save.record.voted_for, save.record.seq) == (8, "b", 6)
     assert save.record.digest == DIGEST
-    assert not ledger.holds_vote(8, "b")
-    assert not ledger.holds_term(8)
-    ledger.saved(save.ticket)
-    assert ledger.holds_vote(8, "b")
-    assert not ledger.holds_vote(8, "c")
-    assert ledger.holds_term(8)
-    assert not ledger.holds_term(9)
-    assert ledger.has_written
+    assert not store.holds_vote(8, "b")
+    assert not store.holds_term(8)
+    store.saved(save.ticket)
+    assert store.holds_vote(8, "b")
+    assert not store.holds_vote(8, "c")
+    assert store.holds_term(8)
+    assert not store.holds_term(9)
+    assert store.has_written
 
 
 def test_one_write_is_in_flight_and_the_rest_goes_into_one_next_write() -> None:
     """A slow disk must not build up a backlog."""
-    ledger = ledger_of()
-    ledger.vote(8, "b")
-    first = ledger.next_save(START)
+    store = ledger_of()
+    store.vote(8, "b")
+    first = store.next_save(START)
     assert first is not None
     for term in (9, 10, 11):
-        ledger.adopt(term)
-        assert ledger.next_save(START) is None
-    ledger.saved(first.ticket)
-    assert ledger.holds_vote(8, "b")
-    second = ledger.next_save(START)
+        store.adopt(term)
+        assert store.next_save(START) is None
+    store.saved(first.ticket)
+    assert store.holds_vote(8, "b")
+    second = store.next_save(START)
     assert second is not None
     assert (second.record.term, second.record.voted_for, second.record.seq) == (11, None, 7)
-    ledger.saved(second.ticket)
-    assert ledger.next_save(START) is None
+    store.saved(second.ticket)
+    assert store.next_save(START) is None
 
 
 def test_an_unchanged_record_is_not_written() -> None:
     """So the renewal of a promise needs no write."""
-    ledger = ledger_of(record(voted_for="b"))
-    ledger.vote(7, "b")
-    ledger.adopt(7)
-    ledger.promise(TIMING.promise_ms, START)
-    assert ledger.next_save(START) is None
-    ledger.touch()
-    assert ledger.next_save(START) is not None
+    store = ledger_of(record(voted_for="b"))
+    store.vote(7, "b")
+    store.adopt(7)
+    store.promise(TIMING.promise_ms, START)
+    assert store.next_save(START) is None
+    store.touch()
+    assert store.next_save(START) is not None
 
 
 def test_the_vote_of_a_term_is_never_given_twice() -> None:
     """That would be a bug of ours, and stops the node."""
-    ledger = ledger_of(record(voted_for="b"))
+    store = ledger_of(record(voted_for="b"))
     with pytest.raises(AssertionError, match="second vote"):
-        ledger.vote(7, "c")
+        store.vote(7, "c")
     with pytest.raises(AssertionError, match="second vote"):
-        ledger.vote(6, "c")
+        store.vote(6, "c")
 
 
 def test_terms_only_rise() -> None:
@@ -106,109 +106,109 @@ def test_terms_only_rise() -> None:
 
 def test_adopting_the_own_term_keeps_the_vote_unless_it_is_blocked() -> None:
     """A node that has recovered has no vote left in its term."""
-    ledger = ledger_of(record(voted_for="b"))
-    ledger.adopt(7)
-    assert ledger.voted_for == "b"
-    ledger.adopt(7, "!")
-    assert ledger.voted_for == "!"
-    ledger.adopt(8)
-    assert ledger.voted_for is None
+    store = ledger_of(record(voted_for="b"))
+    store.adopt(7)
+    assert store.voted_for == "b"
+    store.adopt(7, "!")
+    assert store.voted_for == "!"
+    store.adopt(8)
+    assert store.voted_for is None
 
 
 def test_a_failed_write_is_never_tried_again_and_makes_the_disk_bad() -> None:
     """After one failure, a later fdatasync may report success without writing the data."""
-    ledger = ledger_of()
-    ledger.vote(8, "b")
-    save = ledger.next_save(START)
+    store = ledger_of()
+    store.vote(8, "b")
+    save = store.next_save(START)
     assert save is not None
-    ledger.save_failed(save.ticket, after(5))
-    assert ledger.is_bad(after(5))
-    assert ledger.next_save(after(6)) is None
-    ledger.saved(save.ticket)
-    assert not ledger.holds_vote(8, "b")
+    store.save_failed(save.ticket, after(5))
+    assert store.is_bad(after(5))
+    assert store.next_save(after(6)) is None
+    store.saved(save.ticket)
+    assert not store.holds_vote(8, "b")
 
 
 def test_an_answer_for_an_unknown_ticket_is_ignored() -> None:
     """Only the write in flight can be answered."""
-    ledger = ledger_of()
-    ledger.vote(8, "b")
-    save = ledger.next_save(START)
+    store = ledger_of()
+    store.vote(8, "b")
+    save = store.next_save(START)
     assert save is not None
-    ledger.saved(save.ticket + 1)
-    ledger.save_failed(save.ticket + 1, START)
-    assert not ledger.holds_term(8)
-    assert not ledger.is_bad(START)
-    ledger.saved(save.ticket)
-    ledger.saved(save.ticket)
-    assert ledger.holds_term(8)
+    store.saved(save.ticket + 1)
+    store.save_failed(save.ticket + 1, START)
+    assert not store.holds_term(8)
+    assert not store.is_bad(START)
+    store.saved(save.ticket)
+    store.saved(save.ticket)
+    assert store.holds_term(8)
 
 
 def test_a_write_that_takes_longer_than_a_promise_makes_the_disk_bad() -> None:
     """Until it is done. The time is measured by the faster clock."""
-    ledger = ledger_of()
-    assert not ledger.is_bad(after(99_999))
-    ledger.touch()
-    save = ledger.next_save(START)
+    store = ledger_of()
+    assert not store.is_bad(after(99_999))
+    store.touch()
+    save = store.next_save(START)
     assert save is not None
-    assert not ledger.is_bad(after(PROMISE_MS - 1))
-    assert ledger.is_bad(after(PROMISE_MS))
-    assert ledger.is_bad(after(1, PROMISE_MS))
-    ledger.saved(save.ticket)
-    assert not ledger.is_bad(after(PROMISE_MS))
+    assert not store.is_bad(after(PROMISE_MS - 1))
+    assert store.is_bad(after(PROMISE_MS))
+    assert store.is_bad(after(1, PROMISE_MS))
+    store.saved(save.ticket)
+    assert not store.is_bad(after(PROMISE_MS))
 
 
 def test_a_node_leaves_ten_seconds_after_its_disk_failed() -> None:
     """The next process tries the disk again before it relies on it."""
-    ledger = ledger_of()
-    assert not ledger.is_lost(after(99_999))
-    ledger.touch()
-    save = ledger.next_save(START)
+    store = ledger_of()
+    assert not store.is_lost(after(99_999))
+    store.touch()
+    save = store.next_save(START)
     assert save is not None
-    ledger.save_failed(save.ticket, after(0))
-    assert not ledger.is_lost(after(BAD_DISK_EXIT_NS / MS - 1))
-    assert ledger.is_lost(after(BAD_DISK_EXIT_NS / MS))
+    store.save_failed(save.ticket, after(0))
+    assert not store.is_lost(after(BAD_DISK_EXIT_NS / MS - 1))
+    assert store.is_lost(after(BAD_DISK_EXIT_NS / MS))
 
 
 def test_a_longer_promise_is_written_before_it_is_given() -> None:
     """The next process must sit out for long enough."""
-    ledger = ledger_of()
-    ledger.promise(5000, START)
-    assert not ledger.holds_promise(5000)
-    save = ledger.next_save(START)
+    store = ledger_of()
+    store.promise(5000, START)
+    assert not store.holds_promise(5000)
+    save = store.next_save(START)
     assert save is not None
-    ledger.saved(save.ticket)
-    assert ledger.holds_promise(5000)
-    assert not ledger.holds_promise(5001)
+    store.saved(save.ticket)
+    assert store.holds_promise(5000)
+    assert not store.holds_promise(5001)
 
 
 def test_longer_promises_of_an_earlier_process_are_forgotten_once_they_ran_out() -> None:
     """By the slower clock. Then the sit-out of the next process can be shorter."""
-    ledger = ledger_of(replace(record(), max_promise_ms=5000))
-    ledger.forget_longer_promises(after(9999, 5000), TIMING.promise_ms)
-    assert ledger.max_promise_ms == 5000
-    ledger.forget_longer_promises(after(5001), TIMING.promise_ms)
-    assert ledger.max_promise_ms == TIMING.promise_ms
-    assert ledger.next_save(START) is not None
+    store = ledger_of(replace(record(), max_promise_ms=5000))
+    store.forget_longer_promises(after(9999, 5000), TIMING.promise_ms)
+    assert store.max_promise_ms == 5000
+    store.forget_longer_promises(after(5001), TIMING.promise_ms)
+    assert store.max_promise_ms == TIMING.promise_ms
+    assert store.next_save(START) is not None
 
 
 def test_a_longer_promise_of_this_process_is_remembered_until_it_has_run_out() -> None:
     """A holder with a slower timing may renew it for hours."""
-    ledger = ledger_of()
+    store = ledger_of()
     for ms in (100_000, 200_000):
-        ledger.promise(5000, after(ms))
-    ledger.forget_longer_promises(after(205_000), TIMING.promise_ms)
-    assert ledger.max_promise_ms == 5000
-    ledger.forget_longer_promises(after(205_001), TIMING.promise_ms)
-    assert ledger.max_promise_ms == TIMING.promise_ms
+        store.promise(5000, after(ms))
+    store.forget_longer_promises(after(205_000), TIMING.promise_ms)
+    assert store.max_promise_ms == 5000
+    store.forget_longer_promises(after(205_001), TIMING.promise_ms)
+    assert store.max_promise_ms == TIMING.promise_ms
 
 
 def test_the_seq_is_raised_above_what_peers_remember() -> None:
     """The next record gets the highest seq + 1."""
-    ledger = ledger_of()
-    ledger.raise_seq(40)
-    ledger.raise_seq(30)
-    ledger.touch()
-    save = ledger.next_save(START)
+    store = ledger_of()
+    store.raise_seq(40)
+    store.raise_seq(30)
+    store.touch()
+    save = store.next_save(START)
     assert save is not None
     assert save.record.seq == 41
 
@@ -216,8 +216,8 @@ def test_the_seq_is_raised_above_what_peers_remember() -> None:
 def test_the_old_list_is_kept_until_the_new_one_is_accepted() -> None:
     """So a restart in the middle continues the change."""
     old = (("a", 1), ("b", 1))
-    ledger = StableStore(settings(old_members=old), record(), START)
-    assert ledger.old_members == old
+    store = StableStore(settings(old_members=old), record(), START)
+    assert store.old_members == old
     again = StableStore(settings(), replace(record(), old_members=old), START)
     assert again.old_members == old
     foreign = StableStore(
@@ -233,26 +233,26 @@ def test_the_old_list_is_kept_until_the_new_one_is_accepted() -> None:
 
 def test_a_write_with_a_shorter_promise_under_way_keeps_a_longer_one_waiting() -> None:
     """After a power cut the next process would sit out for too short a time."""
-    ledger = ledger_of(replace(record(), max_promise_ms=5000))
-    ledger.forget_longer_promises(after(5001), TIMING.promise_ms)
-    shorter = ledger.next_save(after(5001))
+    store = ledger_of(replace(record(), max_promise_ms=5000))
+    store.forget_longer_promises(after(5001), TIMING.promise_ms)
+    shorter = store.next_save(after(5001))
     assert shorter is not None
-    ledger.promise(5000, after(5002))
-    assert not ledger.holds_promise(5000)
-    assert ledger.holds_promise(TIMING.promise_ms)
-    ledger.saved(shorter.ticket)
-    assert not ledger.holds_promise(5000)
-    longer = ledger.next_save(after(5003))
+    store.promise(5000, after(5002))
+    assert not store.holds_promise(5000)
+    assert store.holds_promise(TIMING.promise_ms)
+    store.saved(shorter.ticket)
+    assert not store.holds_promise(5000)
+    longer = store.next_save(after(5003))
     assert longer is not None
-    ledger.saved(longer.ticket)
-    assert ledger.holds_promise(5000)
+    store.saved(longer.ticket)
+    assert store.holds_promise(5000)
 
 
 def test_a_failed_write_with_a_shorter_promise_may_be_on_disk() -> None:
     """The next process reads whichever record is there."""
-    ledger = ledger_of(replace(record(), max_promise_ms=5000))
-    ledger.forget_longer_promises(after(5001), TIMING.promise_ms)
-    shorter = ledger.next_save(after(5001))
+    store = ledger_of(replace(record(), max_promise_ms=5000))
+    store.forget_longer_promises(after(5001), TIMING.promise_ms)
+    shorter = store.next_save(after(5001))
     assert shorter is not None
-    ledger.save_failed(shorter.ticket, after(5002))
-    assert not ledger.holds_promise(5000)
+    store.save_failed(shorter.ticket, after(5002))
+    assert not store.holds_promise(5000)

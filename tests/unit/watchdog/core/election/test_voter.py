@@ -65,7 +65,7 @@ def test_a_tenure_under_another_list_gets_no_promise() -> None:
 def test_a_voter_that_is_not_off_promises_only_itself() -> None:
     """While the guardian holds anything, this node still relies on the promises of others."""
     parts = fit_parts()
-    parts.guard.is_off = False
+    parts.guardian.is_off = False
     assert not parts.voter.may_promise(tenure("b"), 1, DIGEST)
     assert parts.voter.may_promise(tenure("a"), 1, DIGEST)
 
@@ -172,7 +172,7 @@ def test_a_node_follows_the_holder_of_its_promise() -> None:
 def test_a_fit_voter_votes_in_a_higher_term_and_in_its_own_if_free() -> None:
     """One vote per term."""
     parts = fit_parts()
-    assert parts.ledger.term == 7
+    assert parts.store.term == 7
     assert parts.voter.may_vote(vote("b", 8), READY)
     assert parts.voter.may_vote(vote("b", 7), READY)
     assert not parts.voter.may_vote(vote("b", 6), READY)
@@ -194,7 +194,7 @@ def test_a_recovered_node_has_no_vote_left_in_its_term() -> None:
 def test_no_vote_during_the_sit_out() -> None:
     """A promise of an earlier process may still stand."""
     parts = parts_of()
-    parts.guard.welcomed(Welcome(0, off_clean=True))
+    parts.guardian.welcomed(Welcome(0, off_clean=True))
     parts.roster.hello_received("b", hello("b"), after(0))
     assert not parts.voter.may_vote(vote("b"), after(PROMISE_MS - 1))
     assert parts.voter.may_vote(vote("b"), after(PROMISE_MS))
@@ -203,7 +203,7 @@ def test_no_vote_during_the_sit_out() -> None:
 def test_no_vote_with_a_bad_disk() -> None:
     """A vote that is not durable could be given twice."""
     parts = fit_parts()
-    parts.ledger.failed_at = READY
+    parts.store.failed_at = READY
     assert not parts.voter.may_vote(vote("b"), READY)
 
 
@@ -242,7 +242,7 @@ def test_a_beacon_of_an_equal_or_higher_term_is_granted() -> None:
 def test_a_beacon_is_granted_during_the_sit_out() -> None:
     """The sit-out prevents only votes: a promise that is given now always binds."""
     parts = parts_of()
-    parts.guard.welcomed(Welcome(0, off_clean=True))
+    parts.guardian.welcomed(Welcome(0, off_clean=True))
     parts.roster.hello_received("b", hello("b"), after(1))
     assert parts.voter.is_sitting_out(after(2))
     assert parts.voter.refusal_of(beacon("b", 7), after(2)) == ""
@@ -252,11 +252,11 @@ def test_a_beacon_of_a_lower_term_is_refused_unless_voted_for_and_promised() -> 
     """During a re-election in place the old term goes on."""
     parts = fit_parts()
     assert parts.voter.refusal_of(beacon("b", 6), READY) == "term"
-    parts.ledger.vote(9, "b")
+    parts.store.vote(9, "b")
     assert parts.voter.refusal_of(beacon("b", 8), READY) == "term"
     parts.voter.give(tenure("b"), 1, READY)
     assert parts.voter.refusal_of(beacon("b", 8), READY) == ""
-    parts.ledger.vote(10, "c")
+    parts.store.vote(10, "c")
     assert parts.voter.refusal_of(beacon("b", 8), READY) == "term"
 
 
@@ -299,21 +299,23 @@ def test_the_next_process_sits_out_the_longest_promise() -> None:
     parts = fit_parts()
     voter = parts.voter
     voter.give(tenure("b"), 1, READY, hard_ms=2000)
-    assert parts.ledger.max_promise_ms == voter.owed_ms > TIMING.promise_ms
-    assert not parts.ledger.holds_promise(voter.owed_ms)
+    assert parts.store.max_promise_ms == voter.required_sitout_ms > TIMING.promise_ms
+    assert not parts.store.holds_promise(voter.required_sitout_ms)
     voter.restart_sitout(READY)
-    assert voter.sitout_left_ns(READY) == voter.owed_ms * MS
+    assert voter.sitout_left_ns(READY) == voter.required_sitout_ms * MS
 
 
 def test_a_promise_that_stands_is_not_forgotten_with_a_longer_one() -> None:
     """One promise has expired; a shorter one to another member has not."""
     parts = fit_parts()
     parts.voter.give(tenure("b"), 1, READY, hard_ms=5000)
-    long_ms = parts.voter.owed_ms
+    long_ms = parts.voter.required_sitout_ms
     parts.voter.expire(ready(long_ms))
     parts.voter.give(tenure("c"), 1, ready(long_ms), hard_ms=2000)
-    parts.ledger.forget_longer_promises(ready(long_ms + 1), parts.voter.owed_ms)
-    assert TIMING.promise_ms < parts.ledger.max_promise_ms == parts.voter.owed_ms < long_ms
+    parts.store.forget_longer_promises(ready(long_ms + 1), parts.voter.required_sitout_ms)
+    assert (
+        TIMING.promise_ms < parts.store.max_promise_ms == parts.voter.required_sitout_ms < long_ms
+    )
 
 
 def test_a_hello_shows_how_long_a_promise_the_peer_needs() -> None:
@@ -329,7 +331,7 @@ def test_a_hello_shows_how_long_a_promise_the_peer_needs() -> None:
 def test_a_bad_disk_renews_but_follows_no_new_term() -> None:
     """Renewals need no disk, but a new term must be durable."""
     parts = fit_parts()
-    parts.ledger.failed_at = READY
+    parts.store.failed_at = READY
     assert parts.voter.refusal_of(beacon("b", 7), READY) == ""
     assert parts.voter.refusal_of(beacon("b", 8), READY) == "storage"
 
@@ -404,9 +406,9 @@ def test_a_suspend_starts_the_sit_out_anew() -> None:
 def test_giving_a_promise_is_noted_for_the_next_process() -> None:
     """max_promise_ms must be durable before the first longer grant leaves."""
     parts = fit_parts(loaded=record())
-    parts.ledger.max_promise_ms = 0
+    parts.store.max_promise_ms = 0
     granted(parts.voter)
-    assert parts.ledger.max_promise_ms == TIMING.promise_ms
+    assert parts.store.max_promise_ms == TIMING.promise_ms
 
 
 # --- releases
@@ -496,9 +498,9 @@ def test_a_reserve_of_another_node_is_kept() -> None:
     """Only trouble of the successor itself ends its reserve."""
     voter = voter_of()
     voter.release(release("b", successor="c"), READY)
-    voter.end_reserve_of("b")
+    voter.cancel_reservation("b")
     assert voter.reserve is not None
-    voter.end_reserve_of("c")
+    voter.cancel_reservation("c")
     assert voter.reserve is None
 
 

@@ -15,7 +15,7 @@ from tests.unit.watchdog.core.support import (
 from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
-from watchdog.core.alarms import MENDED_NS, UNSEEN_NS
+from watchdog.core.alarms import REPAIRED_NS, SELF_CLEARING_NS
 from watchdog.core.effects import BLOCKED
 from watchdog.core.handlers.guardian import GUARDIAN_SILENT, SELF_CHECK_GAP_NS
 from watchdog.core.messages import Beacon, Hello, PreVote, Release, Transfer
@@ -25,7 +25,7 @@ from watchdog.timing.instant import MS
 def until_elected(rig: Rig) -> None:
     """Let time pass until the node has won."""
     for _ in range(300):
-        if rig.parts.lead is not None:
+        if rig.parts.leadership is not None:
             return
         rig.advance(10)
     raise AssertionError(rig.node.status())
@@ -42,16 +42,16 @@ def test_the_term_is_never_below_the_guardians_last_epoch() -> None:
     """The vote of that term is spent."""
     rig = standby()
     rig.step(packets.Welcome(40, off_clean=True))
-    assert (rig.parts.ledger.term, rig.parts.ledger.voted_for) == (40, BLOCKED)
+    assert (rig.parts.store.term, rig.parts.store.voted_for) == (40, BLOCKED)
     rig.step(packets.Welcome(30, off_clean=True))
-    assert rig.parts.ledger.term == 40
+    assert rig.parts.store.term == 40
 
 
 def test_an_amnesiac_takes_the_guardians_epoch_when_it_recovers() -> None:
     """Before that its own term has no meaning."""
     rig = Rig(amnesiac=True)
     rig.step(packets.Welcome(40, off_clean=True))
-    assert rig.parts.ledger.term == 0
+    assert rig.parts.store.term == 0
 
 
 def test_a_guardian_that_is_not_clean_keeps_the_node_loading() -> None:
@@ -91,7 +91,7 @@ def test_an_escalation_hook_that_fails_makes_resign_and_ineligible() -> None:
     rig = leader()
     (escalate,) = all_of(rig.log, packets.Escalate)
     rig.step(packets.HookEnded(escalate.n, ok=False, detail="exit code 3"))
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
     assert rig.node.status()["unfit"] == "its last escalation failed"
     assert alarms(rig)["HOOK_FAILED"] == "the escalation hook failed: exit code 3"
     assert sent(rig.log, Release)
@@ -153,7 +153,7 @@ def test_an_escalated_that_was_sent_before_the_deescalate_is_ignored() -> None:
     assert rig.node.status()["phase"] == "resigning"
     (off,) = all_of(rig.log, packets.Deescalate)
     rig.step(packets.Off(off.n))
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_an_off_failure_of_an_older_command_changes_nothing() -> None:
@@ -228,9 +228,9 @@ def test_a_vip_that_is_answered_three_times_makes_resign() -> None:
     rig = after_a_silent_death(answered=True)
     until_elected(rig)
     for _ in range(3):
-        assert rig.parts.lead is not None
+        assert rig.parts.leadership is not None
         probe_answers(rig, answered=True)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
     assert rig.node.status()["unfit"] == "its last escalation failed"
     assert [
         dict(n.fields)["reason"] for n in all_of(rig.log, fx.LogEvent) if n.name == "resigns"
@@ -280,7 +280,10 @@ def test_the_release_of_a_holder_that_was_on_needs_no_probe() -> None:
 @pytest.mark.slow
 def test_an_alarm_of_the_guardian_reaches_peers_and_stands_as_long_as_its_cause() -> None:
     """A repaired fault is history after seconds, one without a visible end after ten minutes."""
-    for name, stands_ms in (("vip_was_gone", MENDED_NS / MS), ("new_alarm", UNSEEN_NS / MS)):
+    for name, stands_ms in (
+        ("vip_was_gone", REPAIRED_NS / MS),
+        ("new_alarm", SELF_CLEARING_NS / MS),
+    ):
         rig = standby()
         rig.step(packets.Warned(name, "the reason"))
         assert rig.parts.out.alarms == {name.upper(): "the reason"}

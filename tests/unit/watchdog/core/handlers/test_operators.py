@@ -30,7 +30,7 @@ from watchdog.core.handlers.operators import (
     ANSWER_WAIT_NS,
     JUST_MOVED_NS,
     LATE_MAX_NS,
-    SPREADS_NS,
+    REPLICATION_WAIT_NS,
     TRY_GAP_NS,
     WAITING_MAX,
 )
@@ -183,13 +183,13 @@ def test_a_node_that_does_not_lead_refuses_to_hand_over() -> None:
 def test_a_leader_resigns_when_a_quorum_withholds() -> None:
     """RESIGN_REQ has come from voters of quorum weight."""
     rig = leader()
-    lead = rig.parts.lead
-    assert lead is not None
-    request = ResignRequest(lead.tenure.no, None, "called dead", by_verdict=True)
+    leadership = rig.parts.leadership
+    assert leadership is not None
+    request = ResignRequest(leadership.tenure.no, None, "called dead", by_verdict=True)
     rig.hear("b", request)
     assert rig.node.status()["phase"] == "escalated"
     rig.hear("c", request)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
     assert rig.hear("c", request) == []
 
 
@@ -334,7 +334,7 @@ def plan(rig: Rig, work: MaintenanceEntry, rid: int = 1) -> list[fx.Effect]:
 def confirm(rig: Rig, names: str = "bc") -> None:
     """These peers have the orders of this node in their HELLO from now on."""
     for name in names:
-        rig.said_by[name] = {**rig.said_by.get(name, {}), "work": rig.parts.planned.told}
+        rig.said_by[name] = {**rig.said_by.get(name, {}), "work": rig.parts.maintenance.announced}
     rig.advance(BEACON_MS)
 
 
@@ -361,7 +361,7 @@ def test_a_node_that_does_not_confirm_is_named() -> None:
     rig = leader()
     rig.step(ev.CommandReceived(1, ev.Command.PLAN, work=order(PAUSE, None)))
     confirm(rig, "b")
-    rig.advance(SPREADS_NS / MS)
+    rig.advance(REPLICATION_WAIT_NS / MS)
     assert answer(rig) == (True, "paused for 1 min; c did not confirm it yet")
 
 
@@ -385,7 +385,7 @@ def test_a_drained_coordinator_asks_until_another_node_is_ready() -> None:
 def test_a_drain_ends_a_lead_that_has_nothing_on_yet() -> None:
     """So there is nothing to hand over."""
     rig = elected(Rig(), packets.Escalate, packets.ProbeVip)
-    rig.parts.lead.phase = LeadershipPhase.ELECTED
+    rig.parts.leadership.phase = LeadershipPhase.ELECTED
     rig.hear("b", hello("b", work=(order(DRAIN, "a"),)))
     assert notes(rig, "resigns")[-1]["successor"] == "none"
 
@@ -393,7 +393,7 @@ def test_a_drain_ends_a_lead_that_has_nothing_on_yet() -> None:
 def test_a_lead_that_is_going_on_is_left_to_its_end() -> None:
     """It hands over as soon as the VIPs are up."""
     rig = elected(Rig(), packets.Escalate)
-    assert rig.parts.lead.phase is LeadershipPhase.ESCALATING
+    assert rig.parts.leadership.phase is LeadershipPhase.ESCALATING
     rig.hear("b", hello("b", work=(order(DRAIN, "a"),)))
     assert notes(rig, "resigns") == []
 
@@ -417,7 +417,7 @@ def test_an_order_that_cannot_be_obeyed_is_refused(
     rig.step(ev.CommandReceived(1, ev.Command.PLAN, work=work))
     assert not answer(rig)[0]
     assert text in answer(rig)[1]
-    assert rig.parts.planned.told == ()
+    assert rig.parts.maintenance.announced == ()
 
 
 def test_one_node_of_an_earlier_version_is_enough() -> None:
@@ -456,7 +456,7 @@ def test_there_is_a_limit_of_orders(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("watchdog.core.handlers.operators.WORK_MAX", 2)
     rig = leader()
     for name in "bc":
-        rig.parts.planned.learn(order(DRAIN, name), rig.now)
+        rig.parts.maintenance.learn(order(DRAIN, name), rig.now)
     plan(rig, order(PAUSE, None))
     assert answer(rig)[1].startswith("there are 2 orders already")
 
@@ -512,14 +512,14 @@ def test_a_coordinator_of_an_earlier_version_is_not_asked() -> None:
 def test_an_end_is_obeyed_under_a_coordinator_of_an_earlier_version() -> None:
     """After a downgrade of the coordinator, a drained node would stay drained."""
     rig = following()
-    rig.parts.planned.learn(order(DRAIN, "a"), rig.now)
+    rig.parts.maintenance.learn(order(DRAIN, "a"), rig.now)
     rig.said_by = {"b": {"work": None}}
     rig.advance(BEACON_MS)
     rig.hear("b", beacon("b", number=3))
     plan(rig, order(DRAIN, "a", 0))
     assert sent(rig.log, WorkRequest) == []
     assert answer(rig)[0]
-    assert rig.parts.planned.drain is None
+    assert rig.parts.maintenance.drain is None
 
 
 def test_the_number_of_waiting_orders_is_limited() -> None:
@@ -533,12 +533,12 @@ def test_the_number_of_waiting_orders_is_limited() -> None:
 def test_without_a_coordinator_only_an_end_is_obeyed() -> None:
     """It may be what lets a node lead again."""
     rig = standby()
-    rig.parts.planned.learn(order(DRAIN, "b"), rig.now)
+    rig.parts.maintenance.learn(order(DRAIN, "b"), rig.now)
     plan(rig, order(DRAIN, "a"))
     assert answer(rig) == (False, "no coordinator is known here; try again")
     plan(rig, order(DRAIN, "b", 0))
     assert answer(rig)[0]
-    assert rig.parts.planned.valid(rig.now) == []
+    assert rig.parts.maintenance.valid(rig.now) == []
 
 
 def test_the_coordinator_answers_the_node_on_which_it_was_typed() -> None:
@@ -548,7 +548,7 @@ def test_the_coordinator_answers_the_node_on_which_it_was_typed() -> None:
     confirm(rig)
     ((peer, reply),) = sent(rig.log, ResignReply)
     assert (peer, reply) == ("b", ResignReply(7, True, "paused for 1 min"))
-    assert rig.parts.planned.told[0].author == "b"
+    assert rig.parts.maintenance.announced[0].author == "b"
 
 
 def test_a_node_that_does_not_lead_gives_out_nothing() -> None:
@@ -593,20 +593,20 @@ def test_a_planned_switchover_comes_at_its_time() -> None:
 def test_a_node_that_is_the_target_or_does_not_lead_does_nothing() -> None:
     """Every node notices that the time has come."""
     for rig in (leader(), standby()):
-        rig.parts.planned.learn(order(SWITCHOVER, "a", 1000), rig.now)
+        rig.parts.maintenance.learn(order(SWITCHOVER, "a", 1000), rig.now)
         rig.advance(3000)
         assert switched(rig) == []
-        assert rig.parts.planned.valid(rig.now) == []
+        assert rig.parts.maintenance.valid(rig.now) == []
 
 
 def test_a_new_coordinator_does_not_hand_the_lead_back() -> None:
     """It leads because of this very switchover, and its clock is a little slower."""
     rig = leader()
-    rig.parts.planned.learn(order(SWITCHOVER, None, 1000), rig.now)
+    rig.parts.maintenance.learn(order(SWITCHOVER, None, 1000), rig.now)
     rig.advance(3000)
     assert switched(rig) == []
     rig.advance(JUST_MOVED_NS / MS)
-    rig.parts.planned.learn(order(SWITCHOVER, None, 1000, WALL_MS + 1), rig.now)
+    rig.parts.maintenance.learn(order(SWITCHOVER, None, 1000, WALL_MS + 1), rig.now)
     rig.advance(3000)
     assert switched(rig) == ["b"]
 
@@ -615,7 +615,7 @@ def test_a_planned_switchover_is_tried_for_a_minute() -> None:
     """Then there is an alarm with the reason."""
     rig = leader()
     rig.ready_reason = "its hook is broken"
-    rig.parts.planned.learn(order(SWITCHOVER, "c", 1000), rig.now)
+    rig.parts.maintenance.learn(order(SWITCHOVER, "c", 1000), rig.now)
     rig.advance(LATE_MAX_NS / MS / 2)
     rig.said_by["c"] = {"eligible": False, "unfit": "postgres"}
     rig.advance(LATE_MAX_NS / MS)
@@ -647,9 +647,9 @@ def test_in_a_pause_a_coordinator_leaves_for_no_verdict() -> None:
     rig.said_by["c"] = {"priority": 5}
     plan(rig, order(PAUSE, None, 600_000))
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "postgres"))
-    lead = rig.parts.lead
+    leadership = rig.parts.leadership
     for peer in "bc":
-        rig.hear(peer, ResignRequest(lead.tenure.no, None, "called dead", by_verdict=True))
+        rig.hear(peer, ResignRequest(leadership.tenure.no, None, "called dead", by_verdict=True))
     rig.step(ev.StandingReported("lifecheck", 50, "silent", elsewhere="on b"))
     rig.advance(rig.settings.timing.failback_delay_ns / MS + 10_000)
     assert notes(rig, "resigns") == []
@@ -662,8 +662,8 @@ def test_in_a_pause_a_node_with_a_failed_check_leads_if_no_better_one_can() -> N
     for has_keeper, unfit in ((False, ""), (True, "not here: on b")):
         rig = standby(settings(has_keeper=has_keeper))
         rig.step(ev.ResourceReported("", 0))
-        rig.parts.planned.learn(order(PAUSE, None), rig.now)
+        rig.parts.maintenance.learn(order(PAUSE, None), rig.now)
         rig.step(ev.StandingReported("keeper", 0, "", elsewhere="on b"))
         rig.said_by = {name: {"vetoed": True} for name in "bc"}
         rig.advance(BEACON_MS)
-        assert (rig.parts.fitness.unfit_reason(rig.now) or NO_REASON).text == unfit
+        assert (rig.parts.eligibility.ineligibility_reason(rig.now) or NO_REASON).text == unfit

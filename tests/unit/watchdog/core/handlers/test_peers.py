@@ -162,7 +162,7 @@ def test_a_grant_whose_term_was_left_meanwhile_is_not_sent() -> None:
     rig = standby()
     rig.mute.add(fx.Save)
     rig.hear("b", vote("b"))
-    rig.parts.ledger.adopt(20)
+    rig.parts.store.adopt(20)
     assert grants(save_now(rig)) == []
 
 
@@ -211,7 +211,7 @@ def test_the_term_of_a_refused_request_is_never_adopted() -> None:
     rig.hear("c", pre_vote("c", next_term=99))
     rig.hear("c", hello("c", term=99))
     rig.hear("c", beacon("c", term=99))
-    assert rig.parts.ledger.term == 8
+    assert rig.parts.store.term == 8
 
 
 # --- BEACON
@@ -348,7 +348,7 @@ def test_a_pre_vote_reply_counts_only_while_this_node_may_stand() -> None:
     rig.parts.candidacy.ask_pre_votes(rig.now)
     pre = rig.parts.candidacy.pre
     assert pre is not None
-    rig.parts.fitness.start_penalty(rig.now)
+    rig.parts.eligibility.start_penalty(rig.now)
     effects = rig.hear("b", PreVoteReply(pre.rid, ok=True, term=7, reason="", retry_ms=0))
     assert sent(effects, Vote) == []
     assert rig.parts.candidacy.ballot is None
@@ -428,7 +428,7 @@ def test_in_network_trouble_only_releases_and_hellos_are_taken_in() -> None:
 def test_a_hello_is_handled_before_the_other_messages() -> None:
     """`_dispatch` gets it only by mistake, and ignores it."""
     rig = standby()
-    rig.node._from_peers._dispatch("b", hello("b", eligible=False), rig.now)
+    rig.node._peer_handler._dispatch("b", hello("b", eligible=False), rig.now)
     assert rig.parts.roster.is_candidate("b", rig.now)
 
 
@@ -457,8 +457,8 @@ def test_two_leaders_of_one_or_a_higher_term_both_resign_with_an_alarm(term: int
     assert len(all_of(effects, packets.Deescalate)) == 1
     answer = Nack(term + 1, leading=True, reason=SPLIT_BRAIN)
     assert sent(effects, Nack) == [("b", answer)]
-    assert rig.parts.ledger.term == term + 1
-    assert rig.parts.lead is None
+    assert rig.parts.store.term == term + 1
+    assert rig.parts.leadership is None
 
 
 def test_a_leader_with_another_list_of_members_causes_no_resignation() -> None:
@@ -498,12 +498,12 @@ def test_a_split_brain_nack_counts_from_the_epoch_of_the_tenure() -> None:
     rig = leader()
     rig.hear("c", Nack(20, leading=False, reason="term"))
     rig.advance(2 * BEACON_MS)
-    assert rig.parts.lead is not None
-    assert rig.parts.lead.term == 21
+    assert rig.parts.leadership is not None
+    assert rig.parts.leadership.term == 21
     rig.hear("b", Nack(15, leading=True, reason="term"))
     assert rig.node.status()["phase"] == "escalated"
     rig.hear("b", Nack(9, leading=True, reason=SPLIT_BRAIN))
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_a_nack_at_a_resigning_leader_does_nothing() -> None:
@@ -562,7 +562,7 @@ def test_a_request_of_the_last_term_is_not_stored() -> None:
     rig = standby()
     for message in (beacon(term=LAST), vote(term=LAST), pre_vote(next_term=LAST)):
         assert all_of(rig.hear("b", message), fx.CloseLink)
-    assert rig.parts.ledger.term < PLAUSIBLE_MAX
+    assert rig.parts.store.term < PLAUSIBLE_MAX
 
 
 def test_a_clock_that_cannot_be_sets_no_term() -> None:
@@ -572,7 +572,7 @@ def test_a_clock_that_cannot_be_sets_no_term() -> None:
     asked = all_of(rig.advance(3000), fx.Send)
     rids = [send.message.rid for send in asked if isinstance(send.message, StateRequest)]
     assert all_of(rig.hear("b", state_reply(rids[-1], "b", wall_ms=LAST)), fx.CloseLink)
-    assert rig.parts.ledger.term < PLAUSIBLE_MAX
+    assert rig.parts.store.term < PLAUSIBLE_MAX
 
 
 def test_the_last_seq_is_not_remembered() -> None:
@@ -582,7 +582,7 @@ def test_the_last_seq_is_not_remembered() -> None:
     asked = all_of(rig.advance(300), fx.Send)
     rids = [send.message.rid for send in asked if isinstance(send.message, StateRequest)]
     rig.hear("b", state_reply(rids[-1], "b", remembered_seq=LAST))
-    assert rig.parts.ledger.seq < PLAUSIBLE_MAX
+    assert rig.parts.store.seq < PLAUSIBLE_MAX
 
 
 def test_a_transfer_from_an_unknown_node_is_not_remembered() -> None:

@@ -85,9 +85,9 @@ def test_a_sick_coordinator_resigns_when_the_best_node_is_not_ready() -> None:
     rig.unanswered.add(Transfer)
     rig.step(ev.LifecheckReported("a", DEAD, "x"))
     assert phase(rig) == "escalated"
-    lead = rig.parts.lead
-    assert lead is not None
-    effects = rig.hear("b", Ready(lead.tenure, ok=False, reason="no hook"))
+    leadership = rig.parts.leadership
+    assert leadership is not None
+    effects = rig.hear("b", Ready(leadership.tenure, ok=False, reason="no hook"))
     assert sent(effects, Transfer) == []
     assert {message.successor for _, message in sent(effects, Release)} == {None}
 
@@ -100,7 +100,7 @@ def test_a_sick_coordinator_waits_two_beacon_intervals_at_most() -> None:
     rig.advance(2 * BEACON_MS - 1)
     assert phase(rig) == "escalated"
     rig.advance(2)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_a_sick_coordinator_resigns_at_once_when_the_best_node_does_not_grant() -> None:
@@ -110,7 +110,7 @@ def test_a_sick_coordinator_resigns_at_once_when_the_best_node_does_not_grant() 
     rig.advance(2 * BEACON_MS + 1)
     effects = rig.step(ev.LifecheckReported("a", DEAD, "x"))
     assert sent(effects, Transfer) == []
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_a_handover_under_way_is_waited_for_and_no_other_begun() -> None:
@@ -122,7 +122,7 @@ def test_a_handover_under_way_is_waited_for_and_no_other_begun() -> None:
     assert sent(effects, Transfer) == []
     effects = rig.advance(2 * BEACON_MS + 1)
     assert sent(effects, Transfer) == []
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_a_sick_leader_that_is_not_on_yet_resigns_at_once() -> None:
@@ -136,7 +136,7 @@ def test_a_sick_leader_that_is_not_on_yet_resigns_at_once() -> None:
     assert phase(rig) == "escalating"
     effects = rig.step(ev.LifecheckReported("a", DEAD, "x"))
     assert sent(effects, Transfer) == []
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_a_change_of_health_is_logged_once() -> None:
@@ -241,7 +241,7 @@ def test_a_veto_begins_to_count_when_another_node_recovers() -> None:
     rig.advance(BEACON_MS + 1)
     assert phase(rig) == "escalated"
     rig.advance(VETO_SETTLES_NS / MS)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_a_node_with_a_veto_reports_it_and_still_votes() -> None:
@@ -273,7 +273,7 @@ def test_a_lowered_priority_moves_the_lead_to_a_node_with_a_higher_one(
     """An equal priority is not enough."""
     rig = handicapped()
     rig.step(ev.StandingReported("lifecheck", by, ""))
-    assert (rig.parts.lead is None) is moves
+    assert (rig.parts.leadership is None) is moves
     assert rig.node.status()["nodes"][0]["priority"] == 3 - by
     if moves:
         assert rig.parts.last_end == ("a", (ReasonCode.PRIORITY_LOWERED, "priority lowered"))
@@ -283,7 +283,7 @@ def test_a_priority_never_falls_below_zero() -> None:
     """HELLO carries an unsigned number."""
     rig = handicapped()
     rig.step(ev.StandingReported("lifecheck", 100, ""))
-    assert rig.parts.fitness.priority == 0
+    assert rig.parts.eligibility.priority == 0
 
 
 def test_a_lowered_priority_is_offered_once_a_second() -> None:
@@ -314,29 +314,29 @@ def on_epoch(rig: Rig) -> int:
 def test_a_dead_service_of_the_coordinator_moves_the_lead_and_is_punished() -> None:
     """The fault may be on this node, so it waits before the next attempt, each time longer."""
     rig = leader()
-    rig.step(packets.HookEnded(rig.parts.guard._escalate_n, ok=True, detail=""))
+    rig.step(packets.HookEnded(rig.parts.guardian._escalate_n, ok=True, detail=""))
     rig.step(ev.LifecheckReported("a", DEAD, "postgres: gone", epoch=on_epoch(rig)))
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
     assert rig.parts.last_end == ("a", (ReasonCode.UNHEALTHY, "unhealthy: postgres: gone"))
-    assert rig.parts.fitness.is_healthy
+    assert rig.parts.eligibility.is_healthy
     assert rig.node.status()["unfit"] == "its last escalation failed"
 
 
 def test_a_dead_service_does_not_count_against_a_standby_or_a_later_tenure() -> None:
     """The service is not meant to run there."""
     rig = leader()
-    rig.step(packets.HookEnded(rig.parts.guard._escalate_n, ok=True, detail=""))
+    rig.step(packets.HookEnded(rig.parts.guardian._escalate_n, ok=True, detail=""))
     rig.step(ev.LifecheckReported("a", DEAD, "x", epoch=on_epoch(rig) - 1))
     assert phase(rig) == "escalated"
     rig = standby()
     rig.step(ev.LifecheckReported("a", DEAD, "x", epoch=7))
-    assert rig.parts.fitness.is_fit(rig.now)
+    assert rig.parts.eligibility.is_fit(rig.now)
 
 
 def test_a_dead_service_does_not_count_before_the_hook_has_succeeded() -> None:
     """The hook starts the service."""
     rig = leader()
-    rig.parts.lead.is_armed = False  # type: ignore[union-attr]
+    rig.parts.leadership.is_armed = False  # type: ignore[union-attr]
     rig.step(ev.LifecheckReported("a", DEAD, "x", epoch=on_epoch(rig)))
     assert phase(rig) == "escalated"
 
@@ -347,11 +347,11 @@ def test_a_dead_service_does_not_count_before_the_hook_has_succeeded() -> None:
 def test_a_coordinator_called_dead_by_a_quorum_still_resigns() -> None:
     """The verdicts of the other nodes count as well."""
     rig = leader()
-    lead = rig.parts.lead
-    assert lead is not None
+    leadership = rig.parts.leadership
+    assert leadership is not None
     for peer in "bc":
-        rig.hear(peer, ResignRequest(lead.tenure.no, None, "called dead", by_verdict=True))
-    assert rig.parts.lead is None
+        rig.hear(peer, ResignRequest(leadership.tenure.no, None, "called dead", by_verdict=True))
+    assert rig.parts.leadership is None
 
 
 def test_a_node_with_a_veto_ranks_behind_those_without() -> None:
@@ -362,7 +362,7 @@ def test_a_node_with_a_veto_ranks_behind_those_without() -> None:
     veto(rig)
     effects = rig.advance(VETO_SETTLES_NS / MS)
     assert [peer for peer, _ in sent(effects, Transfer)] == ["c"]
-    assert rig.parts.fitness.order(rig.now)[0] is False
+    assert rig.parts.eligibility.order(rig.now)[0] is False
 
 
 # --- the interfaces of the VIPs
@@ -424,7 +424,7 @@ def test_an_interface_that_flaps_without_end_loses_the_vip() -> None:
         rig.advance(500)
         rig.step(FINE)
         rig.advance(500)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_a_switch_that_is_dead_for_all_nodes_moves_nothing() -> None:
@@ -434,7 +434,7 @@ def test_a_switch_that_is_dead_for_all_nodes_moves_nothing() -> None:
     rig.advance(SETTLES_MS - 2 * BEACON_MS)
     rig.said_by = {name: {"vetoed": True, "vips_down": 1} for name in "bc"}
     rig.advance(10_000)
-    assert rig.parts.fitness.is_fit(rig.now)
+    assert rig.parts.eligibility.is_fit(rig.now)
     rig.said_by = {}
     rig.advance(SETTLES_MS - 2 * BEACON_MS)
     rig.step(FINE)
@@ -452,7 +452,7 @@ def test_a_dead_vip_interface_weighs_more_than_silent_targets() -> None:
     assert phase(rig) == "escalated"
     rig.step(CUT)
     rig.advance(SETTLES_MS + BEACON_MS)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_fewer_dead_interfaces_are_better() -> None:
@@ -461,7 +461,7 @@ def test_fewer_dead_interfaces_are_better() -> None:
     rig.said_by = {name: {"vetoed": True, "vips_down": 1} for name in "bc"}
     rig.step(VipLinksChanged(2, is_missing=False, why="both"))
     rig.advance(SETTLES_MS + BEACON_MS)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_a_coordinator_keeps_its_vip_while_no_other_node_is_ready() -> None:
@@ -474,7 +474,7 @@ def test_a_coordinator_keeps_its_vip_while_no_other_node_is_ready() -> None:
     assert len(sent(effects, Transfer)) == 4
     rig.ready_reason = ""
     rig.advance(10_000)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
 
 
 def test_a_missing_interface_makes_a_node_unfit_even_if_no_other_is_better() -> None:
@@ -537,7 +537,7 @@ def test_a_winner_that_cannot_reach_its_clients_resigns_before_it_goes_on() -> N
     """Nothing is on yet, so the move interrupts nothing, and no escalation has failed."""
     rig = elected(Rig(settings(has_vip=True)), packets.ProbeVip)
     rig.step(CUT)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
     assert rig.parts.last_end == ("a", Reason.of(ReasonCode.VIP_LINK_DOWN, CUT.why))
     assert rig.node.status()["unfit"] == CUT.why
 
@@ -562,7 +562,7 @@ def test_a_lost_lifecheck_counts_as_sick_after_its_deadtime_if_so_configured() -
     rig.advance(2990)
     assert rig.node.status()["phase"] == "escalated"
     rig.advance(20)
-    assert rig.parts.lead is None
+    assert rig.parts.leadership is None
     assert rig.node.status()["unfit"] == LOST
     rig.step(ev.StandingReported(ev.LIFECHECK, 0, ""))
     rig.advance(1500)

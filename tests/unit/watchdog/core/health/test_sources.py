@@ -43,7 +43,7 @@ def test_the_verdicts_of_a_source_end_with_it() -> None:
     sources.standing_reported(StandingReported("lifecheck", 5, "no gateway"))
     sources.forget("lifecheck")
     sources.forget("never heard of")
-    assert (sources.own_fault(), sources.dead_peers()) == ("", set())
+    assert (sources.own_failure(), sources.dead_peers()) == ("", set())
     assert (sources.handicap, sources.veto, sources.called_dead()) == (0, "", {})
 
 
@@ -63,20 +63,20 @@ def test_a_restart_of_a_member_ends_the_verdict_of_an_operator() -> None:
 def test_a_fault_of_this_node_has_its_reason() -> None:
     """An operator must be able to see why the VIP moved."""
     sources = HealthSources("a")
-    assert sources.own_fault() == ""
+    assert sources.own_failure() == ""
     sources.reported(said("a"))
-    assert sources.own_fault() == "lifecheck: a"
+    assert sources.own_failure() == "lifecheck: a"
     sources.reported(LifecheckReported("a", Verdict.DEAD, ""))
-    assert sources.own_fault() == "called dead"
+    assert sources.own_failure() == "called dead"
 
 
 def test_a_service_that_runs_where_the_vip_is_counts_in_its_epoch_only() -> None:
     """It never counts against a standby, nor in a later tenure."""
     sources = HealthSources("a")
     sources.reported(said("a", epoch=7))
-    assert sources.own_fault() == ""
-    assert sources.own_fault(6) == ""
-    assert sources.own_fault(7) == "lifecheck: a"
+    assert sources.own_failure() == ""
+    assert sources.own_failure(6) == ""
+    assert sources.own_failure(7) == "lifecheck: a"
 
 
 def test_the_greatest_handicap_and_any_veto_count() -> None:

@@ -22,7 +22,7 @@ def parts_with(*, own: bool, c_says: bool = False, at_ms: float = 0) -> NodeComp
     """Node a, which follows b. `own`: a calls b dead. `c_says`: so does c."""
     parts = fit_parts()
     parts.voter.give(tenure("b"), 1, ready(at_ms))
-    parts.guard.is_off = True
+    parts.guardian.is_off = True
     if own:
         parts.verdicts.dead.add("b")
     if c_says:
@@ -52,7 +52,7 @@ def test_only_reachable_voters_have_a_verdict() -> None:
 def test_nothing_is_withheld_without_an_alternative() -> None:
     """A leader that is called dead is better than none."""
     parts = parts_with(own=True, c_says=True)
-    parts.guard.is_off = False
+    parts.guardian.is_off = False
     parts.roster.hello_received("c", hello("c", verdicts=("b",), eligible=False), READY)
     assert not parts.verdicts.decide_to_withhold("b", READY)
     parts.roster.hello_received("c", hello("c", verdicts=("b",)), READY)
@@ -63,7 +63,7 @@ def test_an_alternative_that_is_called_dead_itself_is_none() -> None:
     """By voters of quorum weight, like the leader."""
     parts = parts_with(own=True, c_says=True)
     parts.verdicts.dead.add("c")
-    parts.guard.is_off = False
+    parts.guardian.is_off = False
     parts.roster.hello_received("c", hello("c", verdicts=("b", "c")), READY)
     assert not parts.verdicts.decide_to_withhold("b", READY)
     parts.verdicts.dead.discard("c")

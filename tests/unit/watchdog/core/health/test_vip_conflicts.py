@@ -24,7 +24,7 @@ OWN: Final = (claim(1)[:6], claim(11)[:6])
 def known(**said: tuple[bytes, ...]) -> tuple[NodeComponents, VipConflicts]:
     """Node a, after coordinator b has listed the printer, and c has said whether it disowns it."""
     parts = fit_parts()
-    claimants = parts.claimants
+    claimants = parts.vip_conflicts
     claimants.own_addresses_changed(OWN)
     claimants.hello_received("b", hello("b", leader="b", claimants=(PRINTER,)), READY)
     claimants.hello_received("c", hello("c", leader="b", foreign=(PRINTER,), **said), READY)
@@ -39,7 +39,7 @@ def now_ns(ms: float = 0) -> int:
 def test_a_machine_that_is_certainly_no_member_may_be_defied() -> None:
     """The last coordinator held the VIP although this machine answered."""
     _, claimants = known()
-    assert claimants.may_defy([PRINTER], now_ns())
+    assert claimants.may_override([PRINTER], now_ns())
     assert claimants.foreign == (PRINTER,)
 
 
@@ -49,7 +49,7 @@ def test_a_machine_that_is_certainly_no_member_may_be_defied() -> None:
 def test_any_other_answer_may_be_the_old_holder(claims: list[bytes]) -> None:
     """None known, a new one, one more, this machine itself, or another VIP."""
     _, claimants = known()
-    assert not claimants.may_defy(claims, now_ns())
+    assert not claimants.may_override(claims, now_ns())
 
 
 def test_a_member_that_does_not_disown_an_address_may_have_it() -> None:
@@ -61,11 +61,11 @@ def test_a_member_that_does_not_disown_an_address_may_have_it() -> None:
 
 def test_without_its_own_addresses_a_node_reports_and_accepts_no_claims() -> None:
     """On such a machine the kernel does not list them."""
-    claimants = fit_parts().claimants
+    claimants = fit_parts().vip_conflicts
     claimants.hello_received("b", hello("b", leader="b", claimants=(PRINTER,)), READY)
     claimants.hello_received("c", hello("c", leader="b", foreign=(PRINTER,)), READY)
     assert claimants.foreign == ()
-    assert not claimants.may_defy([PRINTER], now_ns())
+    assert not claimants.may_override([PRINTER], now_ns())
     assert claimants.record([PRINTER], now_ns())
     assert claimants.others == ()
 
@@ -83,16 +83,16 @@ def test_the_list_of_a_coordinator_is_valid_until_it_changes_it_while_leading() 
     """Either the machine has gone, or the coordinator has, which changes nothing."""
     _, claimants = known()
     claimants.hello_received("b", hello("b", leader=None), READY)
-    assert claimants.may_defy([PRINTER], now_ns())
+    assert claimants.may_override([PRINTER], now_ns())
     claimants.hello_received("b", hello("b", leader="b"), READY)
-    assert not claimants.may_defy([PRINTER], now_ns())
+    assert not claimants.may_override([PRINTER], now_ns())
 
 
 def test_the_list_of_a_coordinator_is_valid_for_ten_minutes() -> None:
     """An older list proves nothing."""
     _, claimants = known()
-    assert claimants.may_defy([PRINTER], now_ns(KEPT_NS / MS))
-    assert not claimants.may_defy([PRINTER], now_ns(KEPT_NS / MS + 1))
+    assert claimants.may_override([PRINTER], now_ns(KEPT_NS / MS))
+    assert not claimants.may_override([PRINTER], now_ns(KEPT_NS / MS + 1))
 
 
 def test_a_coordinator_reports_which_machines_answer_beside_it() -> None:
@@ -100,13 +100,13 @@ def test_a_coordinator_reports_which_machines_answer_beside_it() -> None:
     _, claimants = known()
     assert claimants.record([CAMERA, claim(1), PRINTER], now_ns())
     assert claimants.others == (CAMERA, PRINTER)
-    assert not claimants.may_defy([CAMERA], now_ns())
+    assert not claimants.may_override([CAMERA], now_ns())
     for peer in "bc":
         claimants.hello_received(peer, hello(peer, leader="a", foreign=(CAMERA,)), READY)
-    assert claimants.may_defy([CAMERA], now_ns())
+    assert claimants.may_override([CAMERA], now_ns())
     assert not claimants.record([], now_ns())
     assert claimants.others == ()
-    assert not claimants.may_defy([CAMERA], now_ns())
+    assert not claimants.may_override([CAMERA], now_ns())
 
 
 def test_the_list_of_claimants_is_cut_to_what_a_hello_can_hold() -> None:

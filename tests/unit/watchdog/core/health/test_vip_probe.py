@@ -14,7 +14,7 @@ from tests.unit.watchdog.core.support import (
 from watchdog.child.packets import ProbeVip
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import LogEvent
-from watchdog.core.health.vip_probe import AGAIN_NS, CONFLICT, LONG_PROBE_NS
+from watchdog.core.health.vip_probe import CONFLICT, LONG_PROBE_NS, RECHECK_INTERVAL_NS
 from watchdog.timing.instant import MS
 
 STRANGER = bytes(range(22))
@@ -170,14 +170,14 @@ def test_a_leader_with_a_conflict_looks_again_until_it_is_over() -> None:
     """Otherwise the alarm would stay for ever."""
     parts = parts_with_vip()
     parts.probe.holder_released()
-    parts.probe.look_again(READY)
+    parts.probe.recheck(READY)
     assert probes(parts) == [], "nothing to look at without an alarm"
     parts.probe.follow_up(READY)
     assert not parts.probe.finished(1, answered=True, detail="02:00")
     assert len(probes(parts)) == 1
-    late = ready(2 * (AGAIN_NS + LONG_PROBE_NS) / MS)
-    parts.probe.look_again(late)
-    parts.probe.look_again(late)
+    late = ready(2 * (RECHECK_INTERVAL_NS + LONG_PROBE_NS) / MS)
+    parts.probe.recheck(late)
+    parts.probe.recheck(late)
     assert len(probes(parts)) == 1
     assert not parts.probe.finished(2, answered=False, detail="")
     assert CONFLICT not in parts.out.alarms
@@ -189,9 +189,9 @@ def test_a_leader_with_a_conflict_looks_again_until_it_is_over() -> None:
 def besieged(claims: tuple[bytes, ...]) -> NodeComponents:
     """After the death of b, which held the VIP against STRANGER, these machines answer."""
     parts = parts_with_vip()
-    parts.claimants.own_addresses_changed(())
-    parts.claimants.hello_received("b", hello("b", leader="b", claimants=(STRANGER,)), READY)
-    parts.claimants.hello_received("c", hello("c", leader="b", foreign=(STRANGER,)), READY)
+    parts.vip_conflicts.own_addresses_changed(())
+    parts.vip_conflicts.hello_received("b", hello("b", leader="b", claimants=(STRANGER,)), READY)
+    parts.vip_conflicts.hello_received("c", hello("c", leader="b", foreign=(STRANGER,)), READY)
     parts.probe.holder_fell_silent(READY)
     parts.probe.answered_by(1, claims)
     parts.probe.finished(1, answered=True, detail="02:00")
@@ -226,14 +226,14 @@ def test_each_probe_reports_anew_which_machines_answer() -> None:
 def test_a_leader_looks_whether_another_machine_has_the_vip() -> None:
     """A machine with a wrong static address is silent until it is asked."""
     parts = parts_with_vip()
-    parts.claimants.own_addresses_changed((bytes(6),))
+    parts.vip_conflicts.own_addresses_changed((bytes(6),))
     parts.probe.follow_up(READY)
     probes(parts)
     parts.probe.finished(1, answered=False, detail="")
     for seconds, claims, is_conflict in ((10, (bytes(22),), False), (20, (STRANGER,), True)):
-        parts.probe.look_again(ready(1000 * seconds))
+        parts.probe.recheck(ready(1000 * seconds))
         assert len(probes(parts)) == 1
         parts.probe.answered_by(parts.probe._rid, claims)
         parts.probe.finished(parts.probe._rid, answered=True, detail="02:00")
         assert (CONFLICT in parts.out.alarms) is is_conflict, "an own interface is no conflict"
-    assert parts.claimants.others == (STRANGER,)
+    assert parts.vip_conflicts.others == (STRANGER,)

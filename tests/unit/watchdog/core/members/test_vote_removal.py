@@ -165,7 +165,7 @@ def test_a_coordinator_gives_up_when_a_node_without_a_vote_stands_or_leads(ask: 
     rig.hear("b", replace(ask("b"), digest=b"1" * 32))
     assert "SPLIT_BRAIN" in alarms(rig)
     assert made(rig, Deescalate)
-    assert rig.parts.fitness.unfit_reason(rig.now).code is ReasonCode.RIVAL_COORDINATOR
+    assert rig.parts.eligibility.ineligibility_reason(rig.now).code is ReasonCode.RIVAL_COORDINATOR
     rig.cut.add("b")
     rig.advance(3000)
     assert rig.node.status()["phase"] == "escalated"
