@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.unit.watchdog.resources.postgresql.speech import LET_IN, READY, row_of
+from tests.unit.watchdog.resources.postgresql.speech import AUTHENTICATION_OK, READY, row_of
 
 PORT = 5432
 
@@ -38,7 +38,7 @@ class FakeServer:
 
     def __init__(self, data: Path) -> None:
         self.data = data
-        self.login = LET_IN + READY
+        self.login = AUTHENTICATION_OK + READY
         self.answer = b""
         """Of each question; b"" closes the connection."""
         self.answers: dict[str, list[bytes]] = {}
@@ -97,10 +97,10 @@ class FakeServer:
 
 
 @contextmanager
-def working_in(folder: Path) -> Iterator[None]:
+def working_in(directory: Path) -> Iterator[None]:
     """Make `folder` the working directory of this process."""
     before = Path.cwd()
-    os.chdir(folder)
+    os.chdir(directory)
     try:
         yield
     finally:

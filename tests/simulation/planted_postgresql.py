@@ -78,7 +78,7 @@ POSTGRES_PLANTS: Final = {
     Plant(
         "blocked replay is left alone",
         ReplayControl,
-        "order",
+        "next_action",
         lambda _: lambda *_: None,
         "queries_block_all_standbys",
     ): COMMITS_RESUME,

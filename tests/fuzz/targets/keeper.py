@@ -10,7 +10,13 @@ from tests.fuzz.mutate import Mutator, Sample, damaged
 from tests.fuzz.texts import JsonMutator, pieces_sample
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
 from tests.unit.watchdog.resources.postgresql.rules.test_control import HISTORY, pg_control
-from tests.unit.watchdog.resources.postgresql.speech import LET_IN, READY, error, message, row_of
+from tests.unit.watchdog.resources.postgresql.speech import (
+    AUTHENTICATION_OK,
+    READY,
+    error,
+    message,
+    row_of,
+)
 from watchdog.resources.postgresql.client import protocol
 from watchdog.resources.postgresql.client.protocol import PgMessageSplitter, PgProtocolError
 from watchdog.resources.postgresql.rules import (
@@ -44,7 +50,12 @@ EXTENSION: Final = {
 
 def server_messages() -> Target:
     """Only ProtocolError is raised, and the result does not depend on how the bytes arrive."""
-    parts = (LET_IN, row_of("t", None, "", "0/3000148"), error("57P03", "starting up"), READY)
+    parts = (
+        AUTHENTICATION_OK,
+        row_of("t", None, "", "0/3000148"),
+        error("57P03", "starting up"),
+        READY,
+    )
     spans = tuple(pairwise(accumulate(map(len, parts), initial=0)))
     pool = (b"D\x7f\xff\xff\xff", message(b"D", b"\x7f\xff"), message(b"E", b"\xff\0C"), row_of())
     mutate = Mutator([Sample(b"".join(parts), spans)], pool)
@@ -68,7 +79,7 @@ def server_messages() -> Target:
                     values = protocol.row(body)
                     assert sum(4 + len((value or "").encode()) for value in values) < len(body)
                 elif kind == protocol.ERROR:
-                    assert "\n" not in protocol.refusal(body).text
+                    assert "\n" not in protocol.error_response(body).text
         except PgProtocolError:
             return PAST
         return VALID if whole else PAST

@@ -73,7 +73,7 @@ class SimulatedSession:
     def _execute(self, sql: str) -> Row:
         server, instance = self.server, self._instance
         match sql:
-            case monitor.QUESTION:
+            case monitor.QUERY:
                 specific = _standby_facts if instance.in_recovery else _primary_facts
                 return json.dumps(_settings(server)), json.dumps(specific(server))
             case recovery.RECEIVER:

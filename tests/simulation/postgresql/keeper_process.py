@@ -35,7 +35,7 @@ class KeeperProcess:
     def __init__(self, machine: Any, observer: Any) -> None:
         self._machine = machine
         self._observer = observer
-        self.memory = KeeperRecord()
+        self.stored = KeeperRecord()
         """What is on disk."""
         self.loop: SimulatedLoop | None = None
         self.link: ControlConnection | None = None
@@ -62,10 +62,10 @@ class KeeperProcess:
             self.loop.is_frozen = False
             self.loop.run_ready()
 
-    def look(self, council: ClusterView) -> None:
+    def look(self, view: ClusterView) -> None:
         """The node process has finished a step."""
         if self.link is not None:
-            self.link.push(council)
+            self.link.push(view)
 
     def replay(self) -> None:
         """A new node process runs."""
@@ -77,20 +77,22 @@ class KeeperProcess:
         machine = self._machine
         slowness_s = min(machine.postgres.slowness_ns / SECOND, SLOW_START_S)
         await asyncio.sleep(machine.rng.uniform(0.05, 0.3) + slowness_s)
-        looker = hand = takeover = None
+        monitor = controller = takeover = None
         if machine.has_server:
-            informant = PostmasterRegistration(
-                machine.guardian, may_be_promoting=self.memory.promoted_in > 0
+            registration = PostmasterRegistration(
+                machine.guardian, may_be_promoting=self.stored.promoted_in > 0
             )
-            looker = ServerMonitor(DATA, USER, informant)
-            hand = ServerController(DATA, USER, SimulatedReplication(), informant, machine.jobs)
+            monitor = ServerMonitor(DATA, USER, registration)
+            controller = ServerController(
+                DATA, USER, SimulatedReplication(), registration, machine.jobs
+            )
             members = [member.name for member in machine.file.members if not member.witness]
             takeover = Takeover(machine.name, members, DRAIN_MS, machine.database.lag_max)
-        judge = PrimaryValidator(
-            machine.name, self.memory, has_server=machine.has_server, takeover=takeover
+        validator = PrimaryValidator(
+            machine.name, self.stored, has_server=machine.has_server, takeover=takeover
         )
         log = SimpleNamespace(info=self._log, warning=self._log, error=self._log)
-        keeper = Keeper(judge, SimpleNamespace(save=self._save), looker, log, hand)
+        keeper = Keeper(validator, SimpleNamespace(save=self._save), monitor, log, controller)
         await ManagerLink(keeper, KEEPER, SimpleNamespace(path="", authkey_file=None), log).run()
 
     def connect(self, listener: ManagerLink) -> "ControlConnection":
@@ -98,10 +100,10 @@ class KeeperProcess:
         self.link = ControlConnection(self._machine, listener)
         return self.link
 
-    def _save(self, memory: KeeperRecord) -> None:
+    def _save(self, stored: KeeperRecord) -> None:
         if local_machine().disk.fails:
             raise OSError(5, "Input/output error")
-        self.memory = memory
+        self.stored = stored
 
     def _log(self, event: str, **fields: object) -> None:
         machine = local_machine()
@@ -146,13 +148,11 @@ class ControlConnection:
         self._node = node
         self._keeper.registered()
 
-    def push(self, council: ClusterView) -> None:
+    def push(self, view: ClusterView) -> None:
         """Send the council to the keeper if it has changed."""
-        if self._node is self._machine.node and council != self._pushed:
-            self._pushed = council
-            self._heap.after(
-                DELAY_NS, self._loop.call_soon, self._keeper.pushed, council.to_message()
-            )
+        if self._node is self._machine.node and view != self._pushed:
+            self._pushed = view
+            self._heap.after(DELAY_NS, self._loop.call_soon, self._keeper.pushed, view.to_message())
 
     def send(self, body: dict[str, object]) -> bool:
         """Send a request to the node process. False if there is no connection."""

@@ -188,7 +188,7 @@ def reinstalled_node_has_forgotten_a_failover(world, alpha, *standbys):
     world.advance(2 * SECOND)
     primary.machine.lose_power()
     reinstalled.machine.lose_power()
-    reinstalled.machine.keeper.memory = KeeperRecord()
+    reinstalled.machine.keeper.stored = KeeperRecord()
     alpha.machine.power_on()
     reinstalled.machine.power_on()
     world.advance(60 * SECOND)

@@ -145,7 +145,7 @@ def test_a_shut_down_server_knows_the_end_of_its_wal(make_servers: Make) -> None
 def test_a_default_for_the_superuser_does_not_hide_a_weak_synchronous_commit(make_servers):
     servers = make_servers()
     servers.ask("a", "create user plain; alter role plain set synchronous_commit = on")
-    assert "flushed" in servers.ask("a", f"set session authorization plain; {monitor.QUESTION}")
+    assert "flushed" in servers.ask("a", f"set session authorization plain; {monitor.QUERY}")
     assert servers.ask("a", f"set role plain; select {COMMITS_WAIT}") == "t"
     servers.ask("a", "alter role postgres set synchronous_commit = on")
     servers.ask("a", "alter system set synchronous_commit = local")

@@ -53,7 +53,7 @@ class SurveyedPair:
         """Return node and code of each problem."""
         self._now_ms += 10_000
         for name, survey in self.surveys.items():
-            self.facts[name] = self._runner.run(survey.look(self._now_ms))
+            self.facts[name] = self._runner.run(survey.poll(self._now_ms))
         rows = (row for facts in self.facts.values() for row in facts["problems"])
         return {f"{row['node']} {row['code']}" for row in rows}
 
@@ -165,7 +165,7 @@ def test_an_error_in_pg_hba_conf_is_a_problem(pair: SurveyedPair) -> None:
 def test_a_file_of_root_in_the_data_directory_prevents_a_rejoin(pair: SurveyedPair) -> None:
     stray = pair.servers.data("b") / "postgresql.conf.bak"
     stray.touch(mode=0o600)
-    with owner_of(stray.parent).rights():
+    with owner_of(stray.parent).privileges():
         unreadable = files.unreadable_entries(stray.parent)
     stray.unlink()
     (problem,) = rejoin_problems("copy", unreadable, can_rewind=True, has_tablespaces=False)

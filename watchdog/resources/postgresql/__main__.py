@@ -18,7 +18,7 @@ from watchdog.resources.postgresql.members import ServerMembers
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules.record import words
+from watchdog.resources.postgresql.rules.record import describe_record
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
@@ -48,33 +48,33 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
     node = plan.node
     assert node.postgresql is not None, "started without [postgresql]"
     file = KeeperStateFile(state_fd, node.cluster_id, node.name)
-    memory, fault = file.load()
-    if fault:
-        log.warning("line_damaged", why=fault)
+    stored, error = file.load()
+    if error:
+        log.warning("line_damaged", why=error)
     data = node.postgresql.data
     user = _owner_of(data)
-    informant = PostmasterRegistration(guard, may_be_promoting=memory.promoted_in > 0)
-    eyes = (
-        ServerMonitor(data, user, informant if node.postgresql.takes_over else None)
+    registration = PostmasterRegistration(guard, may_be_promoting=stored.promoted_in > 0)
+    monitor = (
+        ServerMonitor(data, user, registration if node.postgresql.takes_over else None)
         if data
         else None
     )
     servers = ServerMembers(node.members)
     state = ClusterState()
-    hand = takeover = None
+    controller = takeover = None
     background: list[BackgroundTask] = []
     if node.postgresql.takes_over:
         saved_wal = DivergedWalLog(Path(data), log)
-        errands = AdminRequests(guard, node.run_dir, servers.for_guardian, saved_wal.update)
+        admin = AdminRequests(guard, node.run_dir, servers.for_guardian, saved_wal.update)
         replication = Replication(node.name, servers.addresses, state)
         vips = [vip.address for vip in plan.vips]
         finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)
         background = [
-            SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, errands, log),
+            SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, admin, log),
             LoginProbe(data, user, replication, finder, node.postgresql.rejoin),
             ArchiveProbe(data, user, replication),
         ]
-        hand = ServerController(data, user, replication, informant, errands)
+        controller = ServerController(data, user, replication, registration, admin)
         lag_mib = node.postgresql.lag_max_mib
         lag_max = None if lag_mib is None else lag_mib << 20
         takeover = Takeover(
@@ -84,13 +84,15 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
             lag_max,
             has_guardian_support=binds_promotions,
         )
-    judge = PrimaryValidator(node.name, memory, has_server=bool(data), takeover=takeover)
-    log.info("keeper_started", data=data, line=words(memory.line))
-    surveyor = _surveyor(plan, user, servers, state, log) if data else None
-    return Keeper(judge, file, eyes, log, hand, surveyor, servers, state, background)
+    validator = PrimaryValidator(node.name, stored, has_server=bool(data), takeover=takeover)
+    log.info("keeper_started", data=data, line=describe_record(stored.line))
+    stats_source = _stats_source(plan, user, servers, state, log) if data else None
+    return Keeper(
+        validator, file, monitor, log, controller, stats_source, servers, state, background
+    )
 
 
-def _surveyor(
+def _stats_source(
     plan: Plan, user: str, servers: ServerMembers, state: ClusterState, log: LogWriter
 ) -> ReplicationStats:
     timing, server = plan.timing, plan.node.postgresql

@@ -25,20 +25,20 @@ class AdminRequests:
         self,
         guard: GuardianClient,
         run_dir: str,
-        named: Callable[[str], str] = str,
+        guardian_name: Callable[[str], str] = str,
         after_each: Callable[[], None] = lambda: None,
     ) -> None:
         """`named` returns the word by which the guardian knows a node."""
         self._after_each = after_each
-        self._named = named
+        self._guardian_name = guardian_name
         self._guard = guard
         self._report = Path(run_dir) / REPORT
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def run(self, work: str, node: str = "") -> None:
         """Wait until it is done. Raises OSError with the reason if it failed."""
-        async with self._turn:
-            why = await self._guard.ask(ServerWanted(0, work, self._named(node)))
+        async with self._lock:
+            why = await self._guard.ask(ServerWanted(0, work, self._guardian_name(node)))
             self._after_each()
             if why:
                 raise OSError(self.progress or why)

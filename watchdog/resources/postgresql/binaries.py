@@ -37,12 +37,12 @@ def last_start(data: Path, uid: int) -> list[str]:
 
 def directory(version: str, *executables: str) -> Path:
     """Return the directory of the first executable that is still installed, or a packaged one."""
-    places = [Path(name).parent for name in executables if name.startswith("/")]
-    places += [Path(place.format(version)) for place in PACKAGED]
-    places += [Path(found).resolve().parent for found in [shutil.which("postgres")] if found]
-    for place in places:
-        if os.access(place / "pg_controldata", os.X_OK):
-            return place
+    paths = [Path(name).parent for name in executables if name.startswith("/")]
+    paths += [Path(path.format(version)) for path in PACKAGED]
+    paths += [Path(found).resolve().parent for found in [shutil.which("postgres")] if found]
+    for path in paths:
+        if os.access(path / "pg_controldata", os.X_OK):
+            return path
     raise FileNotFoundError(
         f"cannot find the binaries of PostgreSQL {version}; install them, or start the server once"
     )
@@ -52,9 +52,9 @@ def installed(data: Path) -> set[str]:
     """Return the server's executables whose names begin with "p". Raises OSError, ValueError."""
     version, started = major_version(data), last_start(data, data.stat().st_uid)[:1]
     try:
-        place = directory(version, *started)
+        path = directory(version, *started)
     except FileNotFoundError:
         if not started:
             return set()
-        place = Path(started[0]).parent
-    return {file.name for file in place.glob("p*") if os.access(file, os.X_OK)}
+        path = Path(started[0]).parent
+    return {file.name for file in path.glob("p*") if os.access(file, os.X_OK)}

@@ -14,10 +14,10 @@ from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import actions, synchronous
-from watchdog.resources.postgresql.rules.actions import DetachResult, Order
+from watchdog.resources.postgresql.rules.actions import Action, DetachResult
 from watchdog.resources.postgresql.rules.server import ServerState
 
-ORDER_S: Final = 10.0
+SQL_ACTION_S: Final = 10.0
 """Time limit of an order that is sent by SQL."""
 PROMOTE_S: Final = 25.0
 """Time limit of a promotion: below the time for which the election waits."""
@@ -31,67 +31,67 @@ class ServerController:
         data: str,
         user: str,
         replication: Replication,
-        informant: PostmasterRegistration,
-        errands: AdminRequests,
+        registration: PostmasterRegistration,
+        admin: AdminRequests,
     ) -> None:
         self._data = Path(data)
         self._user = user
         self._replication = replication
-        self._informant = informant
-        self._errands = errands
+        self._registration = registration
+        self._admin = admin
         self._progress = ""
         self._registered_pid = 0
         """The postmaster that the guardian expects to be promoted."""
 
-    async def look(self) -> ServerState:
+    async def poll(self) -> ServerState:
         """Poll the server after an order, without waiting for the next regular poll."""
-        looker = ServerMonitor(str(self._data), self._user, self._informant)
-        found = await looker.look()
-        looker.close()
+        monitor = ServerMonitor(str(self._data), self._user, self._registration)
+        found = await monitor.poll()
+        monitor.close()
         return found
 
     @property
     def progress(self) -> str:
         """What the present order does, for operators; "" if there is nothing to say."""
-        return self._progress or self._errands.progress
+        return self._progress or self._admin.progress
 
     async def allow_vips(self, epoch: int) -> None:
         """Let the guardian add the VIPs that it held back during a promotion."""
-        await self._informant.allow_vips(epoch)
+        await self._registration.allow_vips(epoch)
 
-    async def carry_out(self, order: Order, is_wanted: Callable[[], bool]) -> DetachResult | None:
+    async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:
         """Run `order` and wait for it. Raises OSError, RefusedError, ProtocolError, ValueError.
 
         `is_wanted` turns false when the tenure or the switchover that it belongs to has ended.
         """
-        match order:
+        match action:
             case actions.ShutDown(_, drain_ms):
                 try:
                     await shutdown.shut_down(
-                        self._data, self._user, drain_ms / 1000, self._tell, is_wanted
+                        self._data, self._user, drain_ms / 1000, self._set_progress, is_wanted
                     )
                 finally:
                     self._progress = ""
             case actions.StopServer():
                 await shutdown.stop_immediately(self._data)
             case actions.RestartPrimary():
-                await self._errands.run("start")
+                await self._admin.run("start")
             case actions.StartStandby(node):
-                await self._errands.run("start", node)
+                await self._admin.run("start", node)
             case actions.Rejoin(node):
-                await self._errands.run("rejoin", node)
+                await self._admin.run("rejoin", node)
             case actions.ReleaseServer():
-                await self._informant.leave(self._running().pid)
+                await self._registration.leave(self._running().pid)
             case actions.RegisterPromotion(epoch):
                 self._registered_pid = self._running().pid
-                await self._informant.tell(self._registered_pid, is_primary=True)
-                await self._informant.may_promote(epoch)
+                await self._registration.register(self._registered_pid, is_primary=True)
+                await self._registration.may_promote(epoch)
             case actions.AwaitLease(epoch):
                 await while_wanted(self._await_lease(epoch), is_wanted)
             case actions.Promote():
-                await while_wanted(self._by_sql(order, PROMOTE_S), is_wanted)
+                await while_wanted(self._by_sql(action, PROMOTE_S), is_wanted)
             case _:
-                return await self._by_sql(order, ORDER_S)
+                return await self._by_sql(action, SQL_ACTION_S)
         return None
 
     def _running(self) -> Postmaster:
@@ -100,29 +100,29 @@ class ServerController:
             raise ConnectionRefusedError("it does not run")
         return running
 
-    def _tell(self, text: str) -> None:
+    def _set_progress(self, text: str) -> None:
         self._progress = text
 
     async def _await_lease(self, epoch: int) -> None:
-        while not await self._informant.may_promote(epoch):  # noqa: ASYNC110 another process
+        while not await self._registration.may_promote(epoch):  # noqa: ASYNC110 another process
             await asyncio.sleep(recovery.POLL_S)
 
-    async def _by_sql(self, order: Order, limit_s: float) -> DetachResult | None:
+    async def _by_sql(self, action: Action, limit_s: float) -> DetachResult | None:
         try:
             async with asyncio.timeout(limit_s):
                 session = await PgSession.log_in(self._running(), self._user)
                 try:
                     # The postmaster is looked up again, so the session cannot be of a later one.
-                    return await self._perform(session, self._running(), order)
+                    return await self._perform(session, self._running(), action)
                 finally:
                     session.close()
         except TimeoutError as error:
             raise TimeoutError(str(error) or f"not done within {limit_s:g} s") from None
 
     async def _perform(
-        self, session: PgSession, server: Postmaster, order: Order
+        self, session: PgSession, server: Postmaster, action: Action
     ) -> DetachResult | None:
-        match order:
+        match action:
             case actions.Detach():
                 await self._replication.disconnect(session, server)
                 at = await recovery.final_position(session, self._data)
@@ -146,7 +146,7 @@ class ServerController:
     async def _promote(self, session: PgSession, server: Postmaster, names: str | None) -> None:
         if self._registered_pid not in (0, server.pid):
             raise ConnectionResetError("the server was restarted during the promotion")
-        await self._informant.tell(server.pid, is_primary=True)
+        await self._registration.register(server.pid, is_primary=True)
         if names is not None and (names,) != await session.ask("SHOW synchronous_standby_names"):
             await self._replication.configure(session, {"synchronous_standby_names": names})
         await self._replication.prepare_promotion(session)

@@ -25,10 +25,12 @@ def directory(data: Path) -> Path:
 def saved(data: Path) -> list[Path]:
     """The finished sets, oldest first."""
     try:
-        notes = sorted(directory(data).glob(f"*/{README}"), key=lambda note: note.stat().st_mtime)
+        readmes = sorted(
+            directory(data).glob(f"*/{README}"), key=lambda readme: readme.stat().st_mtime
+        )
     except OSError:
         return []
-    return [note.parent for note in notes]
+    return [readme.parent for readme in readmes]
 
 
 def unarchived(data: Path) -> Path:

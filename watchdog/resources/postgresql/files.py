@@ -29,7 +29,7 @@ def backup_label_id(data: Path) -> str:
 
 def free_space(data: Path) -> int:
     """The bytes left for the data or for the WAL, whichever is less. Raises OSError."""
-    return min(shutil.disk_usage(place).free for place in (data, data / "pg_wal"))
+    return min(shutil.disk_usage(path).free for path in (data, data / "pg_wal"))
 
 
 def unarchived_wal(data: Path) -> set[str]:

@@ -25,7 +25,7 @@ from watchdog.resources.postgresql.rules.server import (
     position_of,
 )
 
-LOOK_S: Final = 5.0
+POLL_TIMEOUT_S: Final = 5.0
 """Time limit of a poll."""
 LOGIN_EVERY_S: Final = 5.0
 """How often a new connection is tried. Open sessions keep working while the postmaster hangs."""
@@ -35,7 +35,7 @@ IS_CONFLICT: Final = (
     "(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin'))"
 )
 """SQL: the startup process in this row of pg_stat_activity waits for a query."""
-QUESTION: Final = f"""
+QUERY: Final = f"""
 SELECT json_build_object(
   'system', (SELECT system_identifier FROM pg_control_system()),
   'names', current_setting('synchronous_standby_names'),
@@ -79,13 +79,13 @@ class ServerMonitor:
     """Polls the server of one data directory, over a connection that is kept."""
 
     def __init__(
-        self, data: str, user: str, informant: PostmasterRegistration | None = None
+        self, data: str, user: str, registration: PostmasterRegistration | None = None
     ) -> None:
         """`user`: the database user, who has the name of the directory's owner.
 
         `informant`: names the server to the guardian; None if that does not kill it.
         """
-        self._informant = informant
+        self._registration = registration
         self._data = Path(data)
         self._user = user
         self._session: PgSession | None = None
@@ -93,19 +93,19 @@ class ServerMonitor:
         self._refusal = ""
         """Why the last new connection was refused, while the open one still works."""
 
-    async def look(self) -> ServerState:
+    async def poll(self) -> ServerState:
         """Poll once."""
         try:
-            async with asyncio.timeout(LOOK_S):
+            async with asyncio.timeout(POLL_TIMEOUT_S):
                 if self._session is not None:
                     # It may have been closed since the last poll. Then a new one says more.
                     with contextlib.suppress(OSError):
-                        return await self._look()
+                        return await self._poll()
                     self.close()
-                return await self._look()
+                return await self._poll()
         except TimeoutError:
             self.close()
-            return ServerState(ServerRole.STARTING, f"no answer within {LOOK_S:g} s")
+            return ServerState(ServerRole.STARTING, f"no answer within {POLL_TIMEOUT_S:g} s")
         except PgRefusedError as refused:
             self.close()
             role = ServerRole.STARTING if refused.code in NOT_YET else ServerRole.REFUSING
@@ -114,7 +114,7 @@ class ServerMonitor:
             self.close()
             return ServerState(ServerRole.STARTING, str(error))
 
-    async def _look(self) -> ServerState:
+    async def _poll(self) -> ServerState:
         try:
             running = postmaster.find(self._data)
         except FileNotFoundError:
@@ -125,9 +125,11 @@ class ServerMonitor:
         if running.is_stopping:
             self.close()  # a smart shutdown waits until all clients have left
             return ServerState(ServerRole.STARTING, "it is being stopped")
-        found = await poll(await self._connect(running), self._data)
-        if self._informant is not None:
-            await self._informant.tell(running.pid, is_primary=found.role is ServerRole.PRIMARY)
+        found = await query_state(await self._connect(running), self._data)
+        if self._registration is not None:
+            await self._registration.register(
+                running.pid, is_primary=found.role is ServerRole.PRIMARY
+            )
         return found._replace(why=self._refusal)
 
     async def _connect(self, running: Postmaster) -> PgSession:
@@ -136,9 +138,9 @@ class ServerMonitor:
             return self._session
         self._login_due, self._refusal = now + LOGIN_EVERY_S, ""
         if self._session is None:
-            if self._informant is not None and not (self._data / SIGNAL).exists():
+            if self._registration is not None and not (self._data / SIGNAL).exists():
                 # A primary must stop with the lease, also if it recovers or refuses the login.
-                await self._informant.tell(running.pid, is_primary=True)
+                await self._registration.register(running.pid, is_primary=True)
             self._session = await PgSession.log_in(running, self._user)
             return self._session
         try:
@@ -147,7 +149,7 @@ class ServerMonitor:
             self._refusal = str(error)
         return self._session
 
-    async def rest(self, seconds: float) -> None:
+    async def sleep(self, seconds: float) -> None:
         """Wait for the next poll: less if the server closes the connection."""
         if self._session is None:
             await asyncio.sleep(seconds)
@@ -164,9 +166,9 @@ class ServerMonitor:
             self._session = None
 
 
-async def poll(session: PgSession, data: Path) -> ServerState:
+async def query_state(session: PgSession, data: Path) -> ServerState:
     """Query a running server. Raises OSError, RefusedError, ProtocolError, ValueError."""
-    row = await session.ask(QUESTION)
+    row = await session.ask(QUERY)
     try:
         common, specific = (json.loads(value or "") for value in row)
         return _server(common | specific, data)
@@ -214,6 +216,6 @@ def _absent(data: Path) -> ServerState:
     with contextlib.suppress(OSError, ValueError):
         found = files.control_of(data)
         if found.state == control.SHUT_DOWN:
-            place = found.system, found.timeline, found.end
-            return ServerState(ServerRole.ABSENT, server.why, *place, is_shut_down=True)
+            position = found.system, found.timeline, found.end
+            return ServerState(ServerRole.ABSENT, server.why, *position, is_shut_down=True)
     return server

@@ -52,13 +52,13 @@ def find(data: Path) -> Postmaster | None:
         return None
     if len(lines) < LINES:
         return None  # it is being written
-    pid, port, folder, host = lines[0], lines[3], lines[4], lines[5]
+    pid, port, directory, host = lines[0], lines[3], lines[4], lines[5]
     if not pid.isdecimal() or not port.isdecimal() or not _works_in(int(pid), data):
         return None
     if procfs.is_exiting(int(pid)):
         return None
     version, state = major_version(data), lines[-1].strip()
-    path = f"{folder}/.s.PGSQL.{port}" if folder else ""
+    path = f"{directory}/.s.PGSQL.{port}" if directory else ""
     if path and not (path.startswith(ABSTRACT) and version >= 14):
         path = _reachable_path(int(pid), data / path)
     return Postmaster(
@@ -100,8 +100,8 @@ def memory_of(pid: int) -> int:
     size = 0
     with contextlib.suppress(OSError), Path(f"/proc/{pid}/maps").open(encoding="utf-8") as file:
         for line in file:
-            place, rights, *_, name = line.split()[:6]
-            if rights.endswith("s") and name == SHARED:
-                begin, end = place.split("-")
+            span, permissions, *_, name = line.split()[:6]
+            if permissions.endswith("s") and name == SHARED:
+                begin, end = span.split("-")
                 size += int(end, 16) - int(begin, 16)
     return size

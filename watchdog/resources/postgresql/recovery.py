@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql.client.session import PgSession
-from watchdog.resources.postgresql.monitor import IS_CONFLICT, poll
+from watchdog.resources.postgresql.monitor import IS_CONFLICT, query_state
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
 
 POLL_S: Final = 0.005
@@ -49,7 +49,7 @@ async def final_position(session: PgSession, data: Path) -> ServerState:
     deadline = loop.time() + REPLAY_S
     while True:
         await stop_receiver(session)
-        server = await poll(session, data)
+        server = await query_state(session, data)
         if server.role is not ServerRole.STANDBY:
             raise ValueError("the server is not a standby")
         is_held_up = (
@@ -65,7 +65,7 @@ async def wait_for_wal(session: PgSession, data: Path, position: int) -> None:
     loop = asyncio.get_running_loop()
     reached, deadline = 0, 0.0
     while reached < position:
-        server = await poll(session, data)
+        server = await query_state(session, data)
         if server.position > reached:
             reached, deadline = server.position, loop.time() + STALL_S
         elif loop.time() > deadline:

@@ -23,19 +23,19 @@ class PostmasterRegistration:
     def __init__(self, guard: GuardianClient, *, may_be_promoting: bool = False) -> None:
         """`may_be_promoting`: the previous keeper may have asked the running server to promote."""
         self._may_be_promoting = may_be_promoting
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._guard = guard
         self._known = ServerFound(0, 0, is_primary=False, is_alone=False)
         self._is_left = False
         """The server runs on when this daemon has stopped."""
 
-    async def tell(self, pid: int, *, is_primary: bool) -> None:
+    async def register(self, pid: int, *, is_primary: bool) -> None:
         """Say that the server with this postmaster runs. Raises OSError.
 
         A running server never becomes a standby again.
         """
-        async with self._turn:
-            await self._tell(pid, is_primary=is_primary or self._may_be_promoting)
+        async with self._lock:
+            await self._register(pid, is_primary=is_primary or self._may_be_promoting)
             self._may_be_promoting = False
 
     async def may_promote(self, epoch: int) -> bool:
@@ -46,7 +46,7 @@ class PostmasterRegistration:
         """Let the guardian add the VIPs of `epoch`."""
         await self._guard.ask(VipsWanted(0, epoch))
 
-    async def _tell(self, pid: int, *, is_primary: bool) -> None:
+    async def _register(self, pid: int, *, is_primary: bool) -> None:
         known = self._known
         is_same = pid == known.pid
         is_alone = is_same and known.is_alone

@@ -48,7 +48,7 @@ async def shut_down(
     data: Path,
     user: str,
     drain_s: float,
-    tell: Callable[[str], None],
+    on_progress: Callable[[str], None],
     is_wanted: Callable[[], bool],
 ) -> ControlData:
     """Return what the server has written last. `tell` gets the progress.
@@ -60,8 +60,8 @@ async def shut_down(
     if running is not None:
         senders: list[int] = []
         if not running.is_stopping:
-            senders = await while_wanted(_prepare(running, user, drain_s, tell), is_wanted)
-        await _stop(running, data, senders, tell)
+            senders = await while_wanted(_prepare(running, user, drain_s, on_progress), is_wanted)
+        await _stop(running, data, senders, on_progress)
     found = files.control_of(data)
     if found.state != SHUT_DOWN:
         raise OSError("the server has ended without its shutdown checkpoint")
@@ -69,14 +69,14 @@ async def shut_down(
 
 
 async def _prepare(
-    server: Postmaster, user: str, drain_s: float, tell: Callable[[str], None]
+    server: Postmaster, user: str, drain_s: float, on_progress: Callable[[str], None]
 ) -> list[int]:
     """Return the pids of the logical WAL senders."""
     session = await PgSession.log_in(server, user)
     try:
-        tell("writes a checkpoint")
+        on_progress("writes a checkpoint")
         await session.ask("CHECKPOINT")
-        tell("waits for open write transactions")
+        on_progress("waits for open write transactions")
         if await _drain(session, drain_s) > LATE_CHECKPOINT_S:
             await session.ask("CHECKPOINT")
         (pids,) = await session.ask(LOGICAL_SENDERS)
@@ -88,10 +88,10 @@ async def _prepare(
 async def _drain(session: PgSession, limit_s: float) -> float:
     """Wait until the transactions that are open now have ended. Return the time in seconds."""
     loop = asyncio.get_running_loop()
-    begun = loop.time()
+    start = loop.time()
     while True:
         count, age_ms = await session.ask(WRITERS)
-        passed = loop.time() - begun
+        passed = loop.time() - start
         is_young = passed > SHORT_S and int(age_ms or 0) < passed * 1000
         if count == "0" or is_young or passed >= limit_s:
             return passed
@@ -99,16 +99,16 @@ async def _drain(session: PgSession, limit_s: float) -> float:
 
 
 async def _stop(
-    server: Postmaster, data: Path, senders: list[int], tell: Callable[[str], None]
+    server: Postmaster, data: Path, senders: list[int], on_progress: Callable[[str], None]
 ) -> None:
     """Stop it `fast`, and wait for its end. Raises TimeoutError."""
     with suppress(ProcessLookupError):
         os.kill(server.pid, signal.SIGINT)
     loop = asyncio.get_running_loop()
-    begun, written = loop.time(), 0.0
+    start, written = loop.time(), 0.0
     while postmaster.find(data) is not None:
-        passed = loop.time() - begun
-        tell(f"shuts down for {passed:.0f} s")
+        passed = loop.time() - start
+        on_progress(f"shuts down for {passed:.0f} s")
         while senders and passed > LOGICAL_S:
             with suppress(ProcessLookupError, PermissionError):
                 os.kill(senders.pop(), signal.SIGTERM)

@@ -19,12 +19,12 @@ class KeeperStateFile:
 
     def load(self) -> tuple[KeeperRecord, str]:
         """Return what was stored, and what is wrong with the file. Raises OSError."""
-        payload, fault = self._file.read()
-        return _read(payload), fault
+        payload, error = self._file.read()
+        return _read(payload), error
 
-    def save(self, memory: KeeperRecord) -> None:
+    def save(self, stored: KeeperRecord) -> None:
         """Make it durable. Raises OSError."""
-        self._file.write(json.dumps(memory._asdict(), ensure_ascii=False).encode())
+        self._file.write(json.dumps(stored._asdict(), ensure_ascii=False).encode())
 
 
 def _read(payload: bytes | None) -> KeeperRecord:

@@ -21,10 +21,10 @@ from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.owner import AdminError, as_root
 from watchdog.resources.postgresql.admin.state import AdoptionFile
 
-SOUND_S: Final = 30.0
+HEALTHY_S: Final = 30.0
 """How long a server may take to follow, after an operator has replaced half-rewound data."""
 POLL_S: Final = 0.5
-IS_SOUND: Final = """
+IS_HEALTHY: Final = """
 SELECT NOT pg_is_in_recovery()
     OR EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')
 """
@@ -38,31 +38,31 @@ class AdminJob:
         self._state = state
         self._report = Path(options.report).absolute()
 
-    def carry_out(self) -> None:
+    def execute(self) -> None:
         """Raises FailedError, OSError, ValueError."""
         options, state = self._options, self._state
         if options.work == "release":
             self._release()
             return
-        with adoption.opened(Path(options.data), state) as site:
-            self._accept_replaced_data(site)
+        with adoption.opened(Path(options.data), state) as instance:
+            self._accept_replaced_data(instance)
             starter = StandbyStarter(
-                site, state, options.node, options.primary, options.rejoin, self.tell
+                instance, state, options.node, options.primary, options.rejoin, self.write_report
             )
             match options.work:
                 case "adopt":
-                    adoption.adopt(site, state, options.node)
-                    archiving.while_streaming(site, self.tell)
+                    adoption.adopt(instance, state, options.node)
+                    archiving.while_streaming(instance, self.write_report)
                 case "start":
                     starter.start()
                 case "rejoin":
                     starter.rejoin()
                 case "resume":
-                    self._resume(site)
-            if starting.is_up(site) and not state.changes.half_done:
-                rejoin.remove_leftovers(site.data)
+                    self._resume(instance)
+            if starting.is_up(instance) and not state.changes.half_done:
+                rejoin.remove_leftovers(instance.data)
 
-    def tell(self, text: str) -> None:
+    def write_report(self, text: str) -> None:
         """Write the progress. Only whole files are seen, and no link is followed."""
         new = self._report.with_name(f"{self._report.name}.{os.getpid()}")
         with as_root(), suppress(OSError):  # stopping quorumdog removes its directory
@@ -75,30 +75,30 @@ class AdminJob:
     def _release(self) -> None:
         data = Path(self._state.changes.data)
         if self._state.changes.data and data.exists():
-            with adoption.pinned_owner(data, self._state).rights():
+            with adoption.pinned_owner(data, self._state).privileges():
                 rejoin.finish_interrupted(data, self._state)
-        adoption.give_back(self._state)
+        adoption.undo(self._state)
 
-    def _accept_replaced_data(self, site: Installation) -> None:
+    def _accept_replaced_data(self, instance: Installation) -> None:
         """Clear `half_done` if an operator has started a server that works."""
-        end = time.monotonic() + SOUND_S
-        while self._state.changes.half_done and postmaster.find(site.data):
-            if site.query(IS_SOUND) == "t":
+        end = time.monotonic() + HEALTHY_S
+        while self._state.changes.half_done and postmaster.find(instance.data):
+            if instance.query(IS_HEALTHY) == "t":
                 self._state.update(half_done="")
             elif time.monotonic() > end:
                 return
             else:
                 time.sleep(POLL_S)
 
-    def _resume(self, site: Installation) -> None:
+    def _resume(self, instance: Installation) -> None:
         """Start a cleanly stopped primary as a primary. Only a keeper of 0.2.0 asks for this."""
-        self.tell("starts the server again")
-        if postmaster.find(site.data) is None:
-            standby.unmark(site.data)
+        self.write_report("starts the server again")
+        if postmaster.find(instance.data) is None:
+            standby.unmark(instance.data)
             try:
-                starting.start(site, self._state.changes.unit, {})
+                starting.start(instance, self._state.changes.unit, {})
             finally:
-                standby.mark(site.data)
+                standby.mark(instance.data)
 
 
 def main() -> int:
@@ -116,12 +116,12 @@ def main() -> int:
         return 1
     work = AdminJob(options, file)
     try:
-        work.carry_out()
+        work.execute()
     except (AdminError, OSError, ValueError) as error:
-        work.tell(str(error))
+        work.write_report(str(error))
         sys.stderr.write(f"{error}\n")
         return 1
-    work.tell("")
+    work.write_report("")
     return 0
 
 

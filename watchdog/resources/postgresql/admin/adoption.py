@@ -43,7 +43,7 @@ def opened(data: Path, state: AdoptionFile) -> Iterator[Installation]:
     """Work as the owner of the data, after finishing what an interrupted run has left."""
     owner = pinned_owner(data, state)
     os.chdir("/")
-    with owner.rights():
+    with owner.privileges():
         rejoin.finish_interrupted(data, state)
         _cancel_exclusive_backup(data, state)
         with chdir(data):  # paths in primary_conninfo and restore_command may be relative
@@ -76,29 +76,29 @@ def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
     return owner
 
 
-def adopt(site: Installation, state: AdoptionFile, node: str) -> None:
+def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     """Each change is recorded before it is made. Raises FailedError, OSError.
 
     A server that is down at the first adoption is left alone: it may be the only one.
     """
-    found = postmaster.find(site.data)
+    found = postmaster.find(instance.data)
     if found is None:
         if state.changes.data:
-            standby.mark(site.data)
+            standby.mark(instance.data)
         if state.changes.unit and units.SYSTEMD.exists():
             units.forget_failure(state.changes.unit)
         return
-    label = files.backup_label_id(site.data)
-    is_own_label = label and starting.is_up(site)  # a restored label is gone by then
-    state.update(data=str(site.data), node=node, backup_label=label if is_own_label else "")
-    standby.override(site, {})
-    command = binaries.last_start(site.data, site.owner.uid)
+    label = files.backup_label_id(instance.data)
+    is_own_label = label and starting.is_up(instance)  # a restored label is gone by then
+    state.update(data=str(instance.data), node=node, backup_label=label if is_own_label else "")
+    standby.override(instance, {})
+    command = binaries.last_start(instance.data, instance.owner.uid)
     state.remember_start(LastStart(command, _environment_of(found.pid)))
     if units.SYSTEMD.exists():
         _take_unit(state, found.pid)
-        _guard_boot(site, state)
-    file = DEBIAN / site.version / site.cluster / START
-    if site.cluster and _auto.search(durable.read(file)):
+        _guard_boot(instance, state)
+    file = DEBIAN / instance.version / instance.cluster / START
+    if instance.cluster and _auto.search(durable.read(file)):
         state.update(start_conf=str(file))
         _replace(file, _auto, "manual")
 
@@ -132,22 +132,22 @@ def _take_unit(state: AdoptionFile, pid: int) -> None:
         run("systemctl", "disable", unit)
 
 
-def _guard_boot(site: Installation, state: AdoptionFile) -> None:
+def _guard_boot(instance: Installation, state: AdoptionFile) -> None:
     """Disabling does not cover a unit that another one requires, or that was not used this time."""
-    unit = state.changes.guarded or state.changes.unit or units.configured_for(site)
+    unit = state.changes.guarded or state.changes.unit or units.configured_for(instance)
     if unit:
         state.update(guarded=unit)
-        units.guard(unit, site.data)
+        units.guard(unit, instance.data)
 
 
-def give_back(state: AdoptionFile) -> None:
+def undo(state: AdoptionFile) -> None:
     """Undo it: the next boot starts the server again. Raises FailedError, OSError."""
     changes = state.changes
     uid = changes.owner.partition(":")[0]
     if uid or changes.start_conf:
         with as_root():
             owner = DataOwner(int(uid)) if uid else owner_of(Path(changes.data))
-        with owner.rights():
+        with owner.privileges():
             if changes.start_conf:
                 _replace(Path(changes.start_conf), _manual, "auto")
             if changes.data:

@@ -27,23 +27,28 @@ FILE_S: Final = 60.0
 """A command that is killed may leave a partial file in the archive, so this is for a hung one."""
 IS_STREAMING: Final = "SELECT true FROM pg_stat_wal_receiver WHERE status = 'streaming'"
 
-Tell = Callable[[str], None]
+ProgressCallback = Callable[[str], None]
 
 
 def before_start(
-    site: Installation, source: SourceServer, diverged_at: int | None, tell: Tell
+    instance: Installation,
+    source: SourceServer,
+    diverged_at: int | None,
+    on_progress: ProgressCallback,
 ) -> None:
     """Archive the files that the server shares with the primary. Raises FailedError, OSError."""
-    ready = files.unarchived_wal(site.data)
-    if ready and site.setting("archive_mode") != "off":
-        _archive(site, ready & _shared_files(LocalWal(site), source, diverged_at), tell)
+    ready = files.unarchived_wal(instance.data)
+    if ready and instance.setting("archive_mode") != "off":
+        _archive(
+            instance, ready & _shared_files(LocalWal(instance), source, diverged_at), on_progress
+        )
 
 
-def while_streaming(site: Installation, tell: Tell) -> None:
+def while_streaming(instance: Installation, on_progress: ProgressCallback) -> None:
     """The same for a server that started before there was a primary. It has not diverged."""
-    ready = files.unarchived_wal(site.data)
-    if ready and site.setting("archive_mode") == "on" and site.query(IS_STREAMING):
-        _archive(site, ready, tell)
+    ready = files.unarchived_wal(instance.data)
+    if ready and instance.setting("archive_mode") == "on" and instance.query(IS_STREAMING):
+        _archive(instance, ready, on_progress)
 
 
 def forget_inherited(data: Path) -> None:
@@ -52,28 +57,31 @@ def forget_inherited(data: Path) -> None:
         (data / f"pg_wal/archive_status/{name}.ready").unlink()
 
 
-def _archive(site: Installation, names: Collection[str], tell: Tell) -> None:
+def _archive(instance: Installation, names: Collection[str], on_progress: ProgressCallback) -> None:
     """Run `archive_command` on each file, and copy those for which that fails."""
-    status, kept = site.data / "pg_wal/archive_status", diverged_wal.unarchived(site.data)
+    status, kept = instance.data / "pg_wal/archive_status", diverged_wal.unarchived(instance.data)
     pending = sorted(name for name in names if not (kept / name).exists())
-    command, end = site.setting("archive_command"), time.monotonic() + BUDGET_S
-    umask = "027" if site.data.stat().st_mode & stat.S_IRGRP else "077"  # as the server's
+    command, end = instance.setting("archive_command"), time.monotonic() + BUDGET_S
+    umask = "027" if instance.data.stat().st_mode & stat.S_IRGRP else "077"  # as the server's
     with suppress(AdminError):
         while pending and command and time.monotonic() < end:
-            tell(f"archives {len(pending)} WAL files")
+            on_progress(f"archives {len(pending)} WAL files")
             name = pending[0]
             call = expand_command(command, {"f": name, "p": f"pg_wal/{name}"})
             try:
-                site.run("/bin/sh", "-c", f"umask {umask}; {call}", limit_s=FILE_S)
+                instance.run("/bin/sh", "-c", f"umask {umask}; {call}", limit_s=FILE_S)
             except ExitStatusError:
                 # A good command refuses to overwrite a file that was archived just before a crash.
-                if LocalWal(site).archived(name) != (site.data / "pg_wal" / name).read_bytes():
+                if (
+                    LocalWal(instance).archived(name)
+                    != (instance.data / "pg_wal" / name).read_bytes()
+                ):
                     raise
             durable.rename(status / f"{name}.ready", status / f"{name}.done")
             del pending[0]
     if pending:
         with suppress(AdminError, OSError):  # the standby matters more than the copy
-            _keep(site, pending)
+            _keep(instance, pending)
 
 
 def _shared_files(wal: LocalWal, source: SourceServer, diverged_at: int | None) -> set[str]:
@@ -88,11 +96,11 @@ def _shared_files(wal: LocalWal, source: SourceServer, diverged_at: int | None) 
     return names
 
 
-def _keep(site: Installation, names: Sequence[str]) -> None:
+def _keep(instance: Installation, names: Sequence[str]) -> None:
     """Copy as many as fit, oldest first."""
-    wal = LocalWal(site)
-    site.make_workspace()
-    target = diverged_wal.unarchived(site.data)
+    wal = LocalWal(instance)
+    instance.make_workspace()
+    target = diverged_wal.unarchived(instance.data)
     durable.make_directory(target)
     room = evidence.capacity(target, wal.size) - len(list(target.iterdir()))
     for name in names[: max(0, room)]:

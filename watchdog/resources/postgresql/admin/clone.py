@@ -32,22 +32,22 @@ MIB: Final = 1 << 20
 _progress: Final = re.compile(r"\d+/(\d+) kB \((\d+)%\)")
 
 
-def require_possible(site: Installation, source: SourceServer) -> None:
+def require_possible(instance: Installation, source: SourceServer) -> None:
     """Raises FailedError if a clone cannot replace the data."""
-    if files.has_tablespaces(site.data) or source.tablespaces():
+    if files.has_tablespaces(instance.data) or source.tablespaces():
         raise AdminError("it has tablespaces, which must be copied by hand")
-    for name in _entries(site.data) - node_files.names(site):
-        if (site.data / name).is_symlink() or (site.data / name).is_mount():
-            raise AdminError(f"{site.data / name} is a link or a mount point; re-clone by hand")
+    for name in _entries(instance.data) - node_files.names(instance):
+        if (instance.data / name).is_symlink() or (instance.data / name).is_mount():
+            raise AdminError(f"{instance.data / name} is a link or a mount point; re-clone by hand")
 
 
 def _entries(directory: Path) -> set[str]:
     return {entry.name for entry in directory.iterdir()} - UNTOUCHED
 
 
-def fetch(site: Installation, source: SourceServer, tell: Callable[[str], None]) -> None:
+def fetch(instance: Installation, source: SourceServer, on_progress: Callable[[str], None]) -> None:
     """Stage a clone and write the journal. After a failure the data is as it was."""
-    data = site.data
+    data = instance.data
     remove_stage(data)
     free = shutil.disk_usage(data).free
 
@@ -59,31 +59,31 @@ def fetch(site: Installation, source: SourceServer, tell: Callable[[str], None])
                     f"no space for a copy beside the old data: {data} has {free // MIB} MiB free, "
                     f"and {needed // MIB} MiB are needed"
                 )
-            tell(f"copies the data: {percent}% of {int(size_kib) // 1024} MiB")
+            on_progress(f"copies the data: {percent}% of {int(size_kib) // 1024} MiB")
 
     try:
         for volume in VOLUMES:
             durable.make_directory(data / volume / STAGE / "old")
         new, new_wal = (data / volume / STAGE / "new" for volume in VOLUMES)
-        words = ["-D", str(new), f"--waldir={new_wal}", "-X", "stream", "-c", "fast", "-P", "-w"]
-        source.transfer("pg_basebackup", *words, "-d", source.login.base_backup, on_output=report)
+        args = ["-D", str(new), f"--waldir={new_wal}", "-X", "stream", "-c", "fast", "-P", "-w"]
+        source.transfer("pg_basebackup", *args, "-d", source.login.base_backup, on_output=report)
         for directory in (new, new_wal):
             durable.sync(directory.parent)
         standby.block_starts(data)  # the entries must not change once they are listed
-        durable.write(data / JOURNAL, json.dumps(_renames(site), default=str))
+        durable.write(data / JOURNAL, json.dumps(_renames(instance), default=str))
     except (AdminError, OSError):
         remove_stage(data)
         raise
 
 
-def _renames(site: Installation) -> list[tuple[Path, Path]]:
-    new = site.data / STAGE / "new"
+def _renames(instance: Installation) -> list[tuple[Path, Path]]:
+    new = instance.data / STAGE / "new"
     foreign = {entry.name for entry in new.iterdir() if node_files.is_node_file(entry)}
-    skipped = node_files.names(site) | foreign
+    skipped = node_files.names(instance) | foreign
     renames = []
     for volume in VOLUMES:
         for origin, target in ((volume, volume / STAGE / "old"), (volume / STAGE / "new", volume)):
-            names = sorted(_entries(site.data / origin) - skipped)
+            names = sorted(_entries(instance.data / origin) - skipped)
             renames += [(origin / name, target / name) for name in names]
     return renames
 

@@ -31,7 +31,7 @@ class ExitStatusError(AdminError):
     """A program has exited with an error."""
 
     def __init__(self, name: str, status: int, output: str) -> None:
-        super().__init__(f"{name}: {last_words(output)}")
+        super().__init__(f"{name}: {error_summary(output)}")
         self.status = status
         self.output = output
 
@@ -67,12 +67,14 @@ def _tail(descriptor: int) -> str:
 
 
 @contextmanager
-def spawn(argv: Sequence[str], how: Mapping[str, Any] | None = None) -> Iterator[RunningProgram]:
+def spawn(
+    argv: Sequence[str], popen_args: Mapping[str, Any] | None = None
+) -> Iterator[RunningProgram]:
     """Start a program, as root without `how`. Its process group is killed on leaving."""
     name = Path(argv[0]).name
     with os.fdopen(os.memfd_create("out")) as out, os.fdopen(os.memfd_create("err")) as err:
         streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": err}
-        streams |= how or {"cwd": "/"}
+        streams |= popen_args or {"cwd": "/"}
         try:
             with as_root():
                 process = subprocess.Popen(argv, start_new_session=True, **streams)
@@ -87,22 +89,22 @@ def spawn(argv: Sequence[str], how: Mapping[str, Any] | None = None) -> Iterator
                 process.wait()
 
 
-def run(*argv: str, how: Mapping[str, Any] | None = None, limit_s: float = LIMIT_S) -> str:
+def run(*argv: str, popen_args: Mapping[str, Any] | None = None, limit_s: float = LIMIT_S) -> str:
     """Run a short program, and return its output. Raises FailedError."""
-    with spawn(argv, how) as program:
+    with spawn(argv, popen_args) as program:
         if not program.has_exited(limit_s):
             raise AdminError(f"{program.name} did not finish within {limit_s:g} s and was killed")
         return program.result()
 
 
 def run_while_progressing(
-    *argv: str, how: Mapping[str, Any] | None = None, watch: Watcher | None = None
+    *argv: str, popen_args: Mapping[str, Any] | None = None, watch: Watcher | None = None
 ) -> None:
     """Run a program that takes as long as the data is large. Raises FailedError.
 
     Its children do not count: the one of `pg_basebackup` streams WAL also while the backup hangs.
     """
-    with spawn(argv, how) as program:
+    with spawn(argv, popen_args) as program:
         last: list[object] = []
         since = time.monotonic()
         while not program.has_exited(TICK_S):
@@ -153,7 +155,7 @@ def kill_orphans(data: Path) -> None:
     kill_all(lambda entry: mark in (entry / "environ").read_bytes().split(b"\0"), "an earlier job")
 
 
-def last_words(output: str) -> str:
+def error_summary(output: str) -> str:
     """Return the end of a program's output: its errors, if it marks them."""
     lines = [line.strip() for line in output.splitlines() if line.strip()]
     errors = [line for line in lines if "error:" in line or "FATAL:" in line]

@@ -19,17 +19,17 @@ REQUIRED: Final = (
 OPTIONAL: Final = (topology.SETTING, "sync_replication_slots")
 
 
-def read_settings(site: Installation) -> dict[str, str]:
+def read_settings(instance: Installation) -> dict[str, str]:
     """Return what the other functions need, including the password. Raises FailedError."""
-    values = {name: site.setting(name) for name in REQUIRED}
+    values = {name: instance.setting(name) for name in REQUIRED}
     for name in OPTIONAL:
         with suppress(AdminError):
-            values[name] = site.setting(name)
+            values[name] = instance.setting(name)
     options = conninfo.read(values["primary_conninfo"])
     if options.get("passfile", "").endswith(f"/{conninfo.PASSFILE}"):
         # A rejoin replaces this file. PostgreSQL does not log the settings that it starts with.
-        with site.owner.rights(), suppress(FileNotFoundError):
-            text = (site.data / conninfo.PASSFILE).read_text(encoding="utf-8")
+        with instance.owner.privileges(), suppress(FileNotFoundError):
+            text = (instance.data / conninfo.PASSFILE).read_text(encoding="utf-8")
             del options["passfile"]
             options.setdefault("password", conninfo.password_in(text))
             values["primary_conninfo"] = conninfo.write(options)
@@ -38,7 +38,7 @@ def read_settings(site: Installation) -> dict[str, str]:
 
 def login(settings: Mapping[str, str], address: str, owner: DataOwner) -> RemoteLogin:
     """How `owner` logs in to the member at `address`. Raises OSError, ValueError."""
-    with owner.rights():
+    with owner.privileges():
         return RemoteLogin(topology.routed(settings["primary_conninfo"], _route(settings, address)))
 
 

@@ -25,13 +25,13 @@ quorumdog does not need these files, and keeps only the newest {sets} directorie
 """
 
 
-def place_of(site: Installation, wal: LocalWal, position: int) -> Path:
+def directory_for(instance: Installation, wal: LocalWal, position: int) -> Path:
     """The same for each attempt of one rejoin."""
     name = f"timeline-{wal.timeline}-from-{text_of(position).replace('/', '-')}"
-    return diverged_wal.directory(site.data) / name
+    return diverged_wal.directory(instance.data) / name
 
 
-def save(site: Installation, wal: LocalWal, position: int) -> None:
+def save(instance: Installation, wal: LocalWal, position: int) -> None:
     """Copy the segments from `position` on. The oldest come first, as replay needs them."""
     present = {segment_number(name, wal.size) for name in wal.segments}
     numbers = sorted(
@@ -42,10 +42,10 @@ def save(site: Installation, wal: LocalWal, position: int) -> None:
         total -= 1  # recycled for future use
     if not total:
         return
-    site.make_workspace()
-    target = place_of(site, wal, position)
+    instance.make_workspace()
+    target = directory_for(instance, wal, position)
     durable.make_directory(target)
-    older = [path for path in diverged_wal.saved(site.data) if path != target]
+    older = [path for path in diverged_wal.saved(instance.data) if path != target]
     for path in older[::-1][SETS_MAX - 1 :]:
         durable.remove(path)
     kept = min(total, capacity(target, wal.size))
@@ -59,7 +59,7 @@ def save(site: Installation, wal: LocalWal, position: int) -> None:
         lsn=text_of(position),
         kept=kept,
         total=total,
-        waldump=site.program("pg_waldump"),
+        waldump=instance.program("pg_waldump"),
         path=target,
         start=text_of(max(position, numbers[0] * wal.size, wal.lineage[-1].begin)),
         sets=SETS_MAX,

@@ -26,7 +26,7 @@ from watchdog.resources.postgresql.admin.diagnosis import RebuildCause
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.local_wal import LocalWal
 from watchdog.resources.postgresql.admin.owner import AdminError
-from watchdog.resources.postgresql.admin.rejoin import DataRebuild, Tell
+from watchdog.resources.postgresql.admin.rejoin import DataRebuild, ProgressCallback
 from watchdog.resources.postgresql.admin.source import ForeignClusterError, SourceServer
 from watchdog.resources.postgresql.admin.state import AdoptionFile
 from watchdog.resources.postgresql.files import BACKUP_LABEL
@@ -52,33 +52,33 @@ class StandbyStarter:
 
     def __init__(
         self,
-        site: Installation,
+        instance: Installation,
         state: AdoptionFile,
         node: str,
         primary: str,
         allowed: str,
-        tell: Tell,
+        on_progress: ProgressCallback,
     ) -> None:
-        self._site = site
+        self._instance = instance
         self._state = state
         self._node = node
         self._primary = primary
         self._allowed = allowed
-        self._tell = tell
+        self._on_progress = on_progress
         self._is_archive_down = False
 
     def start(self) -> None:
         """Start a server that is down, or repair a running standby that cannot stream."""
         if self._state.changes.half_done:
             self._replace_half_rewound()
-        elif postmaster.find(self._site.data) is None:
+        elif postmaster.find(self._instance.data) is None:
             self._start_stopped()
         elif self._is_standby():
             self._repair_running()
 
     def rejoin(self) -> None:
         """For a server that was asked to promote. Success proves that it has no WAL of its own."""
-        site = self._site
+        instance = self._instance
         if self._state.changes.half_done:
             self._replace_half_rewound()
             return
@@ -86,41 +86,43 @@ class StandbyStarter:
             self._source()
         except AdminError as error:
             if not isinstance(error, ForeignClusterError) and not self._is_standby():
-                stopping.stop(site.data)
+                stopping.stop(instance.data)
             raise
-        self._tell("stops the server")
-        stopping.stop(site.data)
-        wal, source = LocalWal(site), self._source()
+        self._on_progress("stops the server")
+        stopping.stop(instance.data)
+        wal, source = LocalWal(instance), self._source()
         cause = diagnosis.hidden_fork(wal, source, was_promoted=True)
         cause = cause or diagnosis.divergence(wal, source)
-        has_written = wal.control.state == IN_PRODUCTION and not (site.data / BACKUP_LABEL).exists()
+        has_written = (
+            wal.control.state == IN_PRODUCTION and not (instance.data / BACKUP_LABEL).exists()
+        )
         if cause is None and has_written and wal.timeline == source.timeline:
             text = f"both servers have written on timeline {wal.timeline}"
             cause = RebuildCause(text, wal.control.checkpoint)
         self._follow(source, cause)
 
     def _source(self) -> SourceServer:
-        site = self._site
-        system = files.control_of(site.data).system
-        return SourceServer(site, connection.read_settings(site), self._primary, system)
+        instance = self._instance
+        system = files.control_of(instance.data).system
+        return SourceServer(instance, connection.read_settings(instance), self._primary, system)
 
     def _is_standby(self) -> bool:
-        return (self._site.data / standby.SIGNAL).exists()
+        return (self._instance.data / standby.SIGNAL).exists()
 
     def _replace_half_rewound(self) -> None:
         why = self._state.changes.half_done
         if not self._primary:
             raise AdminError(f"{why}; that needs a running primary")
-        wal, source = LocalWal(self._site), self._source()
+        wal, source = LocalWal(self._instance), self._source()
         # Version 0.2.0 did not save the WAL first, but some of it may be left.
         fork = timelines.last_shared(wal.lineage, source.lineage).end
-        if fork is not None and evidence.place_of(self._site, wal, fork).exists():
+        if fork is not None and evidence.directory_for(self._instance, wal, fork).exists():
             fork = None
         self._follow(source, RebuildCause(why, fork))
 
     def _start_stopped(self) -> None:
-        standby.mark(self._site.data)
-        wal, source = LocalWal(self._site), None
+        standby.mark(self._instance.data)
+        wal, source = LocalWal(self._instance), None
         if self._primary:
             with suppress(AdminError):  # a failover may need this server's WAL
                 source = self._source()
@@ -133,9 +135,9 @@ class StandbyStarter:
         self._follow(source, cause)
 
     def _repair_running(self) -> None:
-        site = self._site
-        status: dict[str, Any] = json.loads(site.query(STATUS) or "{}")
-        running, wal = status.get("settings", {}), LocalWal(site)
+        instance = self._instance
+        status: dict[str, Any] = json.loads(instance.query(STATUS) or "{}")
+        running, wal = status.get("settings", {}), LocalWal(instance)
         if any(int(running.get(name, value)) < value for name, value in wal.control.limits):
             self._stop_standby()
             self._start_stopped()
@@ -161,7 +163,7 @@ class StandbyStarter:
         if needs_archive or self._is_archive_down or not _can_reach(wal, source, target):
             self._stop_standby()
             self._start_stopped()
-        elif not status and (server := postmaster.find(site.data)):
+        elif not status and (server := postmaster.find(instance.data)):
             self._point()  # the keeper cannot, while the server refuses connections
             os.kill(server.pid, signal.SIGHUP)
 
@@ -171,18 +173,20 @@ class StandbyStarter:
 
     def _stop_standby(self) -> None:
         self._require_standby()
-        self._tell("restarts the server")
-        stopping.stop(self._site.data)
+        self._on_progress("restarts the server")
+        stopping.stop(self._instance.data)
 
     def _follow(self, source: SourceServer, cause: RebuildCause | None) -> None:
-        site = self._site
+        instance = self._instance
         if not self._state.changes.half_done:
-            archiving.before_start(site, source, cause.diverged_at if cause else None, self._tell)
+            archiving.before_start(
+                instance, source, cause.diverged_at if cause else None, self._on_progress
+            )
         if cause is not None:
-            standby.set_archive_suspended(site.data, is_suspended=False)
-            diagnosis.require_matching_archive(LocalWal(site), source)
-            DataRebuild(site, source, self._state, self._allowed, self._tell).run(cause)
-        wal = LocalWal(site)
+            standby.set_archive_suspended(instance.data, is_suspended=False)
+            diagnosis.require_matching_archive(LocalWal(instance), source)
+            DataRebuild(instance, source, self._state, self._allowed, self._on_progress).run(cause)
+        wal = LocalWal(instance)
         # The WAL receiver never replaces a history file, and a pinned timeline needs its own.
         for count, span in enumerate(source.lineage[1:], 2):
             is_known = wal.lineage_of(span.timeline)[:-1] == source.lineage[: count - 1]
@@ -190,45 +194,51 @@ class StandbyStarter:
                 file = wal.directory / timelines.history_name(span.timeline)
                 durable.write(file, source.history_of(span.timeline))
         self._launch(max(source.timeline, wal.timeline))
-        if cause and rejoin.has_leftovers(site.data) and starting.wait_until_up(site, CONSISTENT_S):
-            rejoin.remove_leftovers(site.data)
+        if (
+            cause
+            and rejoin.has_leftovers(instance.data)
+            and starting.wait_until_up(instance, CONSISTENT_S)
+        ):
+            rejoin.remove_leftovers(instance.data)
 
     def _point(self) -> None:
-        present = connection.read_settings(self._site)
-        standby.change(self._site, connection.standby_settings(present, self._primary, self._node))
+        present = connection.read_settings(self._instance)
+        standby.change(
+            self._instance, connection.standby_settings(present, self._primary, self._node)
+        )
 
     def _bypass_unresponsive_archive(self) -> None:
         """Without a primary the server may have to be promoted, which needs a quicker archive."""
-        standby.set_archive_suspended(self._site.data, is_suspended=False)
+        standby.set_archive_suspended(self._instance.data, is_suspended=False)
         limit_s = archive.HUNG_S if self._primary else archive.SLOW_S
-        if self._is_archive_down or not LocalWal(self._site).has_responsive_archive(limit_s):
-            standby.set_archive_suspended(self._site.data, is_suspended=True)
+        if self._is_archive_down or not LocalWal(self._instance).has_responsive_archive(limit_s):
+            standby.set_archive_suspended(self._instance.data, is_suspended=True)
 
     def _launch(self, timeline: int) -> None:
         """Start towards `timeline`, and again whenever replay stops at a raised limit."""
-        site = self._site
-        self._tell("starts the server")
-        standby.mark(site.data)
-        standby.override(site, {})
+        instance = self._instance
+        self._on_progress("starts the server")
+        standby.mark(instance.data)
+        standby.override(instance, {})
         self._point()
         self._bypass_unresponsive_archive()
-        target = LATEST if LocalWal(site).latest_timeline() == timeline else str(timeline)
+        target = LATEST if LocalWal(instance).latest_timeline() == timeline else str(timeline)
         self._state.update(target=target)
-        overrides = {} if site.setting(TARGET) == target else {TARGET: target}
-        if site.setting(TARGET_ACTION) == "promote":  # left over from a point-in-time recovery
+        overrides = {} if instance.setting(TARGET) == target else {TARGET: target}
+        if instance.setting(TARGET_ACTION) == "promote":  # left over from a point-in-time recovery
             overrides[TARGET_ACTION] = "pause"
         failure = None
         while True:
             raised = {
                 name: str(value)
-                for name, value in files.control_of(site.data).limits
-                if value > int(overrides.get(name) or site.setting(name))
+                for name, value in files.control_of(instance.data).limits
+                if value > int(overrides.get(name) or instance.setting(name))
             }
             if failure is not None and not raised:
                 raise failure
             overrides |= raised
             try:
-                starting.start(site, self._state.changes.unit, overrides)
+                starting.start(instance, self._state.changes.unit, overrides)
             except AdminError as error:
                 failure = error
             else:

@@ -44,28 +44,30 @@ class Installation(NamedTuple):
         return str(self.programs / name)
 
     @property
-    def place(self) -> tuple[str, ...]:
+    def location_args(self) -> tuple[str, ...]:
         """The options with which `postgres` finds data and configuration."""
         return "-D", str(self.data), "-c", f"config_file={self.config}", *self.options
 
-    def how(self, extra: Mapping[str, str] | None = None) -> dict[str, Any]:
+    def popen_args(self, extra: Mapping[str, str] | None = None) -> dict[str, Any]:
         """The arguments for `subprocess` with the user and the environment of the server."""
         fixed = {"LC_ALL": "C", commands.MARK: str(self.data)}
-        return self.owner.how({**self.environment, **fixed, **(extra or {})})
+        return self.owner.popen_args({**self.environment, **fixed, **(extra or {})})
 
     def run(
         self,
         program: str,
-        *words: str,
+        *args: str,
         extra: Mapping[str, str] | None = None,
         limit_s: float = commands.LIMIT_S,
     ) -> str:
         """Return the output of a short program. Raises FailedError."""
-        return commands.run(self.program(program), *words, how=self.how(extra), limit_s=limit_s)
+        return commands.run(
+            self.program(program), *args, popen_args=self.popen_args(extra), limit_s=limit_s
+        )
 
     def setting(self, name: str) -> str:
         """Return the value that the next start would use. Raises FailedError."""
-        return self.run("postgres", *self.place, "-C", name).strip()
+        return self.run("postgres", *self.location_args, "-C", name).strip()
 
     def query(self, statement: str) -> str:
         """Return the answer of the running server; empty if it gives none."""
@@ -73,10 +75,10 @@ class Installation(NamedTuple):
         if server is None:
             return ""
         host = server.socket_path.rpartition("/")[0] or server.host
-        words = ["-XAtqw", "-h", host, "-p", str(server.port), "-d", "postgres", "-c", statement]
+        args = ["-XAtqw", "-h", host, "-p", str(server.port), "-d", "postgres", "-c", statement]
         extra = {"PGOPTIONS": SESSION_OPTIONS, "PGUSER": self.owner.name}
         try:
-            return self.run("psql", *words, extra=extra, limit_s=QUERY_S).strip()
+            return self.run("psql", *args, extra=extra, limit_s=QUERY_S).strip()
         except AdminError:
             return ""
 
@@ -114,11 +116,11 @@ def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
         version = binaries.major_version(data)
     except (OSError, ValueError) as error:
         raise AdminError(f"{data} has no database server: {error}") from None
-    words = binaries.last_start(data, owner.uid)
-    if not words and adopted.command:  # a clone has no such file, and the keeper needs it too
-        words = adopted.command
-        durable.write(data / binaries.LAST_START, command_line.join(words))
-    options = command_line.options_of(words[1:])
+    args = binaries.last_start(data, owner.uid)
+    if not args and adopted.command:  # a clone has no such file, and the keeper needs it too
+        args = adopted.command
+        durable.write(data / binaries.LAST_START, command_line.join(args))
+    options = command_line.options_of(args[1:])
     cluster = _debian_cluster(data, version)
     candidates = (
         DEBIAN / version / cluster / CONFIGURATION,
@@ -127,7 +129,7 @@ def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
         data / options.directory / CONFIGURATION,
     )
     config = next((file for file in candidates if file.is_file()), data / CONFIGURATION)
-    programs = binaries.directory(version, *words[:1])
+    programs = binaries.directory(version, *args[:1])
     return Installation(
         data, owner, version, programs, config, cluster, options.others, adopted.environment
     )

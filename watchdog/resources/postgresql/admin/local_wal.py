@@ -30,10 +30,10 @@ _backup_start: Final = re.compile(r"START WAL LOCATION: (\S+)")
 class LocalWal:
     """A snapshot: make a new one after the server has run."""
 
-    def __init__(self, site: Installation) -> None:
-        self._site = site
-        self.directory = site.data / "pg_wal"
-        self.control = files.control_of(site.data)
+    def __init__(self, instance: Installation) -> None:
+        self._instance = instance
+        self.directory = instance.data / "pg_wal"
+        self.control = files.control_of(instance.data)
         self.size = self.control.segment_size
         self.segments = {
             one.name for one in self.directory.iterdir() if _segment.fullmatch(one.name)
@@ -62,13 +62,13 @@ class LocalWal:
             last, number = name, number + 1
         where = "-p", str(self.directory), "-s", text_of(position), "-n", "1", first, last
         try:
-            return "rmgr:" in self._site.run("pg_waldump", *where)
+            return "rmgr:" in self._instance.run("pg_waldump", *where)
         except ExitStatusError:
             return False
 
     def replay_start(self) -> int:
         """Where a start begins to replay."""
-        label = _backup_start.search(durable.read(self._site.data / BACKUP_LABEL))
+        label = _backup_start.search(durable.read(self._instance.data / BACKUP_LABEL))
         return position_of(label[1]) if label else self.control.redo
 
     def first_missing(self, position: int) -> int:
@@ -113,7 +113,7 @@ class LocalWal:
     @cached_property
     def restore_command(self) -> str:
         """Empty without an archive."""
-        return self._site.setting("restore_command")
+        return self._instance.setting("restore_command")
 
     def has_responsive_archive(self, limit_s: float) -> bool:
         """False if `restore_command` takes longer than that, or fails in a way that ends replay."""
@@ -132,7 +132,7 @@ class LocalWal:
             command = archive.expand_command(self.restore_command, {"f": name, "p": str(file)})
             limit_s = SEGMENT_S if _segment.fullmatch(name) else history_s
             try:
-                self._site.run("/bin/sh", "-c", command, limit_s=limit_s)
+                self._instance.run("/bin/sh", "-c", command, limit_s=limit_s)
             except AdminError as error:
                 if isinstance(error, ExitStatusError) and error.status in NOT_FOUND:
                     return None

@@ -27,12 +27,12 @@ DIRECTORIES: Final = ("conf.d", "log", "pg_log")
 PATH_SETTINGS: Final = ("log_directory", "hba_file", "ssl_cert_file", "ssl_key_file")
 
 
-def names(site: Installation) -> set[str]:
+def names(instance: Installation) -> set[str]:
     """The node's entries in the data directory."""
-    configured = {_entry_of(site, setting) for setting in PATH_SETTINGS}
+    configured = {_entry_of(instance, setting) for setting in PATH_SETTINGS}
     return {
         entry.name
-        for entry in site.data.iterdir()
+        for entry in instance.data.iterdir()
         if is_node_file(entry) or (entry.name in configured and not _matches(entry, SERVER))
     }
 
@@ -54,8 +54,10 @@ def _matches(path: Path, patterns: tuple[str, ...]) -> bool:
     return any(fnmatch(path.name, pattern) for pattern in patterns)
 
 
-def _entry_of(site: Installation, setting: str) -> str:
-    return os.path.relpath(site.data / site.setting(setting), site.data).partition("/")[0]
+def _entry_of(instance: Installation, setting: str) -> str:
+    return os.path.relpath(instance.data / instance.setting(setting), instance.data).partition("/")[
+        0
+    ]
 
 
 def backup_of(data: Path) -> Path:
@@ -63,11 +65,14 @@ def backup_of(data: Path) -> Path:
     return diverged_wal.workspace(data) / "node-files"
 
 
-def save(site: Installation) -> None:
+def save(instance: Installation) -> None:
     """Back the files up, and leave them in a state that `pg_rewind` can overwrite."""
-    site.make_workspace()
-    backup, own = backup_of(site.data), [site.data / name for name in sorted(names(site))]
-    logs = site.data / _entry_of(site, "log_directory")
+    instance.make_workspace()
+    backup, own = (
+        backup_of(instance.data),
+        [instance.data / name for name in sorted(names(instance))],
+    )
+    logs = instance.data / _entry_of(instance, "log_directory")
     # Logs can be large, and pg_rewind needs none of them: they are moved rather than copied.
     moved = logs if logs in own and not logs.is_mount() and not _has_configuration(logs) else None
     unfinished = backup.with_suffix(".tmp")

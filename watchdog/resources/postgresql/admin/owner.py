@@ -31,16 +31,19 @@ class DataOwner:
         self._home = entry.pw_dir
         self._is_other = os.getuid() == 0 != uid
 
-    def rights(self) -> AbstractContextManager[None]:
+    def privileges(self) -> AbstractContextManager[None]:
         """Access files as this user."""
         return _acting_as(self.uid, self.gid, self._groups) if self._is_other else nullcontext()
 
-    def how(self, extra: Mapping[str, str]) -> dict[str, Any]:
+    def popen_args(self, extra: Mapping[str, str]) -> dict[str, Any]:
         """Return the arguments with which `subprocess` runs a program as this user."""
-        how: dict[str, Any] = {"env": {"PATH": PATH, "HOME": self._home, **extra}, "umask": 0o077}
+        popen_args: dict[str, Any] = {
+            "env": {"PATH": PATH, "HOME": self._home, **extra},
+            "umask": 0o077,
+        }
         if self._is_other:
-            how |= {"user": self.uid, "group": self.gid, "extra_groups": self._groups}
-        return how
+            popen_args |= {"user": self.uid, "group": self.gid, "extra_groups": self._groups}
+        return popen_args
 
 
 def as_root() -> AbstractContextManager[None]:

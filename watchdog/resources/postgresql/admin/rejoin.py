@@ -44,12 +44,12 @@ NO_POSTMASTER: Final = {
 """Each is fatal to a postmaster, and ignored in single-user mode."""
 CONFIG_OPTION_SINCE: Final = 15
 
-Tell = Callable[[str], None]
+ProgressCallback = Callable[[str], None]
 
 
-def beside(data: Path, ending: str) -> Path:
+def beside(data: Path, suffix: str) -> Path:
     """The place of another copy."""
-    return data.with_name(data.name + ending)
+    return data.with_name(data.name + suffix)
 
 
 def finish_interrupted(data: Path, state: AdoptionFile) -> None:
@@ -70,16 +70,16 @@ def finish_interrupted(data: Path, state: AdoptionFile) -> None:
 
 def has_leftovers(data: Path) -> bool:
     """True if `remove_leftovers` has work to do."""
-    places = data / clone.STAGE, node_files.backup_of(data), beside(data, OLD), beside(data, NEW)
-    return any(place.exists() for place in places)
+    paths = data / clone.STAGE, node_files.backup_of(data), beside(data, OLD), beside(data, NEW)
+    return any(path.exists() for path in paths)
 
 
 def remove_leftovers(data: Path) -> None:
     """Remove the old data, once the server has reached a consistent state on the new."""
     clone.remove_stage(data)
     node_files.discard(data)
-    for ending in (OLD, NEW):
-        durable.remove(beside(data, ending))
+    for suffix in (OLD, NEW):
+        durable.remove(beside(data, suffix))
 
 
 class DataRebuild:
@@ -87,69 +87,69 @@ class DataRebuild:
 
     def __init__(
         self,
-        site: Installation,
+        instance: Installation,
         source: SourceServer,
         state: AdoptionFile,
         allowed: str,
-        tell: Tell,
+        on_progress: ProgressCallback,
     ) -> None:
-        self._site = site
+        self._instance = instance
         self._source = source
         self._state = state
         self._allowed = allowed
-        self._tell = tell
+        self._on_progress = on_progress
 
     def run(self, cause: RebuildCause) -> None:
         """Stop the server, and leave data that can follow. Raises FailedError, OSError."""
-        site = self._site
+        instance = self._instance
         if self._allowed == "off":
             raise AdminError(f'{cause.text}, and rejoin = "off"; {BY_HAND}')
         self._require_tablespace_directories()
         obstacle = self._rewind_obstacle(cause)
         if obstacle:
             self._require_clone(obstacle)
-        self._tell("stops the server")
-        stopping.stop(site.data)
+        self._on_progress("stops the server")
+        stopping.stop(instance.data)
         if cause.diverged_at is not None:
-            self._tell("saves the diverged WAL")
-            evidence.save(site, LocalWal(site), cause.diverged_at)
+            self._on_progress("saves the diverged WAL")
+            evidence.save(instance, LocalWal(instance), cause.diverged_at)
         obstacle = obstacle or self._try_rewind(cause.diverged_at or 0)
         if not obstacle:
             return
         self._require_clone(obstacle)
-        self._tell("copies the data")
+        self._on_progress("copies the data")
         try:
-            clone.fetch(site, self._source, self._tell)
+            clone.fetch(instance, self._source, self._on_progress)
         except AdminError as error:
             raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
-        finish_interrupted(site.data, self._state)
+        finish_interrupted(instance.data, self._state)
 
     def _require_tablespace_directories(self) -> None:
         """`pg_rewind` would notice a missing one only after it has changed the data."""
         for oid, directory in self._source.tablespaces().items():
-            is_new = not os.path.lexists(self._site.data / "pg_tblspc" / oid)
+            is_new = not os.path.lexists(self._instance.data / "pg_tblspc" / oid)
             if is_new and not os.access(directory, os.W_OK, effective_ids=True):
                 raise AdminError(
                     f"the primary has a new tablespace in {directory}; create that directory, "
-                    f"owned by {self._site.owner.name}"
+                    f"owned by {self._instance.owner.name}"
                 )
 
     def _require_clone(self, obstacle: str) -> None:
         if self._allowed == "rewind":
             raise AdminError(f'{obstacle}; set rejoin = "copy", or {BY_HAND}')
         try:
-            clone.require_possible(self._site, self._source)
+            clone.require_possible(self._instance, self._source)
         except AdminError as error:
             raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
 
     def _rewind_obstacle(self, cause: RebuildCause) -> str:
         if not cause.is_rewindable:
             return cause.text
-        if not files.control_of(self._site.data).can_rewind:
+        if not files.control_of(self._instance.data).can_rewind:
             return "pg_rewind needs checksums, or wal_log_hints = on before the divergence"
         try:
-            self._source.require_rights()
-            self._tell("waits for a checkpoint on the primary")
+            self._source.require_privileges()
+            self._on_progress("waits for a checkpoint on the primary")
             self._source.wait_for_checkpoint()
         except AdminError as error:
             return str(error)
@@ -162,45 +162,47 @@ class DataRebuild:
         except (AdminError, OSError) as error:
             return str(error)
         finally:
-            finish_interrupted(self._site.data, self._state)
+            finish_interrupted(self._instance.data, self._state)
         return ""
 
     def _rewind(self, fork: int) -> None:
-        site, source, wal = self._site, self._source, LocalWal(self._site)
+        instance, source, wal = self._instance, self._source, LocalWal(self._instance)
         replayed_timeline, _ = timelines.replayed(wal.control)
-        if (site.data / BACKUP_LABEL).exists() or replayed_timeline != wal.timeline:
+        if (instance.data / BACKUP_LABEL).exists() or replayed_timeline != wal.timeline:
             raise AdminError("the server has not replayed far enough for pg_rewind")
-        words = ["--no-ensure-shutdown", "-D", str(site.data)]
-        words += [f"--source-server={source.login.database}"]
-        if wal.restore_command and int(site.version) >= CONFIG_OPTION_SINCE:
-            words += ["--restore-target-wal", f"--config-file={site.config}"]
-        elif wal.restore_command and site.config.parent == site.data:
-            words += ["--restore-target-wal"]
-        clone.remove_stage(site.data)
-        node_files.save(site)
+        args = ["--no-ensure-shutdown", "-D", str(instance.data)]
+        args += [f"--source-server={source.login.database}"]
+        if wal.restore_command and int(instance.version) >= CONFIG_OPTION_SINCE:
+            args += ["--restore-target-wal", f"--config-file={instance.config}"]
+        elif wal.restore_command and instance.config.parent == instance.data:
+            args += ["--restore-target-wal"]
+        clone.remove_stage(instance.data)
+        node_files.save(instance)
         if wal.control.state != SHUT_DOWN:
             self._recover(wal)
-        standby.block_starts(site.data)  # pg_rewind deletes standby.signal
-        self._tell("compares the data with that of the primary")
-        source.transfer("pg_rewind", *words, "--dry-run")
-        self._tell("rewinds the data")
+        standby.block_starts(instance.data)  # pg_rewind deletes standby.signal
+        self._on_progress("compares the data with that of the primary")
+        source.transfer("pg_rewind", *args, "--dry-run")
+        self._on_progress("rewinds the data")
         self._state.update(half_done=HALF_DONE)
-        with LocalWal(site).preserving(fork):
-            source.transfer("pg_rewind", *words)
-        archiving.forget_inherited(site.data)
+        with LocalWal(instance).preserving(fork):
+            source.transfer("pg_rewind", *args)
+        archiving.forget_inherited(instance.data)
         self._state.update(half_done="")
-        if not (site.data / BACKUP_LABEL).exists():
+        if not (instance.data / BACKUP_LABEL).exists():
             raise AdminError("pg_rewind found nothing to rewind")
 
     def _recover(self, wal: LocalWal) -> None:
         """Replay all local WAL and write a checkpoint, where `pg_rewind` finds the timeline."""
-        site = self._site
-        self._tell("recovers before pg_rewind")
-        standby.change(site, NO_POSTMASTER)  # undone when the node's files are restored
+        instance = self._instance
+        self._on_progress("recovers before pg_rewind")
+        standby.change(instance, NO_POSTMASTER)  # undone when the node's files are restored
         for name in (standby.SIGNAL, "recovery.signal"):  # single-user mode is for primaries
-            (site.data / name).unlink(missing_ok=True)
-        words = ["--single", *site.place, "-c", f"wal_keep_size={ALL_WAL}", "template1"]
-        commands.run_while_progressing(site.program("postgres"), *words, how=site.how())
-        if files.control_of(site.data).checkpoint < wal.control.min_recovery:
+            (instance.data / name).unlink(missing_ok=True)
+        args = ["--single", *instance.location_args, "-c", f"wal_keep_size={ALL_WAL}", "template1"]
+        commands.run_while_progressing(
+            instance.program("postgres"), *args, popen_args=instance.popen_args()
+        )
+        if files.control_of(instance.data).checkpoint < wal.control.min_recovery:
             self._state.update(half_done=HALF_DONE)
             raise AdminError("its WAL ends before the data is consistent")

@@ -35,11 +35,11 @@ class SourceServer:
     """A primary of the same database cluster, as it was when it was queried."""
 
     def __init__(
-        self, site: Installation, settings: Mapping[str, str], address: str, system: int
+        self, instance: Installation, settings: Mapping[str, str], address: str, system: int
     ) -> None:
         """Raises FailedError unless the server at `address` is such a primary."""
-        self._site = site
-        self.login = connection.login(settings, address, site.owner)
+        self._instance = instance
+        self.login = connection.login(settings, address, instance.owner)
         # Version 13 has no in_hot_standby, but a standby's transactions are always read-only.
         answer = self._replication("SHOW transaction_read_only", "IDENTIFY_SYSTEM")
         read_only, identity = answer.splitlines()
@@ -80,10 +80,10 @@ class SourceServer:
                 previous = Path(scratch) / f"{name}.partial"
             previous.touch()
             os.truncate(previous, size)
-            words = ["-D", scratch, "-E", text_of(end - 1), "--no-loop", "--no-sync"]
-            words += ["-w", "-d", self.login.base_backup]
+            args = ["-D", scratch, "-E", text_of(end - 1), "--no-loop", "--no-sync"]
+            args += ["-w", "-d", self.login.base_backup]
             try:
-                self._site.run("pg_receivewal", *words, extra=self.login.environment)
+                self._instance.run("pg_receivewal", *args, extra=self.login.environment)
             except ExitStatusError as error:
                 # In every language the server names a removed segment, and other files by a path.
                 if re.search(rf"(?<!/){name}(?!\.partial)", error.output):
@@ -93,7 +93,7 @@ class SourceServer:
                 return file.read_bytes()[: end - number * size]
         raise AdminError(f"pg_receivewal did not receive {name}")
 
-    def require_rights(self) -> None:
+    def require_privileges(self) -> None:
         """Raises FailedError if `pg_rewind` may not read files there."""
         if self._psql(self.login.database, MAY_REWIND).strip() != "t":
             raise AdminError(
@@ -108,7 +108,7 @@ class SourceServer:
         except ExitStatusError:
             return {}
         rows = (line.partition("|") for line in lines)
-        return {oid: Path(place) for oid, _, place in rows if place.startswith("/")}
+        return {oid: Path(target) for oid, _, target in rows if target.startswith("/")}
 
     def wait_for_checkpoint(self) -> None:
         """Until the first checkpoint after a promotion, `pg_rewind` may find the old timeline."""
@@ -118,7 +118,7 @@ class SourceServer:
                 raise AdminError("the new primary has written no checkpoint; run CHECKPOINT there")
             time.sleep(PAUSE_S)
 
-    def transfer(self, program: str, *words: str, on_output: Callable[[str], object] = len) -> None:
+    def transfer(self, program: str, *args: str, on_output: Callable[[str], object] = len) -> None:
         """Run a program that copies from the primary, and kill it if that stops responding."""
 
         def watch(output: str, idle_s: float) -> None:
@@ -126,14 +126,16 @@ class SourceServer:
             if idle_s > SILENT_S and not self.responds():
                 raise AdminError(f"the primary stopped responding, so {program} was killed")
 
-        how = self._site.how(self.login.environment)
-        commands.run_while_progressing(self._site.program(program), *words, how=how, watch=watch)
+        popen_args = self._instance.popen_args(self.login.environment)
+        commands.run_while_progressing(
+            self._instance.program(program), *args, popen_args=popen_args, watch=watch
+        )
 
     def responds(self) -> bool:
         """Unlike a query, this needs no free WAL sender or connection slot."""
-        words = "-t", str(PING_S), "-d", self.login.database
+        args = "-t", str(PING_S), "-d", self.login.database
         try:
-            self._site.run("pg_isready", *words, extra=self.login.environment)
+            self._instance.run("pg_isready", *args, extra=self.login.environment)
         except AdminError:
             return False
         return True
@@ -141,7 +143,7 @@ class SourceServer:
     def _replication(self, *statements: str) -> str:
         return self._psql(f"{self.login.replication} connect_timeout={CONNECT_S}", *statements)
 
-    def _psql(self, place: str, *statements: str) -> str:
-        words = ["-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", place]
-        words += [f"--command={statement}" for statement in statements]
-        return self._site.run("psql", *words, extra=self.login.environment, limit_s=QUERY_S)
+    def _psql(self, target: str, *statements: str) -> str:
+        args = ["-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", target]
+        args += [f"--command={statement}" for statement in statements]
+        return self._instance.run("psql", *args, extra=self.login.environment, limit_s=QUERY_S)

@@ -63,15 +63,15 @@ def allow_starts(data: Path) -> None:
         data.chmod(data.stat().st_mode & ~BLOCKED)
 
 
-def change(site: Installation, values: Mapping[str, str]) -> None:
+def change(instance: Installation, values: Mapping[str, str]) -> None:
     """Change settings as `ALTER SYSTEM` would. Raises OSError."""
-    file = site.data / CHANGED
+    file = instance.data / CHANGED
     durable.write(file, settings.changed(durable.read(file), values))
 
 
-def override(site: Installation, values: Mapping[str, str]) -> None:
+def override(instance: Installation, values: Mapping[str, str]) -> None:
     """Replace the settings that are meant for one start. The operator's own lines stay."""
-    file = site.data / CHANGED
+    file = instance.data / CHANGED
     lines = [f"{line}\n" for line in durable.read(file).splitlines()]
     kept = [line for line in lines if not line.endswith(ONE_START)]
     if values or kept != lines:

@@ -32,39 +32,39 @@ UP: Final = ("ready", "standby")
 DPKG_LOCK: Final = Path("/var/lib/dpkg/lock")
 
 
-def start(site: Installation, unit: str, overrides: Mapping[str, str]) -> None:
+def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> None:
     """Start it, and wait until it accepts connections or has recovered for UP_S.
 
     `unit`: the one under which it ran, if any. `overrides`: settings for this start only; they are
     removed as soon as the postmaster has read them. After an exception the server is stopped.
     """
-    _require_no_upgrade(site)
-    if postmaster.find(site.data) is not None:
+    _require_no_upgrade(instance)
+    if postmaster.find(instance.data) is not None:
         return
-    unit = _unit_for(site, unit)
-    _wait_for_last_server(site, unit)
+    unit = _unit_for(instance, unit)
+    _wait_for_last_server(instance, unit)
     try:
-        standby.override(site, overrides)
-        beaten = [f"--{name}={v}" for name, v in overrides.items() if site.setting(name) != v]
-        with _launch(site._replace(options=(*site.options, *beaten)), unit) as launcher:
-            _wait_for_postmaster(site, unit, launcher)
-            standby.override(site, {})
-            wait_until_up(site, UP_S)
-            if unit and is_up(site):
+        standby.override(instance, overrides)
+        beaten = [f"--{name}={v}" for name, v in overrides.items() if instance.setting(name) != v]
+        with _launch(instance._replace(options=(*instance.options, *beaten)), unit) as launcher:
+            _wait_for_postmaster(instance, unit, launcher)
+            standby.override(instance, {})
+            wait_until_up(instance, UP_S)
+            if unit and is_up(instance):
                 launcher.has_exited(EXIT_S)  # so that the adoption finds the unit's main process
     except (AdminError, OSError):
         if unit:
             units.cancel(unit)
-        stopping.stop(site.data)
-        standby.override(site, {})
+        stopping.stop(instance.data)
+        standby.override(instance, {})
         raise
 
 
-def _require_no_upgrade(site: Installation) -> None:
+def _require_no_upgrade(instance: Installation) -> None:
     """dpkg stops the server before it replaces the binaries, and does not restart it afterwards."""
-    if not site.cluster or not _is_dpkg_running():
+    if not instance.cluster or not _is_dpkg_running():
         return
-    package, status = f"postgresql-{site.version}", ""
+    package, status = f"postgresql-{instance.version}", ""
     with suppress(AdminError):
         status = commands.run("dpkg-query", "-W", "-f=${db:Status-Status}", package)
     if status.startswith("half-"):
@@ -80,26 +80,26 @@ def _is_dpkg_running() -> bool:
     return False
 
 
-def _unit_for(site: Installation, remembered: str) -> str:
+def _unit_for(instance: Installation, remembered: str) -> str:
     if not units.SYSTEMD.exists():
         return ""
     if remembered:
         return remembered
-    if site.cluster and not _has_manual_options(site):
-        return units.configured_for(site)
-    return units.own_unit(site)
+    if instance.cluster and not _has_manual_options(instance):
+        return units.configured_for(instance)
+    return units.own_unit(instance)
 
 
-def _has_manual_options(site: Installation) -> bool:
+def _has_manual_options(instance: Installation) -> bool:
     """True if a Debian cluster was last started with options that its tools would not repeat."""
-    lines = durable.read(site.config.with_name("pg_ctl.conf")).splitlines()
-    return bool(site.options) and not any("-o" in line.partition("#")[0] for line in lines)
+    lines = durable.read(instance.config.with_name("pg_ctl.conf")).splitlines()
+    return bool(instance.options) and not any("-o" in line.partition("#")[0] for line in lines)
 
 
-def _wait_for_last_server(site: Installation, unit: str) -> None:
+def _wait_for_last_server(instance: Installation, unit: str) -> None:
     """A start fails while the old postmaster is exiting, or systemd has not noticed its exit."""
-    stopping.kill_remains(site.data)
-    pid = durable.read(site.data / postmaster.FILE).partition("\n")[0].lstrip("-")
+    stopping.kill_remains(instance.data)
+    pid = durable.read(instance.data / postmaster.FILE).partition("\n")[0].lstrip("-")
     end = time.monotonic() + EXIT_S
     while time.monotonic() < end and (_is_exiting(pid) or (unit and not units.is_down(unit))):
         time.sleep(POLL_S)
@@ -115,22 +115,24 @@ def _is_exiting(pid: str) -> bool:
     return False
 
 
-def _launch(site: Installation, unit: str) -> AbstractContextManager[RunningProgram]:
+def _launch(instance: Installation, unit: str) -> AbstractContextManager[RunningProgram]:
     if unit:
         units.stop_after_quorumdog(unit)
-        if unit == units.own_unit(site):
-            return commands.spawn(units.own_unit_command(site))
+        if unit == units.own_unit(instance):
+            return commands.spawn(units.own_unit_command(instance))
         units.keep_down(unit, units.state_of(unit))
         units.forget_failure(unit)
         return commands.spawn(["systemctl", "start", unit])
     _leave_the_daemon()
-    if site.cluster:
-        options = ["-o", shlex.join(site.options)] if _has_manual_options(site) else []
-        return commands.spawn(["pg_ctlcluster", *options, site.version, site.cluster, "start"])
-    words = ["-D", str(site.data), "-s", "-w", "-l", str(site.data / LOG)]
-    words += ["-o", shlex.join(site.place), "start"]
-    how = site.owner.how(site.environment) | {"cwd": "/"}
-    return commands.spawn([site.program("pg_ctl"), *words], how)
+    if instance.cluster:
+        options = ["-o", shlex.join(instance.options)] if _has_manual_options(instance) else []
+        return commands.spawn(
+            ["pg_ctlcluster", *options, instance.version, instance.cluster, "start"]
+        )
+    args = ["-D", str(instance.data), "-s", "-w", "-l", str(instance.data / LOG)]
+    args += ["-o", shlex.join(instance.location_args), "start"]
+    popen_args = instance.owner.popen_args(instance.environment) | {"cwd": "/"}
+    return commands.spawn([instance.program("pg_ctl"), *args], popen_args)
 
 
 def _leave_the_daemon() -> None:
@@ -139,43 +141,45 @@ def _leave_the_daemon() -> None:
         resource.setrlimit(RLIMIT_LOCKS, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
 
 
-def _wait_for_postmaster(site: Installation, unit: str, launcher: RunningProgram) -> None:
+def _wait_for_postmaster(instance: Installation, unit: str, launcher: RunningProgram) -> None:
     """A unit of Type=simple or exec counts as started before `postmaster.pid` exists."""
     end = time.monotonic() + LAUNCH_S
     while True:
         is_over = launcher.has_exited() and (not unit or units.is_down(unit))
-        if postmaster.find(site.data) is not None:
+        if postmaster.find(instance.data) is not None:
             return
         if is_over:
-            raise AdminError(f"{_exited(site)} ({commands.last_words(launcher.errors)})")
+            raise AdminError(f"{_exited(instance)} ({commands.error_summary(launcher.errors)})")
         if time.monotonic() > end:
-            raise AdminError(f"no postmaster appeared within {LAUNCH_S:g} s; see {_log_of(site)}")
+            raise AdminError(
+                f"no postmaster appeared within {LAUNCH_S:g} s; see {_log_of(instance)}"
+            )
         time.sleep(POLL_S)
 
 
-def is_up(site: Installation) -> bool:
+def is_up(instance: Installation) -> bool:
     """True if the server runs and has reached a consistent state."""
-    is_running = postmaster.find(site.data) is not None
-    return is_running and durable.read(site.data / postmaster.FILE).rstrip().endswith(UP)
+    is_running = postmaster.find(instance.data) is not None
+    return is_running and durable.read(instance.data / postmaster.FILE).rstrip().endswith(UP)
 
 
-def wait_until_up(site: Installation, limit_s: float) -> bool:
+def wait_until_up(instance: Installation, limit_s: float) -> bool:
     """False if the server still recovers after `limit_s`. Raises FailedError if it exits."""
     end = time.monotonic() + limit_s
-    while not is_up(site):
-        if postmaster.find(site.data) is None:
-            raise AdminError(_exited(site))
+    while not is_up(instance):
+        if postmaster.find(instance.data) is None:
+            raise AdminError(_exited(instance))
         if time.monotonic() > end:
             return False
         time.sleep(POLL_S)
     return True
 
 
-def _exited(site: Installation) -> str:
-    return f"the server exited during its start; see {_log_of(site)}"
+def _exited(instance: Installation) -> str:
+    return f"the server exited during its start; see {_log_of(instance)}"
 
 
-def _log_of(site: Installation) -> str:
+def _log_of(instance: Installation) -> str:
     if units.SYSTEMD.exists():
         return "its log and the journal"
-    return "its log" if site.cluster else str(site.data / LOG)
+    return "its log" if instance.cluster else str(instance.data / LOG)

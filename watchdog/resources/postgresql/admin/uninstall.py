@@ -30,15 +30,15 @@ def release(path: Path, addresses: list[str]) -> None:
     if not file.changes.data:
         return
     data = Path(file.changes.data)
-    with adoption.opened(data, file) as site:
+    with adoption.opened(data, file) as instance:
         standby.mark(data)
         try:
             if postmaster.find(data) is None:
                 node = file.changes.node or os.uname().nodename
-                primary = _find_primary(site, addresses)
-                StandbyStarter(site, file, node, primary, "off", lambda _: None).start()
+                primary = _find_primary(instance, addresses)
+                StandbyStarter(instance, file, node, primary, "off", lambda _: None).start()
         finally:
-            adoption.give_back(file)
+            adoption.undo(file)
         _print(f"PostgreSQL in {data} is no longer managed, and starts at boot if it did before.")
         if (data / standby.SIGNAL).exists():
             _print(
@@ -47,11 +47,11 @@ def release(path: Path, addresses: list[str]) -> None:
             )
 
 
-def _find_primary(site: Installation, addresses: list[str]) -> str:
-    settings, system = connection.read_settings(site), files.control_of(site.data).system
+def _find_primary(instance: Installation, addresses: list[str]) -> str:
+    settings, system = connection.read_settings(instance), files.control_of(instance.data).system
     for address in addresses:
         with suppress(AdminError):
-            SourceServer(site, settings, address, system)
+            SourceServer(instance, settings, address, system)
             return address
     return ""
 

@@ -74,14 +74,14 @@ def _drop_in(unit: str) -> Path:
     return SYSTEMD / f"{unit}.d/quorumdog.conf"
 
 
-def configured_for(site: Installation) -> str:
+def configured_for(instance: Installation) -> str:
     """The unit that would start a server that was started by hand; empty if none is found."""
-    if site.cluster:
-        return f"postgresql@{site.version}-{site.cluster}.service"
+    if instance.cluster:
+        return f"postgresql@{instance.version}-{instance.cluster}.service"
     listed = run(
         "systemctl", "list-units", "--all", "--plain", "--no-legend", "--full", "postgres*"
     )
-    mentions_data = re.compile(rf"{re.escape(str(site.data))}/?(\s|$)")
+    mentions_data = re.compile(rf"{re.escape(str(instance.data))}/?(\s|$)")
     for unit in re.findall(r"^\S+\.service", listed, re.MULTILINE):
         if mentions_data.search(run("systemctl", "show", "--property=Environment,ExecStart", unit)):
             return str(unit)
@@ -125,28 +125,28 @@ def stop_after_quorumdog(unit: str) -> None:
     daemons = " ".join(line.split()[0] for line in listed.splitlines()) or DAEMONS[0]
     name = f"quorumdog-stop-order-{zlib.crc32(f'{unit} {daemons}'.encode()):08x}.service"
     if is_down(name):
-        words = ["--quiet", "--collect", "--no-block", "--remain-after-exit", f"--unit={name}"]
-        words += [f"--property=After={unit}", f"--property=Before={daemons}"]
+        args = ["--quiet", "--collect", "--no-block", "--remain-after-exit", f"--unit={name}"]
+        args += [f"--property=After={unit}", f"--property=Before={daemons}"]
         with suppress(AdminError):  # the shutdown has begun
-            run("systemd-run", *words, f"--description=Stop quorumdog before {unit}", "/bin/true")
+            run("systemd-run", *args, f"--description=Stop quorumdog before {unit}", "/bin/true")
 
 
-def own_unit(site: Installation) -> str:
+def own_unit(instance: Installation) -> str:
     """The transient unit for a server that has none."""
-    return f"{OWN_UNIT}-{zlib.crc32(bytes(site.data)):08x}.service"
+    return f"{OWN_UNIT}-{zlib.crc32(bytes(instance.data)):08x}.service"
 
 
-def own_unit_command(site: Installation) -> list[str]:
+def own_unit_command(instance: Installation) -> list[str]:
     """The command that starts it. The environment may have secrets, so it goes into a file."""
-    unit = own_unit(site)
+    unit = own_unit(instance)
     file = Path(f"/run/{unit}.environment")
-    escaped = {name: re.sub(r'[\\"`$]', r"\\\g<0>", v) for name, v in site.environment.items()}
+    escaped = {name: re.sub(r'[\\"`$]', r"\\\g<0>", v) for name, v in instance.environment.items()}
     with as_root():
         file.write_text("".join(f'{name}="{v}"\n' for name, v in escaped.items()), encoding="utf-8")
-    how = ["--quiet", "--collect", "--service-type=exec", f"--unit={unit}"]
-    how += [f"--uid={site.owner.name}", "--description=PostgreSQL, started by quorumdog"]
+    options = ["--quiet", "--collect", "--service-type=exec", f"--unit={unit}"]
+    options += [f"--uid={instance.owner.name}", "--description=PostgreSQL, started by quorumdog"]
     values = "KillMode=mixed", "KillSignal=SIGINT", "TimeoutStopSec=1h", "OOMScoreAdjust=-900"
-    how += [f"--property={value}" for value in (*values, f"EnvironmentFile={file}")]
-    how += ["--setenv=PG_OOM_ADJUST_FILE=/proc/self/oom_score_adj"]
-    arguments = [word.replace("$", "$$") for word in site.place]
-    return ["systemd-run", *how, "--", site.program("postgres"), *arguments]
+    options += [f"--property={value}" for value in (*values, f"EnvironmentFile={file}")]
+    options += ["--setenv=PG_OOM_ADJUST_FILE=/proc/self/oom_score_adj"]
+    arguments = [arg.replace("$", "$$") for arg in instance.location_args]
+    return ["systemd-run", *options, "--", instance.program("postgres"), *arguments]

@@ -15,7 +15,7 @@ AUTHENTICATION: Final = b"R"
 ROW: Final = b"D"
 ERROR: Final = b"E"
 READY: Final = b"Z"
-LET_IN: Final = bytes(4)
+AUTHENTICATION_OK: Final = bytes(4)
 """Body of an AUTHENTICATION message when nothing more is wanted."""
 _HEAD: Final = struct.Struct("!ci")
 _LENGTH: Final = struct.Struct("!i")
@@ -47,11 +47,11 @@ def start_up(
     options = {"user": user, "database": database, "application_name": "quorumdog", **settings}
     if replication:
         options["replication"] = "true"
-    words = b"".join(f"{name}\0{value}\0".encode() for name, value in options.items()) + b"\0"
-    return struct.pack("!ii", 2 * _LENGTH.size + len(words), VERSION) + words
+    body = b"".join(f"{name}\0{value}\0".encode() for name, value in options.items()) + b"\0"
+    return struct.pack("!ii", 2 * _LENGTH.size + len(body), VERSION) + body
 
 
-def question(text: str) -> bytes:
+def query(text: str) -> bytes:
     """Return a simple query."""
     body = text.encode() + b"\0"
     return _HEAD.pack(b"Q", _LENGTH.size + len(body)) + body
@@ -94,7 +94,7 @@ def row(body: bytes) -> tuple[str | None, ...]:
     return tuple(values)
 
 
-def refusal(body: bytes) -> PgErrorResponse:
+def error_response(body: bytes) -> PgErrorResponse:
     """Return code and text of an ERROR."""
     parts = (part.decode(errors="replace") for part in body.split(b"\0") if part)
     fields = {part[0]: part[1:] for part in parts}

@@ -65,14 +65,14 @@ class PgSession:
             undo.pop_all()
         return session
 
-    async def ask(self, question: str) -> tuple[str | None, ...]:
+    async def ask(self, query: str) -> tuple[str | None, ...]:
         """Return the first row. Raises RefusedError, OSError, ProtocolError."""
-        await self._send(protocol.question(question))
+        await self._send(protocol.query(query))
         return await self._answer()
 
     async def begin(self, command: str) -> None:
         """Send a command without waiting for its end. The server completes it after `close`."""
-        await self._send(protocol.question(command))
+        await self._send(protocol.query(command))
 
     async def _send(self, data: bytes) -> None:
         await asyncio.get_running_loop().sock_sendall(self._connection, data)
@@ -96,8 +96,10 @@ class PgSession:
                     case PgMessage(protocol.ROW, body):
                         first = first or protocol.row(body)
                     case PgMessage(protocol.ERROR, body):
-                        refused = protocol.refusal(body)
-                    case PgMessage(protocol.AUTHENTICATION, body) if body != protocol.LET_IN:
+                        refused = protocol.error_response(body)
+                    case PgMessage(protocol.AUTHENTICATION, body) if (
+                        body != protocol.AUTHENTICATION_OK
+                    ):
                         raise PgRefusedError(PgErrorResponse("28P01", "it asks for a password"))
                     case PgMessage(protocol.READY, _):
                         if refused is not None:

@@ -119,7 +119,7 @@ class Rejoin(NamedTuple):
     node: str
 
 
-Order = (
+Action = (
     Detach
     | Fetch
     | TerminateQueries
@@ -151,9 +151,9 @@ class DetachResult(NamedTuple):
     """As in `Server`."""
 
 
-def words(order: Order) -> str:
+def describe_action(action: Action) -> str:
     """Return an order for the log and for operators."""
-    match order:
+    match action:
         case Detach():
             return "stop receiving"
         case Fetch(node):

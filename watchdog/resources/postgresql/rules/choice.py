@@ -75,7 +75,7 @@ class Candidate(NamedTuple):
 class LastPrimary(NamedTuple):
     """What is known of the last primary."""
 
-    line: PrimaryRecord
+    record: PrimaryRecord
     synchronous: SynchronousStandbys = SynchronousStandbys()
     """The local copy of its `synchronous_standby_names`."""
     position: int = 0
@@ -119,85 +119,87 @@ def choose(
 
     `members`: all nodes with a server. `lag_max`: bytes that a failover may lose.
     """
-    line = last.line
-    ours = [answer for answer in answers if answer.system == line.system]
-    on_line = [a for a in ours if a.timeline == line.timeline and not a.is_fork]
-    end = max((answer.position for answer in on_line), default=0)
-    own = next((answer for answer in on_line if answer.node == line.node), None)
+    record = last.record
+    ours = [answer for answer in answers if answer.system == record.system]
+    on_timeline = [a for a in ours if a.timeline == record.timeline and not a.is_fork]
+    end = max((answer.position for answer in on_timeline), default=0)
+    own = next((answer for answer in on_timeline if answer.node == record.node), None)
     if own and (not own.position or own.position + TORN_RECORD_MAX >= max(end, last.position)):
         # An unconfirmed primary in between may have accepted asynchronous commits.
         unpromoted = {a.node for a in ours if not (a.is_fork or _profile(a).promoted_in)}
         is_lossless = last.is_synchronous or unpromoted >= {*members}
-        return _with_last_primary(own, on_line, 0 if is_lossless else None)
+        return _with_last_primary(own, on_timeline, 0 if is_lossless else None)
     promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in]
     latest = max(promoted, key=lambda answer: _profile(answer).promoted_in, default=None)
-    if latest and _must_lead(latest, line, end):
+    if latest and _must_lead(latest, record, end):
         return CandidateChoice(latest.node, "its promotion was interrupted")
-    if not on_line:
+    if not on_timeline:
         return CandidateChoice(
-            None, f"waits for {line.node}: no other server has timeline {line.timeline}"
+            None, f"waits for {record.node}: no other server has timeline {record.timeline}"
         )
     # A standby whose WAL ends on an older timeline has acknowledged nothing on this one. One whose
     # promotion was abandoned has acknowledged nothing since.
     abandoned = [answer for answer in promoted if _profile(answer).promoted_at <= end]
-    behind = [a for a in ours if a.timeline < line.timeline and a.profile and not a.is_fork]
-    if missing := _missing([*on_line, *behind, *abandoned], last, members):
+    behind = [a for a in ours if a.timeline < record.timeline and a.profile and not a.is_fork]
+    if missing := _missing([*on_timeline, *behind, *abandoned], last, members):
         names = ", ".join(missing)
         return CandidateChoice(
-            None, f"waits for {names} or {line.node}: they may have confirmed commits"
+            None, f"waits for {names} or {record.node}: they may have confirmed commits"
         )
-    if not last.is_synchronous and not any(answer.was_there for answer in on_line):
+    if not last.is_synchronous and not any(answer.was_there for answer in on_timeline):
         return CandidateChoice(
-            None, f"waits for {line.node}: after an outage of all nodes rows may be missing"
+            None, f"waits for {record.node}: after an outage of all nodes rows may be missing"
         )
-    on_line = _without_unreachable_wal(on_line, last)
-    reached, end = max(last.position, end), max(answer.position for answer in on_line)
+    on_timeline = _without_unreachable_wal(on_timeline, last)
+    reached, end = max(last.position, end), max(answer.position for answer in on_timeline)
     lag = reached - end
     if lag_max is not None and lag > lag_max:
-        best = next(answer.node for answer in on_line if answer.position == end)
+        best = next(answer.node for answer in on_timeline if answer.position == end)
         what = (
             f"{best} lacks {lag} bytes, and {lag_max} are allowed "
             f"(`quorumdog takeover --accept-loss` on {best} accepts that)"
         )
-        return CandidateChoice(None, f"waits for {line.node}: {what}")
+        return CandidateChoice(None, f"waits for {record.node}: {what}")
     is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)
-    return _best_of(on_line, lag if is_known else None)
+    return _best_of(on_timeline, lag if is_known else None)
 
 
-def _must_lead(promoted: Candidate, line: PrimaryRecord, end: int) -> bool:
+def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:
     """True if it was chosen after the last primary, and no other standby can stand in for it."""
     profile = _profile(promoted)
-    is_replaceable = promoted.node != line.node and 0 < profile.promoted_at <= end
+    is_replaceable = promoted.node != record.node and 0 < profile.promoted_at <= end
     is_passed_over = is_replaceable and Drawback.INELIGIBLE in profile.drawbacks
-    return profile.promoted_in >= line.epoch and not is_passed_over
+    return profile.promoted_in >= record.epoch and not is_passed_over
 
 
-def _without_unreachable_wal(on_line: list[Candidate], last: LastPrimary) -> list[Candidate]:
+def _without_unreachable_wal(on_timeline: list[Candidate], last: LastPrimary) -> list[Candidate]:
     """With asynchronous replication, give up WAL that cannot be fetched from an ineligible node."""
-    eligible = [a for a in on_line if Drawback.INELIGIBLE not in _profile(a).drawbacks]
+    eligible = [a for a in on_timeline if Drawback.INELIGIBLE not in _profile(a).drawbacks]
     has_tried = any(_profile(answer).has_fetched for answer in eligible)
-    return eligible if has_tried and not any(one.need for one in last.standby_lists) else on_line
+    return (
+        eligible if has_tried and not any(one.need for one in last.standby_lists) else on_timeline
+    )
 
 
 def _with_last_primary(
-    own: Candidate, on_line: Sequence[Candidate], lost: int | None
+    own: Candidate, on_timeline: Sequence[Candidate], lost: int | None
 ) -> CandidateChoice:
     """The last primary has every commit that it acknowledged, so no other node is awaited."""
     itself = CandidateChoice(own.node, "it was the last primary", lost)
-    if not own.position or not all(answer.profile for answer in on_line):
+    if not own.position or not all(answer.profile for answer in on_timeline):
         return itself
-    best = _best_of([own, *on_line], lost)
+    best = _best_of([own, *on_timeline], lost)
     return itself if best.node == own.node else best
 
 
-def _best_of(on_line: Sequence[Candidate], lost: int | None) -> CandidateChoice:
+def _best_of(on_timeline: Sequence[Candidate], lost: int | None) -> CandidateChoice:
     """Take the most WAL, then the fewest drawbacks, then the order of preference."""
-    why = f"it is ahead on timeline {on_line[0].timeline}"
-    if not all(answer.profile for answer in on_line):
+    why = f"it is ahead on timeline {on_timeline[0].timeline}"
+    if not all(answer.profile for answer in on_timeline):
         # Choose as version 0.2.0 does. Otherwise two keepers could each wait for the other.
-        return CandidateChoice(max(on_line, key=lambda answer: answer.position).node, why, lost)
-    best = min(on_line, key=lambda answer: (-answer.position, _rank(answer)))
-    other = min(on_line, key=lambda answer: (_rank(answer), -answer.position))
+        return CandidateChoice(max(on_timeline, key=lambda answer: answer.position).node, why, lost)
+    best = min(on_timeline, key=lambda answer: (-answer.position, _rank(answer)))
+    other = min(on_timeline, key=lambda answer: (_rank(answer), -answer.position))
     avoidable = _profile(best).drawbacks & ~_profile(other).drawbacks
     if _profile(other).has_fetched:
         avoidable &= Drawback.INELIGIBLE  # else the commits matter more than the drawback
@@ -217,7 +219,7 @@ def _missing(
     if not last.policies:  # the names of absent members are unknown, and need not be unique
         aliases |= {(other, name) for node, name in aliases if name != node for other in members}
     for policy in last.policies:
-        aliases |= {*policy.aliases, (last.line.node, policy.application_name)}
+        aliases |= {*policy.aliases, (last.record.node, policy.application_name)}
 
     def resolve(name: str) -> list[str]:
         found = [n for n, alias in aliases if alias.lower() == name.lower() and n in members]
@@ -226,7 +228,9 @@ def _missing(
     missing: set[str] = set()
     for need, names in last.standby_lists:
         resolved = tuple(node for name in names for node in resolve(name))
-        missing.update(SynchronousStandbys(need, resolved).missing(nodes, last.line.node, members))
+        missing.update(
+            SynchronousStandbys(need, resolved).missing(nodes, last.record.node, members)
+        )
     return sorted(missing)
 
 

@@ -23,14 +23,14 @@ def split(text: str) -> list[str]:
     return [executable, *(rest.removesuffix('"').split('" "') if rest else ())]
 
 
-def join(words: Sequence[str]) -> str:
+def join(args: Sequence[str]) -> str:
     """The reverse of `split`."""
-    return " ".join([words[0], *(f'"{word}"' for word in words[1:])]) + "\n"
+    return " ".join([args[0], *(f'"{arg}"' for arg in args[1:])]) + "\n"
 
 
 def options_of(arguments: Sequence[str]) -> StartOptions:
     """Keep the last value of each option, so that restarts do not lengthen the command line."""
-    short = [f"-c{word[2:]}" if word.startswith("--") else word for word in arguments]
+    short = [f"-c{arg[2:]}" if arg.startswith("--") else arg for arg in arguments]
     try:
         pairs, _ = getopt.getopt(short, FLAGS)
     except getopt.GetoptError as error:
@@ -42,5 +42,5 @@ def options_of(arguments: Sequence[str]) -> StartOptions:
         last[key] = (flag, value) if f"{flag[1]}:" in FLAGS else (flag,)
     directory = last.pop("-D", ("",))[-1]
     config_file = last.pop("config_file", ("",))[-1].partition("=")[2]
-    others = tuple(word for option in last.values() for word in option)
+    others = tuple(arg for option in last.values() for arg in option)
     return StartOptions(directory, config_file, others)

@@ -49,15 +49,15 @@ def read(text: str) -> dict[str, str]:
 
 
 def _read_uri(uri: re.Match[str]) -> dict[str, str]:
-    places = [_host.fullmatch(place) for place in uri[3].split(",")]
+    hosts = [_host.fullmatch(host) for host in uri[3].split(",")]
     pairs = [word.partition("=") for word in (uri[5] or "").split("&") if word]
-    if None in places or not all(equals for _, equals, _ in pairs):
+    if None in hosts or not all(equals for _, equals, _ in pairs):
         raise ValueError("primary_conninfo is a URI that cannot be read")
-    ports = [place[3] or "" for place in places if place]
+    ports = [host[3] or "" for host in hosts if host]
     found = {
         "user": uri[1],
         "password": uri[2],
-        "host": ",".join(place[1] or place[2] or "" for place in places if place),
+        "host": ",".join(host[1] or host[2] or "" for host in hosts if host),
         "port": ",".join(ports) if any(ports) else "",
         "dbname": uri[4],
         **{name: value for name, _, value in pairs},

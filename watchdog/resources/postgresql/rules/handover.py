@@ -15,7 +15,7 @@ from typing import Final
 
 from watchdog.resources.api import ClusterView, HandoverProgress
 from watchdog.resources.postgresql.rules.actions import (
-    Order,
+    Action,
     ReleaseServer,
     RestartPrimary,
     ShutDown,
@@ -39,72 +39,72 @@ class PrimaryHandover:
         self._members = members
         self._drain_ms = drain_ms
         self._server = ServerState(ServerRole.STARTING)
-        self._line: PrimaryRecord | None = None
-        self._council = ClusterView()
-        self._notes: Mapping[str, KeeperPayload] = {}
+        self._record: PrimaryRecord | None = None
+        self._cluster = ClusterView()
+        self._payloads: Mapping[str, KeeperPayload] = {}
         self._now_ms = self._since_ms = 0
         """`_since_ms`: when the present step began."""
         self._asked = 0
         """The position that a standby must have before the server is shut down."""
         self._is_asked_stale = False
         """That position was polled before the switchover began, up to a second earlier."""
-        self._ended_in = 0
+        self._stopped_in = 0
         """The epoch in which this keeper has shut the server down, or has begun to; 0 if it runs
         again."""
         self._is_acting = False
         """The order to shut it down, or to start it again, is being carried out."""
         self._result = HandoverProgress()
 
-    def inform(
+    def update(
         self,
         server: ServerState,
-        line: PrimaryRecord | None,
-        council: ClusterView,
-        notes: Mapping[str, KeeperPayload],
+        record: PrimaryRecord | None,
+        cluster: ClusterView,
+        payloads: Mapping[str, KeeperPayload],
         now_ms: int,
     ) -> None:
         """The present facts. `server`: the last look."""
-        before, self._council = self._council, council
+        before, self._cluster = self._cluster, cluster
         if self._is_asked_stale and server is not self._server:
             self._asked, self._is_asked_stale = max(self._asked, server.position), False
-        self._server, self._line, self._notes, self._now_ms = server, line, notes, now_ms
-        if council.epoch != before.epoch:
-            self._ended_in, self._result = 0, HandoverProgress()
+        self._server, self._record, self._payloads, self._now_ms = server, record, payloads, now_ms
+        if cluster.epoch != before.epoch:
+            self._stopped_in, self._result = 0, HandoverProgress()
         if server.role is ServerRole.PRIMARY and not self._is_acting:
-            self._ended_in = 0
-        if council.preparation != before.preparation:
+            self._stopped_in = 0
+        if cluster.preparation != before.preparation:
             self._since_ms, self._asked = now_ms, server.position
             self._is_asked_stale, self._result = True, HandoverProgress()
-        if council.preparation and self._leads and not self._is_acting:
-            self._result = self._judge()
+        if cluster.preparation and self._is_coordinator and not self._is_acting:
+            self._result = self._evaluate()
 
     @property
-    def _leads(self) -> bool:
+    def _is_coordinator(self) -> bool:
         """True if this node leads to its primary."""
-        return self._line is not None and 0 < self._council.epoch == self._line.epoch
+        return self._record is not None and 0 < self._cluster.epoch == self._record.epoch
 
     @property
     def _is_down(self) -> bool:
         """True if this keeper has shut the server down, so that a successor can follow."""
-        is_ours = 0 < self._ended_in == self._council.epoch
+        is_ours = 0 < self._stopped_in == self._cluster.epoch
         return is_ours and self._server.is_shut_down and not self._is_acting
 
-    def _judge(self) -> HandoverProgress:
+    def _evaluate(self) -> HandoverProgress:
         """The result of the preparation. It may change until the node resigns."""
-        council, known = self._council, self._result
+        cluster, known = self._cluster, self._result
         if not self._is_down:
-            if known.failure or council.must or not self._is_late or self._following():
+            if known.failure or cluster.must or not self._is_late or self._following():
                 return known
-            return HandoverProgress(done=council.preparation, failure=self._why_none())
+            return HandoverProgress(done=cluster.preparation, failure=self._failure_reason())
         following = self._following()
         if known.successor in following:
             return known
         if following:
-            return HandoverProgress(done=council.preparation, successor=following[0])
-        if council.must and (self._is_late or not self._may_answer):
-            return HandoverProgress(done=council.preparation)
+            return HandoverProgress(done=cluster.preparation, successor=following[0])
+        if cluster.must and (self._is_late or not self._may_answer):
+            return HandoverProgress(done=cluster.preparation)
         if self._is_late:
-            return HandoverProgress(done=council.preparation, failure=self._why_none())
+            return HandoverProgress(done=cluster.preparation, failure=self._failure_reason())
         return HandoverProgress()
 
     @property
@@ -114,32 +114,32 @@ class PrimaryHandover:
     @property
     def _may_answer(self) -> bool:
         """True if another node with a server can be reached."""
-        return any(name in self._notes for name in self._members)
+        return any(name in self._payloads for name in self._members)
 
     def _is_last(self) -> bool:
         """True if every other node with a server is here, and leaves promotions to operators."""
-        others = [self._notes.get(name) for name in self._members if name != self._node]
-        return bool(others) and all(note is not None and note.is_manual for note in others)
+        others = [self._payloads.get(name) for name in self._members if name != self._node]
+        return bool(others) and all(payload is not None and payload.is_manual for payload in others)
 
     def _following(self) -> list[str]:
         """The standbys that may follow and have all WAL: of the shutdown, or what was asked for."""
-        wanted, line = self._council.successor, self._line
+        wanted, record = self._cluster.successor, self._record
         position = self._server.position if self._is_down else self._asked
         complete = [
             name
             for name in self._members
             if wanted in ("", name)
-            and (note := self._notes.get(name)) is not None
-            and note.line == line
-            and note.place is not None
-            and note.place.timeline == note.line.timeline
-            and note.place.position >= position
+            and (payload := self._payloads.get(name)) is not None
+            and payload.line == record
+            and payload.wal_position is not None
+            and payload.wal_position.timeline == payload.line.timeline
+            and payload.wal_position.position >= position
             and not self._refusal(name)
         ]
         return sorted(complete, key=lambda name: self._drawbacks(name).value)
 
     def _drawbacks(self, name: str) -> Drawback:
-        profile = self._notes[name].profile
+        profile = self._payloads[name].profile
         return Drawback.NONE if profile is None else profile.drawbacks
 
     def _refusal(self, name: str) -> str:
@@ -150,20 +150,20 @@ class PrimaryHandover:
         if Drawback.PAUSED in drawbacks and not self._is_down:
             return f"WAL replay is paused on {name}: see `quorumdog status`"
         has_alternative = any(
-            other in self._notes and self._drawbacks(other).value < Drawback.DELAYED.value
+            other in self._payloads and self._drawbacks(other).value < Drawback.DELAYED.value
             for other in self._members
         )
         if Drawback.DELAYED in drawbacks and has_alternative:
             return f"{name} is a delayed standby: set its recovery_min_apply_delay to 0 first"
         return ""
 
-    def _why_none(self) -> str:
-        wanted = self._council.successor
-        note = self._notes.get(wanted)
+    def _failure_reason(self) -> str:
+        wanted = self._cluster.successor
+        payload = self._payloads.get(wanted)
         if not wanted:
-            refusals = (self._refusal(name) for name in self._members if name in self._notes)
+            refusals = (self._refusal(name) for name in self._members if name in self._payloads)
             return "; ".join(["no standby has all WAL of this node", *filter(None, refusals)])
-        if note is None or note.place is None:
+        if payload is None or payload.wal_position is None:
             return f"{wanted} has no standby that follows this node"
         verb = "received" if self._is_down else "replayed"
         return (
@@ -175,10 +175,10 @@ class PrimaryHandover:
     @property
     def is_excused(self) -> bool:
         """True if the server may be down now, because this keeper has ended it in this epoch."""
-        if not (self._leads and self._ended_in == self._council.epoch):
+        if not (self._is_coordinator and self._stopped_in == self._cluster.epoch):
             return False
         if self._is_acting or self._is_down:
-            is_resuming = not self._council.preparation
+            is_resuming = not self._cluster.preparation
             return not is_resuming or self._now_ms - self._since_ms < RESUME_MS
         is_coming_back = self._server.role is ServerRole.STARTING or self.is_resumed
         return is_coming_back and self._now_ms - self._since_ms < RESUME_MS
@@ -186,57 +186,59 @@ class PrimaryHandover:
     @property
     def is_resumed(self) -> bool:
         """True if the server is back as a standby after a failed switchover, to be promoted."""
-        is_ours = self._leads and self._ended_in == self._council.epoch
+        is_ours = self._is_coordinator and self._stopped_in == self._cluster.epoch
         return is_ours and self._server.role is ServerRole.STANDBY
 
     @property
-    def place(self) -> WalPosition | None:
+    def wal_position(self) -> WalPosition | None:
         """The position for the note: the question to the standbys, or the end of the WAL."""
-        if self._line is None or not (self._leads and self._council.preparation):
+        if self._record is None or not (self._is_coordinator and self._cluster.preparation):
             return None
         if self._is_down:
-            return WalPosition(self._line.timeline, self._server.position, is_final=True)
-        return WalPosition(self._line.timeline, self._asked)
+            return WalPosition(self._record.timeline, self._server.position, is_final=True)
+        return WalPosition(self._record.timeline, self._asked)
 
     @property
     def report(self) -> HandoverProgress:
         """What the node process gets to know."""
-        is_needed = self._leads and (self._server.role is ServerRole.PRIMARY or self.is_excused)
+        is_needed = self._is_coordinator and (
+            self._server.role is ServerRole.PRIMARY or self.is_excused
+        )
         return self._result._replace(needed=is_needed)
 
-    def order(self) -> Order | None:
+    def next_action(self) -> Action | None:
         """What must be done to the server now; None if nothing."""
-        council = self._council
-        if not self._leads or self._is_acting:
+        cluster = self._cluster
+        if not self._is_coordinator or self._is_acting:
             return None
         if self._is_down:
-            return None if council.preparation else RestartPrimary(council.epoch)
+            return None if cluster.preparation else RestartPrimary(cluster.epoch)
         if (
-            not council.preparation
+            not cluster.preparation
             or self._result.failure
             or self._server.role is not ServerRole.PRIMARY
         ):
             return None
-        if council.must and self._is_last():
-            return None if self._result.done else ReleaseServer(council.epoch)
+        if cluster.must and self._is_last():
+            return None if self._result.done else ReleaseServer(cluster.epoch)
         is_checked = bool(self._following()) and not self._is_asked_stale
-        if is_checked or (council.must and (self._is_late or not self._may_answer)):
-            return ShutDown(council.epoch, self._drain_ms)
+        if is_checked or (cluster.must and (self._is_late or not self._may_answer)):
+            return ShutDown(cluster.epoch, self._drain_ms)
         return None
 
-    def begun(self, order: Order) -> None:
+    def begun(self, action: Action) -> None:
         """The order is being carried out."""
-        if isinstance(order, ShutDown | RestartPrimary):
-            self._is_acting, self._ended_in = True, order.epoch
+        if isinstance(action, ShutDown | RestartPrimary):
+            self._is_acting, self._stopped_in = True, action.epoch
 
-    def ended(self, order: Order, failure: str = "") -> None:
+    def ended(self, action: Action, failure: str = "") -> None:
         """The order was carried out, or has failed. The next look shows the server."""
-        if isinstance(order, ReleaseServer) and not failure:
-            self._result = HandoverProgress(done=self._council.preparation)
-        if not isinstance(order, ShutDown | RestartPrimary):
+        if isinstance(action, ReleaseServer) and not failure:
+            self._result = HandoverProgress(done=self._cluster.preparation)
+        if not isinstance(action, ShutDown | RestartPrimary):
             return
         self._is_acting = False
-        if isinstance(order, ShutDown):
+        if isinstance(action, ShutDown):
             self._since_ms = self._now_ms
-            if failure and self._council.preparation:
-                self._result = HandoverProgress(done=self._council.preparation, failure=failure)
+            if failure and self._cluster.preparation:
+                self._result = HandoverProgress(done=self._cluster.preparation, failure=failure)

@@ -13,14 +13,14 @@ from watchdog.resources.postgresql.rules.choice import Candidate, CandidateProfi
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
 
-_LINE: Final = r"1 ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([a-z0-9][a-z0-9_.-]{0,62})"
+_RECORD: Final = r"1 ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([a-z0-9][a-z0-9_.-]{0,62})"
 _ANSWER: Final = r"(?: ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([0-9a-f]{1,16}) ([0-3]))?"
-_PLACE: Final = r"(?: @([0-9]{1,10}) ([0-9a-f]{1,16}) ([01]))?"
+_POSITION: Final = r"(?: @([0-9]{1,10}) ([0-9a-f]{1,16}) ([01]))?"
 _REACHED: Final = r"(?: \+([0-9a-f]{1,16}))?"
 _MANUAL: Final = r"( off)?"
-_read: Final = re.compile(rf"{_LINE}{_ANSWER}{_PLACE}{_REACHED}{_MANUAL}(?: (.*))?")
+_read: Final = re.compile(rf"{_RECORD}{_ANSWER}{_POSITION}{_REACHED}{_MANUAL}(?: (.*))?")
 """The first word is the version. Keepers of 0.2.0 ignore the JSON object at the end."""
-NO_LINE: Final = "1"
+NO_RECORD: Final = "1"
 """The note of a running keeper that has not stored a line yet."""
 _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
 
@@ -47,7 +47,7 @@ class KeeperPayload(NamedTuple):
 
     line: PrimaryRecord
     answered: DetachedState | None = None
-    place: WalPosition | None = None
+    wal_position: WalPosition | None = None
     reached: int = 0
     """How far the WAL of the primary of `line` was, as far as this keeper knows; 0: not said."""
     is_manual: bool = False
@@ -62,39 +62,39 @@ class KeeperPayload(NamedTuple):
     lacks_standbys: bool = False
     """The sender's commits wait, because too few synchronous standbys confirm them."""
 
-    def has_primary(self, line: PrimaryRecord) -> bool:
+    def has_primary(self, record: PrimaryRecord) -> bool:
         """True if the sender's server runs as a primary on the timeline of `line`."""
         answer = None if self.answered is None else self.answered.answer
-        return answer is not None and answer.timeline == line.timeline and not answer.position
+        return answer is not None and answer.timeline == record.timeline and not answer.position
 
 
-def header(line: PrimaryRecord) -> str:
+def header(record: PrimaryRecord) -> str:
     """Return the first words of every payload whose sender has stored `line`."""
-    return f"1 {line.epoch} {line.system:x} {line.timeline} {line.node}"
+    return f"1 {record.epoch} {record.system:x} {record.timeline} {record.node}"
 
 
-def write(note: KeeperPayload) -> str:
+def write(payload: KeeperPayload) -> str:
     """Return the text."""
-    line, answered, place, reached, is_manual, *_ = note
-    text = header(line)
+    record, answered, wal_position, reached, is_manual, *_ = payload
+    text = header(record)
     if answered is not None:
-        text += f" {answered.epoch} {_words(answered.answer)}"
-    if place is not None:
-        text += f" @{place.timeline} {place.position:x} {place.is_final:d}"
+        text += f" {answered.epoch} {_format_answer(answered.answer)}"
+    if wal_position is not None:
+        text += f" @{wal_position.timeline} {wal_position.position:x} {wal_position.is_final:d}"
     text += f" +{reached:x}" if reached else ""
     text += " off" if is_manual else ""
     extension = {
-        "published": note.published,
-        "profile": note.profile and [note.profile.drawbacks.value, *note.profile[1:]],
-        "policy": note.policy,
-        "confirmed": note.is_confirmed,
-        "lacks_standbys": note.lacks_standbys,
+        "published": payload.published,
+        "profile": payload.profile and [payload.profile.drawbacks.value, *payload.profile[1:]],
+        "policy": payload.policy,
+        "confirmed": payload.is_confirmed,
+        "lacks_standbys": payload.lacks_standbys,
     }
     present = {key: value for key, value in extension.items() if value}
     return f"{text} {json.dumps(present, separators=(',', ':'))}" if present else text
 
 
-def _words(answer: Candidate | None) -> str:
+def _format_answer(answer: Candidate | None) -> str:
     if answer is None:
         return f"0 0 0 {_NONE}"
     state = _FORK if answer.is_fork else _USABLE if answer.was_there else _LATE
@@ -122,10 +122,10 @@ def read(text: str, node: str) -> KeeperPayload | None:
     found = _read.fullmatch(text)
     if found is None:
         return None
-    line = PrimaryRecord(int(found[1]), int(found[2], 16), int(found[3]), found[4])
-    place = None
+    record = PrimaryRecord(int(found[1]), int(found[2], 16), int(found[3]), found[4])
+    wal_position = None
     if found[10] is not None:
-        place = WalPosition(int(found[10]), int(found[11], 16), is_final=found[12] == "1")
+        wal_position = WalPosition(int(found[10]), int(found[11], 16), is_final=found[12] == "1")
     extension = _object(found[15])
     published, profile = extension.get("published"), _profile(extension.get("profile"))
     answered = None
@@ -134,9 +134,9 @@ def read(text: str, node: str) -> KeeperPayload | None:
         answer = Candidate(node, *numbers, state == _FORK, state != _LATE, profile)
         answered = DetachedState(int(found[5]), None if state == _NONE else answer)
     return KeeperPayload(
-        line,
+        record,
         answered,
-        place,
+        wal_position,
         reached=int(found[13] or "0", 16),
         is_manual=found[14] is not None,
         published=published if isinstance(published, dict) else None,

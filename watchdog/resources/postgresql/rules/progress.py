@@ -22,32 +22,32 @@ class WalProgress:
 
     def __init__(self, node: str) -> None:
         self._node = node
-        self._line: PrimaryRecord | None = None
-        self._said_ms: int | None = None
+        self._record: PrimaryRecord | None = None
+        self._reported_ms: int | None = None
         self.reached = 0
         """The highest known position of the primary of the last line; 0: none is known."""
 
-    def inform(
+    def update(
         self,
         server: ServerState,
-        line: PrimaryRecord | None,
-        notes: Iterable[KeeperPayload],
+        record: PrimaryRecord | None,
+        payloads: Iterable[KeeperPayload],
         now_ms: int,
     ) -> None:
         """The present facts. `line`: the last one."""
-        if line is None or not is_same(line, self._line):
-            self._said_ms, self.reached = None, 0
-        self._line = line
-        if line is None:
+        if record is None or not is_same(record, self._record):
+            self._reported_ms, self.reached = None, 0
+        self._record = record
+        if record is None:
             return
-        if line.node == self._node and server.role is ServerRole.PRIMARY:
-            if self._said_ms is None or now_ms - self._said_ms >= EVERY_MS:
-                self._said_ms, self.reached = now_ms, server.position
+        if record.node == self._node and server.role is ServerRole.PRIMARY:
+            if self._reported_ms is None or now_ms - self._reported_ms >= EVERY_MS:
+                self._reported_ms, self.reached = now_ms, server.position
             return
-        known = (note.reached for note in notes if is_same(note.line, line))
+        known = (payload.reached for payload in payloads if is_same(payload.line, record))
         self.reached = max(self.reached, *known, 0)
 
-    def said(self, server: ServerState, *, is_asked: bool) -> int:
+    def to_report(self, server: ServerState, *, is_asked: bool) -> int:
         """The position for our note: of our own primary, or repeated in a takeover."""
         is_exact = server.role is ServerRole.PRIMARY or is_asked
         return self.reached if is_exact else self.reached - self.reached % COARSE

@@ -16,8 +16,8 @@ If the call fails or the tenure ends first, the keeper stops the server itself.
 from typing import Final
 
 from watchdog.resources.postgresql.rules.actions import (
+    Action,
     AwaitLease,
-    Order,
     Promote,
     RegisterPromotion,
     StopServer,
@@ -34,7 +34,7 @@ class Promotion:
 
     def __init__(self, *, has_guardian_support: bool) -> None:
         self._has_guardian_support = has_guardian_support
-        self._is_informed = False
+        self._is_initialized = False
         self._epoch = 0
         self._chosen: Promote | None = None
         """The promotion in progress. Later answers of other standbys no longer change it."""
@@ -47,11 +47,11 @@ class Promotion:
         self.registered_in = 0
         """The last epoch in which the node process may escalate before there is a primary."""
 
-    def inform(self, server: ServerState, memory: KeeperRecord, epoch: int, now_ms: int) -> None:
+    def update(self, server: ServerState, stored: KeeperRecord, epoch: int, now_ms: int) -> None:
         """Take the current facts. `server` is the latest poll."""
-        if not self._is_informed:  # the previous keeper may have sent the request
-            self._is_informed, self.requested_in = True, memory.promoted_in
-        is_confirmed = server.role is ServerRole.PRIMARY and not memory.fork
+        if not self._is_initialized:  # the previous keeper may have sent the request
+            self._is_initialized, self.requested_in = True, stored.promoted_in
+        is_confirmed = server.role is ServerRole.PRIMARY and not stored.fork
         if server.role is ServerRole.ABSENT or is_confirmed:
             self.requested_in = 0
         if server.role is ServerRole.ABSENT or is_confirmed or epoch != self._epoch:
@@ -78,21 +78,21 @@ class Promotion:
         """True if the server may become a primary although it must not."""
         return self.requested_in > 0 and (self.requested_in != self._epoch or self.has_failed)
 
-    def next_step(self, promote: Promote) -> Order | None:
+    def next_step(self, promote: Promote) -> Action | None:
         """Begin or continue this promotion. Its timeline must be stored already."""
         self._chosen = promote
-        steps: list[Order] = [RegisterPromotion(promote.epoch), AwaitLease(promote.epoch)]
+        steps: list[Action] = [RegisterPromotion(promote.epoch), AwaitLease(promote.epoch)]
         steps = [*steps, promote] if self._has_guardian_support else [promote]
         return next((step for step in steps if type(step) not in self._steps_done), None)
 
-    def begun(self, order: Order) -> None:
+    def begun(self, action: Action) -> None:
         """Record that `order` is being sent."""
-        if isinstance(order, Promote):
-            self.requested_in = order.epoch
+        if isinstance(action, Promote):
+            self.requested_in = action.epoch
 
-    def ended(self, order: Order, *, is_done: bool) -> None:
+    def ended(self, action: Action, *, is_done: bool) -> None:
         """Record the outcome of `order`."""
-        match order:
+        match action:
             case StopServer() if is_done:
                 self.requested_in = 0
             case Promote(epoch) if not is_done:
@@ -100,5 +100,5 @@ class Promotion:
                 self._failed_in = epoch if self.requested_in else self._failed_in
             case RegisterPromotion(epoch) | AwaitLease(epoch) | Promote(epoch) if is_done:
                 if self._chosen is not None and epoch == self._epoch:
-                    self._steps_done.add(type(order))
+                    self._steps_done.add(type(action))
                     self.registered_in = epoch if self._has_guardian_support else 0

@@ -42,42 +42,44 @@ class KeeperRecord(NamedTuple):
     """The end of the server's WAL before that promotion; 0 if it is unknown."""
 
 
-def words(line: PrimaryRecord | None) -> str:
+def describe_record(record: PrimaryRecord | None) -> str:
     """Return a line for the log."""
-    return "" if line is None else f"{line.node}, timeline {line.timeline}, epoch {line.epoch}"
+    return (
+        "" if record is None else f"{record.node}, timeline {record.timeline}, epoch {record.epoch}"
+    )
 
 
-def line_of(server: ServerState, node: str, epoch: int) -> PrimaryRecord | None:
+def record_of(server: ServerState, node: str, epoch: int) -> PrimaryRecord | None:
     """Return the line of a server that takes writes; None for any other one."""
     if server.role is not ServerRole.PRIMARY:
         return None
     return PrimaryRecord(epoch, server.system, server.timeline, node)
 
 
-def is_same(line: PrimaryRecord, other: PrimaryRecord | None) -> bool:
+def is_same(record: PrimaryRecord, other: PrimaryRecord | None) -> bool:
     """True if the same server writes on the same timeline, whatever the epoch."""
-    return other is not None and line[1:] == other[1:]
+    return other is not None and record[1:] == other[1:]
 
 
-def newest(*lines: PrimaryRecord | None) -> PrimaryRecord | None:
+def newest(*records: PrimaryRecord | None) -> PrimaryRecord | None:
     """Return the line with the highest epoch; None if there is none."""
-    return max((line for line in lines if line is not None), default=None)
+    return max((record for record in records if record is not None), default=None)
 
 
-def objection(line: PrimaryRecord, known: PrimaryRecord | None) -> str:
+def conflict(record: PrimaryRecord, known: PrimaryRecord | None) -> str:
     """Why the server of `line` must not lead, because of a line that is known; "" if it may."""
-    if known is None or is_same(line, known):
+    if known is None or is_same(record, known):
         return ""
-    if line.system != known.system:
+    if record.system != known.system:
         return (
-            f"another database cluster: its system identifier is {line.system}, and {known.node} "
+            f"another database cluster: its system identifier is {record.system}, and {known.node} "
             f"had {known.system}"
         )
-    if line.timeline < known.timeline:
+    if record.timeline < known.timeline:
         return (
-            f"an old primary: its timeline is {line.timeline}, and {known.node} has written on "
+            f"an old primary: its timeline is {record.timeline}, and {known.node} has written on "
             f"timeline {known.timeline}"
         )
-    if line.timeline == known.timeline:
-        return f"{known.node} has written on the same timeline {line.timeline}"
+    if record.timeline == known.timeline:
+        return f"{known.node} has written on the same timeline {record.timeline}"
     return ""

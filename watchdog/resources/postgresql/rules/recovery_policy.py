@@ -12,13 +12,13 @@ are lost later.
 from typing import Final
 
 from watchdog.resources.api import NO_VIEW, ClusterView
-from watchdog.resources.postgresql.rules.actions import Order, Rejoin, StartStandby
+from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartStandby
 from watchdog.resources.postgresql.rules.record import KeeperRecord
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
 
 ALONE_MS: Final = 5_000
 """How long a server that is down waits for a primary that it can follow."""
-RIVAL_LOOKS: Final = 5
+RIVAL_POLLS: Final = 5
 """Looks in a row that must show a second primary, before it is ended."""
 STUCK_MS: Final = 3_000
 STUCK_MAX_MS: Final = 30_000
@@ -31,49 +31,49 @@ class RecoveryPolicy:
     def __init__(self) -> None:
         self._alone_ms: int | None = None
         """Since when no node has led to a primary."""
-        self._rival_looks = 0
+        self._rival_polls = 0
         """Looks in a row that have shown a second primary here."""
-        self._looked_ms = 0
+        self._polled_ms = 0
         """The time of the last look that was counted."""
         self._stuck_ms: int | None = None
         """Since when it has failed to stream, or when that was last examined."""
         self._patience_ms = STUCK_MS
         self._replayed = 0
 
-    def order(
+    def next_action(
         self,
         server: ServerState,
-        memory: KeeperRecord,
-        council: ClusterView,
+        stored: KeeperRecord,
+        cluster: ClusterView,
         now_ms: int,
         *,
         is_led: bool,
-    ) -> Order | None:
+    ) -> Action | None:
         """What must be done now; None if nothing.
 
         `is_led`: a quorum has agreed to the last line, and its primary runs.  A fork cannot follow
         as it is, and PostgreSQL does not notice that if both timelines have the same number.
         """
-        line = memory.line
-        if is_led and is_rival(server, memory, council) and is_outdated(server, memory):
-            self._rival_looks += now_ms != self._looked_ms
+        record = stored.line
+        if is_led and is_rival(server, stored, cluster) and is_outdated(server, stored):
+            self._rival_polls += now_ms != self._polled_ms
         else:
-            self._rival_looks = 0
-        self._looked_ms = now_ms
+            self._rival_polls = 0
+        self._polled_ms = now_ms
         is_stuck = self._is_stuck(server, now_ms, is_led=is_led)
-        if line is None or council == NO_VIEW or council.epoch or council.paused:
+        if record is None or cluster == NO_VIEW or cluster.epoch or cluster.paused:
             self._alone_ms = None  # it was never a server of this cluster, or it is not our turn
             return None
-        if is_led and line.node == council.coordinator:
+        if is_led and record.node == cluster.coordinator:
             self._alone_ms = None
             if server.role is ServerRole.PRIMARY:
-                return Rejoin(line.node) if self._rival_looks >= RIVAL_LOOKS else None
+                return Rejoin(record.node) if self._rival_polls >= RIVAL_POLLS else None
             needs_start = server.role is ServerRole.ABSENT or is_stuck
-            if memory.fork and (
-                needs_start or (is_fork(server, memory) and not server.is_streaming)
+            if stored.fork and (
+                needs_start or (is_fork(server, stored) and not server.is_streaming)
             ):
-                return Rejoin(line.node)
-            return StartStandby(line.node) if needs_start else None
+                return Rejoin(record.node)
+            return StartStandby(record.node) if needs_start else None
         if self._alone_ms is None:
             self._alone_ms = now_ms
         is_alone = now_ms - self._alone_ms >= ALONE_MS
@@ -95,31 +95,31 @@ class RecoveryPolicy:
             return now_ms - self._stuck_ms >= self._patience_ms
         return False
 
-    def done(self, order: Order) -> None:
+    def done(self, action: Action) -> None:
         """Give a server that was started or examined time to connect."""
-        if isinstance(order, StartStandby | Rejoin):
+        if isinstance(action, StartStandby | Rejoin):
             self._stuck_ms, self._patience_ms = None, min(2 * self._patience_ms, STUCK_MAX_MS)
 
 
-def is_fork(server: ServerState, memory: KeeperRecord) -> bool:
+def is_fork(server: ServerState, stored: KeeperRecord) -> bool:
     """True if the server is on a timeline of its own that no quorum has confirmed."""
-    return 0 < memory.fork <= server.timeline
+    return 0 < stored.fork <= server.timeline
 
 
-def is_rival(server: ServerState, memory: KeeperRecord, council: ClusterView) -> bool:
+def is_rival(server: ServerState, stored: KeeperRecord, cluster: ClusterView) -> bool:
     """True if the server here takes writes while another node leads to a primary of the cluster."""
-    line = memory.line
-    is_other = line is not None and line.node == council.coordinator and not council.epoch
-    is_ours = line is not None and server.system == line.system
-    return is_other and is_ours and server.role is ServerRole.PRIMARY and not council.paused
+    record = stored.line
+    is_other = record is not None and record.node == cluster.coordinator and not cluster.epoch
+    is_ours = record is not None and server.system == record.system
+    return is_other and is_ours and server.role is ServerRole.PRIMARY and not cluster.paused
 
 
-def is_outdated(server: ServerState, memory: KeeperRecord) -> bool:
+def is_outdated(server: ServerState, stored: KeeperRecord) -> bool:
     """True if it is certain that the rows of a second primary are not the right ones.
 
     Its timeline is not newer than that of the leading one, or it began while that one led.  At the
     first start, and if an operator has promoted it while all daemons were stopped, no node knows.
     """
-    line, epoch = memory.line, memory.member_in
-    is_old = line is not None and epoch > 0 and server.timeline <= line.timeline
-    return is_old or (line is not None and epoch == line.epoch)
+    record, epoch = stored.line, stored.member_in
+    is_old = record is not None and epoch > 0 and server.timeline <= record.timeline
+    return is_old or (record is not None and epoch == record.epoch)

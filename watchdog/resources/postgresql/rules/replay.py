@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import Final
 
 from watchdog.resources.postgresql.rules.actions import (
-    Order,
+    Action,
     ResumeReplay,
     SetApplyDelay,
     TerminateQueries,
@@ -46,7 +46,7 @@ class ReplayControl:
             return server.apply_delay or suspended
         return suspended
 
-    def order(self, server: ServerState, urgency: Urgency, suspended: str) -> Order | None:
+    def next_action(self, server: ServerState, urgency: Urgency, suspended: str) -> Action | None:
         """Return what must be done to the server now, if anything."""
         if not suspended:
             self._is_restored = False
@@ -62,7 +62,7 @@ class ReplayControl:
         is_blocked = server.role is ServerRole.STANDBY and server.replay is ReplayState.BLOCKED
         return TerminateQueries() if urgency and is_blocked else None
 
-    def ended(self, order: Order, *, is_done: bool) -> None:
+    def ended(self, action: Action, *, is_done: bool) -> None:
         """Record the outcome of `order`."""
-        if isinstance(order, SetApplyDelay):
-            self._is_restored = is_done and order.value != NO_DELAY
+        if isinstance(action, SetApplyDelay):
+            self._is_restored = is_done and action.value != NO_DELAY

@@ -10,11 +10,11 @@ from collections.abc import Collection
 from watchdog.resources.api import NO_VIEW
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.actions import (
+    Action,
     Detach,
     DetachResult,
     Fetch,
     Follow,
-    Order,
     Rejoin,
     StartStandby,
 )
@@ -57,28 +57,32 @@ class Selection:
         self.seen_leading: PrimaryRecord | None = None
         """The last line whose node led with a primary while this keeper ran."""
 
-    def inform(self, view: KeeperView) -> None:
+    def update(self, view: KeeperView) -> None:
         """Take the current facts."""
-        self._view, line = view, view.memory.line
+        self._view, record = view, view.stored.line
         self._last_asked = max(self._last_asked, self.asked)
-        if line is not None and line.node == view.council.coordinator and view.has_primary(line):
-            self.seen_leading = line
+        if (
+            record is not None
+            and record.node == view.cluster.coordinator
+            and view.has_primary(record)
+        ):
+            self.seen_leading = record
         if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._forget_position()
 
-    def begun(self, order: Order) -> None:
+    def begun(self, action: Action) -> None:
         """Record that `order` is being sent. The server may receive WAL again even if it fails."""
-        if isinstance(order, Follow | StartStandby | Rejoin):
+        if isinstance(action, Follow | StartStandby | Rejoin):
             self._forget_position()
             self._has_fetched = False
 
-    def ended(self, order: Order, result: DetachResult | None) -> None:
+    def ended(self, action: Action, result: DetachResult | None) -> None:
         """Record the outcome of `order`."""
-        if isinstance(order, Fetch):
+        if isinstance(action, Fetch):
             self._forget_position()
             self._has_fetched = True
-        elif isinstance(order, Detach) and result is not None:
-            self.detached_in, self._stopped = order.epoch, result
+        elif isinstance(action, Detach) and result is not None:
+            self.detached_in, self._stopped = action.epoch, result
 
     def _forget_position(self) -> None:
         self.detached_in, self._stopped = 0, None
@@ -87,9 +91,9 @@ class Selection:
         """Choose among those who have answered."""
         self._timed_out_in = epoch
 
-    def accept_loss(self, line: PrimaryRecord) -> None:
+    def accept_loss(self, record: PrimaryRecord) -> None:
         """Choose the local standby as the successor of `line`, whatever it lacks."""
-        self._accepted = line
+        self._accepted = record
 
     # --- the question
 
@@ -97,35 +101,41 @@ class Selection:
     def is_successor(self) -> bool:
         """True if the last primary was shut down for this node, which leads now."""
         view = self._view
-        line, council = view.last_line, view.council  # another node may have led since
-        if line is None or line.node == view.node or self._members_without_record():
+        record, cluster = view.last_record, view.cluster  # another node may have led since
+        if record is None or record.node == view.node or self._members_without_record():
             return False
         is_intact = self._promotion.chosen is not None or not view.is_fork
-        return is_intact and 0 < line.epoch == council.inherited < council.epoch
+        return is_intact and 0 < record.epoch == cluster.inherited < cluster.epoch
 
     @property
     def asked(self) -> int:
         """The epoch in which the coordinator asks for positions; 0 if it does not."""
-        council, line = self._view.council, self._view.memory.line
+        cluster, record = self._view.cluster, self._view.stored.line
         if self.is_successor:
             return 0
-        if council.epoch:
-            return 0 if line is not None and line.epoch == council.epoch else council.epoch
-        if council.coordinator is None:
+        if cluster.epoch:
+            return 0 if record is not None and record.epoch == cluster.epoch else cluster.epoch
+        if cluster.coordinator is None:
             return self._open_question()
-        note = self._view.coordinator_note
-        if note is None or note.answered is None or note.answered.epoch <= note.line.epoch:
+        payload = self._view.coordinator_payload
+        if (
+            payload is None
+            or payload.answered is None
+            or payload.answered.epoch <= payload.line.epoch
+        ):
             return 0
-        return note.answered.epoch
+        return payload.answered.epoch
 
     def _open_question(self) -> int:
         """The epoch of an unfinished choice whose coordinator has resigned; 0 if there is none."""
-        view, line = self._view, self._view.last_line
-        if line is None or view.has_primary(line):
+        view, record = self._view, self._view.last_record
+        if record is None or view.has_primary(record):
             return 0
-        answered = (note.answered.epoch for note in view.notes.values() if note.answered)
+        answered = (
+            payload.answered.epoch for payload in view.payloads.values() if payload.answered
+        )
         epoch = max([self._last_asked, *answered])
-        return epoch if epoch > line.epoch else 0
+        return epoch if epoch > record.epoch else 0
 
     # --- the local answer
 
@@ -140,39 +150,39 @@ class Selection:
     @property
     def profile(self) -> CandidateProfile:
         """What the other keepers must know in order to rank the local server."""
-        node, server, memory, council, *_ = self._view
+        node, server, stored, cluster, *_ = self._view
         facts = {
             Drawback.BACKLOG: not server.has_caught_up,
             Drawback.PAUSED: server.replay is ReplayState.PAUSED,
             Drawback.FAILED: self._promotion.has_failed_recently,
-            Drawback.DELAYED: bool(server.apply_delay or memory.suspended_delay),
-            Drawback.INELIGIBLE: not council.eligible or bool(server.why),
+            Drawback.DELAYED: bool(server.apply_delay or stored.suspended_delay),
+            Drawback.INELIGIBLE: not cluster.eligible or bool(server.why),
         }
         drawbacks = Drawback(sum(drawback.value for drawback, is_so in facts.items() if is_so))
         name = (server.policy.application_name or node) if server.is_known else ""
         return CandidateProfile(
-            drawbacks, name, memory.promoted_in, self._has_fetched, memory.promoted_at
+            drawbacks, name, stored.promoted_in, self._has_fetched, stored.promoted_at
         )
 
     @property
     def answered(self) -> DetachedState | None:
         """The state of the local server for the note; None while its standby may still receive."""
         view, at = self._view, self._stopped
-        server, line = view.server, view.memory.line
-        epoch = max(self._last_asked, 0 if line is None else line.epoch)
-        if not server.is_known or (self._promotion.is_abandoned and view.council != NO_VIEW):
+        server, record = view.server, view.stored.line
+        epoch = max(self._last_asked, 0 if record is None else record.epoch)
+        if not server.is_known or (self._promotion.is_abandoned and view.cluster != NO_VIEW):
             return DetachedState(epoch, None)
-        place, was_there = (server.system, server.timeline, 0), True
+        wal_position, was_there = (server.system, server.timeline, 0), True
         if server.role is ServerRole.STANDBY:
             if at is None:
                 return None
             epoch = self.detached_in
             if not at.is_end_known:
                 return DetachedState(epoch, None)
-            place = at.system, at.timeline, at.position
-            was_there = line is not None and line == self.seen_leading
+            wal_position = at.system, at.timeline, at.position
+            was_there = record is not None and record == self.seen_leading
         return DetachedState(
-            epoch, Candidate(view.node, *place, view.is_fork, was_there, self.profile)
+            epoch, Candidate(view.node, *wal_position, view.is_fork, was_there, self.profile)
         )
 
     @property
@@ -193,18 +203,20 @@ class Selection:
         view = self._view
         if synchronous.read(view.policy.names).need:
             return self.may_acknowledge
-        answers = (note.answered.answer for note in view.notes.values() if note.answered)
-        return self.seen_leading == view.last_line or any(a and a.was_there for a in answers)
+        answers = (
+            payload.answered.answer for payload in view.payloads.values() if payload.answered
+        )
+        return self.seen_leading == view.last_record or any(a and a.was_there for a in answers)
 
     # --- the result
 
     @property
     def choice(self) -> CandidateChoice | None:
         """The result of the last epoch in which positions were asked for; None if unfinished."""
-        view, line = self._view, self._view.last_line
-        if line is not None and line == self._accepted:
+        view, record = self._view, self._view.last_record
+        if record is not None and record == self._accepted:
             return CandidateChoice(view.node, "an operator has accepted the loss", self.lag or None)
-        if self._stopped is None or line is None:
+        if self._stopped is None or record is None:
             return None
         if unknown := self._members_without_record():
             why = "too few nodes remember the last primary"
@@ -212,18 +224,18 @@ class Selection:
         answers = self._answers()
         if answers is None:
             return None
-        records: list[KeeperRecord | KeeperPayload] = [view.memory, *view.notes.values()]
-        policies = {one.policy for one in records if one.policy and is_same(line, one.line)}
-        last = LastPrimary(line, self._stopped.synchronous, view.reached, policies)
+        records: list[KeeperRecord | KeeperPayload] = [view.stored, *view.payloads.values()]
+        policies = {one.policy for one in records if one.policy and is_same(record, one.line)}
+        last = LastPrimary(record, self._stopped.synchronous, view.reached, policies)
         return choose(answers, last, self._members, self.lag_max)
 
     def _answers(self) -> list[Candidate] | None:
         """None while a reachable keeper is still awaited."""
         view, answers = self._view, []
         for name in self._members:
-            note = view.notes.get(name)
-            answered = self.answered if name == view.node else note and note.answered
-            if note is None and name != view.node:
+            payload = view.payloads.get(name)
+            answered = self.answered if name == view.node else payload and payload.answered
+            if payload is None and name != view.node:
                 continue  # its node or its keeper is lost
             if answered is None or answered.epoch < self.detached_in:
                 if self._timed_out_in == self.detached_in:
@@ -239,7 +251,7 @@ class Selection:
         A keeper whose file is new or was lost cannot vouch for the last line.
         """
         view = self._view
-        informed = {*view.notes, *([view.node] if view.memory.line else [])}
-        if view.council.has_quorum(informed, view.node) or not view.hears_quorum:
+        informed = {*view.payloads, *([view.node] if view.stored.line else [])}
+        if view.cluster.has_quorum(informed, view.node) or not view.hears_quorum:
             return []
         return [name for name in self._members if name not in informed]

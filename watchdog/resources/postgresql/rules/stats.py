@@ -12,7 +12,7 @@ from watchdog.resources.postgresql.rules.durability import COMMITS_WAIT
 from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
 
-QUESTION: Final = f"""
+QUERY: Final = f"""
 SELECT json_build_object(
   'role', CASE WHEN pg_is_in_recovery() THEN 'standby' ELSE 'primary' END,
   'synchronous', current_setting('synchronous_standby_names'),

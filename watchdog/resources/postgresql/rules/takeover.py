@@ -11,11 +11,11 @@ from typing import Final
 from watchdog.resources.api import NO_VIEW, HandoverProgress
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.actions import (
+    Action,
     Detach,
     DetachResult,
     Fetch,
     Follow,
-    Order,
     Promote,
     Rejoin,
     ReleaseServer,
@@ -57,7 +57,7 @@ class Takeover:
         self.selection = Selection(self._view, members, lag_max, self.promotion)
         self.handover = PrimaryHandover(node, members, drain_ms)
         self._replay = ReplayControl()
-        self._revival = RecoveryPolicy()
+        self._recovery = RecoveryPolicy()
         self._followed: Follow | None = None
         self._complete: PrimaryRecord | None = None
         """This standby has all WAL of the primary of this line, which was shut down cleanly."""
@@ -67,21 +67,21 @@ class Takeover:
         """Since when the guardian should have killed the local primary."""
         self._is_released = False
 
-    def inform(self, view: KeeperView, seen: ServerState) -> None:
+    def update(self, view: KeeperView, seen: ServerState) -> None:
         """Take the current facts. `seen` is the latest poll, even if it was not conclusive."""
         self._view = view
-        self.handover.inform(seen, view.memory.line, view.council, view.notes, view.now_ms)
-        self.promotion.inform(seen, view.memory, view.council.epoch, view.now_ms)
-        self.selection.inform(view)
-        self._compare(view.memory.line)
+        self.handover.update(seen, view.stored.line, view.cluster, view.payloads, view.now_ms)
+        self.promotion.update(seen, view.stored, view.cluster.epoch, view.now_ms)
+        self.selection.update(view)
+        self._compare(view.stored.line)
         if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._followed = None
-        self._is_released &= not view.council.epoch or bool(view.council.preparation)
-        is_overdue = not (view.council.epoch or view.council.off or self._is_released)
+        self._is_released &= not view.cluster.epoch or bool(view.cluster.preparation)
+        is_overdue = not (view.cluster.epoch or view.cluster.off or self._is_released)
         is_unkilled = is_overdue and view.server.role is ServerRole.PRIMARY
         self._unkilled_ms = (self._unkilled_ms or view.now_ms) if is_unkilled else None
-        note = view.coordinator_note
-        if note is None or not note.lacks_standbys:
+        payload = view.coordinator_payload
+        if payload is None or not payload.lacks_standbys:
             self._lacking_ms = None
         elif self._lacking_ms is None:
             self._lacking_ms = view.now_ms
@@ -91,96 +91,100 @@ class Takeover:
         """As in `KeeperView`."""
         return self._view.is_led
 
-    def _compare(self, line: PrimaryRecord | None) -> None:
+    def _compare(self, record: PrimaryRecord | None) -> None:
         """Note whether the local standby has all WAL of a primary that was shut down."""
         view = self._view
-        if self._complete != line or view.server.role is not ServerRole.STANDBY:
+        if self._complete != record or view.server.role is not ServerRole.STANDBY:
             self._complete = None
-        note = None if line is None else view.notes.get(line.node)
-        if line is None or note is None or note.line != line:
+        payload = None if record is None else view.payloads.get(record.node)
+        if record is None or payload is None or payload.line != record:
             return
-        end = note.place if note.place is not None and note.place.is_final else None
+        end = (
+            payload.wal_position
+            if payload.wal_position is not None and payload.wal_position.is_final
+            else None
+        )
         if end is None:  # it has resigned, or its server runs again
-            self._complete = None if view.has_primary(line) else self._complete
+            self._complete = None if view.has_primary(record) else self._complete
             return
-        has_all = view.is_standby_on(line) and view.server.position >= end.position
-        self._complete = line if has_all else None
+        has_all = view.is_standby_on(record) and view.server.position >= end.position
+        self._complete = record if has_all else None
 
     # --- orders and their results
 
-    def order(self) -> Order | None:
+    def next_action(self) -> Action | None:
         """What must be done to the server now; None if nothing."""
         view = self._view
-        _, server, memory, council, *_ = view
-        if council == NO_VIEW:
+        _, server, stored, cluster, *_ = view
+        if cluster == NO_VIEW:
             return None
         # While that primary runs, no standby is eligible, so no node would fence this one.
         is_unkilled = view.now_ms - (self._unkilled_ms or view.now_ms) >= UNKILLED_MS
         if self.promotion.is_abandoned or is_unkilled:
             return StopServer()
         wanted = (
-            self.handover.order(),
-            self._revival.order(server, memory, council, view.now_ms, is_led=view.is_led),
-            self._standby_order() if server.role is ServerRole.STANDBY else None,
-            self._replay.order(server, self._urgency(), memory.suspended_delay),
+            self.handover.next_action(),
+            self._recovery.next_action(server, stored, cluster, view.now_ms, is_led=view.is_led),
+            self._standby_action() if server.role is ServerRole.STANDBY else None,
+            self._replay.next_action(server, self._urgency(), stored.suspended_delay),
         )
-        return next((order for order in wanted if order is not None), None)
+        return next((action for action in wanted if action is not None), None)
 
-    def _standby_order(self) -> Order | None:
+    def _standby_action(self) -> Action | None:
         view, asked = self._view, self.selection.asked
         if (detach := self.selection.detach) is not None:
             return detach
         if (promote := self._promotion()) is not None:
-            is_stored = view.memory.fork > 0 and view.memory.promoted_in == view.council.epoch
+            is_stored = view.stored.fork > 0 and view.stored.promoted_in == view.cluster.epoch
             is_ready = is_stored and view.server.has_caught_up
             step = self.promotion.next_step(promote) if is_ready else None
-            return None if isinstance(step, Promote) and view.council.blocked else step
+            return None if isinstance(step, Promote) and view.cluster.blocked else step
         choice = self.selection.choice if asked else None
         if choice is not None and choice.transfer is not None:
             source, receiver = choice.transfer
             can_stream = receiver == view.node and view.server.replay is ReplayState.IDLE
             return Fetch(source.node, source.position) if can_stream else None
-        line = view.memory.line
-        if asked or line is None or line.node != view.council.coordinator:
+        record = view.stored.line
+        if asked or record is None or record.node != view.cluster.coordinator:
             return None
         # Only a confirmed timeline is followed: the number of another one may be used again.
-        follow = Follow(line.node, line.epoch)
+        follow = Follow(record.node, record.epoch)
         return follow if view.is_led and not view.is_fork and follow != self._followed else None
 
-    def begun(self, order: Order) -> None:
+    def begun(self, action: Action) -> None:
         """Record that `order` is being sent."""
-        self.handover.begun(order)
-        self.promotion.begun(order)
-        self.selection.begun(order)
-        if isinstance(order, Follow | StartStandby | Rejoin):
+        self.handover.begun(action)
+        self.promotion.begun(action)
+        self.selection.begun(action)
+        if isinstance(action, Follow | StartStandby | Rejoin):
             self._followed = None
 
-    def done(self, order: Order, result: DetachResult | None) -> None:
+    def done(self, action: Action, result: DetachResult | None) -> None:
         """Record that `order` has succeeded."""
-        self._ended(order, result, "")
-        self._revival.done(order)
-        self._is_released |= isinstance(order, ReleaseServer)
-        if isinstance(order, Detach):
+        self._ended(action, result, "")
+        self._recovery.done(action)
+        self._is_released |= isinstance(action, ReleaseServer)
+        if isinstance(action, Detach):
             self._followed = None
-        elif isinstance(order, Follow):
-            self._followed = order
+        elif isinstance(action, Follow):
+            self._followed = action
 
-    def failed(self, order: Order, why: str) -> None:
+    def failed(self, action: Action, why: str) -> None:
         """Record that `order` has failed."""
-        self._ended(order, None, why or "it failed")
+        self._ended(action, None, why or "it failed")
 
-    def _ended(self, order: Order, result: DetachResult | None, failure: str) -> None:
-        self.handover.ended(order, failure)
-        self.promotion.ended(order, is_done=not failure)
-        self.selection.ended(order, result)
-        self._replay.ended(order, is_done=not failure)
+    def _ended(self, action: Action, result: DetachResult | None, failure: str) -> None:
+        self.handover.ended(action, failure)
+        self.promotion.ended(action, is_done=not failure)
+        self.selection.ended(action, result)
+        self._replay.ended(action, is_done=not failure)
 
     # --- replay
 
     def _urgency(self) -> Urgency:
         view, selection = self._view, self.selection
-        server, line = view.server, view.memory.line
-        if server.role is not ServerRole.STANDBY or line is None:
+        server, record = view.server, view.stored.line
+        if server.role is not ServerRole.STANDBY or record is None:
             return Urgency.NONE
         if self._promotion() is not None:
             return Urgency.REQUIRED
@@ -190,7 +194,7 @@ class Takeover:
         holds_up_commits = not server.is_streaming or view.policy.awaits_replay
         if since_ms is not None and holds_up_commits and selection.may_acknowledge:
             return Urgency.REQUIRED if view.now_ms - since_ms >= LACKING_MS else Urgency.WANTED
-        is_changing = self.place is not None or server.timeline < line.timeline
+        is_changing = self.wal_position is not None or server.timeline < record.timeline
         return Urgency.WANTED if is_changing else Urgency.NONE
 
     def _is_awaited(self) -> bool:
@@ -205,37 +209,39 @@ class Takeover:
     def suspended_delay(self) -> str:
         """The value that `Memory.suspended_delay` must have."""
         view = self._view
-        return self._replay.to_store(view.server, self._urgency(), view.memory.suspended_delay)
+        return self._replay.to_store(view.server, self._urgency(), view.stored.suspended_delay)
 
     @property
     def is_urgent(self) -> bool:
         """True if other nodes wait for the result of the next poll."""
         is_replaying = self._view.server.replay in (ReplayState.RUNNING, ReplayState.BLOCKED)
-        return self.place is not None or (is_replaying and self._urgency() > Urgency.NONE)
+        return self.wal_position is not None or (is_replaying and self._urgency() > Urgency.NONE)
 
     # --- a planned switchover
 
     @property
-    def place(self) -> WalPosition | None:
+    def wal_position(self) -> WalPosition | None:
         """The position for our note: asked for by the coordinator, or the answer to it."""
         view = self._view
-        if view.council.epoch:
-            return self.handover.place
-        server, note = view.server, view.coordinator_note
-        if server.role is not ServerRole.STANDBY or note is None or note.place is None:
+        if view.cluster.epoch:
+            return self.handover.wal_position
+        server, payload = view.server, view.coordinator_payload
+        if server.role is not ServerRole.STANDBY or payload is None or payload.wal_position is None:
             return None
-        if note.line != view.memory.line or view.is_fork:
+        if payload.line != view.stored.line or view.is_fork:
             return None
-        backlog = 0 if note.place.is_final else server.backlog
+        backlog = 0 if payload.wal_position.is_final else server.backlog
         return WalPosition(server.timeline, server.position - backlog)
 
     @property
     def preparation(self) -> HandoverProgress:
         """What the node process must know for planned switchovers."""
-        view, line = self._view, self._view.memory.line
-        is_led_by_other = line is not None and line.node == view.council.coordinator != view.node
-        is_heir = line is not None and is_led_by_other and view.is_standby_on(line)
-        return self.handover.report._replace(heir=is_heir)
+        view, record = self._view, self._view.stored.line
+        is_led_by_other = (
+            record is not None and record.node == view.cluster.coordinator != view.node
+        )
+        can_succeed = record is not None and is_led_by_other and view.is_standby_on(record)
+        return self.handover.report._replace(heir=can_succeed)
 
     # --- the promotion
 
@@ -245,39 +251,39 @@ class Takeover:
         Returns whether it can, and what may be lost or why not.
         """
         view = self._view
-        line, server, leader = view.last_line, view.server, view.council.coordinator
+        record, server, leader = view.last_record, view.server, view.cluster.coordinator
         if server.role is not ServerRole.STANDBY:
             return False, f"the server here is no standby: {server.why or server.role.value}"
-        if line is None:
+        if record is None:
             return False, "no node has led to a primary yet: `select pg_promote()` makes one"
-        if leader is not None or view.has_primary(line):
-            leader = leader or line.node
+        if leader is not None or view.has_primary(record):
+            leader = leader or record.node
             return False, f"{leader} leads: `quorumdog switchover` moves the lead without a loss"
-        if not self.objection():
+        if not self.ineligibility_reason():
             return False, "this node may lead already, so nothing has to be accepted"
         lag = self.selection.lag
         known = f"at least {lag} bytes of WAL" if lag else "an unknown number of rows"
         if is_accepted:
-            self.selection.accept_loss(line)
-        return True, f"what {line.node} has written last may be lost: {known}"
+            self.selection.accept_loss(record)
+        return True, f"what {record.node} has written last may be lost: {known}"
 
-    def objection(self) -> str:
+    def ineligibility_reason(self) -> str:
         """Why this node may not lead although its standby works; "" if it may."""
         view, selection = self._view, self.selection
-        line, leader = view.last_line, view.council.coordinator
-        if line is None:
+        record, leader = view.last_record, view.cluster.coordinator
+        if record is None:
             return "a standby, and no node has led to its primary yet"
         if selection.is_successor or self.promotion.chosen is not None:
             return ""
-        is_complete = line == self._complete and not selection.detached_in
-        if is_complete and leader in (None, view.node, line.node):
+        is_complete = record == self._complete and not selection.detached_in
+        if is_complete and leader in (None, view.node, record.node):
             return ""
-        if 0 < view.council.epoch == line.epoch:
+        if 0 < view.cluster.epoch == record.epoch:
             return "a standby again, though it took writes in this epoch"
         if leader not in (None, view.node) and not selection.asked:
             return f"a standby of {leader}"
-        if view.has_primary(line):
-            return f"a standby, and the primary is on {line.node}"
+        if view.has_primary(record):
+            return f"a standby, and the primary is on {record.node}"
         choice = selection.choice
         if choice is None or (choice.node == view.node and view.server.has_caught_up):
             return ""
@@ -295,7 +301,7 @@ class Takeover:
     def _promotion(self) -> Promote | None:
         """The promotion that is due in this epoch, if any."""
         view, promotion, selection = self._view, self.promotion, self.selection
-        epoch, is_barred = view.council.epoch, promotion.has_failed or promotion.is_abandoned
+        epoch, is_barred = view.cluster.epoch, promotion.has_failed or promotion.is_abandoned
         if not epoch or is_barred or view.server.role is not ServerRole.STANDBY:
             return None
         if promotion.chosen is not None:
@@ -306,21 +312,21 @@ class Takeover:
             return None
         if selection.is_successor:
             # In an epoch in between, another standby may have accepted asynchronous commits.
-            is_lossless = epoch == view.council.inherited + 1 or view.policy.is_synchronous
+            is_lossless = epoch == view.cluster.inherited + 1 or view.policy.is_synchronous
             why = "it has all that the last primary has written"
             return Promote(epoch, why, 0 if is_lossless else None, self._names())
         choice = selection.choice if epoch == selection.detached_in else None
         if choice is None or choice.node != view.node:
             return None
         # If its last promotion was never confirmed, the loss of that one takes effect now.
-        lost = None if is_fork(view.server, view.memory) else choice.lost
+        lost = None if is_fork(view.server, view.stored) else choice.lost
         return Promote(epoch, choice.why, lost, self._names())
 
     def _names(self) -> str | None:
         """The last primary's `synchronous_standby_names`, as our server needs it."""
-        node, server, memory, *_ = self._view
-        line, policy = memory.line, memory.policy
-        if not line or not policy or line.node == node or line != self.selection.seen_leading:
+        node, server, stored, *_ = self._view
+        record, policy = stored.line, stored.policy
+        if not record or not policy or record.node == node or record != self.selection.seen_leading:
             return None
         own = server.policy.application_name or node
-        return synchronous.turned(policy.names, policy.application_name or line.node, own)
+        return synchronous.turned(policy.names, policy.application_name or record.node, own)

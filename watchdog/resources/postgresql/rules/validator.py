@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from watchdog.resources.api import NO_VIEW, ClusterView, HandoverProgress, ResourceReport
-from watchdog.resources.postgresql.rules import payload as notes
-from watchdog.resources.postgresql.rules.actions import DetachResult, Order, Promote, Rejoin
+from watchdog.resources.postgresql.rules import payload as payload_format
+from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Promote, Rejoin
 from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
 from watchdog.resources.postgresql.rules.payload import KeeperPayload
@@ -18,10 +18,10 @@ from watchdog.resources.postgresql.rules.progress import WalProgress
 from watchdog.resources.postgresql.rules.record import (
     KeeperRecord,
     PrimaryRecord,
+    conflict,
     is_same,
-    line_of,
     newest,
-    objection,
+    record_of,
 )
 from watchdog.resources.postgresql.rules.recovery_policy import is_fork, is_outdated, is_rival
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
@@ -31,39 +31,39 @@ from watchdog.status.reasons import Reason, ReasonCode
 
 START_MS: Final = 30_000
 """How long a server that took writes may take to recover, or may give no answer."""
-FORK_LOOKS: Final = 3
+FORK_POLLS: Final = 3
 """Looks that must show two nodes with a primary. After the death of a coordinator an operator may
 promote a standby a moment before the election has noticed."""
-NOT_LOOKED: Final = ServerState(ServerRole.STARTING, "not looked at yet")
+NOT_POLLED: Final = ServerState(ServerRole.STARTING, "not looked at yet")
 
 
 class PrimaryValidator:
     """The decisions of one keeper. `takeover` is None if this node promotes nothing."""
 
     def __init__(
-        self, node: str, memory: KeeperRecord, *, has_server: bool, takeover: Takeover | None = None
+        self, node: str, stored: KeeperRecord, *, has_server: bool, takeover: Takeover | None = None
     ) -> None:
         self._node = node
         self._has_server = has_server
         self._takeover = takeover
-        self._memory = memory
+        self._stored = stored
         """As it is on the disk."""
-        self._saving = memory
+        self._saving = stored
         """What was last handed out to be stored."""
-        self._now = NOT_LOOKED
+        self._last_poll = NOT_POLLED
         """The last look."""
-        self._server = NOT_LOOKED
+        self._server = NOT_POLLED
         """The look that counts: an earlier one, while the server gives no answer."""
         self._silent_ms: int | None = None
         """Since when the server has been starting."""
         self._now_ms = 0
         """The time of the last look."""
-        self._rival_looks = 0
+        self._rival_polls = 0
         """Looks in a row at which our server took writes while another node was coordinator."""
         self._was_paused = False
         """A pause has ended since the last look: the server may have been started meanwhile."""
-        self._council = ClusterView()
-        self._notes: dict[str, KeeperPayload] = {}
+        self._cluster = ClusterView()
+        self._payloads: dict[str, KeeperPayload] = {}
         """Those of the other keepers that are reachable."""
         self._confirmed: PrimaryRecord | None = None
         """The last claim of this node that a quorum has stored."""
@@ -73,10 +73,10 @@ class PrimaryValidator:
 
     # --- what has happened
 
-    def looked(self, server: ServerState, now_ms: int) -> None:
+    def on_poll(self, server: ServerState, now_ms: int) -> None:
         """The server was looked at."""
-        server = server.with_idle_carried_over(self._now)
-        self._now, self._now_ms = server, now_ms
+        server = server.with_idle_carried_over(self._last_poll)
+        self._last_poll, self._now_ms = server, now_ms
         self._was_paused = False
         is_silent = server.role is ServerRole.STARTING
         self._silent_ms = (self._silent_ms or now_ms) if is_silent else None
@@ -88,70 +88,76 @@ class PrimaryValidator:
             or not self._server.is_known
         ):
             self._server = server
-        self._rival_looks = self._rival_looks + 1 if self._is_rival() else 0
-        self._inform()
+        self._rival_polls = self._rival_polls + 1 if self._is_rival() else 0
+        self._update()
 
-    def convened(self, council: ClusterView) -> None:
+    def on_cluster_view(self, cluster: ClusterView) -> None:
         """The facts of the election have changed."""
-        self._was_paused |= self._council.paused and not council.paused
-        self._council = council
-        read = ((other.node, notes.read(other.note, other.node)) for other in council.others)
-        self._notes = {node: note for node, note in read if note is not None}
-        self._inform()
+        self._was_paused |= self._cluster.paused and not cluster.paused
+        self._cluster = cluster
+        read = (
+            (other.node, payload_format.read(other.note, other.node)) for other in cluster.others
+        )
+        self._payloads = {node: payload for node, payload in read if payload is not None}
+        self._update()
 
-    def saved(self, memory: KeeperRecord) -> None:
+    def on_saved(self, stored: KeeperRecord) -> None:
         """This is on the disk now."""
-        self._memory = memory
-        self._is_rejoined &= memory.fork > 0
-        self._inform()
+        self._stored = stored
+        self._is_rejoined &= stored.fork > 0
+        self._update()
 
-    def _inform(self) -> None:
-        self._progress.inform(self._server, self._memory.line, self._notes.values(), self._now_ms)
+    def _update(self) -> None:
+        self._progress.update(
+            self._server, self._stored.line, self._payloads.values(), self._now_ms
+        )
         if self._takeover is not None:
-            facts = self._memory, self._council, self._notes, self._now_ms
+            facts = self._stored, self._cluster, self._payloads, self._now_ms
             view = KeeperView(self._node, self._server, *facts, self._progress.reached)
-            self._takeover.inform(view, self._now)
+            self._takeover.update(view, self._last_poll)
 
     # --- what follows
 
     def to_save(self) -> KeeperRecord | None:
         """What must be stored now; None if it is on the disk already."""
-        line, fork = self._line(), self._fork()
+        record, fork = self._record_to_store(), self._fork()
         wanted = KeeperRecord(
-            line,
+            record,
             fork,
-            member_in=self._member_in(line),
+            member_in=self._member_in(record),
             promoted_in=self._promoted_in(fork),
-            policy=self._policy(line),
-            suspended_delay=(self._takeover or self._memory).suspended_delay,
+            policy=self._policy(record),
+            suspended_delay=(self._takeover or self._stored).suspended_delay,
             promoted_at=self._promoted_at(fork),
         )
         self._saving = wanted
-        return wanted if wanted != self._memory else None
+        return wanted if wanted != self._stored else None
 
-    def order(self) -> Order | None:
+    def next_action(self) -> Action | None:
         """What must be done to the server now; None if nothing."""
-        order = None if self._takeover is None or self._is_rejoined else self._takeover.order()
+        action = (
+            None if self._takeover is None or self._is_rejoined else self._takeover.next_action()
+        )
         # A write that is still in progress must not erase the fork of this promotion.
-        return None if isinstance(order, Promote) and not self._saving.fork else order
+        return None if isinstance(action, Promote) and not self._saving.fork else action
 
-    def begun(self, order: Order) -> None:
+    def begun(self, action: Action) -> None:
         """The order is being carried out."""
         if self._takeover is not None:
-            self._takeover.begun(order)
+            self._takeover.begun(action)
 
-    def done(self, order: Order, result: DetachResult | None) -> None:
+    def done(self, action: Action, result: DetachResult | None) -> None:
         """The order was carried out."""
-        self._is_rejoined = isinstance(order, Rejoin) and self._memory.fork > 0
+        self._is_rejoined = isinstance(action, Rejoin) and self._stored.fork > 0
         if self._takeover is not None:
-            self._takeover.done(order, result)
-        self._inform()
+            self._takeover.done(action, result)
+        self._update()
 
-    def failed(self, order: Order, why: str) -> None:
+    def failed(self, action: Action, why: str) -> None:
         """The order could not be carried out."""
         if self._takeover is not None:
-            self._takeover.failed(order, why)
-        self._inform()
+            self._takeover.failed(action, why)
+        self._update()
 
     @property
     def is_urgent(self) -> bool:
@@ -163,29 +169,29 @@ class PrimaryValidator:
         return is_asked or self._was_paused
 
     @property
-    def council(self) -> ClusterView:
+    def cluster(self) -> ClusterView:
         """The latest facts of the election."""
-        return self._council
+        return self._cluster
 
     @property
     def is_paused(self) -> bool:
         """True if an operator may stop or restart the server without consequences."""
-        return self._council.paused
+        return self._cluster.paused
 
     @property
     def primary(self) -> str | None:
         """The coordinator, once it has claimed its primary; None during a failover."""
-        line, council = self._memory.line, self._council
-        if line is None or line.node != council.coordinator:
+        record, cluster = self._stored.line, self._cluster
+        if record is None or record.node != cluster.coordinator:
             return None
-        if council.epoch:
-            return line.node if self._is_confirmed else None
-        return line.node if self._takeover is None or self._takeover.is_led else None
+        if cluster.epoch:
+            return record.node if self._is_confirmed else None
+        return record.node if self._takeover is None or self._takeover.is_led else None
 
     @property
     def published(self) -> dict[str, Mapping[str, object]]:
         """What each reachable keeper has published for the background tasks of its peers."""
-        return {node: note.published or {} for node, note in self._notes.items()}
+        return {node: payload.published or {} for node, payload in self._payloads.items()}
 
     def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
         """An operator wants the standby here to lead although rows may be missing."""
@@ -205,36 +211,45 @@ class PrimaryValidator:
 
     def decide(self, published: Mapping[str, object] | None = None) -> ResourceReport:
         """Confirm the local primary if a quorum has stored it, and return the keeper's report."""
-        elsewhere, epoch, line = self._elsewhere(), self._council.epoch, self._memory.line
-        if epoch and not elsewhere and self._now.role is ServerRole.PRIMARY and self._is_agreed():
-            self._confirmed = self._own_line()
+        reason, epoch, record = self._ineligibility_reason(), self._cluster.epoch, self._stored.line
+        if (
+            epoch
+            and not reason
+            and self._last_poll.role is ServerRole.PRIMARY
+            and self._is_agreed()
+        ):
+            self._confirmed = self._own_record()
         takeover = self._takeover
         return ResourceReport(
-            ineligible=Reason(ReasonCode.POSTGRESQL, elsewhere) if elsewhere else None,
+            ineligible=Reason(ReasonCode.POSTGRESQL, reason) if reason else None,
             ready_epoch=max(
                 self.confirmed_epoch, takeover.promotion.registered_in if takeover else 0
             ),
             completed_epoch=self.confirmed_epoch if self._is_confirmed else 0,
             handover=takeover.preparation if takeover else HandoverProgress(),
-            payload=notes.NO_LINE if line is None else notes.write(self._note(line, published)),
-            record="" if line is None else notes.header(line),
+            payload=payload_format.NO_RECORD
+            if record is None
+            else payload_format.write(self._payload(record, published)),
+            record="" if record is None else payload_format.header(record),
             warning=self._warning(),
         )
 
-    def _note(self, line: PrimaryRecord, published: Mapping[str, object] | None) -> KeeperPayload:
+    def _payload(
+        self, record: PrimaryRecord, published: Mapping[str, object] | None
+    ) -> KeeperPayload:
         takeover = self._takeover
         selection = takeover.selection if takeover else None
         return KeeperPayload(
-            line,
+            record,
             answered=selection.answered if selection else None,
-            place=takeover.place if takeover else None,
-            reached=self._progress.said(
+            wal_position=takeover.wal_position if takeover else None,
+            reached=self._progress.to_report(
                 self._server, is_asked=bool(selection and selection.detached_in)
             ),
             is_manual=self._has_server and takeover is None,
             published=published,
             profile=selection.profile if selection else None,
-            policy=self._memory.policy,
+            policy=self._stored.policy,
             is_confirmed=self._is_confirmed,
             lacks_standbys=self._lacks_standbys,
         )
@@ -243,131 +258,136 @@ class PrimaryValidator:
     def _is_confirmed(self) -> bool:
         """True if our server is the primary of this epoch, and a quorum has stored that."""
         return (
-            self._confirmed is not None and self._confirmed == self._own_line() == self._memory.line
+            self._confirmed is not None
+            and self._confirmed == self._own_record() == self._stored.line
         )
 
     # --- the memory
 
-    def _line(self) -> PrimaryRecord | None:
+    def _record_to_store(self) -> PrimaryRecord | None:
         """The claim of the coordinator, if nothing speaks against it; else the stored line."""
-        council, known = self._council, self._memory.line
-        if council.epoch:
-            claim = None if self._elsewhere() else self._own_line()
+        cluster, known = self._cluster, self._stored.line
+        if cluster.epoch:
+            claim = None if self._ineligibility_reason() else self._own_record()
         else:
-            note = self._notes.get(council.coordinator or "")
-            claim = None if note is None else note.line
-            if note and note.is_confirmed and known and known.system == note.line.system:
+            payload = self._payloads.get(cluster.coordinator or "")
+            claim = None if payload is None else payload.line
+            if payload and payload.is_confirmed and known and known.system == payload.line.system:
                 # It replaces a stored claim that never reached a quorum, whatever its timeline.
                 return newest(claim, known)
-            if note and not known and not (note.is_manual or note.has_primary(note.line)):
+            if (
+                payload
+                and not known
+                and not (payload.is_manual or payload.has_primary(payload.line))
+            ):
                 return None  # a copy of a stale line would count toward the quorum in `selection`
-        if claim is None or claim.node != council.coordinator or objection(claim, known):
+        if claim is None or claim.node != cluster.coordinator or conflict(claim, known):
             return known
         return newest(claim, known)
 
     def _fork(self) -> int:
         """A fork is forgotten only when it is confirmed, rewound, or known not to have happened."""
-        memory, server, takeover = self._memory, self._server, self._takeover
+        stored, server, takeover = self._stored, self._server, self._takeover
         if self._is_confirmed or self._is_rejoined:
             return 0
         if takeover is not None and takeover.promotion.requested_in:
-            return memory.fork
+            return stored.fork
         if takeover is not None and takeover.next_timeline:
-            return memory.fork or takeover.next_timeline
+            return stored.fork or takeover.next_timeline
         if server.role is ServerRole.STANDBY:
             # The keeper never points a fork at a primary, so an operator has repaired this one.
             is_repaired = takeover is None or server.is_streaming
-            is_intact = server.is_end_known and not is_fork(server, memory)
-            return 0 if is_repaired or is_intact else memory.fork
-        if self._rival_looks >= FORK_LOOKS:
-            return memory.fork or server.timeline
-        return memory.fork
+            is_intact = server.is_end_known and not is_fork(server, stored)
+            return 0 if is_repaired or is_intact else stored.fork
+        if self._rival_polls >= FORK_POLLS:
+            return stored.fork or server.timeline
+        return stored.fork
 
     def _promoted_in(self, fork: int) -> int:
         """`fork`: the one that will be remembered."""
         if fork and self._takeover is not None and self._takeover.next_timeline:
-            return self._council.epoch
-        return self._memory.promoted_in if fork else 0
+            return self._cluster.epoch
+        return self._stored.promoted_in if fork else 0
 
     def _promoted_at(self, fork: int) -> int:
         """`fork`: the one that will be remembered."""
-        server, stored = self._server, self._memory.promoted_at
+        server, stored = self._server, self._stored.promoted_at
         is_unpromoted = server.role is ServerRole.STANDBY and server.timeline < fork
         end = server.position if is_unpromoted and server.is_end_known else 0
         return max(stored, end) if self._promoted_in(fork) else 0
 
-    def _policy(self, line: PrimaryRecord | None) -> CommitPolicy | None:
+    def _policy(self, record: PrimaryRecord | None) -> CommitPolicy | None:
         """`line`: the one that will be remembered."""
-        if line is None:
+        if record is None:
             return None
-        if is_same(line, self._own_line()):
+        if is_same(record, self._own_record()):
             server = self._server
             return policy_of(server.policy.with_members(self._standby_names(), server.senders))
-        note = self._notes.get(line.node)
-        if note is not None and note.line == line:
-            return note.policy
-        return self._memory.policy if is_same(line, self._memory.line) else None
+        payload = self._payloads.get(record.node)
+        if payload is not None and payload.line == record:
+            return payload.policy
+        return self._stored.policy if is_same(record, self._stored.line) else None
 
     def _standby_names(self) -> dict[str, str]:
         """The `application_name` of each other member, remembered while its node is away."""
-        members = self._notes.keys() if self._takeover is None else self._takeover.members
-        names = dict(self._memory.policy.aliases if self._memory.policy else ())
-        for node, note in self._notes.items():
-            if note.profile and note.profile.application_name:
-                names[node] = note.profile.application_name
+        members = self._payloads.keys() if self._takeover is None else self._takeover.members
+        names = dict(self._stored.policy.aliases if self._stored.policy else ())
+        for node, payload in self._payloads.items():
+            if payload.profile and payload.profile.application_name:
+                names[node] = payload.profile.application_name
         return {node: names.get(node) or node for node in members if node != self._node}
 
     @property
     def _lacks_standbys(self) -> bool:
         server = self._server
         held_back = [
-            note.profile.application_name or node
-            for node, note in self._notes.items()
-            if note.profile and note.profile.drawbacks & (Drawback.DELAYED | Drawback.PAUSED)
+            payload.profile.application_name or node
+            for node, payload in self._payloads.items()
+            if payload.profile and payload.profile.drawbacks & (Drawback.DELAYED | Drawback.PAUSED)
         ]
         is_primary = server.role is ServerRole.PRIMARY
         return is_primary and server.policy.lacks_standbys(server.senders, held_back)
 
-    def _member_in(self, line: PrimaryRecord | None) -> int:
+    def _member_in(self, record: PrimaryRecord | None) -> int:
         """`line`: the one that will be remembered."""
-        known, server = self._memory, self._server
-        if line is None:
+        known, server = self._stored, self._server
+        if record is None:
             return 0
-        is_following = server.role is ServerRole.STANDBY and server.system == line.system
-        if is_following or line.node == self._node:
-            return line.epoch
+        is_following = server.role is ServerRole.STANDBY and server.system == record.system
+        if is_following or record.node == self._node:
+            return record.epoch
         if known.line is not None and known.line.node == self._node:
             return known.line.epoch
         return known.member_in
 
     def _is_rival(self) -> bool:
-        own, is_led = self._own_line(), self._council.coordinator not in (None, self._node)
-        return own is not None and is_led and not is_same(own, self._memory.line)
+        own, is_led = self._own_record(), self._cluster.coordinator not in (None, self._node)
+        return own is not None and is_led and not is_same(own, self._stored.line)
 
     # --- the place
 
-    def _own_line(self) -> PrimaryRecord | None:
-        return line_of(self._server, self._node, self._council.epoch)
+    def _own_record(self) -> PrimaryRecord | None:
+        return record_of(self._server, self._node, self._cluster.epoch)
 
-    def _elsewhere(self) -> str:
+    def _ineligibility_reason(self) -> str:
         if not self._has_server:
             return "this node has no PostgreSQL"
         promotion = self._takeover.promotion if self._takeover else None
         if (
             promotion
-            and self._council != NO_VIEW
+            and self._cluster != NO_VIEW
             and (promotion.is_abandoned or promotion.has_failed)
         ):
             return "PostgreSQL: its promotion did not complete"
-        own = self._own_line()
+        own = self._own_record()
         if own is None:
             if self._is_excused:
                 return ""
             why = self._why_no_primary()
             return why and f"PostgreSQL: {why}"
-        known = newest(self._memory.line, *(note.line for note in self._notes.values()))
-        why = objection(own, known)
-        is_unconfirmed = is_fork(self._server, self._memory) and not is_same(own, known)
+        known = newest(self._stored.line, *(payload.line for payload in self._payloads.values()))
+        why = conflict(own, known)
+        is_unconfirmed = is_fork(self._server, self._stored) and not is_same(own, known)
         if is_unconfirmed and not why and not self._was_promoted_after(known):
             why = "it became a primary without the lead, so rows of other nodes may be missing"
         return why and f"PostgreSQL: {why}"
@@ -375,41 +395,41 @@ class PrimaryValidator:
     @property
     def _is_excused(self) -> bool:
         """True if the server need not run now, though this node leads to it."""
-        council, line = self._council, self._memory.line
-        leads = line is not None and 0 < council.epoch == line.epoch
-        is_paused = council.paused or self._was_paused
+        cluster, record = self._cluster, self._stored.line
+        leads = record is not None and 0 < cluster.epoch == record.epoch
+        is_paused = cluster.paused or self._was_paused
         if is_paused and leads and self._server.role is not ServerRole.STANDBY:
             return True
         return self._takeover is not None and self._takeover.handover.is_excused
 
     def _was_promoted_after(self, known: PrimaryRecord | None) -> bool:
         """True if this keeper has promoted the server in a tenure, and no node has led since."""
-        epoch = self._memory.promoted_in
+        epoch = self._stored.promoted_in
         return epoch > 0 and (known is None or known.epoch <= epoch)
 
     def _why_no_primary(self) -> str:
         if self._server.role is ServerRole.STANDBY:
-            return "a standby" if self._takeover is None else self._takeover.objection()
+            return "a standby" if self._takeover is None else self._takeover.ineligibility_reason()
         return self._server.why
 
     def _is_agreed(self) -> bool:
         """True if voters of quorum weight repeat the claim of this node."""
-        own = self._own_line()
-        agreeing = {node for node, note in self._notes.items() if note.line == own}
-        if own == self._memory.line:
+        own = self._own_record()
+        agreeing = {node for node, payload in self._payloads.items() if payload.line == own}
+        if own == self._stored.line:
             agreeing.add(self._node)
-        return self._council.has_quorum(agreeing, self._node)
+        return self._cluster.has_quorum(agreeing, self._node)
 
     def _warning(self) -> str:
-        if self._council.paused and self._is_excused and self._server.role is ServerRole.ABSENT:
+        if self._cluster.paused and self._is_excused and self._server.role is ServerRole.ABSENT:
             return f"PostgreSQL: {self._server.why}; nothing moves during the pause"
-        if self._rival_looks >= FORK_LOOKS and is_rival(self._server, self._memory, self._council):
-            assert self._memory.line is not None, "a rival of no line"
-            if not is_outdated(self._server, self._memory):
-                node, leader = self._node, self._memory.line.node
+        if self._rival_polls >= FORK_POLLS and is_rival(self._server, self._stored, self._cluster):
+            assert self._stored.line is not None, "a rival of no line"
+            if not is_outdated(self._server, self._stored):
+                node, leader = self._node, self._stored.line.node
                 return (
                     f"PostgreSQL: two primaries run, on {node} and on {leader}, which leads. Stop "
                     f"the server of {node} if its rows are not needed"
                 )
-        is_odd = self._now.role is ServerRole.REFUSING and self._server.is_known
-        return f"PostgreSQL does not let the keeper in: {self._now.why}" if is_odd else ""
+        is_odd = self._last_poll.role is ServerRole.REFUSING and self._server.is_known
+        return f"PostgreSQL does not let the keeper in: {self._last_poll.why}" if is_odd else ""

@@ -229,6 +229,6 @@ def _remedy(node: str, error: str) -> str:
     if "certificate" in error:
         return f"check the certificates, or {option} to the name in that of {node}"
     if "password" in error or "FATAL" in error:
-        places = f"{conninfo.PASSFILE} in the data directory if that exists, else ~/.pgpass"
-        return f"correct the user in primary_conninfo and the password in {places}, or {option}"
+        files_text = f"{conninfo.PASSFILE} in the data directory if that exists, else ~/.pgpass"
+        return f"correct the user in primary_conninfo and the password in {files_text}, or {option}"
     return f"check listen_addresses and the firewall on {node}, or {option}"

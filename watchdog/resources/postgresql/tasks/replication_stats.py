@@ -51,7 +51,7 @@ class ReplicationStats:
         self._can_rewind = True
         self._memory = 0
 
-    async def look(self, now_ms: int) -> dict[str, Any]:
+    async def poll(self, now_ms: int) -> dict[str, Any]:
         """Return `problems` and `advice`, and the server's facts if it answers."""
         sample = await self._sampler.sample(now_ms)
         if now_ms >= self._inspect_due_ms:

@@ -87,7 +87,7 @@ class ServerSampler:
             return {}
         with contextlib.ExitStack() as undo:
             undo.callback(self.close)
-            text, self._loaded_at = await self._session.ask(stats.QUESTION)
+            text, self._loaded_at = await self._session.ask(stats.QUERY)
             undo.pop_all()
         found: dict[str, Any] = json.loads(text or "")
         synchronous.read(found["synchronous"])  # raises ValueError here rather than in the rules

@@ -23,8 +23,8 @@ from watchdog.resources.postgresql.rules.local_state import SHARED_FILES, LocalS
 from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
 from watchdog.resources.postgresql.tasks.slot_maintainer import SlotMaintainer
 
-LOOK_S: Final = 0.25
-AGAIN_S: Final = 5.0
+POLL_S: Final = 0.25
+RETRY_S: Final = 5.0
 """Pause after a failure."""
 SETTINGS_S: Final = 5.0
 """Time between two passes over settings and slots, if nothing changes in the cluster."""
@@ -45,7 +45,7 @@ class SettingsReconciler:
         user: str,
         replication: Replication,
         wal_keep_mib: int,
-        errands: AdminRequests,
+        admin: AdminRequests,
         log: LogWriter,
     ) -> None:
         self._data = Path(data)
@@ -54,7 +54,7 @@ class SettingsReconciler:
         self._state = replication.state
         self._slots = SlotMaintainer(replication, is_bounded=wal_keep_mib > 0)
         self._wal_keep_mib = wal_keep_mib
-        self._errands = errands
+        self._admin = admin
         self._log = log
         self._failures: dict[str, str] = {}
 
@@ -75,7 +75,7 @@ class SettingsReconciler:
         streamed = 0
         """The last postmaster that was seen streaming."""
         while True:
-            pause_s = LOOK_S
+            pause_s = POLL_S
             try:
                 found = postmaster.find(self._data)
                 pid = 0 if found is None else found.pid
@@ -86,11 +86,11 @@ class SettingsReconciler:
                         adopted = None  # the adoption of a streaming standby archives it
                 # During a pause an operator may restart the server, which must come back as it was.
                 if present != adopted and (pid or not self._state.is_paused):
-                    await self._errands.run("adopt")
+                    await self._admin.run("adopt")
                     adopted = present
                 self._failures.pop("adopt", None)
             except ERRORS as error:
-                pause_s = AGAIN_S
+                pause_s = RETRY_S
                 self._failed("adopt", error)
             await asyncio.sleep(pause_s)
 
@@ -111,7 +111,7 @@ class SettingsReconciler:
                 await self.tend(found)
                 is_settled = replication.info.is_streaming or inputs[1] == replication.node
                 seen, due = inputs, loop.time() + (SETTINGS_S if is_settled else UNSETTLED_S)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     async def tend(self, server: Postmaster) -> None:
         """One pass over settings and slots."""

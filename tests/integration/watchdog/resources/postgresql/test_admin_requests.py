@@ -26,20 +26,20 @@ class FakeGuard:
 @pytest.mark.parametrize("report", ["no space for a copy", ""])
 def test_a_failure_has_the_reason_that_the_program_left(report: str, tmp_path: Path) -> None:
     """Operators see it in `status`."""
-    errands = AdminRequests(FakeGuard("exit code 1"), str(tmp_path))
+    admin = AdminRequests(FakeGuard("exit code 1"), str(tmp_path))
     if report:
         (tmp_path / REPORT).write_text(report, encoding="utf-8")
     with pytest.raises(OSError, match=report or "exit code 1"):
-        asyncio.run(errands.run("rejoin", "beta"))
+        asyncio.run(admin.run("rejoin", "beta"))
 
 
 def test_work_that_is_done_says_nothing(tmp_path: Path) -> None:
     """The node is a name from the file."""
     guard = FakeGuard("")
-    errands = AdminRequests(guard, str(tmp_path))
-    asyncio.run(errands.run("start", "beta"))
+    admin = AdminRequests(guard, str(tmp_path))
+    asyncio.run(admin.run("start", "beta"))
     assert guard.asked == [ServerWanted(0, "start", "beta")]
-    assert errands.progress == ""
+    assert admin.progress == ""
 
 
 @pytest.mark.parametrize("make", [os.symlink, os.link, lambda _, report: os.mkfifo(report)])

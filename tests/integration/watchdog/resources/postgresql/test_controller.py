@@ -33,7 +33,7 @@ class Recorder:
         return record
 
 
-def hand_of(data, recorder=None):
+def make_controller(data, recorder=None):
     """The hand of node b."""
     return ServerController(str(data), "postgres", *[recorder or Recorder()] * 3)
 
@@ -53,7 +53,7 @@ def test_a_stopped_standby_reports_its_last_position(tmp_path, monkeypatch):
             "json_build_object": [standby_row(received="0/40", names="ANY 1 (a, b)")],
             "pg_stat_wal_receiver": [row_of("4711") + READY, READY],
         }
-        result = await hand_of(tmp_path, recorder).carry_out(Detach(9), wanted)
+        result = await make_controller(tmp_path, recorder).execute(Detach(9), wanted)
         assert result == DetachResult(7, 11, 0x40, SynchronousStandbys(1, ("a", "b")))
         assert ["json_build_object" in text for text in server.asked[:3]] == [False, False, True]
         assert (4711, signal.SIGTERM) in signals
@@ -67,8 +67,8 @@ def test_a_standby_follows_the_node_with_the_primary(tmp_path):
 
     async def story(_):
         recorder = Recorder()
-        await hand_of(tmp_path, recorder).carry_out(Follow("c", 9), wanted)
-        await hand_of(tmp_path, recorder).carry_out(RestartPrimary(9), wanted)
+        await make_controller(tmp_path, recorder).execute(Follow("c", 9), wanted)
+        await make_controller(tmp_path, recorder).execute(RestartPrimary(9), wanted)
         assert recorder.calls == {"follow": "c", "run": "start"}
 
     play(tmp_path, story)
@@ -80,12 +80,12 @@ def test_a_promotion_that_takes_too_long_or_outlasts_the_tenure_has_failed(tmp_p
     async def story(server):
         yes, no = row_of("t") + READY, row_of("f") + READY
         server.answer, server.answers = yes, {"pg_is_in_recovery": [yes, no, yes]}
-        assert await hand_of(tmp_path).carry_out(Promote(9), wanted) is None
+        assert await make_controller(tmp_path).execute(Promote(9), wanted) is None
         with pytest.raises(InterruptedError):
-            await hand_of(tmp_path).carry_out(Promote(9), lambda: len(server.asked) < 10)
+            await make_controller(tmp_path).execute(Promote(9), lambda: len(server.asked) < 10)
         monkeypatch.setattr(controller, "PROMOTE_S", 0.1)
         with pytest.raises(TimeoutError, match="not done within"):
-            await hand_of(tmp_path).carry_out(Promote(9), wanted)
+            await make_controller(tmp_path).execute(Promote(9), wanted)
 
     play(tmp_path, story)
 
@@ -96,8 +96,10 @@ def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
     async def story(server):
         server.write_pid_file(pid=1)
         with pytest.raises(ConnectionRefusedError):
-            await hand_of(tmp_path).carry_out(Detach(9), wanted)
-        assert await hand_of(tmp_path).look() == ServerState(ServerRole.ABSENT, "it does not run")
+            await make_controller(tmp_path).execute(Detach(9), wanted)
+        assert await make_controller(tmp_path).poll() == ServerState(
+            ServerRole.ABSENT, "it does not run"
+        )
 
     play(tmp_path, story)
 

@@ -11,8 +11,8 @@ import pytest
 
 from watchdog.log.writer import LogWriter
 from watchdog.resources.postgresql.keeper import Keeper
-from watchdog.resources.postgresql.rules.actions import Order, Rejoin, StartStandby
-from watchdog.resources.postgresql.rules.payload import NO_LINE, KeeperPayload, WalPosition, write
+from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartStandby
+from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperPayload, WalPosition, write
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 from watchdog.resources.postgresql.rules.takeover import Takeover
@@ -54,8 +54,8 @@ class Stage:
 
     def __init__(self, descriptor: int, log: LogWriter) -> None:
         self.file = KeeperStateFile(descriptor, b"c" * 32, "a")
-        self.judge = PrimaryValidator("a", self.file.load()[0], has_server=True)
-        self.keeper = Keeper(self.judge, self.file, None, log)
+        self.validator = PrimaryValidator("a", self.file.load()[0], has_server=True)
+        self.keeper = Keeper(self.validator, self.file, None, log)
         self.link = FakeLink()
         self.node = self.connect(self.keeper)
 
@@ -101,9 +101,9 @@ def test_a_line_is_on_the_disk_before_a_note_has_it(descriptor: int) -> None:
     """The other nodes rely on it, also after a power cut."""
 
     async def story(stage: Stage) -> None:
-        stage.judge.looked(PRIMARY, 0)
+        stage.validator.on_poll(PRIMARY, 0)
         stage.node.pushed(COUNCIL)
-        assert stage.link.sent[-1]["note"] == NO_LINE
+        assert stage.link.sent[-1]["note"] == NO_RECORD
         await stage.settled(
             lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
         )
@@ -117,7 +117,7 @@ def test_the_consent_is_sent_with_the_last_note_that_was_missing(descriptor: int
     """Clients are waiting for it."""
 
     async def story(stage: Stage) -> None:
-        stage.judge.looked(PRIMARY, 0)
+        stage.validator.on_poll(PRIMARY, 0)
         stage.node.pushed(COUNCIL)
         await stage.settled(
             lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
@@ -162,11 +162,11 @@ def test_a_disk_that_refuses_the_line_keeps_the_note_as_it_was(
             raise OSError(28, "No space left on device")
 
         monkeypatch.setattr(stage.file, "save", full)
-        stage.judge.looked(PRIMARY, 0)
+        stage.validator.on_poll(PRIMARY, 0)
         stage.node.pushed(COUNCIL)
         await called.wait()
         stage.node.repeat()
-        assert stage.link.sent[-1]["note"] == NO_LINE
+        assert stage.link.sent[-1]["note"] == NO_RECORD
 
     play(descriptor, story)
 
@@ -178,13 +178,13 @@ class SleepingEyes:
         self.looks = 0
         self.has_looked = asyncio.Event()
 
-    async def look(self) -> ServerState:
+    async def poll(self) -> ServerState:
         """Look once."""
         self.looks += 1
         self.has_looked.set()
         return ServerState(ServerRole.STANDBY, "", 7, 1, 100 + self.looks)
 
-    async def rest(self, _: float) -> None:
+    async def sleep(self, _: float) -> None:
         """No time passes by itself."""
         await asyncio.Event().wait()
 
@@ -193,13 +193,13 @@ def test_nothing_is_reported_before_the_first_look(descriptor: int) -> None:
     """A coordinator would resign for such a report, and kill a primary that is well."""
 
     async def story(stage: Stage) -> None:
-        eyes = SleepingEyes()
-        keeper = Keeper(stage.judge, stage.file, eyes, stage.keeper._log)
+        monitor = SleepingEyes()
+        keeper = Keeper(stage.validator, stage.file, monitor, stage.keeper._log)
         node = stage.connect(keeper)
         node.pushed(COUNCIL)
         node.registered()
-        watching = asyncio.get_running_loop().create_task(keeper._watch(eyes))
-        await eyes.has_looked.wait()
+        watching = asyncio.get_running_loop().create_task(keeper._watch(monitor))
+        await monitor.has_looked.wait()
         watching.cancel()
         assert [one["elsewhere"] for one in stage.link.sent] == ["PostgreSQL: a standby"]
 
@@ -211,20 +211,20 @@ def test_a_successor_looks_at_once_when_its_position_is_asked_for(descriptor: in
 
     async def story(stage: Stage) -> None:
         line = PrimaryRecord(9, 7, 1, "b")
-        stage.judge = PrimaryValidator(
+        stage.validator = PrimaryValidator(
             "a", KeeperRecord(line), has_server=True, takeover=Takeover("a", ["a", "b"])
         )
-        stage.keeper._judge = stage.judge
-        eyes = SleepingEyes()
-        watching = asyncio.get_running_loop().create_task(stage.keeper._watch(eyes))
-        await eyes.has_looked.wait()
-        eyes.has_looked.clear()
+        stage.keeper._validator = stage.validator
+        monitor = SleepingEyes()
+        watching = asyncio.get_running_loop().create_task(stage.keeper._watch(monitor))
+        await monitor.has_looked.wait()
+        monitor.has_looked.clear()
         await asyncio.sleep(0)
         asked = write(KeeperPayload(line, None, WalPosition(1, 100)))
         other = {"node": "b", "weight": 1, "note": asked}
         stage.node.pushed({**COUNCIL, "epoch": 0, "coordinator": "b", "others": [other]})
         async with asyncio.timeout(5):
-            await eyes.has_looked.wait()
+            await monitor.has_looked.wait()
         await asyncio.sleep(0)
         assert stage.link.sent[-1]["note"].startswith(
             write(KeeperPayload(line, None, WalPosition(1, 102)))
@@ -242,11 +242,11 @@ class FakeHand:
     def __init__(self) -> None:
         self.may_fail = asyncio.Event()
 
-    async def look(self) -> ServerState:
+    async def poll(self) -> ServerState:
         """Nothing has changed."""
         return PRIMARY
 
-    async def carry_out(self, order: Order, is_wanted) -> None:
+    async def execute(self, action: Action, is_wanted) -> None:
         """Fail when the test says so."""
         await self.may_fail.wait()
         raise OSError("no space for a copy")
@@ -258,15 +258,15 @@ def test_a_long_order_says_what_it_does_and_why_it_failed(
     """An operator sees it in `status`."""
 
     async def story(stage: Stage) -> None:
-        hand = FakeHand()
-        monkeypatch.setattr(stage.judge, "order", lambda: Rejoin("b"))
+        controller = FakeHand()
+        monkeypatch.setattr(stage.validator, "next_action", lambda: Rejoin("b"))
         async with asyncio.TaskGroup() as group:
-            work = group.create_task(stage.keeper._obey(hand))
+            work = group.create_task(stage.keeper._obey(controller))
             stage.keeper._may_act.set()
             await asyncio.sleep(0)
             stage.node.repeat()
-            assert stage.link.sent[-1]["reason"] == f"PostgreSQL: {hand.progress}"
-            hand.may_fail.set()
+            assert stage.link.sent[-1]["reason"] == f"PostgreSQL: {controller.progress}"
+            controller.may_fail.set()
             await asyncio.sleep(0)
             await asyncio.sleep(0)
             said = "cannot make the server a standby of b again: no space for a copy"
@@ -278,16 +278,16 @@ def test_a_long_order_says_what_it_does_and_why_it_failed(
 
 def test_the_backoff_of_a_failing_order_does_not_delay_another_one(descriptor, monkeypatch):
     """A failover must not wait for the next attempt of a rejoin."""
-    monkeypatch.setattr("watchdog.resources.postgresql.keeper.AGAIN_S", 3600.0)
+    monkeypatch.setattr("watchdog.resources.postgresql.keeper.RETRY_S", 3600.0)
 
     async def story(stage):
-        hand, begun = FakeHand(), []
-        hand.may_fail.set()
-        monkeypatch.setattr(stage.judge, "begun", begun.append)
+        controller, begun = FakeHand(), []
+        controller.may_fail.set()
+        monkeypatch.setattr(stage.validator, "begun", begun.append)
         async with asyncio.TaskGroup() as group:
-            work = group.create_task(stage.keeper._obey(hand))
-            for order in (Rejoin("b"), Rejoin("b"), StartStandby("b")):
-                monkeypatch.setattr(stage.judge, "order", lambda order=order: order)
+            work = group.create_task(stage.keeper._obey(controller))
+            for action in (Rejoin("b"), Rejoin("b"), StartStandby("b")):
+                monkeypatch.setattr(stage.validator, "next_action", lambda action=action: action)
                 stage.keeper._may_act.set()
                 await asyncio.sleep(0)
             work.cancel()

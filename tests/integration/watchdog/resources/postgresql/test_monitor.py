@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play, primary_row, standby_row
-from tests.unit.watchdog.resources.postgresql.speech import LET_IN, READY, error, message
+from tests.unit.watchdog.resources.postgresql.speech import AUTHENTICATION_OK, READY, error, message
 from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
@@ -18,14 +18,14 @@ def test_a_primary_and_a_standby_are_told_apart(tmp_path: Path) -> None:
     """Over one connection. The timeline of a primary is hexadecimal."""
 
     async def story(server: FakeServer) -> None:
-        looker = ServerMonitor(str(tmp_path), "postgres")
+        poller = ServerMonitor(str(tmp_path), "postgres")
         server.answer = PRIMARY
-        assert await looker.look() == ServerState(ServerRole.PRIMARY, "", 7, 17, 0x30)
+        assert await poller.poll() == ServerState(ServerRole.PRIMARY, "", 7, 17, 0x30)
         server.answer = STANDBY
-        assert await looker.look() == ServerState(ServerRole.STANDBY, "", 7, 11, 0x20)
+        assert await poller.poll() == ServerState(ServerRole.STANDBY, "", 7, 11, 0x20)
         assert len(server.logins) == 1
         assert b"user\0postgres\0" in server.logins[0]
-        looker.close()
+        poller.close()
 
     play(tmp_path, story)
 
@@ -49,11 +49,11 @@ def test_a_server_that_does_not_let_us_in_says_why(
     login: bytes, role: ServerRole, why: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only some of the reasons mean that it does not work."""
-    monkeypatch.setattr(monitor, "LOOK_S", 0.2)
+    monkeypatch.setattr(monitor, "POLL_TIMEOUT_S", 0.2)
 
     async def story(server: FakeServer) -> None:
         server.login = login
-        found = await ServerMonitor(str(tmp_path), "postgres").look()
+        found = await ServerMonitor(str(tmp_path), "postgres").poll()
         assert found.role is role
         assert why in found.why
         await server.hang_up()
@@ -66,7 +66,7 @@ def test_a_refused_question_is_no_death(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         server.answer = error("42501", "permission denied") + READY
-        found = await ServerMonitor(str(tmp_path), "postgres").look()
+        found = await ServerMonitor(str(tmp_path), "postgres").poll()
         assert found == ServerState(ServerRole.REFUSING, "permission denied")
         await server.hang_up()
 
@@ -79,7 +79,7 @@ def test_an_answer_without_a_value_is_not_used(answer: bytes, tmp_path: Path) ->
 
     async def story(server: FakeServer) -> None:
         server.answer = answer
-        found = await ServerMonitor(str(tmp_path), "postgres").look()
+        found = await ServerMonitor(str(tmp_path), "postgres").poll()
         assert found.role is ServerRole.STARTING
 
     play(tmp_path, story)
@@ -90,14 +90,14 @@ def test_the_end_of_the_server_is_noticed_at_once(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         server.answer = PRIMARY
-        looker = ServerMonitor(str(tmp_path), "postgres")
-        await looker.look()
+        poller = ServerMonitor(str(tmp_path), "postgres")
+        await poller.poll()
         async with asyncio.TaskGroup() as group:
-            group.create_task(looker.rest(60))
+            group.create_task(poller.sleep(60))
             group.create_task(server.hang_up())
         server.write_pid_file(pid=1)
-        assert await looker.look() == ServerState(ServerRole.ABSENT, "it does not run")
-        await looker.rest(0)
+        assert await poller.poll() == ServerState(ServerRole.ABSENT, "it does not run")
+        await poller.sleep(0)
 
     play(tmp_path, story)
 
@@ -107,13 +107,13 @@ def test_a_connection_that_was_lost_is_made_again(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         server.answer = PRIMARY
-        looker = ServerMonitor(str(tmp_path), "postgres")
-        await looker.look()
-        await looker.rest(0.01)
+        poller = ServerMonitor(str(tmp_path), "postgres")
+        await poller.poll()
+        await poller.sleep(0.01)
         await server.hang_up()
-        assert (await looker.look()).role is ServerRole.PRIMARY
+        assert (await poller.poll()).role is ServerRole.PRIMARY
         assert len(server.logins) == 2
-        looker.close()
+        poller.close()
 
     play(tmp_path, story)
 
@@ -123,11 +123,11 @@ def test_a_server_that_is_being_stopped_is_left_alone(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         server.answer = PRIMARY
-        looker = ServerMonitor(str(tmp_path), "postgres")
-        await looker.look()
+        poller = ServerMonitor(str(tmp_path), "postgres")
+        await poller.poll()
         server.write_pid_file(state="stopping")
-        assert await looker.look() == ServerState(ServerRole.STARTING, "it is being stopped")
-        await looker.rest(0)
+        assert await poller.poll() == ServerState(ServerRole.STARTING, "it is being stopped")
+        await poller.sleep(0)
         assert len(server.logins) == 1
 
     play(tmp_path, story)
@@ -136,7 +136,7 @@ def test_a_server_that_is_being_stopped_is_left_alone(tmp_path: Path) -> None:
 def test_a_missing_data_directory_is_named(tmp_path: Path) -> None:
     """Its volume may not be mounted."""
     place = tmp_path / "none"
-    found = asyncio.run(ServerMonitor(str(place), "postgres").look())
+    found = asyncio.run(ServerMonitor(str(place), "postgres").poll())
     assert found == ServerState(ServerRole.ABSENT, f"there is no {place}")
 
 
@@ -151,9 +151,9 @@ def test_the_timeline_of_a_standby_is_that_of_its_last_wal_file(tmp_path):
 
     async def story(server):
         server.answer = STANDBY
-        looker = ServerMonitor(str(tmp_path), "postgres")
-        assert (await looker.look()).timeline == 12
-        looker.close()
+        poller = ServerMonitor(str(tmp_path), "postgres")
+        assert (await poller.poll()).timeline == 12
+        poller.close()
 
     play(tmp_path, story)
 
@@ -164,17 +164,17 @@ def test_an_open_session_does_not_hide_a_hung_or_refusing_postmaster(tmp_path, m
 
     async def story(server):
         server.answer = PRIMARY
-        looker = ServerMonitor(str(tmp_path), "postgres")
-        await looker.look()
+        poller = ServerMonitor(str(tmp_path), "postgres")
+        await poller.poll()
         server.login = error("53300", "too many clients")
-        assert (await looker.look())[:2] == (ServerRole.PRIMARY, "too many clients")
+        assert (await poller.poll())[:2] == (ServerRole.PRIMARY, "too many clients")
         server.login = b""
-        monkeypatch.setattr(monitor, "LOOK_S", 0.2)
-        assert (await looker.look()).role is ServerRole.STARTING
+        monkeypatch.setattr(monitor, "POLL_TIMEOUT_S", 0.2)
+        assert (await poller.poll()).role is ServerRole.STARTING
 
     play(tmp_path, story)
 
 
 def test_a_server_is_let_in_without_a_password() -> None:
     """As `peer` and `trust` do."""
-    assert message(b"R", bytes(4)) == LET_IN
+    assert message(b"R", bytes(4)) == AUTHENTICATION_OK

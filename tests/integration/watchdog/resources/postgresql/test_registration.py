@@ -14,9 +14,9 @@ def test_a_server_is_named_once_and_again_when_it_was_restarted() -> None:
     """A primary stays one: a look during its promotion may still see a standby."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
-        informant = PostmasterRegistration(guard)
+        registration = PostmasterRegistration(guard)
         for pid, is_primary in ((70, False), (70, True), (70, True), (70, False), (71, False)):
-            await informant.tell(pid, is_primary=is_primary)
+            await registration.register(pid, is_primary=is_primary)
         said = [(found.ticket, found.pid, found.is_primary) for found in guardian.asked]
         assert said == [(1, 70, False), (2, 70, True), (3, 71, False)]
 
@@ -27,10 +27,10 @@ def test_a_server_that_shall_run_on_is_not_named_again() -> None:
     """The next look still shows a primary."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
-        informant = PostmasterRegistration(guard)
-        await informant.tell(70, is_primary=True)
-        await informant.leave(70)
-        await informant.tell(70, is_primary=True)
+        registration = PostmasterRegistration(guard)
+        await registration.register(70, is_primary=True)
+        await registration.leave(70)
+        await registration.register(70, is_primary=True)
         assert [found.is_primary for found in guardian.asked] == [True, False]
 
     play(story)
@@ -40,12 +40,12 @@ def test_a_primary_that_the_guardian_cannot_end_does_not_count() -> None:
     """A standby does: it needs no end."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
-        informant, guardian.why = PostmasterRegistration(guard), "it has ended"
-        await informant.tell(70, is_primary=False)
+        registration, guardian.why = PostmasterRegistration(guard), "it has ended"
+        await registration.register(70, is_primary=False)
         with pytest.raises(OSError, match="it has ended"):
-            await informant.tell(70, is_primary=True)
+            await registration.register(70, is_primary=True)
         with pytest.raises(OSError, match="it has ended"):
-            await informant.tell(70, is_primary=True)
+            await registration.register(70, is_primary=True)
 
     play(story)
 

@@ -17,7 +17,7 @@ KNOWN = KeeperRecord(PrimaryRecord(9, 7, 2, "b"), 3, 9, 8)
 @pytest.fixture
 def descriptor(tmp_path: Path) -> Iterator[int]:
     """An empty file, open as the guardian opens it."""
-    found = os.open(tmp_path / "memory", os.O_RDWR | os.O_CREAT)
+    found = os.open(tmp_path / "stored", os.O_RDWR | os.O_CREAT)
     yield found
     os.close(found)
 
@@ -33,15 +33,15 @@ def test_a_new_file_remembers_nothing(descriptor: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "memory", [KNOWN, KeeperRecord(PrimaryRecord(9, 7, 2, "b")), KeeperRecord()]
+    "stored", [KNOWN, KeeperRecord(PrimaryRecord(9, 7, 2, "b")), KeeperRecord()]
 )
-def test_the_last_record_is_read_again(memory: KeeperRecord, descriptor: int) -> None:
+def test_the_last_record_is_read_again(stored: KeeperRecord, descriptor: int) -> None:
     """By the next process."""
     file = opened(descriptor)
     file.load()
     file.save(KeeperRecord(PrimaryRecord(8, 7, 1, "a")))
-    file.save(memory)
-    assert opened(descriptor).load() == (memory, "")
+    file.save(stored)
+    assert opened(descriptor).load() == (stored, "")
 
 
 def test_a_file_with_fewer_facts_is_read(descriptor: int) -> None:
@@ -64,8 +64,8 @@ def test_a_damaged_slot_is_reported_and_written_anew(descriptor: int) -> None:
     )
     os.pwrite(descriptor, b"x" * 99, slot_format.offset(newest))
     again = opened(descriptor)
-    memory, why = again.load()
-    assert memory == KeeperRecord(PrimaryRecord(8, 7, 1, "a"))
+    stored, why = again.load()
+    assert stored == KeeperRecord(PrimaryRecord(8, 7, 1, "a"))
     assert f"slot {newest}" in why
     again.save(KNOWN)
     assert opened(descriptor).load() == (KNOWN, "")

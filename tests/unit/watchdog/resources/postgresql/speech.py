@@ -2,7 +2,7 @@
 
 import struct
 
-LET_IN = b"R\0\0\0\x08\0\0\0\0"
+AUTHENTICATION_OK = b"R\0\0\0\x08\0\0\0\0"
 READY = b"Z\0\0\0\5I"
 
 

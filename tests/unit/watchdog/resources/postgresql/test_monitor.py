@@ -19,7 +19,7 @@ class Told:
     def __init__(self) -> None:
         self.primaries: list[int] = []
 
-    async def tell(self, pid: int, *, is_primary: bool) -> None:
+    async def register(self, pid: int, *, is_primary: bool) -> None:
         """Store it."""
         assert is_primary
         self.primaries.append(pid)
@@ -39,6 +39,6 @@ def test_a_primary_ends_with_the_lease_also_if_it_refuses_the_keeper(
     monkeypatch.setattr(postmaster, "find", lambda _: Postmaster(42, 5432, "", "127.0.0.1"))
     monkeypatch.setattr(monitor.PgSession, "log_in", refuse)
     told = Told()
-    found = asyncio.run(ServerMonitor(str(tmp_path), "postgres", told).look())
+    found = asyncio.run(ServerMonitor(str(tmp_path), "postgres", told).poll())
     assert found.role is ServerRole.REFUSING
     assert told.primaries == ([] if is_standby else [42])

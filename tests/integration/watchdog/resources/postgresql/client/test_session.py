@@ -6,7 +6,13 @@ from pathlib import Path
 import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play
-from tests.unit.watchdog.resources.postgresql.speech import LET_IN, READY, error, message, row_of
+from tests.unit.watchdog.resources.postgresql.speech import (
+    AUTHENTICATION_OK,
+    READY,
+    error,
+    message,
+    row_of,
+)
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
 
@@ -24,7 +30,7 @@ def test_a_server_is_asked_by_tcp() -> None:
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(4096)
-        writer.write(LET_IN + READY)
+        writer.write(AUTHENTICATION_OK + READY)
         await reader.read(4096)
         writer.write(NOTICE + row_of("1") + row_of("2") + READY)
         assert (await reader.read(4096))[:1] == b"X", "it says goodbye"

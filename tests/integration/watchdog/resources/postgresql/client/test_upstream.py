@@ -15,9 +15,9 @@ SERVER = Postmaster(os.getpid(), 5432, "", "")
 PLACE = "host=10.0.0.1 user=rep password='se cret' sslpassword=hush"
 
 
-def ask(folder: Path, script: str, monkeypatch: pytest.MonkeyPatch) -> str:
+def ask(directory: Path, script: str, monkeypatch: pytest.MonkeyPatch) -> str:
     """Ask with this program."""
-    program = folder / "psql"
+    program = directory / "psql"
     program.write_text(f"#!/bin/sh\n{script}\n", encoding="utf-8")
     program.chmod(0o755)
     monkeypatch.setattr(upstream, "_psql_of", lambda _: program)

@@ -51,7 +51,7 @@ def test_the_facts_come_with_advice_if_the_server_ends_with_the_lease(tmp_path: 
         server.answer, server.answers = FACTS, SETTINGS
         for ends_it, count in ((True, 1), (False, 0)):
             one = survey(tmp_path, ends_it=ends_it)
-            found = await one.look(0)
+            found = await one.poll(0)
             assert found["role"] == "primary"
             assert len(found["advice"]) == count
             one.close()
@@ -64,9 +64,9 @@ def test_a_server_that_does_not_answer_gives_no_facts(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         one = survey(tmp_path, ends_it=True)
-        assert await one.look(0) == NO_FACTS, "it hangs up at each question"
+        assert await one.poll(0) == NO_FACTS, "it hangs up at each question"
         server.write_pid_file(2**22 + 1)
-        assert await one.look(0) == NO_FACTS, "it has ended"
+        assert await one.poll(0) == NO_FACTS, "it has ended"
 
     play(tmp_path, story)
 
@@ -77,9 +77,9 @@ def test_a_server_that_is_being_stopped_does_not_wait_for_us(tmp_path: Path) -> 
     async def story(server: FakeServer) -> None:
         server.answer, server.answers = FACTS, SETTINGS
         one = survey(tmp_path, ends_it=True)
-        assert "role" in await one.look(0)
+        assert "role" in await one.poll(0)
         server.write_pid_file(state="stopping")
-        assert await one.look(0) == NO_FACTS
+        assert await one.poll(0) == NO_FACTS
         assert one._sampler._session is None
 
     play(tmp_path, story)
@@ -92,10 +92,10 @@ def test_a_new_login_is_tried_every_ten_seconds_and_after_a_reload(tmp_path: Pat
         server.answer, server.answers = FACTS, SETTINGS
         one = survey(tmp_path, ends_it=True)
         for second in range(15):
-            await one.look(second * 1000)
+            await one.poll(second * 1000)
         assert len(server.logins) == 2
         server.answer = FACTS.replace(b"2026", b"2027")
-        await one.look(15_000)
+        await one.poll(15_000)
         assert len(server.logins) == 3
         one.close()
 
@@ -112,9 +112,9 @@ def test_problems_are_published_only_with_automatic_failover(tmp_path: Path) -> 
         state.set_problems("slots", [ReadinessProblem("slot_missing", "cause", "remedy")])
         state.set_advice("slots", ["a notice"])
         auto, off = survey(tmp_path, ends_it=True, state=state), survey(tmp_path, ends_it=False)
-        await auto.look(0)
-        await off.look(0)
-        found, manual = await auto.look(60_000), await off.look(60_000)
+        await auto.poll(0)
+        await off.poll(0)
+        found, manual = await auto.poll(60_000), await off.poll(60_000)
         codes = [row["code"] for row in found["problems"]]
         assert codes == ["server_down", "slot_missing", "unsupported_version"]
         assert found == {"problems": state.published["problems"], "advice": ["a notice"]}

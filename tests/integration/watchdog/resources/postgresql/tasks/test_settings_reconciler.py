@@ -49,12 +49,12 @@ def test_a_running_server_is_adopted_once(tmp_path: Path) -> None:
     """Even if its settings cannot be read."""
 
     async def story(_: FakeServer) -> None:
-        errands = FakeErrands()
+        admin = FakeErrands()
         work = SettingsReconciler(
-            str(tmp_path), "postgres", Replication("a", {}), 1024, errands, FakeLog()
+            str(tmp_path), "postgres", Replication("a", {}), 1024, admin, FakeLog()
         )
         await run_for(work, 0.4)
-        assert errands.ordered == ["adopt"]
+        assert admin.ordered == ["adopt"]
 
     play(tmp_path, story)
 
@@ -63,10 +63,10 @@ def test_a_failure_is_logged_once_and_tried_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A server that is down gets its file as soon as that is possible."""
-    monkeypatch.setattr(settings_reconciler, "AGAIN_S", 0.01)
-    errands, log = FakeErrands(), FakeLog()
-    errands.failures = 3
-    work = SettingsReconciler(str(tmp_path), "postgres", Replication("a", {}), 1024, errands, log)
+    monkeypatch.setattr(settings_reconciler, "RETRY_S", 0.01)
+    admin, log = FakeErrands(), FakeLog()
+    admin.failures = 3
+    work = SettingsReconciler(str(tmp_path), "postgres", Replication("a", {}), 1024, admin, log)
     asyncio.run(run_for(work, 0.2))
-    assert errands.ordered == ["adopt"]
+    assert admin.ordered == ["adopt"]
     assert log.lines == ["server_not_tended no rights"]

@@ -51,7 +51,7 @@ def test_a_damaged_row_is_refused(body: bytes) -> None:
 def test_an_error_has_its_code_and_its_text() -> None:
     """The code is the same in every language of the server."""
     said = error("57P03", "the database system\nis starting up")
-    assert protocol.refusal(said[5:]) == PgErrorResponse(
+    assert protocol.error_response(said[5:]) == PgErrorResponse(
         "57P03", "the database system is starting up"
     )
-    assert protocol.refusal(b"") == PgErrorResponse("", "no reason")
+    assert protocol.error_response(b"") == PgErrorResponse("", "no reason")

@@ -10,12 +10,12 @@ from itertools import count
 
 from watchdog.resources.api import ClusterView, PeerView
 from watchdog.resources.postgresql.rules.actions import (
+    Action,
     AwaitLease,
     Detach,
     DetachResult,
     Fetch,
     Follow,
-    Order,
     Promote,
     RegisterPromotion,
     Rejoin,
@@ -69,10 +69,10 @@ class Node:
     """No order to start its server succeeds."""
     is_manual: bool = False
     """With `failover = "off"`."""
-    memory: KeeperRecord = field(default_factory=KeeperRecord)
+    stored: KeeperRecord = field(default_factory=KeeperRecord)
     orders: list[str] = field(default_factory=list)
     inherited: int = 0
-    judge: PrimaryValidator = field(init=False)
+    validator: PrimaryValidator = field(init=False)
 
     def __post_init__(self) -> None:
         self.start()
@@ -82,12 +82,12 @@ class Node:
         has_server = self.server is not None
         takes_over = has_server and not self.is_manual
         takeover = Takeover(self.name, self.members) if takes_over else None
-        self.judge = PrimaryValidator(
-            self.name, self.memory, has_server=has_server, takeover=takeover
+        self.validator = PrimaryValidator(
+            self.name, self.stored, has_server=has_server, takeover=takeover
         )
-        self.look()
+        self.poll()
 
-    def look(self, now_ms: int = 0) -> None:
+    def poll(self, now_ms: int = 0) -> None:
         """The keeper looks at its server. One that was not shut down says nothing of its WAL."""
         if self.server is None:
             return
@@ -105,7 +105,7 @@ class Node:
             seen = (
                 seen._replace(why=why) if seen.is_shut_down else ServerState(ServerRole.ABSENT, why)
             )
-        self.judge.looked(seen, now_ms)
+        self.validator.on_poll(seen, now_ms)
 
 
 class Cluster:
@@ -148,7 +148,7 @@ class Cluster:
         for _ in range(STEPS):
             self.now_ms += STEP_MS
             for node in self.reachable:
-                node.look(self.now_ms)
+                node.poll(self.now_ms)
             self._rest()
         return self.holder
 
@@ -159,12 +159,12 @@ class Cluster:
             self._elect()
             self._convene()
             for node in self.reachable:
-                if (wanted := node.judge.to_save()) is not None:
-                    node.memory = wanted
-                    node.judge.saved(wanted)
-                elif (order := node.judge.order()) is not None:
-                    self.obey(node, order)
-            said = [(n.judge.decide(), n.memory) for n in self.reachable]
+                if (wanted := node.validator.to_save()) is not None:
+                    node.stored = wanted
+                    node.validator.on_saved(wanted)
+                elif (action := node.validator.next_action()) is not None:
+                    self.obey(node, action)
+            said = [(n.validator.decide(), n.stored) for n in self.reachable]
             now = (self.leader, self.holder, self.preparation, said)
             if now == before:
                 return
@@ -184,13 +184,15 @@ class Cluster:
             self._end_tenure()
             self.lease_ended(before)
         fit = [
-            n.name for n in self.reachable if not (n.judge.decide().ineligible_text or n.is_drained)
+            n.name
+            for n in self.reachable
+            if not (n.validator.decide().ineligible_text or n.is_drained)
         ]
         if self.leader not in fit:
             self._end_tenure()
             if fit and has_quorum:
                 self.leader, self.epoch = fit[0], next(self._epochs)
-        elif self.nodes[self.leader].judge.confirmed_epoch == self.epoch != 0:
+        elif self.nodes[self.leader].validator.confirmed_epoch == self.epoch != 0:
             if self.holder is None:
                 self.holders.append(self.leader)
             self.holder = self.leader
@@ -217,7 +219,7 @@ class Cluster:
         """
         before = self.leader
         assert before is not None
-        said = self.nodes[before].judge.decide().handover
+        said = self.nodes[before].validator.decide().handover
         if said.done != self.preparation:
             return
         if said.successor in fit:
@@ -233,7 +235,9 @@ class Cluster:
             self.preparation = 0
 
     def _convene(self) -> None:
-        everyone = [PeerView(node.name, 1, node.judge.decide().payload) for node in self.reachable]
+        everyone = [
+            PeerView(node.name, 1, node.validator.decide().payload) for node in self.reachable
+        ]
         for node in self.reachable:
             others = tuple(other for other in everyone if other.node != node.name)
             leads = self.leader == node.name
@@ -250,28 +254,28 @@ class Cluster:
                 paused=self.is_paused,
                 eligible=not node.is_drained,
             )
-            if facts != node.judge.council:
-                node.judge.convened(facts)
+            if facts != node.validator.cluster:
+                node.validator.on_cluster_view(facts)
 
     # --- the servers
 
-    def obey(self, node: Node, order: Order) -> None:
+    def obey(self, node: Node, action: Action) -> None:
         """The server does what its keeper wants."""
         assert node.server is not None
-        node.judge.begun(order)
-        if isinstance(order, RegisterPromotion | AwaitLease):  # the guardian agrees at once
-            node.judge.done(order, None)
-            if (following := node.judge.order()) is not None:
+        node.validator.begun(action)
+        if isinstance(action, RegisterPromotion | AwaitLease):  # the guardian agrees at once
+            node.validator.done(action, None)
+            if (following := node.validator.next_action()) is not None:
                 self.obey(node, following)
             return
-        name = type(order).__name__
+        name = type(action).__name__
         node.orders.append(SHORT_NAMES.get(name, name.lower()))
-        if node.is_broken and isinstance(order, StartStandby | Rejoin | RestartPrimary):
-            node.judge.failed(order, "planted")
-            node.look(self.now_ms)
+        if node.is_broken and isinstance(action, StartStandby | Rejoin | RestartPrimary):
+            node.validator.failed(action, "planted")
+            node.poll(self.now_ms)
             return
         result = None
-        match order:
+        match action:
             case Detach():
                 node.upstream = None
                 result = self._stopped(node, node.server)
@@ -302,17 +306,17 @@ class Cluster:
                 node.upstream = None
             case StartStandby(upstream) | Rejoin(upstream):
                 is_running = node.server.role is ServerRole.PRIMARY
-                assert isinstance(order, Rejoin) or not is_running, "it is no standby"
+                assert isinstance(action, Rejoin) or not is_running, "it is no standby"
                 source = self.nodes.get(upstream)
                 is_there = (
                     source is not None and source.is_up and source.server.role is ServerRole.PRIMARY
                 )
-                if isinstance(order, Rejoin) or (is_there and not self.may_follow(node, source)):
+                if isinstance(action, Rejoin) or (is_there and not self.may_follow(node, source)):
                     self.copy(upstream, node)
                 node.server = node.server._replace(role=ServerRole.STANDBY, is_shut_down=False)
                 self.connect(node, upstream)
-        node.look(self.now_ms)
-        node.judge.done(order, result)
+        node.poll(self.now_ms)
+        node.validator.done(action, result)
 
     def _replay(self, node: Node) -> None:
         """Nothing holds up its replay any more."""
@@ -333,7 +337,7 @@ class Cluster:
             is_following = other.upstream == node.name and self.is_connected(other)
             if other is not node and is_following and self.may_follow(other, node):
                 self.copy(node.name, other)
-                other.look(self.now_ms)
+                other.poll(self.now_ms)
         node.server = server._replace(role=ServerRole.ABSENT, is_shut_down=True)
         return self._stopped(node, server)
 
@@ -375,7 +379,7 @@ class Cluster:
         node = self.nodes[name]
         assert node.server is not None
         node.server = node.server._replace(**server)
-        node.look(self.now_ms)
+        node.poll(self.now_ms)
 
     def crash(self, name: str) -> None:
         """All processes of a server are killed."""
@@ -395,4 +399,4 @@ class Cluster:
 
     def why(self, name: str) -> str:
         """Why this node may not lead."""
-        return self.nodes[name].judge.decide().ineligible_text
+        return self.nodes[name].validator.decide().ineligible_text

@@ -204,7 +204,7 @@ class Teller:
         return ""
 
 
-def tell(seed: int, synchronous: SynchronousStandbys, *, only_losses: bool = False) -> Story:
+def run_story(seed: int, synchronous: SynchronousStandbys, *, only_losses: bool = False) -> Story:
     """Run one story. `only_losses`: machines are lost and come back with their servers running."""
     teller = Teller(seed, synchronous)
     cluster = teller.cluster

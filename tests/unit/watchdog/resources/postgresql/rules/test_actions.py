@@ -10,12 +10,12 @@ from watchdog.resources.postgresql.rules.actions import (
     RestartPrimary,
     ShutDown,
     StartStandby,
-    words,
+    describe_action,
 )
 
 
 @pytest.mark.parametrize(
-    ("order", "text"),
+    ("action", "text"),
     [
         (Detach(7), "stop receiving"),
         (Promote(7), "promote the server"),
@@ -27,6 +27,6 @@ from watchdog.resources.postgresql.rules.actions import (
         (Rejoin("b"), "make the server a standby of b again"),
     ],
 )
-def test_an_order_has_words_for_the_log(order, text) -> None:
+def test_an_order_has_words_for_the_log(action, text) -> None:
     """Operators read them when an order fails."""
-    assert words(order) == text
+    assert describe_action(action) == text

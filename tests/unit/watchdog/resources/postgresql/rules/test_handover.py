@@ -2,7 +2,7 @@
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster
 from watchdog.resources.api import ClusterView, PeerView
-from watchdog.resources.postgresql.rules import payload as notes
+from watchdog.resources.postgresql.rules import payload as payload_format
 from watchdog.resources.postgresql.rules.choice import Candidate
 from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload, WalPosition
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
@@ -31,13 +31,13 @@ def test_the_successor_stays_fit_while_the_old_primary_resigns() -> None:
     """Its note has no position any more, but it is still known as the coordinator."""
     cluster = settled()
     heir = cluster.nodes["b"]
-    line = heir.memory.line
+    line = heir.stored.line
     assert line is not None
 
     def said(answer: Candidate | None, place: WalPosition | None) -> str:
-        note = notes.write(KeeperPayload(line, DetachedState(line.epoch, answer), place))
-        heir.judge.convened(ClusterView(0, "a", 3, (PeerView("a", 1, note),), 1))
-        return heir.judge.decide().ineligible_text
+        note = payload_format.write(KeeperPayload(line, DetachedState(line.epoch, answer), place))
+        heir.validator.on_cluster_view(ClusterView(0, "a", 3, (PeerView("a", 1, note),), 1))
+        return heir.validator.decide().ineligible_text
 
     assert said(None, WalPosition(line.timeline, 100, is_final=True)) == ""
     assert said(None, None) == ""
@@ -79,7 +79,7 @@ def test_the_old_primary_leads_on_if_its_successor_is_lost_after_the_shutdown() 
     assert cluster.failures == ["b has no standby that follows this node"]
     assert cluster.nodes["a"].orders == ["shutdown", "resume", "promote"]
     assert (cluster.epoch, cluster.nodes["a"].server.timeline) == (1, 2)
-    assert cluster.nodes["w"].memory.line.timeline == 2
+    assert cluster.nodes["w"].stored.line.timeline == 2
 
 
 def test_a_server_that_does_not_start_again_is_no_reason_to_keep_the_lead() -> None:
@@ -168,7 +168,7 @@ def test_during_a_pause_a_server_that_is_restarted_moves_nothing() -> None:
     cluster.change("a", role=ServerRole.ABSENT, is_shut_down=True)
     cluster.change("b", role=ServerRole.ABSENT, is_shut_down=True)
     assert cluster.settle() == "a"
-    assert "nothing moves during the pause" in cluster.nodes["a"].judge.decide().warning
+    assert "nothing moves during the pause" in cluster.nodes["a"].validator.decide().warning
     assert "start" not in cluster.nodes["a"].orders + cluster.nodes["b"].orders
     cluster.change("a", role=ServerRole.PRIMARY, is_shut_down=False)
     cluster.is_paused = False
@@ -183,12 +183,12 @@ def test_the_end_of_a_pause_waits_for_the_next_look() -> None:
     cluster.settle()
     cluster.change("a", role=ServerRole.ABSENT, is_shut_down=True)
     cluster.settle()
-    judge = cluster.nodes["a"].judge
-    judge.convened(judge._council._replace(paused=False))
-    assert judge.decide().ineligible_text == ""
-    assert judge.is_urgent
-    judge.looked(ServerState(ServerRole.ABSENT, "it does not run"), 1)
-    assert "it does not run" in judge.decide().ineligible_text
+    validator = cluster.nodes["a"].validator
+    validator.on_cluster_view(validator._cluster._replace(paused=False))
+    assert validator.decide().ineligible_text == ""
+    assert validator.is_urgent
+    validator.on_poll(ServerState(ServerRole.ABSENT, "it does not run"), 1)
+    assert "it does not run" in validator.decide().ineligible_text
 
 
 def test_a_server_that_is_down_after_the_pause_moves_the_vips() -> None:

@@ -12,15 +12,15 @@ from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 NAMES = "ANY 1 (a, b, c)"
 
 
-def instead_of_promotion(cluster, action):
-    """Run `action` in place of the next promotion."""
+def instead_of_promotion(cluster, replacement):
+    """Run `replacement` in place of the next promotion."""
     obey = cluster.obey
 
-    def intercept(node, order):
-        if not isinstance(order, Promote):
-            return obey(node, order)
+    def intercept(node, action):
+        if not isinstance(action, Promote):
+            return obey(node, action)
         cluster.obey = obey
-        return action(node, order)
+        return replacement(node, action)
 
     cluster.obey = intercept
 
@@ -30,14 +30,14 @@ def test_a_standby_whose_promotion_has_not_completed_is_stopped(is_keeper_restar
     """The request stays pending inside the server."""
     cluster = settled()
 
-    def time_out(node, order):
-        node.judge.begun(order)
+    def time_out(node, action):
+        node.validator.begun(action)
         node.orders.clear()
         if is_keeper_restarted:
             node.start()
             cluster.leader = None
         else:
-            node.judge.failed(order, "timed out")
+            node.validator.failed(action, "timed out")
 
     instead_of_promotion(cluster, time_out)
     cluster.lose("a")
@@ -53,26 +53,26 @@ def test_a_fork_is_remembered_when_the_server_merely_starts_as_a_standby():
     cluster.epoch = next(cluster._epochs)
     assert cluster.settle() == "c"
     node = cluster.nodes["b"]
-    node.memory, node.upstream = (
-        node.memory._replace(line=PrimaryRecord(2, 7, 2, "b"), fork=2),
+    node.stored, node.upstream = (
+        node.stored._replace(line=PrimaryRecord(2, 7, 2, "b"), fork=2),
         None,
     )
     cluster.change("b", timeline=2)
     node.orders.clear()
     cluster.bring_back("b")
     assert cluster.settle() == "c"
-    assert (node.orders, node.memory.fork) == (["rejoin", "follow"], 0)
+    assert (node.orders, node.stored.fork) == (["rejoin", "follow"], 0)
 
 
 def promotion_after(policy, position=100, lag_max=None):
     """Lose a primary whose standbys have not copied its settings. Return the promotion, if any."""
     cluster, found = Cluster(), []
     for name in "bc":
-        cluster.nodes[name].judge._takeover.selection.lag_max = lag_max
+        cluster.nodes[name].validator._takeover.selection.lag_max = lag_max
     cluster.settle()
     cluster.change("a", policy=policy, position=position)
     cluster.settle()
-    instead_of_promotion(cluster, lambda _, order: found.append(order))
+    instead_of_promotion(cluster, lambda _, action: found.append(action))
     cluster.lose("a")
     cluster.settle()
     return next(iter(found), None)
@@ -98,7 +98,7 @@ def test_the_lag_limit_also_applies_with_synchronous_names(waits):
 def test_standbys_that_were_cut_off_learn_their_lag_from_the_witness():
     """They have seen the primary leading, but long ago."""
     cluster = Cluster("ab")
-    cluster.nodes["b"].judge._takeover.selection.lag_max = 64 << 20
+    cluster.nodes["b"].validator._takeover.selection.lag_max = 64 << 20
     cluster.settle()
     cluster.lose("b")
     cluster.change("a", position=1 << 30)
@@ -138,12 +138,12 @@ def test_another_standby_is_tried_when_a_promotion_keeps_failing(position):
     cluster = settled()
     obey = cluster.obey
 
-    def exit_instead(node, order):
-        if node.name != "b" or not isinstance(order, Promote):
-            return obey(node, order)
-        node.judge.begun(order)
+    def exit_instead(node, action):
+        if node.name != "b" or not isinstance(action, Promote):
+            return obey(node, action)
+        node.validator.begun(action)
         cluster.crash("b")
-        return node.judge.failed(order, "the server has closed the connection")
+        return node.validator.failed(action, "the server has closed the connection")
 
     cluster.obey = exit_instead
     cluster.change("b", position=position)

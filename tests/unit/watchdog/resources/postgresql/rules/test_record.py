@@ -4,11 +4,11 @@ import pytest
 
 from watchdog.resources.postgresql.rules.record import (
     PrimaryRecord,
+    conflict,
+    describe_record,
     is_same,
-    line_of,
     newest,
-    objection,
-    words,
+    record_of,
 )
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 
@@ -17,8 +17,10 @@ LINE = PrimaryRecord(9, 7, 3, "alpha")
 
 def test_only_a_primary_has_a_line() -> None:
     """A standby writes nothing of its own."""
-    assert line_of(ServerState(ServerRole.PRIMARY, "", 7, 3), "a", 9) == PrimaryRecord(9, 7, 3, "a")
-    assert line_of(ServerState(ServerRole.STANDBY, "", 7, 3), "a", 9) is None
+    assert record_of(ServerState(ServerRole.PRIMARY, "", 7, 3), "a", 9) == PrimaryRecord(
+        9, 7, 3, "a"
+    )
+    assert record_of(ServerState(ServerRole.STANDBY, "", 7, 3), "a", 9) is None
 
 
 def test_the_line_of_the_last_election_is_the_newest() -> None:
@@ -45,11 +47,11 @@ def test_a_server_with_older_or_other_data_must_not_lead(
     known: PrimaryRecord | None, why: str
 ) -> None:
     """`known` is what any keeper remembers."""
-    assert why in objection(LINE, known)
-    assert bool(why) == bool(objection(LINE, known))
+    assert why in conflict(LINE, known)
+    assert bool(why) == bool(conflict(LINE, known))
 
 
 def test_a_line_has_words_for_the_log() -> None:
     """They say who wrote last."""
-    assert words(LINE) == "alpha, timeline 3, epoch 9"
-    assert words(None) == ""
+    assert describe_record(LINE) == "alpha, timeline 3, epoch 9"
+    assert describe_record(None) == ""

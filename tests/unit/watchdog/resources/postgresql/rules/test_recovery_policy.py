@@ -1,7 +1,7 @@
 """A server that is down is started as a standby, never as a primary."""
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster
-from watchdog.resources.postgresql.rules.recovery_policy import RIVAL_LOOKS
+from watchdog.resources.postgresql.rules.recovery_policy import RIVAL_POLLS
 from watchdog.resources.postgresql.rules.server import ServerRole
 
 
@@ -68,7 +68,7 @@ def test_a_daemon_that_starts_promotes_nothing_beside_a_primary() -> None:
 
 def settle_often(cluster: Cluster) -> str | None:
     """Long enough for several looks in a row."""
-    for _ in range(RIVAL_LOOKS):
+    for _ in range(RIVAL_POLLS):
         cluster.settle()
     return cluster.holder
 
@@ -107,7 +107,7 @@ def test_of_two_primaries_at_the_first_start_none_is_ended() -> None:
     cluster.change("b", role=ServerRole.PRIMARY, timeline=2)
     assert settle_often(cluster) == "a"
     assert cluster.nodes["b"].orders == []
-    assert "two primaries run, on b and on a" in cluster.nodes["b"].judge.decide().warning
+    assert "two primaries run, on b and on a" in cluster.nodes["b"].validator.decide().warning
     cluster.crash("b")
     assert cluster.settle() == "a"
     assert cluster.nodes["b"].server.role is ServerRole.STANDBY
@@ -125,7 +125,7 @@ def test_a_standby_that_was_promoted_while_all_daemons_were_stopped_is_not_ended
         cluster.settle()
     assert settle_often(cluster) == "a"
     assert "rejoin" not in cluster.nodes["b"].orders
-    assert "two primaries run" in cluster.nodes["b"].judge.decide().warning
+    assert "two primaries run" in cluster.nodes["b"].validator.decide().warning
 
 
 def test_during_a_pause_a_second_primary_is_left_alone() -> None:

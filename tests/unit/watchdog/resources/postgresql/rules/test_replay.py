@@ -38,7 +38,7 @@ def test_an_awaited_standby_is_made_to_replay(state):
     cluster.lose("a")
     assert cluster.settle() == "b"
     assert cluster.nodes["c"].server.apply_delay == state.get("apply_delay", "")
-    assert cluster.nodes["c"].memory.suspended_delay == ""
+    assert cluster.nodes["c"].stored.suspended_delay == ""
 
 
 @pytest.mark.parametrize("position", [100, 120])
@@ -89,10 +89,10 @@ def test_the_next_keeper_restores_a_suspended_delay():
     """It was stored before it was changed."""
     cluster = settled()
     node = cluster.nodes["c"]
-    node.memory = node.memory._replace(suspended_delay="1h")
+    node.stored = node.stored._replace(suspended_delay="1h")
     node.start()
     cluster.settle()
-    assert (node.server.apply_delay, node.memory.suspended_delay) == ("1h", "")
+    assert (node.server.apply_delay, node.stored.suspended_delay) == ("1h", "")
 
 
 def test_queries_are_terminated_only_when_the_primary_changes():

@@ -26,7 +26,7 @@ def answer(
     return facts(found, MEMBERS, {})
 
 
-def said(found: dict[str, Any], memory: int = 0, *, can_rewind: bool = True) -> list[str]:
+def advice_for(found: dict[str, Any], memory: int = 0, *, can_rewind: bool = True) -> list[str]:
     """The advice for it."""
     return list(advice(found, MEMBERS, memory=memory, limits=LIMITS, can_rewind=can_rewind))
 
@@ -49,7 +49,9 @@ def test_without_a_standby_nothing_is_known_of_a_loss(role: str) -> None:
     """Only the primary knows its standbys, and without one no node takes over."""
     found = answer(role=role)
     assert found["loss_bytes"] is None
-    assert said(found) == ["no standby is connected, so none can take over"] * (role == "primary")
+    assert advice_for(found) == ["no standby is connected, so none can take over"] * (
+        role == "primary"
+    )
 
 
 def test_a_large_server_needs_a_longer_hard() -> None:
@@ -57,8 +59,8 @@ def test_a_large_server_needs_a_longer_hard() -> None:
     assert hard_needed(2 * GIB, LIMITS) == 1200
     assert hard_needed(16 * GIB, LIMITS) == 2300
     found = answer(("beta", 0, 0))
-    assert said(found, 2 * GIB) == []
-    (text,) = said(found, 16 * GIB)
+    assert advice_for(found, 2 * GIB) == []
+    (text,) = advice_for(found, 16 * GIB)
     assert text.startswith("hard is 1200 ms, and to end this server with 16.0 GiB")
     assert text.endswith('set hard = "2300ms" in [timing]')
 
@@ -66,7 +68,7 @@ def test_a_large_server_needs_a_longer_hard() -> None:
 def test_settings_that_do_not_fit_are_named() -> None:
     """Each with what to do."""
     found = answer(("beta", 0, 0), synchronous="ANY 1 (*, delta, beta)")
-    texts = "; ".join(said(found, can_rewind=False))
+    texts = "; ".join(advice_for(found, can_rewind=False))
     for words in ("name the nodes", "has delta: no node has that name", "pg_rewind cannot work"):
         assert words in texts
 
@@ -77,7 +79,7 @@ def test_a_weak_synchronous_commit_never_promises_zero_loss(lag: int, loss: int 
     weak = {"synchronous": "beta", "synchronous_commit": "off", "commits_wait": False}
     found = facts(sample(sender("beta", lag), **weak), MEMBERS, {})
     assert found["loss_bytes"] == loss
-    assert said(found)[0].startswith("synchronous_commit is off, so a failover can lose")
+    assert advice_for(found)[0].startswith("synchronous_commit is off, so a failover can lose")
 
 
 def test_a_commit_that_a_non_member_confirmed_can_be_lost() -> None:

@@ -5,10 +5,10 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster, Node
-from tests.unit.watchdog.resources.postgresql.rules.stories import tell
+from tests.unit.watchdog.resources.postgresql.rules.stories import run_story
 from watchdog.resources.api import ClusterView
 from watchdog.resources.postgresql.rules import selection, validator
-from watchdog.resources.postgresql.rules.actions import Order, Promote, ReleaseServer, StopServer
+from watchdog.resources.postgresql.rules.actions import Action, Promote, ReleaseServer, StopServer
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateChoice, LastPrimary
 from watchdog.resources.postgresql.rules.handover import PrimaryHandover
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
@@ -89,7 +89,7 @@ def test_a_standby_that_never_saw_the_last_timeline_waits_for_its_owner() -> Non
     cluster.settle()
     cluster.lose("a", "c")
     cluster.nodes["v"] = Node("v", tuple("abc"), None)  # two witnesses make a quorum with b
-    cluster.nodes["v"].memory = cluster.nodes["w"].memory
+    cluster.nodes["v"].stored = cluster.nodes["w"].stored
     cluster.nodes["v"].start()
     assert cluster.settle() == "b"
     cluster.lose("b")
@@ -117,7 +117,7 @@ def test_a_promotion_without_the_lead_is_no_right_to_lead() -> None:
     cluster.settle()
     cluster.lose("a")
     node = cluster.nodes["b"]
-    node.memory = node.memory._replace(fork=2)
+    node.stored = node.stored._replace(fork=2)
     node.start()
     cluster.change("b", role=ServerRole.PRIMARY, timeline=2)
     assert cluster.settle() == "c"
@@ -130,19 +130,19 @@ def test_the_stored_fork_stays_while_the_server_is_promoted() -> None:
     cluster.settle()
     obey, wanted = cluster.obey, []
 
-    def slowly(node: Node, order: Order) -> None:
-        if isinstance(order, Promote):
+    def slowly(node: Node, action: Action) -> None:
+        if isinstance(action, Promote):
             assert node.server is not None
-            node.judge.begun(order)
-            node.judge.looked(node.server._replace(timeline=node.server.timeline + 1), 0)
-            wanted.append(node.judge.to_save())
-        obey(node, order)
+            node.validator.begun(action)
+            node.validator.on_poll(node.server._replace(timeline=node.server.timeline + 1), 0)
+            wanted.append(node.validator.to_save())
+        obey(node, action)
 
     cluster.obey = slowly
     cluster.lose("a")
     assert cluster.settle() == "b"
     assert wanted == [None]
-    assert cluster.nodes["b"].memory.fork == 0, "a quorum has agreed"
+    assert cluster.nodes["b"].stored.fork == 0, "a quorum has agreed"
 
 
 def test_after_an_outage_of_all_nodes_no_standby_replaces_the_last_primary() -> None:
@@ -166,7 +166,7 @@ SEEDS = 50
 @pytest.mark.parametrize("synchronous", [SynchronousStandbys(), ANY_ONE], ids=["async", "sync"])
 def test_no_promise_is_broken_in_random_stories(synchronous: SynchronousStandbys) -> None:
     """Machines are lost and come back while a client writes."""
-    stories = [tell(seed, synchronous) for seed in range(SEEDS)]
+    stories = [run_story(seed, synchronous) for seed in range(SEEDS)]
     assert [story.broken for story in stories if story.broken] == []
     assert sum(story.takeovers for story in stories) > SEEDS / 3, "too few to prove much"
     assert sum(story.switchovers for story in stories) > SEEDS / 3, "too few to prove much"
@@ -183,7 +183,7 @@ def without_asking(patch: pytest.MonkeyPatch) -> None:
 
 def old_primary_is_fit(patch: pytest.MonkeyPatch) -> None:
     """Any server that takes writes may lead."""
-    patch.setattr(validator, "objection", lambda _, __: "")
+    patch.setattr(validator, "conflict", lambda _, __: "")
 
 
 def timeline_is_ignored(patch: pytest.MonkeyPatch) -> None:
@@ -199,7 +199,7 @@ def timeline_is_ignored(patch: pytest.MonkeyPatch) -> None:
 def successor_without_proof(patch: pytest.MonkeyPatch) -> None:
     """Any standby may follow a planned shutdown."""
     patch.setattr(
-        PrimaryHandover, "_following", lambda self: sorted(self._notes.keys() & set("abc"))
+        PrimaryHandover, "_following", lambda self: sorted(self._payloads.keys() & set("abc"))
     )
 
     def compare(self: Takeover, line: PrimaryRecord | None) -> None:
@@ -212,8 +212,8 @@ def always_inherits(patch: pytest.MonkeyPatch) -> None:
     """An elected standby takes every primary for one that was shut down for it."""
 
     def inherits(self: Selection) -> bool:
-        view, line = self._view, self._view.memory.line
-        return line is not None and line.node != view.node and line.epoch < view.council.epoch
+        view, line = self._view, self._view.stored.line
+        return line is not None and line.node != view.node and line.epoch < view.cluster.epoch
 
     patch.setattr(Selection, "is_successor", property(inherits))
 
@@ -227,7 +227,7 @@ def test_the_stories_find_a_planted_bug(
     """Otherwise they would prove nothing."""
     plant(monkeypatch)
     assert any(
-        tell(seed, synchronous, only_losses=seed % 2 == 0).broken
+        run_story(seed, synchronous, only_losses=seed % 2 == 0).broken
         for seed in range(2 * SEEDS)
         for synchronous in (ANY_ONE, SynchronousStandbys())
     )
@@ -238,7 +238,7 @@ def test_the_other_keepers_refuse_a_server_that_was_chosen_without_its_timeline(
 ) -> None:
     """The choice alone would lead to old data (test_choice). Here the claim finds no quorum."""
     timeline_is_ignored(monkeypatch)
-    assert not any(tell(seed, SynchronousStandbys()).broken for seed in range(SEEDS))
+    assert not any(run_story(seed, SynchronousStandbys()).broken for seed in range(SEEDS))
 
 
 def test_a_coordinator_whose_server_became_a_standby_gives_up_the_vips_first() -> None:
@@ -261,8 +261,8 @@ def behind(lag_max: int | None = None) -> Cluster:
     """The primary was 400 bytes ahead of all standbys when its machine was lost."""
     cluster = Cluster()
     for node in cluster.nodes.values():
-        if node.judge._takeover is not None:
-            node.judge._takeover.selection.lag_max = lag_max
+        if node.validator._takeover is not None:
+            node.validator._takeover.selection.lag_max = lag_max
     cluster.settle()
     cluster.change("a", position=500)
     cluster.settle()
@@ -276,13 +276,13 @@ def test_a_failover_knows_what_it_loses() -> None:
     promotions: list[Promote] = []
     obey = cluster.obey
 
-    def seen(node: Node, order: Order) -> None:
-        promotions.extend([order] if isinstance(order, Promote) else [])
-        obey(node, order)
+    def seen(node: Node, action: Action) -> None:
+        promotions.extend([action] if isinstance(action, Promote) else [])
+        obey(node, action)
 
     cluster.obey = seen  # type: ignore[method-assign]
     assert cluster.settle() == "b"
-    assert [order.lost for order in promotions] == [400]
+    assert [action.lost for action in promotions] == [400]
 
 
 def test_a_standby_that_lacks_more_than_is_allowed_waits_for_the_primary_or_an_operator() -> None:
@@ -290,7 +290,7 @@ def test_a_standby_that_lacks_more_than_is_allowed_waits_for_the_primary_or_an_o
     cluster = behind(lag_max=100)
     assert cluster.settle() is None
     assert "waits for a: b lacks 400 bytes, and 100 are allowed" in cluster.why("b")
-    keeper = cluster.nodes["c"].judge
+    keeper = cluster.nodes["c"].validator
     text = "what a has written last may be lost: at least 400 bytes of WAL"
     assert keeper.take_over(is_accepted=False) == (True, text)
     assert cluster.settle() is None
@@ -306,7 +306,7 @@ def forgotten_failover() -> Cluster:
     cluster.lose("a")
     assert cluster.settle() == "b"
     cluster.lose("b")
-    cluster.nodes["w"].memory = KeeperRecord()
+    cluster.nodes["w"].stored = KeeperRecord()
     cluster.nodes["w"].start()
     cluster.change("a", role=ServerRole.STANDBY)
     cluster.bring_back("a")
@@ -323,7 +323,7 @@ def test_a_reinstalled_witness_does_not_vouch_for_an_old_primary() -> None:
 
 def test_an_operator_can_take_over_with_a_reinstalled_witness() -> None:
     cluster = forgotten_failover()
-    assert cluster.nodes["a"].judge.take_over(is_accepted=True)[0]
+    assert cluster.nodes["a"].validator.take_over(is_accepted=True)[0]
     assert cluster.settle() == "a"
 
 
@@ -347,11 +347,11 @@ def test_an_operator_cannot_accept_a_loss_where_nothing_is_lost() -> None:
     """A switchover loses nothing, and a primary needs no promotion."""
     cluster = Cluster()
     cluster.settle()
-    assert cluster.nodes["a"].judge.take_over(is_accepted=True)[0] is False
-    done, why = cluster.nodes["b"].judge.take_over(is_accepted=True)
+    assert cluster.nodes["a"].validator.take_over(is_accepted=True)[0] is False
+    done, why = cluster.nodes["b"].validator.take_over(is_accepted=True)
     assert (done, "quorumdog switchover" in why) == (False, True)
     assert cluster.settle() == "a"
-    done, why = cluster.nodes["w"].judge.take_over(is_accepted=True)
+    done, why = cluster.nodes["w"].validator.take_over(is_accepted=True)
     assert (done, 'failover = "auto"' in why) == (False, True)
 
 
@@ -361,9 +361,9 @@ def test_a_server_that_was_promoted_in_vain_is_rebuilt() -> None:
     cluster.settle()
     obey = cluster.obey
 
-    def interrupted(node: Node, order: Order) -> None:
-        obey(node, order)
-        if isinstance(order, Promote) and node.name == "b":
+    def interrupted(node: Node, action: Action) -> None:
+        obey(node, action)
+        if isinstance(action, Promote) and node.name == "b":
             cluster.lose("b")
 
     cluster.obey = interrupted
@@ -403,9 +403,9 @@ def test_a_promotion_that_took_longer_than_the_tenure_was_not_in_vain(
     cluster.settle()
     obey = cluster.obey
 
-    def slowly(node: Node, order: Order) -> None:
-        obey(node, order)
-        if isinstance(order, Promote):
+    def slowly(node: Node, action: Action) -> None:
+        obey(node, action)
+        if isinstance(action, Promote):
             cluster.lose("w")
             cluster.obey = obey
 
@@ -437,6 +437,6 @@ def test_the_keeper_stops_a_primary_that_a_frozen_guardian_should_have_killed(
         takeover.done(done, None)
     actions = []
     for now_ms in (1, UNKILLED_MS, UNKILLED_MS + 1):
-        takeover.inform(KeeperView("a", primary, KeeperRecord(), cluster_view, {}, now_ms), primary)
-        actions.append(takeover.order())
+        takeover.update(KeeperView("a", primary, KeeperRecord(), cluster_view, {}, now_ms), primary)
+        actions.append(takeover.next_action())
     assert actions == [None, None, expected]
