@@ -1,1 +1,1 @@
-"""The keeper: the process that looks after the PostgreSQL server of a node."""
+"""The keeper: the process that manages the PostgreSQL server of a node."""

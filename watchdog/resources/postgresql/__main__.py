@@ -102,7 +102,7 @@ def _stats_source(
 
 
 def _owner_of(data: str) -> str:
-    """The name of the database user, which is that of the owner, as for `psql` without options."""
+    """Return the database user to log in as: the owner of the data directory."""
     try:
         return pwd.getpwuid(Path(data).stat().st_uid).pw_name
     except (OSError, KeyError):

@@ -1,6 +1,6 @@
-"""Work on the server that the keeper has no right to do. The guardian orders it.
+"""Asks the guardian for work on the server that the keeper lacks the privileges for.
 
-The program `watchdog.resources.postgresql.admin` does it, and reports in a file.
+The guardian runs `watchdog.resources.postgresql.admin`, which reports its progress in a file.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ REPORT_SIZE_MAX: Final = 4096
 
 
 class AdminRequests:
-    """One at a time."""
+    """Sends admin jobs to the guardian, one at a time."""
 
     def __init__(
         self,
@@ -28,7 +28,7 @@ class AdminRequests:
         guardian_name: Callable[[str], str] = str,
         after_each: Callable[[], None] = lambda: None,
     ) -> None:
-        """`named` returns the word by which the guardian knows a node."""
+        """`guardian_name` returns the name or address by which the guardian knows a node."""
         self._after_each = after_each
         self._guardian_name = guardian_name
         self._guard = guard
@@ -36,7 +36,7 @@ class AdminRequests:
         self._lock = asyncio.Lock()
 
     async def run(self, work: str, node: str = "") -> None:
-        """Wait until it is done. Raises OSError with the reason if it failed."""
+        """Run the admin job `work` and wait for it. Raises OSError with the reason if it fails."""
         async with self._lock:
             why = await self._guard.ask(ServerWanted(0, work, self._guardian_name(node)))
             self._after_each()
@@ -45,9 +45,10 @@ class AdminRequests:
 
     @property
     def progress(self) -> str:
-        """What is being done, or why the last work failed; "" if it was done.
+        """The current job's progress, or why the last job failed; "" after a success.
 
-        The directory belongs to the node's user, who must not read the keeper's files through it.
+        The run directory belongs to the node's user, who must not be able to read the keeper's
+        files through a link in it.
         """
         try:
             with open(self._report, "rb", opener=_without_following) as file:

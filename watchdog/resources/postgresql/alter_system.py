@@ -30,7 +30,7 @@ SELECT current_setting('allow_alter_system', true), current_setting('data_direct
 async def apply(session: PgSession, values: Mapping[str, str | None]) -> None:
     """Store the values and wait until they are loaded. None removes a value.
 
-    Raises OSError, RefusedError, ProtocolError, ValueError.
+    Raises OSError, PgRefusedError, PgProtocolError, ValueError.
     """
     is_allowed, data, _ = await session.ask(PRIVATE)
     values = dict(values)
@@ -74,7 +74,7 @@ async def restore_log_level(session: PgSession) -> None:
 
 
 async def rewrite(session: PgSession, edit: Callable[[str], str]) -> None:
-    """Replace the text of `postgresql.auto.conf`, and reload it if that has changed it."""
+    """Edit `postgresql.auto.conf`, and reload the configuration if the text has changed."""
     await session.ask(PRIVATE)
     before = await _auto_conf(session)
     if edit(before) != before:
@@ -83,7 +83,7 @@ async def rewrite(session: PgSession, edit: Callable[[str], str]) -> None:
 
 
 async def stored_values(session: PgSession) -> dict[str, str]:
-    """The settings in `postgresql.auto.conf`."""
+    """Return the settings in `postgresql.auto.conf`."""
     return settings.read(await _auto_conf(session))
 
 
@@ -94,7 +94,7 @@ async def _auto_conf(session: PgSession) -> str:
 
 
 async def _edit(session: PgSession, values: Mapping[str, str | None]) -> None:
-    """`allow_alter_system = off` reserves this file for external tools."""
+    """Edit `postgresql.auto.conf` directly, which works even with `allow_alter_system = off`."""
     await _write_file(session, AUTO_CONF, settings.changed(await _auto_conf(session), values))
 
 

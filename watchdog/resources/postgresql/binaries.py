@@ -13,7 +13,7 @@ SIZE_MAX: Final = 64 * 1024
 
 
 def major_version(data: Path) -> str:
-    """Raises OSError, ValueError."""
+    """Return the major version in PG_VERSION. Raises OSError, ValueError."""
     version = (data / "PG_VERSION").read_text(encoding="utf-8").strip()
     if not version.isdecimal():
         raise ValueError(f"{data}/PG_VERSION does not name a supported major version")

@@ -1,4 +1,4 @@
-"""Gives up waiting for an operation when the reason for it has gone."""
+"""Cancels an operation as soon as it is no longer needed."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,4 @@
-"""Carries out the keeper's orders on the local PostgreSQL server, each within a time limit."""
+"""Executes the keeper's actions on the local PostgreSQL server, each within a time limit."""
 
 import asyncio
 from collections.abc import Callable
@@ -18,13 +18,13 @@ from watchdog.resources.postgresql.rules.actions import Action, DetachResult
 from watchdog.resources.postgresql.rules.server import ServerState
 
 SQL_ACTION_S: Final = 10.0
-"""Time limit of an order that is sent by SQL."""
+"""The time limit of an action that is executed through SQL."""
 PROMOTE_S: Final = 25.0
-"""Time limit of a promotion: below the time for which the election waits."""
+"""The time limit of a promotion. It is shorter than the election's own limit."""
 
 
 class ServerController:
-    """Runs orders against the local server."""
+    """Executes actions on the local server through SQL, signals or admin jobs."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class ServerController:
         """The postmaster that the guardian expects to be promoted."""
 
     async def poll(self) -> ServerState:
-        """Poll the server after an order, without waiting for the next regular poll."""
+        """Poll the server after an action, without waiting for the next regular poll."""
         monitor = ServerMonitor(str(self._data), self._user, self._registration)
         found = await monitor.poll()
         monitor.close()
@@ -52,7 +52,7 @@ class ServerController:
 
     @property
     def progress(self) -> str:
-        """What the present order does, for operators; "" if there is nothing to say."""
+        """The progress of the current action, for operators; "" if there is none."""
         return self._progress or self._admin.progress
 
     async def allow_vips(self, epoch: int) -> None:
@@ -60,9 +60,9 @@ class ServerController:
         await self._registration.allow_vips(epoch)
 
     async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:
-        """Run `order` and wait for it. Raises OSError, RefusedError, ProtocolError, ValueError.
+        """Execute `action`. Raises OSError, PgRefusedError, PgProtocolError, ValueError.
 
-        `is_wanted` turns false when the tenure or the switchover that it belongs to has ended.
+        `is_wanted` returns False once the action's epoch or switchover is over.
         """
         match action:
             case actions.ShutDown(_, drain_ms):

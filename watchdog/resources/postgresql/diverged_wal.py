@@ -1,4 +1,4 @@
-"""Where a rejoin keeps the WAL that it discards, and how the operator learns of it."""
+"""Locates and reports the diverged or unarchived WAL that a rejoin has saved."""
 
 import os
 from collections.abc import Iterator
@@ -8,22 +8,22 @@ from typing import Final
 from watchdog.log.writer import LogWriter
 
 README: Final = "README"
-"""Written last, so it marks a finished set of segments."""
+"""Written last, so it marks a complete set of saved segments."""
 
 
 def workspace(data: Path) -> Path:
-    """The directory beside the data that `pg_rewind` does not touch."""
+    """Return quorumdog's directory next to the data directory, which `pg_rewind` does not touch."""
     real = data.resolve()
     return real.with_name(f"{real.name}.quorumdog")
 
 
 def directory(data: Path) -> Path:
-    """It has a subdirectory for each divergence."""
+    """Return the directory for saved WAL, which has one subdirectory per divergence."""
     return workspace(data) / "diverged-wal"
 
 
 def saved(data: Path) -> list[Path]:
-    """The finished sets, oldest first."""
+    """Return the directories with a complete set of diverged WAL, oldest first."""
     try:
         readmes = sorted(
             directory(data).glob(f"*/{README}"), key=lambda readme: readme.stat().st_mtime
@@ -34,12 +34,12 @@ def saved(data: Path) -> list[Path]:
 
 
 def unarchived(data: Path) -> Path:
-    """It has the files that a former primary could not archive."""
+    """Return the directory for the WAL files that a former primary could not archive."""
     return workspace(data) / "unarchived-wal"
 
 
 def notices(data: Path) -> Iterator[str]:
-    """The texts for `status`."""
+    """Yield the warnings about saved WAL that `status` shows."""
     if found := saved(data):
         yield (
             f"WAL that the primary never received is kept in {found[-1]}; "
@@ -54,7 +54,7 @@ def notices(data: Path) -> Iterator[str]:
 
 
 class DivergedWalLog:
-    """Logs each set once, also those from before the keeper's start."""
+    """Logs each saved set of diverged WAL once, including sets older than the keeper process."""
 
     def __init__(self, data: Path, log: LogWriter) -> None:
         self._data = data
@@ -62,7 +62,7 @@ class DivergedWalLog:
         self._known: list[Path] = []
 
     def update(self) -> None:
-        """Log the sets that are new."""
+        """Log the saved sets that have not been logged yet."""
         found = saved(self._data)
         for path in found:
             if path not in self._known:

@@ -19,7 +19,7 @@ ATTEMPTS: Final = 3
 
 
 def backup_label_id(data: Path) -> str:
-    """Identify `backup_label`, so that no restored copy passes for it; empty if there is none."""
+    """Return an ID of the `backup_label` file that a restored copy does not share; "" if absent."""
     try:
         status = (data / BACKUP_LABEL).stat()
     except FileNotFoundError:
@@ -28,22 +28,22 @@ def backup_label_id(data: Path) -> str:
 
 
 def free_space(data: Path) -> int:
-    """The bytes left for the data or for the WAL, whichever is less. Raises OSError."""
+    """Return the free bytes for the data or for the WAL, whichever is less. Raises OSError."""
     return min(shutil.disk_usage(path).free for path in (data, data / "pg_wal"))
 
 
 def unarchived_wal(data: Path) -> set[str]:
-    """The files in pg_wal that wait for the archiver."""
+    """Return the files in pg_wal that wait for the archiver."""
     return {marker.stem for marker in data.glob("pg_wal/archive_status/*.ready")}
 
 
 def has_tablespaces(data: Path) -> bool:
-    """True if part of the data is elsewhere, so that quorumdog cannot re-clone it."""
+    """Return True if the server has tablespaces, which quorumdog cannot re-clone."""
     return any(data.glob("pg_tblspc/*"))
 
 
 def unreadable_entries(data: Path) -> list[str]:
-    """Files and directories at the top level that this user cannot read. Raises OSError."""
+    """Return files and directories at the top level that this user cannot read. Raises OSError."""
     entries = (entry for entry in data.iterdir() if not entry.is_symlink())
     denied = (entry for entry in entries if not os.access(entry, os.R_OK, effective_ids=True))
     return [entry.name for entry in denied if entry.exists()]
@@ -73,7 +73,10 @@ def _cached(data: Path, _key: bytes) -> ControlData:
 
 
 def run_controldata(data: Path) -> str:
-    """Return the program's output. The owner of the data chooses it, so root never runs it."""
+    """Return the output of `pg_controldata`.
+
+    The data's owner controls which binary this is, so it never runs as root.
+    """
     uid = os.geteuid() or data.stat().st_uid
     version = binaries.major_version(data)
     program = binaries.directory(version, *binaries.last_start(data, uid)[:1]) / "pg_controldata"

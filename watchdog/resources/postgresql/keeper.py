@@ -1,6 +1,7 @@
-"""Looks at the server, stores the line, and reports to the node process.
+"""The keeper's main loop: polls the server, stores the primary record, and reports to the node.
 
-`judge` decides. Here are the order and the waits: a line is on the disk before a note says so.
+`PrimaryValidator` makes the decisions; this module does the I/O and the waiting. A primary record
+is always on disk before a payload announces it.
 """
 
 import asyncio
@@ -35,51 +36,51 @@ from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, Read
 from watchdog.timing import clock
 
 POLL_INTERVAL_S: Final = 1.0
-"""Time between two looks. The end of the server is noticed at once."""
+"""The interval between polls. A server exit is noticed immediately."""
 URGENT_INTERVAL_S: Final = 0.05
-"""The same during a planned switchover."""
+"""The interval between polls while other nodes wait for the result."""
 RETRY_S: Final = 0.2
-"""Pause before the same order is repeated. It doubles with each failure."""
+"""The delay before an action is repeated. It doubles with each failure."""
 RETRY_MAX_S: Final = 30.0
 LONG_ACTIONS: Final = (ShutDown, RestartPrimary, StartStandby, Rejoin)
-"""Orders that may take long, or need an operator after a failure."""
+"""Actions that may take long, or may need an operator after a failure."""
 LOG_REMEDY: Final = "it is retried; see the logs of quorumdog and PostgreSQL"
 ANSWER_S: Final = 2.0
-"""How long a standby is waited for that has a keeper, but does not answer."""
+"""How long a failover waits for a reachable keeper to report its WAL position."""
 
 
 class Monitor(Protocol):
-    """What looks at the server."""
+    """Polls the local server."""
 
     async def poll(self) -> ServerState:
-        """Look once."""
+        """Return the server's current state."""
 
     async def sleep(self, seconds: float) -> None:
-        """Wait for the next look."""
+        """Wait until the next poll is due."""
 
 
 class Controller(Protocol):
-    """What acts on the server."""
+    """Executes actions on the local server."""
 
     async def poll(self) -> ServerState:
-        """Look once, beside the regular looks."""
+        """Poll the server outside the regular schedule."""
 
     async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:
-        """Run `order` and wait for it. Raises OSError, RefusedError, ProtocolError, ValueError."""
+        """Execute `action`. Raises OSError, PgRefusedError, PgProtocolError, ValueError."""
 
     async def allow_vips(self, epoch: int) -> None:
         """Let the guardian add the VIPs that it held back during a promotion."""
 
     @property
     def progress(self) -> str:
-        """What is being done now; "" if there is nothing to say."""
+        """The progress of the current action; "" if there is none."""
 
 
 class StatsSource(Protocol):
-    """What collects the facts for `status`."""
+    """Collects the statistics that `status` shows."""
 
     async def poll(self, now_ms: int) -> dict[str, Any]:
-        """Look once."""
+        """Return the current statistics."""
 
 
 class BackgroundTask(Protocol):
@@ -89,7 +90,10 @@ class BackgroundTask(Protocol):
 
 
 class Keeper:
-    """One keeper. `eyes` is None on a witness, `hand` if this node promotes nothing."""
+    """The resource manager for PostgreSQL.
+
+    `monitor` is None on a witness, and `controller` is None if this node never promotes a server.
+    """
 
     def __init__(
         self,
@@ -117,7 +121,7 @@ class Keeper:
         self._has_polled = monitor is None
         self._logged_reason: str | None = None
         self._progress: Callable[[], str] = str
-        """What a long order does, for `status`."""
+        """Returns the progress of a long action, for `status`."""
         self._may_save = asyncio.Event()
         self._may_act = asyncio.Event()
         self._may_allow_vips = asyncio.Event()
@@ -125,7 +129,7 @@ class Keeper:
         self._polling = asyncio.Lock()
         """Keeps a slow poll from overwriting the result of a later one."""
         self._sleep_timeout: asyncio.Timeout | None = None
-        """The present wait for the next look."""
+        """The wait for the next poll, which an urgent change cuts short."""
 
     async def run(self, node: NodeChannel) -> None:
         self._node = node
@@ -172,7 +176,6 @@ class Keeper:
         """Do nothing: a change of `[postgresql]` needs a restart."""
 
     async def _poll_loop(self, monitor: Monitor) -> None:
-        """Look at the server again and again."""
         while True:
             async with self._polling:
                 self._validator.on_poll(await monitor.poll(), clock.now_ms())
@@ -181,7 +184,7 @@ class Keeper:
             await self._sleep(monitor)
 
     async def _sleep(self, monitor: Monitor) -> None:
-        """Wait for the next look: less if a successor must prove its position meanwhile."""
+        """Wait for the next poll; briefly if other nodes wait for its result."""
         if self._validator.is_urgent:
             await monitor.sleep(URGENT_INTERVAL_S)
             return
@@ -191,13 +194,13 @@ class Keeper:
         self._sleep_timeout = None
 
     async def _status_loop(self, stats_source: StatsSource, node: NodeChannel) -> None:
-        """Send what `status` shows of the server, as an answer that needs no question."""
+        """Send the server's statistics to the node process at regular intervals."""
         while True:
             node.send_status(await stats_source.poll(clock.now_ms()))
             await asyncio.sleep(POLL_INTERVAL_S)
 
     async def _save_loop(self) -> None:
-        """Store what must be stored, and report after that."""
+        """Write each change of the durable state to disk, and only then report it."""
         while True:
             await self._may_save.wait()
             self._may_save.clear()
@@ -213,10 +216,10 @@ class Keeper:
             return
         self._validator.on_saved(wanted)
         self._log.info("line_stored", line=describe_record(wanted.line), fork=wanted.fork)
-        self._on_change()  # newer facts may have come meanwhile
+        self._on_change()  # the state may have changed during the write
 
     async def _action_loop(self, controller: Controller) -> None:
-        """Carry out one order after the other. The backoff of one never delays another."""
+        """Execute due actions one at a time. The backoff of one action never delays another."""
         loop = asyncio.get_running_loop()
         last: Action | None = None
         pause_s, repeat_at = RETRY_S, 0.0
@@ -241,7 +244,10 @@ class Keeper:
             self._on_change()
 
     async def _execute(self, controller: Controller, action: Action) -> bool:
-        """Return True if the order succeeded. The rules get its outcome together with a poll."""
+        """Execute `action`, poll the server, and give the validator both.
+
+        Return True on success.
+        """
         before, result, failure = self._validator.cluster, None, ""
 
         def is_wanted() -> bool:
@@ -291,7 +297,7 @@ class Keeper:
         self._on_change()
 
     def _on_change(self) -> None:
-        """Something has changed: report it, and do what follows."""
+        """Publish the new state, and wake the tasks that save it and act on it."""
         if self._validator.is_urgent and self._sleep_timeout is not None:
             self._sleep_timeout.reschedule(0)
             self._sleep_timeout = None

@@ -1,7 +1,6 @@
 """Polls the local PostgreSQL server for its role, its WAL position and the state of its replay.
 
-Whatever the server answers, or does not, becomes a `ServerState`; `ServerMonitor.look` never
-raises.
+Every reply or failure becomes a `ServerState`; `ServerMonitor.poll` never raises.
 """
 
 import asyncio
@@ -76,15 +75,12 @@ SIGNAL: Final = "standby.signal"
 
 
 class ServerMonitor:
-    """Polls the server of one data directory, over a connection that is kept."""
+    """Polls the server of one data directory over a persistent connection."""
 
     def __init__(
         self, data: str, user: str, registration: PostmasterRegistration | None = None
     ) -> None:
-        """`user`: the database user, who has the name of the directory's owner.
-
-        `informant`: names the server to the guardian; None if that does not kill it.
-        """
+        """`registration` is None if the guardian never kills this server."""
         self._registration = registration
         self._data = Path(data)
         self._user = user
@@ -94,11 +90,11 @@ class ServerMonitor:
         """Why the last new connection was refused, while the open one still works."""
 
     async def poll(self) -> ServerState:
-        """Poll once."""
+        """Return the server's current state."""
         try:
             async with asyncio.timeout(POLL_TIMEOUT_S):
                 if self._session is not None:
-                    # It may have been closed since the last poll. Then a new one says more.
+                    # It may have been closed since the last poll. If so, reconnect.
                     with contextlib.suppress(OSError):
                         return await self._poll()
                     self.close()
@@ -150,7 +146,7 @@ class ServerMonitor:
         return self._session
 
     async def sleep(self, seconds: float) -> None:
-        """Wait for the next poll: less if the server closes the connection."""
+        """Wait until the next poll is due, or until the server closes the connection."""
         if self._session is None:
             await asyncio.sleep(seconds)
             return
@@ -160,14 +156,13 @@ class ServerMonitor:
                 self.close()
 
     def close(self) -> None:
-        """Close the connection."""
         if self._session is not None:
             self._session.close()
             self._session = None
 
 
 async def query_state(session: PgSession, data: Path) -> ServerState:
-    """Query a running server. Raises OSError, RefusedError, ProtocolError, ValueError."""
+    """Query a running server. Raises OSError, PgRefusedError, PgProtocolError, ValueError."""
     row = await session.ask(QUERY)
     try:
         common, specific = (json.loads(value or "") for value in row)
@@ -182,7 +177,7 @@ def _server(facts: dict[str, Any], data: Path) -> ServerState:
         "cluster_name": facts.get("cluster_name", ""),
         "synchronous_standby_names": facts["names"],
     }
-    name = ""  # that of the node
+    name = ""  # stands for the node name
     with contextlib.suppress(ValueError):
         name = topology.application_name(settings, name)
     server = ServerState(

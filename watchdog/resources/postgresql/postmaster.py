@@ -1,8 +1,8 @@
-"""The first process of a PostgreSQL server: whether it lives, and where it listens.
+"""Finds the postmaster of a data directory, and where it listens.
 
-It writes `postmaster.pid` into its data directory: pid, directory, start time, port, directory of
-the Unix socket, TCP address, key of the shared memory, and its state.  The file stays after
-SIGKILL, and the pid may be used again.  But another process does not work in this directory.
+The postmaster writes `postmaster.pid`: pid, data directory, start time, port, socket directory, TCP
+address, shared memory key and status. The file survives SIGKILL and the pid may be reused, so the
+process must also have the data directory as its working directory.
 """
 
 import contextlib
@@ -28,15 +28,15 @@ class Postmaster(NamedTuple):
     pid: int
     port: int
     socket_path: str
-    """"" if it has no Unix socket."""
+    """Empty if the server has no Unix socket."""
     host: str
-    """A TCP address for that case."""
+    """The TCP address to use if there is no Unix socket."""
     is_stopping: bool = False
-    """It was asked to stop, and may be waiting for its clients to leave."""
+    """A shutdown was requested, and the server may be waiting for clients to disconnect."""
     version: int = 0
     """The major version; 0 if it is unknown."""
     is_warm_standby: bool = False
-    """It is in recovery with `hot_standby = off`, and will never accept a connection."""
+    """The server is in recovery with `hot_standby = off`, and never accepts a connection."""
 
 
 def find(data: Path) -> Postmaster | None:
@@ -48,7 +48,7 @@ def find(data: Path) -> Postmaster | None:
     try:
         lines = (data / FILE).read_text(encoding="utf-8", errors="replace").splitlines()
     except FileNotFoundError:
-        data.stat()  # a missing data directory is another fault than a server that does not run
+        data.stat()  # a missing data directory is an error, unlike a stopped server
         return None
     if len(lines) < LINES:
         return None  # it is being written
@@ -81,7 +81,7 @@ def major_version(data: Path) -> int:
 
 
 def _reachable_path(pid: int, socket: Path) -> str:
-    """Go through the server's mount namespace if ours hides the socket, as PrivateTmp= does."""
+    """Return the socket's path, through /proc if a mount namespace (PrivateTmp=) hides it."""
     through_server = Path(f"/proc/{pid}/root{socket}")
     with contextlib.suppress(OSError):
         if not socket.exists() and through_server.exists():
@@ -90,7 +90,7 @@ def _reachable_path(pid: int, socket: Path) -> str:
 
 
 def _works_in(pid: int, data: Path) -> bool:
-    with contextlib.suppress(OSError):  # it has ended, or belongs to another user
+    with contextlib.suppress(OSError):  # it has exited, or belongs to another user
         return Path(f"/proc/{pid}/cwd").readlink() == data.resolve()
     return False
 

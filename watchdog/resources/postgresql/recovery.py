@@ -16,7 +16,7 @@ from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, 
 
 POLL_S: Final = 0.005
 REPLAY_S: Final = 1.0
-"""How long an answer waits for a restarted standby to find the end of its WAL."""
+"""How long Detach waits for a restarted standby to find the end of its WAL."""
 STALL_S: Final = 3.0
 """How long a transfer between two standbys may make no progress."""
 RECEIVER: Final = "SELECT pid FROM pg_stat_wal_receiver"
@@ -44,7 +44,10 @@ async def stop_receiver(session: PgSession) -> None:
 
 
 async def final_position(session: PgSession, data: Path) -> ServerState:
-    """Poll a standby whose `primary_conninfo` leads nowhere, once it has stopped receiving."""
+    """Stop the WAL receiver and return the final state.
+
+    `primary_conninfo` must already point to an unreachable host.
+    """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + REPLAY_S
     while True:
@@ -74,7 +77,7 @@ async def wait_for_wal(session: PgSession, data: Path, position: int) -> None:
 
 
 async def promote(session: PgSession) -> None:
-    """Promote the standby and wait for it. The request ends a pause and a delay by itself."""
+    """Promote the standby and wait for it. A promotion overrides paused or delayed replay."""
     if await session.ask(IN_RECOVERY) == ("t",):
         await session.ask("SELECT pg_promote(false)")
     while await session.ask(IN_RECOVERY) == ("t",):

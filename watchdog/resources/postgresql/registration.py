@@ -1,7 +1,7 @@
-"""Names the running database server to the guardian, which kills it with the lease.
+"""Registers the running server with the guardian, which kills it when the lease expires.
 
-The guardian must know a primary before the VIPs may come here. So each look at a primary ends here,
-and fails if the guardian does not answer.
+The guardian must know a primary before the VIPs may be added. So every poll of a primary includes
+its registration, and fails if the guardian does not reply.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ CGROUP: Final = "0::"
 
 
 class PostmasterRegistration:
-    """Sends a packet only when something has changed."""
+    """Keeps the guardian informed of the postmaster's pid and role, sending only changes."""
 
     def __init__(self, guard: GuardianClient, *, may_be_promoting: bool = False) -> None:
         """`may_be_promoting`: the previous keeper may have asked the running server to promote."""
@@ -27,19 +27,22 @@ class PostmasterRegistration:
         self._guard = guard
         self._known = ServerFound(0, 0, is_primary=False, is_alone=False)
         self._is_left = False
-        """The server runs on when this daemon has stopped."""
+        """The server keeps running after the daemon exits."""
 
     async def register(self, pid: int, *, is_primary: bool) -> None:
-        """Say that the server with this postmaster runs. Raises OSError.
+        """Register the postmaster `pid` with the guardian. Raises OSError.
 
-        A running server never becomes a standby again.
+        A postmaster that was registered as a primary stays one until it exits.
         """
         async with self._lock:
             await self._register(pid, is_primary=is_primary or self._may_be_promoting)
             self._may_be_promoting = False
 
     async def may_promote(self, epoch: int) -> bool:
-        """Have the VIPs of `epoch` held back. True once the named server is bound to its lease."""
+        """Ask the guardian to hold back the VIPs.
+
+        Return True once the registered server is bound to the lease of `epoch`.
+        """
         return not await self._guard.ask(PromotionWanted(0, epoch))
 
     async def allow_vips(self, epoch: int) -> None:
@@ -61,7 +64,7 @@ class PostmasterRegistration:
         self._known = found
 
     async def leave(self, pid: int) -> None:
-        """Let the guardian not end this server any more. Raises OSError."""
+        """Unregister the server, so that the guardian no longer kills it. Raises OSError."""
         self._is_left = True
         why = await self._guard.ask(ServerFound(0, pid, is_primary=False, is_alone=False))
         if why:
@@ -69,9 +72,9 @@ class PostmasterRegistration:
 
 
 def has_own_cgroup(postmaster: int) -> bool:
-    """True if every process of its cgroup belongs to the server.
+    """Return True if every process in the postmaster's cgroup belongs to the server.
 
-    After `pg_ctl start` in a terminal, for example, the cgroup is that of the login.
+    After `pg_ctl start` in a terminal, for example, the cgroup is that of the login session.
     """
     try:
         path = _cgroup_of(postmaster)
@@ -86,9 +89,9 @@ def has_own_cgroup(postmaster: int) -> bool:
 
 
 def _belongs(pid: int, postmaster: int, found: Mapping[int, procfs.ProcStat]) -> bool:
-    """True for the postmaster, its children, and what they have started.
+    """Return True if `pid` is the postmaster, one of its children, or their descendant.
 
-    Each child has a session of its own, also after its parent or its child has ended.
+    Each child leads its own session, which identifies descendants whose parent has exited.
     """
     if pid == postmaster or found[pid].parent == postmaster:
         return True
@@ -102,7 +105,7 @@ def _cgroup_of(pid: int) -> str:
 
 
 def _mount() -> Path:
-    """Where cgroup2 is mounted. Raises FileNotFoundError."""
+    """Return where cgroup2 is mounted. Raises FileNotFoundError."""
     for path, _ in procfs.mounts("cgroup2"):
         return Path(path)
     raise FileNotFoundError("cgroup2 is not mounted")

@@ -33,7 +33,10 @@ WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {0})
 
 
 class Replication:
-    """`servers`: name and address of each node with a server."""
+    """Changes the local server's replication settings.
+
+    `servers` maps each node with a server to its address.
+    """
 
     def __init__(
         self, node: str, servers: Mapping[str, str], state: ClusterState | None = None
@@ -127,14 +130,14 @@ class Replication:
                 raise
 
     async def change(self, session: PgSession, local: LocalState, wanted: LocalState) -> None:
-        """Apply the difference, within `locked`. What is to be remembered is stored first."""
+        """Apply the changes from `local` to `wanted`, the topology first. Call within `locked`."""
         names = sorted(wanted.settings, key=lambda name: name != topology.SETTING)
         changed = [name for name in names if wanted.settings[name] != local.settings[name]]
         if changed:
             await alter_system.apply(session, {name: wanted.settings[name] for name in changed})
 
     def upstream(self, local: LocalState) -> str | None:
-        """The primary of this standby; None while only `follow` may connect it to one."""
+        """Return the node that this standby follows; None while only `follow` may reconnect it."""
         is_disconnected = topology.route_of(local.conninfo).host == conninfo.STOPPED
         if not local.is_standby or is_disconnected or local.started_at == self._frozen_start:
             return None
@@ -152,7 +155,7 @@ class Replication:
         }
 
     def publish(self, info: MemberInfo) -> None:
-        """Send it to the other keepers."""
+        """Publish `info` to the other keepers."""
         self.info = info
         values = info._replace(options=dict(info.options))._asdict()
         self.state.publish(local_state.KEY, {key: value for key, value in values.items() if value})

@@ -1,7 +1,7 @@
-"""Shuts the primary down in order, so that clients are interrupted as briefly as possible.
+"""Shuts the primary down cleanly, interrupting clients as briefly as possible.
 
-A checkpoint comes first, and then the wait for open write transactions: meanwhile clients go on
-working.  Only then the server is told to stop, and it ends when its standbys have everything.
+The checkpoint and the wait for open write transactions come first, while clients keep working. Only
+then is a fast shutdown requested, which completes when the standbys have received all WAL.
 """
 
 import asyncio
@@ -51,11 +51,11 @@ async def shut_down(
     on_progress: Callable[[str], None],
     is_wanted: Callable[[], bool],
 ) -> ControlData:
-    """Return what the server has written last. `tell` gets the progress.
+    """Shut the primary down and return its final control data.
 
-    Raises OSError, ValueError, RefusedError, ProtocolError.
+    Raises OSError, ValueError, PgRefusedError, PgProtocolError.
     """
-    files.control_of(data)  # one that cannot be read is refused before anything is stopped
+    files.control_of(data)  # fail on an unreadable pg_control before stopping anything
     running = postmaster.find(data)
     if running is not None:
         senders: list[int] = []
@@ -71,7 +71,7 @@ async def shut_down(
 async def _prepare(
     server: Postmaster, user: str, drain_s: float, on_progress: Callable[[str], None]
 ) -> list[int]:
-    """Return the pids of the logical WAL senders."""
+    """Checkpoint and wait for writers. Return the pids of the logical WAL senders."""
     session = await PgSession.log_in(server, user)
     try:
         on_progress("writes a checkpoint")
@@ -101,7 +101,7 @@ async def _drain(session: PgSession, limit_s: float) -> float:
 async def _stop(
     server: Postmaster, data: Path, senders: list[int], on_progress: Callable[[str], None]
 ) -> None:
-    """Stop it `fast`, and wait for its end. Raises TimeoutError."""
+    """Request a fast shutdown and wait for the postmaster to exit. Raises TimeoutError."""
     with suppress(ProcessLookupError):
         os.kill(server.pid, signal.SIGINT)
     loop = asyncio.get_running_loop()

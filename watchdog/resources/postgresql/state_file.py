@@ -1,6 +1,6 @@
-"""The file in which the keeper remembers the line: two slots (watchdog.system.slot_format).
+"""The keeper's state file, in the two-slot format of `watchdog.system.slot_format`.
 
-The guardian has opened it, because the keeper may not enter the data directory of quorumdog.
+The guardian opens the file, because the keeper has no access to quorumdog's data directory.
 """
 
 import json
@@ -12,18 +12,18 @@ from watchdog.system.slot_file import SlotFile
 
 
 class KeeperStateFile:
-    """The file of the keeper."""
+    """Loads and saves the `KeeperRecord`."""
 
     def __init__(self, descriptor: int, cluster_id: bytes, node: str) -> None:
         self._file = SlotFile(descriptor, cluster_id, node)
 
     def load(self) -> tuple[KeeperRecord, str]:
-        """Return what was stored, and what is wrong with the file. Raises OSError."""
+        """Return the stored state, and a description of any damage to the file. Raises OSError."""
         payload, error = self._file.read()
         return _read(payload), error
 
     def save(self, stored: KeeperRecord) -> None:
-        """Make it durable. Raises OSError."""
+        """Write the state durably. Raises OSError."""
         self._file.write(json.dumps(stored._asdict(), ensure_ascii=False).encode())
 
 

@@ -1,1 +1,1 @@
-"""Work on the PostgreSQL server of this node that the keeper has no right to do."""
+"""Privileged operations on the local PostgreSQL server, which the keeper cannot perform itself."""

@@ -1,9 +1,9 @@
-"""The process that starts, stops or rebuilds the server. Only the guardian starts it.
+"""The admin program, which starts, stops or rebuilds the server. Only the guardian runs it.
 
-It runs as root outside the restrictions of quorumdog's unit: there the data directory is read-only,
-and a server that was started would end with quorumdog.  All words come from the plan, except for
-WORK and the node, which the keeper has chosen.  A file has the progress, and at the end the reason
-for a failure.  Exit codes: 0 done, 1 not done.
+It runs as root outside the sandbox of quorumdog's unit, where the data directory is read-only and a
+started server would be killed with quorumdog. The keeper chooses the job and the node; all other
+arguments come from the plan. Progress and the reason for a failure go to a report file. The exit
+code is 0 on success and 1 on failure.
 """
 
 import argparse
@@ -31,7 +31,7 @@ SELECT NOT pg_is_in_recovery()
 
 
 class AdminJob:
-    """One order. `primary`: the address to receive from; "" for none."""
+    """One job of the admin program, as specified on its command line."""
 
     def __init__(self, options: argparse.Namespace, state: AdoptionFile) -> None:
         self._options = options
@@ -39,7 +39,7 @@ class AdminJob:
         self._report = Path(options.report).absolute()
 
     def execute(self) -> None:
-        """Raises FailedError, OSError, ValueError."""
+        """Run the job. Raises AdminError, OSError, ValueError."""
         options, state = self._options, self._state
         if options.work == "release":
             self._release()
@@ -63,7 +63,7 @@ class AdminJob:
                 rejoin.remove_leftovers(instance.data)
 
     def write_report(self, text: str) -> None:
-        """Write the progress. Only whole files are seen, and no link is followed."""
+        """Replace the report file atomically, without following symbolic links."""
         new = self._report.with_name(f"{self._report.name}.{os.getpid()}")
         with as_root(), suppress(OSError):  # stopping quorumdog removes its directory
             new.unlink(missing_ok=True)

@@ -1,6 +1,6 @@
-"""Adoption: from now on only quorumdog starts the server, so no boot brings an old primary back.
+"""Adopts the server: only quorumdog starts it from then on, so no boot revives an old primary.
 
-A running server is not touched.  Everything is remembered, and given back when the configuration no
+A running server is not interrupted. Every change is recorded, and undone when the configuration no
 longer has `failover = "auto"`.
 """
 
@@ -61,7 +61,10 @@ def _cancel_exclusive_backup(data: Path, state: AdoptionFile) -> None:
 
 
 def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
-    """The owner can replace the directory, and must not choose as whom programs run that way."""
+    """Return the data directory's owner, refusing one that differs from the recorded owner.
+
+    Otherwise the owner could replace the directory and so choose the user that programs run as.
+    """
     old = rejoin.beside(data, rejoin.OLD)
     owner = owner_of(old if old.exists() and not data.exists() else data)
     uid, _, directory = state.changes.owner.partition(":")
@@ -77,7 +80,7 @@ def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
 
 
 def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
-    """Each change is recorded before it is made. Raises FailedError, OSError.
+    """Adopt the server, recording each change before making it. Raises AdminError, OSError.
 
     A server that is down at the first adoption is left alone: it may be the only one.
     """
@@ -114,7 +117,7 @@ def _environment_of(pid: int) -> dict[str, str]:
 
 
 def _take_unit(state: AdoptionFile, pid: int) -> None:
-    """Remember the unit whose main process this is, and let it start the server only for us."""
+    """Record the unit whose main process is `pid`, and disable its automatic starts."""
     found = _unit.search(Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8"))
     unit = found[1] if found else ""
     properties = units.state_of(unit) if unit else {}
@@ -133,7 +136,7 @@ def _take_unit(state: AdoptionFile, pid: int) -> None:
 
 
 def _guard_boot(instance: Installation, state: AdoptionFile) -> None:
-    """Disabling does not cover a unit that another one requires, or that was not used this time."""
+    """Guard the unit against a start at boot, for example as a dependency of another unit."""
     unit = state.changes.guarded or state.changes.unit or units.configured_for(instance)
     if unit:
         state.update(guarded=unit)
@@ -141,7 +144,7 @@ def _guard_boot(instance: Installation, state: AdoptionFile) -> None:
 
 
 def undo(state: AdoptionFile) -> None:
-    """Undo it: the next boot starts the server again. Raises FailedError, OSError."""
+    """Undo the adoption, so that the next boot starts the server. Raises AdminError, OSError."""
     changes = state.changes
     uid = changes.owner.partition(":")[0]
     if uid or changes.start_conf:
@@ -158,7 +161,7 @@ def undo(state: AdoptionFile) -> None:
         units.unguard(changes.guarded)
     if changes.unit:
         units.allow_restarts(changes.unit)
-    if changes.half_done:  # a later adoption must still know
+    if changes.half_done:  # a later adoption must still see `half_done`
         state.update(start_conf="", disabled="", guarded="")
     else:
         state.remove()

@@ -22,9 +22,9 @@ from watchdog.resources.postgresql.rules import timelines
 from watchdog.resources.postgresql.rules.archive import expand_command
 
 BUDGET_S: Final = 20.0
-"""No further file is begun after this time: commits may be waiting for this standby."""
+"""No further file is archived after this time, because commits may be waiting for this standby."""
 FILE_S: Final = 60.0
-"""A command that is killed may leave a partial file in the archive, so this is for a hung one."""
+"""The time limit for one file. It is generous because a killed command may leave a partial file."""
 IS_STREAMING: Final = "SELECT true FROM pg_stat_wal_receiver WHERE status = 'streaming'"
 
 ProgressCallback = Callable[[str], None]
@@ -36,7 +36,7 @@ def before_start(
     diverged_at: int | None,
     on_progress: ProgressCallback,
 ) -> None:
-    """Archive the files that the server shares with the primary. Raises FailedError, OSError."""
+    """Archive the files that the server shares with the primary. Raises AdminError, OSError."""
     ready = files.unarchived_wal(instance.data)
     if ready and instance.setting("archive_mode") != "off":
         _archive(
@@ -45,7 +45,7 @@ def before_start(
 
 
 def while_streaming(instance: Installation, on_progress: ProgressCallback) -> None:
-    """The same for a server that started before there was a primary. It has not diverged."""
+    """Archive pending files of a streaming standby that started before there was a primary."""
     ready = files.unarchived_wal(instance.data)
     if ready and instance.setting("archive_mode") == "on" and instance.query(IS_STREAMING):
         _archive(instance, ready, on_progress)
@@ -85,7 +85,10 @@ def _archive(instance: Installation, names: Collection[str], on_progress: Progre
 
 
 def _shared_files(wal: LocalWal, source: SourceServer, diverged_at: int | None) -> set[str]:
-    """Diverged WAL must stay out of the archive: a recovery could replay it."""
+    """Return the WAL files shared with the primary.
+
+    Diverged WAL must stay out of the archive, because a recovery could replay it.
+    """
     last = timelines.last_shared(wal.lineage, source.lineage).timeline
     names = {timelines.history_name(span.timeline) for span in wal.lineage if span.timeline <= last}
     for name in wal.segments:
@@ -97,7 +100,7 @@ def _shared_files(wal: LocalWal, source: SourceServer, diverged_at: int | None) 
 
 
 def _keep(instance: Installation, names: Sequence[str]) -> None:
-    """Copy as many as fit, oldest first."""
+    """Copy as many unarchived files as fit into the workspace, oldest first."""
     wal = LocalWal(instance)
     instance.make_workspace()
     target = diverged_wal.unarchived(instance.data)

@@ -27,13 +27,13 @@ UNTOUCHED: Final = frozenset(
     (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", standby.SIGNAL)
 )
 SPARE: Final = 1.1
-"""A clone needs this times the size of the primary's data, because that goes on writing."""
+"""A clone needs this multiple of the primary's data size, because the primary keeps writing."""
 MIB: Final = 1 << 20
 _progress: Final = re.compile(r"\d+/(\d+) kB \((\d+)%\)")
 
 
 def require_possible(instance: Installation, source: SourceServer) -> None:
-    """Raises FailedError if a clone cannot replace the data."""
+    """Raises AdminError if a clone cannot replace the data."""
     if files.has_tablespaces(instance.data) or source.tablespaces():
         raise AdminError("it has tablespaces, which must be copied by hand")
     for name in _entries(instance.data) - node_files.names(instance):
@@ -89,12 +89,12 @@ def _renames(instance: Installation) -> list[tuple[Path, Path]]:
 
 
 def is_staged(data: Path) -> bool:
-    """True if a complete clone waits for `install`."""
+    """Return True if a complete clone waits for `install`."""
     return (data / JOURNAL).exists()
 
 
 def install(data: Path, on_installed: Callable[[], None]) -> None:
-    """Carry out the journal. A rename whose target exists was done before an interruption."""
+    """Apply the journal's renames. One whose target exists was done before an interruption."""
     for origin, target in json.loads(durable.read(data / JOURNAL)):
         if not os.path.lexists(data / target):
             durable.rename(data / origin, data / target)

@@ -37,7 +37,10 @@ class ExitStatusError(AdminError):
 
 
 class RunningProgram:
-    """Use `spawn`. Output goes to files, because a daemon would keep a pipe open."""
+    """A program started by `spawn`.
+
+    Its output goes to files, because a daemon would keep a pipe open.
+    """
 
     def __init__(self, name: str, process: "subprocess.Popen[bytes]", out: int, err: int) -> None:
         self.name, self.process = name, process
@@ -45,17 +48,17 @@ class RunningProgram:
 
     @property
     def errors(self) -> str:
-        """The end of its error output."""
+        """The tail of the program's standard error."""
         return _tail(self._err)
 
     def has_exited(self, within_s: float = 0) -> bool:
-        """Wait for its exit, at most `within_s`."""
+        """Return True if the program exits within `within_s`."""
         with suppress(subprocess.TimeoutExpired):
             self.process.wait(within_s)
         return self.process.returncode is not None
 
     def result(self) -> str:
-        """Return its output, after it has exited. Raises ExitStatusError."""
+        """Return the output of the exited program. Raises ExitStatusError."""
         if status := self.process.returncode:
             raise ExitStatusError(self.name, status, self.errors or _tail(self._out))
         return _tail(self._out)
@@ -70,7 +73,10 @@ def _tail(descriptor: int) -> str:
 def spawn(
     argv: Sequence[str], popen_args: Mapping[str, Any] | None = None
 ) -> Iterator[RunningProgram]:
-    """Start a program, as root without `how`. Its process group is killed on leaving."""
+    """Start a program, as root by default.
+
+    Unless it has succeeded, kill its process group when the context exits.
+    """
     name = Path(argv[0]).name
     with os.fdopen(os.memfd_create("out")) as out, os.fdopen(os.memfd_create("err")) as err:
         streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": err}
@@ -90,7 +96,7 @@ def spawn(
 
 
 def run(*argv: str, popen_args: Mapping[str, Any] | None = None, limit_s: float = LIMIT_S) -> str:
-    """Run a short program, and return its output. Raises FailedError."""
+    """Run a short program, and return its output. Raises AdminError."""
     with spawn(argv, popen_args) as program:
         if not program.has_exited(limit_s):
             raise AdminError(f"{program.name} did not finish within {limit_s:g} s and was killed")
@@ -100,9 +106,10 @@ def run(*argv: str, popen_args: Mapping[str, Any] | None = None, limit_s: float 
 def run_while_progressing(
     *argv: str, popen_args: Mapping[str, Any] | None = None, watch: Watcher | None = None
 ) -> None:
-    """Run a program that takes as long as the data is large. Raises FailedError.
+    """Run a long program, killing it only if it stalls. Raises AdminError.
 
-    Its children do not count: the one of `pg_basebackup` streams WAL also while the backup hangs.
+    Activity of its children is ignored: the child of `pg_basebackup` streams WAL even while the
+    backup hangs.
     """
     with spawn(argv, popen_args) as program:
         last: list[object] = []
@@ -119,13 +126,13 @@ def run_while_progressing(
 
 
 def _activity(pid: int) -> list[object]:
-    """CPU time and context switches. Unlike progress output, they also cover replay and fsync."""
+    """Return CPU time and context switches, which also advance during replay and fsync."""
     status, stat = procfs.read_all(f"/proc/{pid}/status").splitlines(), procfs.stat(pid)
     return [stat and stat.cpu_ticks, *(line for line in status if b"ctxt_switches" in line)]
 
 
 def processes(matches: Callable[[Path], bool]) -> list[int]:
-    """The live processes whose directory in /proc matches."""
+    """Return the live processes whose directory in /proc matches."""
     found = []
     for pid in procfs.pids():
         with suppress(OSError):
@@ -137,7 +144,7 @@ def processes(matches: Callable[[Path], bool]) -> list[int]:
 def kill_all(matches: Callable[[Path], bool], name: str) -> None:
     """Kill processes and wait for their exit.
 
-    Raises TimeoutError rather than FailedError: no fallback may run while one of them is left.
+    Raises TimeoutError rather than AdminError: no fallback may run while one of them is left.
     """
     end = time.monotonic() + KILL_S
     while found := processes(matches):
@@ -156,7 +163,7 @@ def kill_orphans(data: Path) -> None:
 
 
 def error_summary(output: str) -> str:
-    """Return the end of a program's output: its errors, if it marks them."""
+    """Summarize a program's output: its error lines if it has any, otherwise its last lines."""
     lines = [line.strip() for line in output.splitlines() if line.strip()]
     errors = [line for line in lines if "error:" in line or "FATAL:" in line]
     return " ".join(errors or lines[-2:])[-TEXT_MAX:] or "it gave no reason"

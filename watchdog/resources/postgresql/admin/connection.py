@@ -20,7 +20,7 @@ OPTIONAL: Final = (topology.SETTING, "sync_replication_slots")
 
 
 def read_settings(instance: Installation) -> dict[str, str]:
-    """Return what the other functions need, including the password. Raises FailedError."""
+    """Return the server's replication settings, including the password. Raises AdminError."""
     values = {name: instance.setting(name) for name in REQUIRED}
     for name in OPTIONAL:
         with suppress(AdminError):
@@ -37,13 +37,13 @@ def read_settings(instance: Installation) -> dict[str, str]:
 
 
 def login(settings: Mapping[str, str], address: str, owner: DataOwner) -> RemoteLogin:
-    """How `owner` logs in to the member at `address`. Raises OSError, ValueError."""
+    """Return the login with which `owner` reaches `address`. Raises OSError, ValueError."""
     with owner.privileges():
         return RemoteLogin(topology.routed(settings["primary_conninfo"], _route(settings, address)))
 
 
 def standby_settings(settings: Mapping[str, str], address: str, node: str) -> dict[str, str]:
-    """The settings with which `node` streams from `address`; from no server if that is empty."""
+    """Return the settings with which `node` streams from `address`; from no server if it is ""."""
     route = _route(settings, address or conninfo.STOPPED)
     stored = topology.read(settings.get(topology.SETTING, ""), node)
     return {

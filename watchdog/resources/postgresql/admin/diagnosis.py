@@ -56,7 +56,7 @@ def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> R
 
 
 def _is_same_wal(wal: LocalWal, source: SourceServer, shared: TimelineSpan) -> bool | None:
-    """None if one of the servers no longer has the segment."""
+    """Return None if one of the servers no longer has the segment."""
     limit = source.position if shared.end is None else shared.end
     end = limit if wal.has_record_from(limit) else min(limit, timelines.replayed(wal.control)[1])
     number = (end - 1) // wal.size
@@ -76,7 +76,10 @@ def _same_number(timeline: int, position: int) -> RebuildCause:
 
 
 def missing_wal(wal: LocalWal, source: SourceServer, position: int | None) -> RebuildCause | None:
-    """Look for the next segment of a standby. `position`: how far it is, if it can be queried."""
+    """Return a cause if the standby's next segment is gone from the primary and the archive.
+
+    `position` is the standby's WAL position, or None if it cannot be queried.
+    """
     number = wal.first_missing(position or wal.replay_start())
     if position and number == position // wal.size + 1:
         number -= 1  # it has only a part of that one
@@ -89,7 +92,10 @@ def missing_wal(wal: LocalWal, source: SourceServer, position: int | None) -> Re
 
 
 def require_matching_archive(wal: LocalWal, source: SourceServer) -> None:
-    """A standby prefers the archive's history file, so even a new clone would go astray."""
+    """Raise AdminError if the archive's history file differs from the primary's.
+
+    A standby prefers the archived file, so even a new clone would follow the wrong timeline.
+    """
     name = history_name(source.timeline)
     try:
         archived = wal.archived(name) if source.timeline > 1 else None

@@ -25,7 +25,7 @@ def read(file: Path) -> str:
 
 
 def write(file: Path, content: str | bytes, mode: int = 0) -> None:
-    """Replace a file atomically. Without `mode` it keeps its own."""
+    """Replace a file atomically. Without `mode`, its permissions are preserved."""
     new = file.with_name(f"{file.name}.quorumdog-tmp")
     new.unlink(missing_ok=True)
     with new.open("xb") as output:

@@ -13,7 +13,7 @@ from watchdog.resources.postgresql.rules.server import text_of
 from watchdog.resources.postgresql.rules.timelines import segment_number
 
 SIZE_MAX: Final = 1 << 30
-"""Of one set. It also takes at most half of the free space."""
+"""The size limit of one saved set. A set also uses at most half of the free space."""
 SETS_MAX: Final = 3
 TEXT: Final = """\
 This server's WAL (timeline {timeline}) diverged from the primary's at or after {lsn}.
@@ -26,7 +26,7 @@ quorumdog does not need these files, and keeps only the newest {sets} directorie
 
 
 def directory_for(instance: Installation, wal: LocalWal, position: int) -> Path:
-    """The same for each attempt of one rejoin."""
+    """Return the directory for WAL that diverged at `position`. Retries get the same one."""
     name = f"timeline-{wal.timeline}-from-{text_of(position).replace('/', '-')}"
     return diverged_wal.directory(instance.data) / name
 
@@ -68,7 +68,7 @@ def save(instance: Installation, wal: LocalWal, position: int) -> None:
 
 
 def capacity(directory: Path, segment_size: int) -> int:
-    """How many segments it may hold in all."""
+    """Return how many WAL segments `directory` may hold in total."""
     used = sum(file.stat().st_size for file in directory.iterdir())
     return min(SIZE_MAX, (shutil.disk_usage(directory).free + used) // 2) // segment_size
 

@@ -1,7 +1,7 @@
-"""Makes the server run as a standby that can follow the primary, with the mildest remedy.
+"""Runs the server as a standby that can follow the primary, with the least destructive repair.
 
-Data is discarded only on the evidence of a server that has just proved to be a primary of the same
-database cluster.
+Data is discarded only after comparison with a server that has just proved to be a primary of the
+same database cluster.
 """
 
 import json
@@ -48,7 +48,11 @@ FROM pg_settings WHERE name LIKE 'max%' OR name IN ('{TARGET}', 'restore_command
 
 
 class StandbyStarter:
-    """`primary`: its address, or empty for none. `allowed`: the configured value of `rejoin`."""
+    """Starts or repairs the local server as a standby.
+
+    `primary` is the primary's address, or "" for none. `allowed` is the configured value of
+    `rejoin`.
+    """
 
     def __init__(
         self,
@@ -77,7 +81,7 @@ class StandbyStarter:
             self._repair_running()
 
     def rejoin(self) -> None:
-        """For a server that was asked to promote. Success proves that it has no WAL of its own."""
+        """Rejoin a server that was asked to promote. Success proves that it has no diverged WAL."""
         instance = self._instance
         if self._state.changes.half_done:
             self._replace_half_rewound()
@@ -208,14 +212,14 @@ class StandbyStarter:
         )
 
     def _bypass_unresponsive_archive(self) -> None:
-        """Without a primary the server may have to be promoted, which needs a quicker archive."""
+        """Suspend `restore_command` if it hangs, or is too slow for a promotion that may follow."""
         standby.set_archive_suspended(self._instance.data, is_suspended=False)
         limit_s = archive.HUNG_S if self._primary else archive.SLOW_S
         if self._is_archive_down or not LocalWal(self._instance).has_responsive_archive(limit_s):
             standby.set_archive_suspended(self._instance.data, is_suspended=True)
 
     def _launch(self, timeline: int) -> None:
-        """Start towards `timeline`, and again whenever replay stops at a raised limit."""
+        """Start recovery towards `timeline`, raising limits such as max_connections as needed."""
         instance = self._instance
         self._on_progress("starts the server")
         standby.mark(instance.data)
@@ -246,7 +250,7 @@ class StandbyStarter:
 
 
 def _can_reach(wal: LocalWal, source: SourceServer, target: str) -> bool:
-    """False if a standby that was started with `target` needs a restart to follow."""
+    """Return False if a standby that was started with `target` needs a restart to follow."""
     if target.isdecimal():
         return int(target) == source.timeline
     if target == "current":

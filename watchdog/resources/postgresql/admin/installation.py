@@ -1,7 +1,7 @@
-"""The programs, the configuration and the settings of a server that may be down.
+"""Locates the programs, configuration and settings of a server that may be down.
 
-Debian keeps the configuration in /etc/postgresql/VERSION/NAME, and calls this a cluster.  Elsewhere
-it is in the data directory, and `postmaster.opts` has the words of the last start.
+Debian keeps the configuration in /etc/postgresql/VERSION/NAME, and calls this a cluster. On other
+systems it is in the data directory, and `postmaster.opts` has the last command line.
 """
 
 import os
@@ -20,12 +20,12 @@ from watchdog.resources.postgresql.rules import command_line, settings
 DEBIAN: Final = Path("/etc/postgresql")
 CONFIGURATION: Final = "postgresql.conf"
 CHANGED: Final = "postgresql.auto.conf"
-"""The settings that `ALTER SYSTEM` writes. They win."""
+"""The file that `ALTER SYSTEM` writes. It overrides postgresql.conf."""
 QUERY_S: Final = 10.0
 
 
 class Installation(NamedTuple):
-    """One server."""
+    """The paths, owner and start options of one PostgreSQL instance."""
 
     data: Path
     owner: DataOwner
@@ -35,12 +35,12 @@ class Installation(NamedTuple):
     cluster: str
     """Debian's name, such as "main"; "" if Debian's tools do not know this server."""
     options: tuple[str, ...]
-    """Those of the last start, without the ones that name data and configuration."""
+    """The options of the last start, except for the data directory and the configuration file."""
     environment: Mapping[str, str]
-    """The postmaster's. It may have PGPORT, or the credentials for the WAL archive."""
+    """The postmaster's environment, which may hold PGPORT or credentials for the WAL archive."""
 
     def program(self, name: str) -> str:
-        """The path of one of PostgreSQL's programs."""
+        """Return the path of one of PostgreSQL's programs."""
         return str(self.programs / name)
 
     @property
@@ -49,7 +49,7 @@ class Installation(NamedTuple):
         return "-D", str(self.data), "-c", f"config_file={self.config}", *self.options
 
     def popen_args(self, extra: Mapping[str, str] | None = None) -> dict[str, Any]:
-        """The arguments for `subprocess` with the user and the environment of the server."""
+        """Return the arguments for `subprocess` with the user and the environment of the server."""
         fixed = {"LC_ALL": "C", commands.MARK: str(self.data)}
         return self.owner.popen_args({**self.environment, **fixed, **(extra or {})})
 
@@ -60,17 +60,17 @@ class Installation(NamedTuple):
         extra: Mapping[str, str] | None = None,
         limit_s: float = commands.LIMIT_S,
     ) -> str:
-        """Return the output of a short program. Raises FailedError."""
+        """Return the output of a short program. Raises AdminError."""
         return commands.run(
             self.program(program), *args, popen_args=self.popen_args(extra), limit_s=limit_s
         )
 
     def setting(self, name: str) -> str:
-        """Return the value that the next start would use. Raises FailedError."""
+        """Return the value that the next start would use. Raises AdminError."""
         return self.run("postgres", *self.location_args, "-C", name).strip()
 
     def query(self, statement: str) -> str:
-        """Return the answer of the running server; empty if it gives none."""
+        """Run `statement` on the local server and return its output; "" on any failure."""
         server = postmaster.find(self.data)
         if server is None:
             return ""
@@ -93,7 +93,7 @@ class Installation(NamedTuple):
             raise AdminError(f"{workspace} belongs to another user; move it away")
 
     def _make_as_root(self, workspace: Path) -> None:
-        """Only in a directory that only root can change, and that has the owner's data in it."""
+        """Create the workspace as root, only if root alone can modify the parent directory."""
         with as_root():
             parent = os.open(workspace.parent, os.O_RDONLY | os.O_DIRECTORY)
             try:
@@ -111,7 +111,7 @@ class Installation(NamedTuple):
 
 
 def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
-    """Raises FailedError, OSError, ValueError."""
+    """Locate the installation that `data` belongs to. Raises AdminError, OSError, ValueError."""
     try:
         version = binaries.major_version(data)
     except (OSError, ValueError) as error:

@@ -28,7 +28,7 @@ _backup_start: Final = re.compile(r"START WAL LOCATION: (\S+)")
 
 
 class LocalWal:
-    """A snapshot: make a new one after the server has run."""
+    """A snapshot of the local WAL files. Create a new one after the server has run."""
 
     def __init__(self, instance: Installation) -> None:
         self._instance = instance
@@ -43,11 +43,11 @@ class LocalWal:
         self.lineage = self.lineage_of(self.timeline)
 
     def lineage_of(self, timeline: int) -> Lineage:
-        """According to the history file in `pg_wal`."""
+        """Return the ancestry of `timeline` according to its history file in `pg_wal`."""
         return timelines.lineage(timeline, durable.read(self.directory / history_name(timeline)))
 
     def name_of(self, number: int) -> str:
-        """The file that replay reads for a segment."""
+        """Return the file that replay reads for a segment."""
         timeline = timelines.timeline_of_segment(self.lineage, number, self.size)
         return timelines.segment_name(timeline, number, self.size)
 
@@ -67,12 +67,12 @@ class LocalWal:
             return False
 
     def replay_start(self) -> int:
-        """Where a start begins to replay."""
+        """Return the position at which the next start begins replay."""
         label = _backup_start.search(durable.read(self._instance.data / BACKUP_LABEL))
         return position_of(label[1]) if label else self.control.redo
 
     def first_missing(self, position: int) -> int:
-        """The first segment from `position` on that `pg_wal` lacks."""
+        """Return the first segment from `position` on that `pg_wal` lacks."""
         number = position // self.size
         while self.has_record_from(number * self.size):
             number += 1
@@ -112,11 +112,11 @@ class LocalWal:
 
     @cached_property
     def restore_command(self) -> str:
-        """Empty without an archive."""
+        """The configured `restore_command`; empty without an archive."""
         return self._instance.setting("restore_command")
 
     def has_responsive_archive(self, limit_s: float) -> bool:
-        """False if `restore_command` takes longer than that, or fails in a way that ends replay."""
+        """Return False if `restore_command` exceeds `limit_s` or fails fatally."""
         try:
             self.archived(archive.ABSENT_FILE, limit_s)
         except AdminError:
@@ -124,7 +124,7 @@ class LocalWal:
         return True
 
     def archived(self, name: str, history_s: float = archive.HUNG_S) -> bytes | None:
-        """Fetch a file; None if the archive lacks it. Raises FailedError if that is unknown."""
+        """Fetch a file; None if the archive lacks it. Raises AdminError if that is unknown."""
         if not self.restore_command:
             return None
         with TemporaryDirectory(prefix="quorumdog-") as scratch:

@@ -28,7 +28,7 @@ PATH_SETTINGS: Final = ("log_directory", "hba_file", "ssl_cert_file", "ssl_key_f
 
 
 def names(instance: Installation) -> set[str]:
-    """The node's entries in the data directory."""
+    """Return the node's entries in the data directory."""
     configured = {_entry_of(instance, setting) for setting in PATH_SETTINGS}
     return {
         entry.name
@@ -38,7 +38,7 @@ def names(instance: Installation) -> set[str]:
 
 
 def is_node_file(entry: Path) -> bool:
-    """Judge an entry of any data directory, without the server's settings."""
+    """Return True if a data directory entry is specific to the node, going by its name and type."""
     if _matches(entry, SERVER):
         return False
     if entry.is_symlink() or not entry.is_dir() or entry.name in DIRECTORIES:
@@ -61,7 +61,7 @@ def _entry_of(instance: Installation, setting: str) -> str:
 
 
 def backup_of(data: Path) -> Path:
-    """Where the files are during a rewind."""
+    """Return the directory that holds the node's files during a rewind."""
     return diverged_wal.workspace(data) / "node-files"
 
 
@@ -90,7 +90,10 @@ def save(instance: Installation) -> None:
 
 
 def _make_plain(path: Path) -> None:
-    """`pg_rewind` fails at a read-only file, and writes through a link. Its login may need both."""
+    """Turn links and read-only files into writable copies.
+
+    `pg_rewind` fails on a read-only file and writes through a link, but its login may need them.
+    """
     if path.is_symlink():
         target = path.resolve()
         path.unlink()

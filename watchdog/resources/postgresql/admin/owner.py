@@ -14,14 +14,14 @@ PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 class AdminError(Exception):
-    """Something cannot be done. The text is for operators."""
+    """An admin job has failed. The message is shown to operators."""
 
 
 class DataOwner:
-    """Without root's privileges, everything is done as the current user."""
+    """The user who owns the data directory. Without root privileges, the current user is used."""
 
     def __init__(self, uid: int) -> None:
-        """Raises FailedError if there is no such user."""
+        """Raises AdminError if there is no such user."""
         try:
             entry = pwd.getpwuid(uid)
         except KeyError:
@@ -47,7 +47,10 @@ class DataOwner:
 
 
 def as_root() -> AbstractContextManager[None]:
-    """Leave `DataOwner.rights` for a moment. Never use it on a path that the owner controls."""
+    """Regain root privileges temporarily.
+
+    Never use them on a path that the data's owner controls.
+    """
     return _acting_as(0, 0, []) if os.getuid() == 0 else nullcontext()
 
 
@@ -69,7 +72,10 @@ def _become(uid: int, gid: int, groups: list[int]) -> None:
 
 
 def owner_of(data: Path) -> DataOwner:
-    """Refuse root, and a user to whom another user's link leads. Raises FailedError, OSError."""
+    """Return the owner of `data`.
+
+    Raises AdminError for root, or if another user's symbolic link leads there.
+    """
     uid = data.stat().st_uid
     if uid == 0:
         raise AdminError(f"{data} belongs to root, who may not run PostgreSQL")

@@ -48,12 +48,12 @@ ProgressCallback = Callable[[str], None]
 
 
 def beside(data: Path, suffix: str) -> Path:
-    """The place of another copy."""
+    """Return the sibling path of `data` with `suffix` appended."""
     return data.with_name(data.name + suffix)
 
 
 def finish_interrupted(data: Path, state: AdoptionFile) -> None:
-    """Leave the node's own files in place, and the data either usable or marked as `half_done`."""
+    """Finish or undo an interrupted rejoin, leaving the data usable or marked as `half_done`."""
     commands.kill_orphans(data)
     if not data.exists():
         durable.rename(beside(data, OLD), data)
@@ -69,7 +69,7 @@ def finish_interrupted(data: Path, state: AdoptionFile) -> None:
 
 
 def has_leftovers(data: Path) -> bool:
-    """True if `remove_leftovers` has work to do."""
+    """Return True if `remove_leftovers` has work to do."""
     paths = data / clone.STAGE, node_files.backup_of(data), beside(data, OLD), beside(data, NEW)
     return any(path.exists() for path in paths)
 
@@ -83,7 +83,7 @@ def remove_leftovers(data: Path) -> None:
 
 
 class DataRebuild:
-    """One attempt. `allowed`: the value of `rejoin` in the configuration."""
+    """One attempt to rewind or re-clone the data. `allowed` is the configured value of `rejoin`."""
 
     def __init__(
         self,
@@ -100,7 +100,7 @@ class DataRebuild:
         self._on_progress = on_progress
 
     def run(self, cause: RebuildCause) -> None:
-        """Stop the server, and leave data that can follow. Raises FailedError, OSError."""
+        """Stop the server, and leave data that can follow. Raises AdminError, OSError."""
         instance = self._instance
         if self._allowed == "off":
             raise AdminError(f'{cause.text}, and rejoin = "off"; {BY_HAND}')
@@ -125,7 +125,7 @@ class DataRebuild:
         finish_interrupted(instance.data, self._state)
 
     def _require_tablespace_directories(self) -> None:
-        """`pg_rewind` would notice a missing one only after it has changed the data."""
+        """Require the primary's tablespace directories, before `pg_rewind` changes any data."""
         for oid, directory in self._source.tablespaces().items():
             is_new = not os.path.lexists(self._instance.data / "pg_tblspc" / oid)
             if is_new and not os.access(directory, os.W_OK, effective_ids=True):
@@ -156,7 +156,7 @@ class DataRebuild:
         return ""
 
     def _try_rewind(self, fork: int) -> str:
-        """Return why it failed; empty on success."""
+        """Run `pg_rewind`, and return why it failed; "" on success."""
         try:
             self._rewind(fork)
         except (AdminError, OSError) as error:

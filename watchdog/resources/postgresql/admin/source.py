@@ -37,7 +37,7 @@ class SourceServer:
     def __init__(
         self, instance: Installation, settings: Mapping[str, str], address: str, system: int
     ) -> None:
-        """Raises FailedError unless the server at `address` is such a primary."""
+        """Raises AdminError unless the server at `address` is such a primary."""
         self._instance = instance
         self.login = connection.login(settings, address, instance.owner)
         # Version 13 has no in_hot_standby, but a standby's transactions are always read-only.
@@ -56,12 +56,12 @@ class SourceServer:
         self.lineage = timelines.lineage(self.timeline, self.history)
 
     def history_of(self, timeline: int) -> str:
-        """The contents of a history file. Raises FailedError."""
+        """Return the contents of a history file. Raises AdminError."""
         answer = self._replication(f"TIMELINE_HISTORY {timeline}")
         return answer.partition("|")[2].removesuffix("\n")
 
     def name_of(self, number: int, size: int) -> str:
-        """The primary's file for a segment."""
+        """Return the primary's file for a segment."""
         timeline = timelines.timeline_of_segment(self.lineage, number, size)
         return timelines.segment_name(timeline, number, size)
 
@@ -69,7 +69,7 @@ class SourceServer:
         """Stream a segment from its beginning to `end`; None if the primary has removed it.
 
         This needs no privilege beyond those of a standby. Without a slot `pg_receivewal` reports no
-        flush position, so it cannot confirm a synchronous commit. Raises FailedError.
+        flush position, so it cannot confirm a synchronous commit. Raises AdminError.
         """
         number = (end - 1) // size
         name = self.name_of(number, size)
@@ -94,7 +94,7 @@ class SourceServer:
         raise AdminError(f"pg_receivewal did not receive {name}")
 
     def require_privileges(self) -> None:
-        """Raises FailedError if `pg_rewind` may not read files there."""
+        """Raise AdminError if the user may not read the primary's files, as `pg_rewind` must."""
         if self._psql(self.login.database, MAY_REWIND).strip() != "t":
             raise AdminError(
                 f"pg_rewind may not read the primary's files: user {self.login.user} needs EXECUTE "
@@ -102,7 +102,7 @@ class SourceServer:
             )
 
     def tablespaces(self) -> dict[str, Path]:
-        """Their directories by OID; none if the user may only replicate."""
+        """Return the primary's tablespace directories by OID; {} without the privilege."""
         try:
             lines = self._psql(self.login.database, TABLESPACES).splitlines()
         except ExitStatusError:
@@ -111,7 +111,7 @@ class SourceServer:
         return {oid: Path(target) for oid, _, target in rows if target.startswith("/")}
 
     def wait_for_checkpoint(self) -> None:
-        """Until the first checkpoint after a promotion, `pg_rewind` may find the old timeline."""
+        """Wait for a checkpoint on the new timeline, without which `pg_rewind` sees the old one."""
         end = time.monotonic() + CHECKPOINT_S
         while int(self._psql(self.login.database, CHECKPOINT_TIMELINE)) < self.timeline:
             if time.monotonic() > end:
@@ -132,7 +132,7 @@ class SourceServer:
         )
 
     def responds(self) -> bool:
-        """Unlike a query, this needs no free WAL sender or connection slot."""
+        """Return True if the primary answers `pg_isready`, which needs no free connection slot."""
         args = "-t", str(PING_S), "-d", self.login.database
         try:
             self._instance.run("pg_isready", *args, extra=self.login.environment)

@@ -17,17 +17,18 @@ from watchdog.resources.postgresql.rules.control import IN_PRODUCTION, SHUT_DOWN
 
 SIGNAL: Final = "standby.signal"
 BLOCKED: Final = stat.S_IWOTH
-"""PostgreSQL refuses a data directory with this bit. On its own it grants nothing."""
+"""PostgreSQL refuses to start on a data directory with this mode bit. Alone, it grants no access.
+"""
 ONE_START: Final = "  # quorumdog: for one start\n"
 RACE_S: Final = 60.0
 POLL_S: Final = 0.05
 
 
 def mark(data: Path) -> None:
-    """Write `standby.signal` if the server is down. Raises FailedError, OSError.
+    """Write `standby.signal` if the server is down. Raises AdminError, OSError.
 
-    In the directory of a running primary the file would make it a standby after the crash of one
-    backend.  So if it was started in this moment, and has not seen the file, that is removed.
+    In the directory of a running primary, the file would turn it into a standby after a backend
+    crash. So the file is removed again if a concurrent start has missed it.
     """
     if postmaster.find(data) is not None or (data / SIGNAL).exists():
         return
@@ -41,14 +42,14 @@ def mark(data: Path) -> None:
 
 
 def unmark(data: Path) -> None:
-    """Let a primary that was shut down cleanly start as one again. Raises FailedError."""
+    """Let a primary that was shut down cleanly start as one again. Raises AdminError."""
     if files.control_of(data).state != SHUT_DOWN:
         raise AdminError("it was not shut down cleanly as a primary")
     (data / SIGNAL).unlink(missing_ok=True)
 
 
 def block_starts(data: Path) -> None:
-    """Make every start fail. No file could do that, because `pg_rewind` replaces them all."""
+    """Make every start fail, through the directory's mode: `pg_rewind` would replace a file."""
     data.chmod(data.stat().st_mode | BLOCKED)
     durable.sync(data)
     if postmaster.find(data) is not None:
@@ -70,7 +71,7 @@ def change(instance: Installation, values: Mapping[str, str]) -> None:
 
 
 def override(instance: Installation, values: Mapping[str, str]) -> None:
-    """Replace the settings that are meant for one start. The operator's own lines stay."""
+    """Replace the settings that apply to the next start only. Other lines are preserved."""
     file = instance.data / CHANGED
     lines = [f"{line}\n" for line in durable.read(file).splitlines()]
     kept = [line for line in lines if not line.endswith(ONE_START)]

@@ -1,6 +1,7 @@
-"""Starts the server of a node, so that it outlives quorumdog.
+"""Starts the local server so that it outlives quorumdog.
 
-In this order: the unit under which it ran, Debian's `pg_ctlcluster`, a unit of our own or `pg_ctl`.
+The methods, in order of preference: the systemd unit that last ran the server, Debian's
+`pg_ctlcluster`, a transient unit, `pg_ctl`.
 """
 
 import os
@@ -25,7 +26,7 @@ RLIMIT_LOCKS: Final = 10
 LAUNCH_S: Final = 60.0
 """A start that has not produced a postmaster by then is cancelled."""
 UP_S: Final = 15.0
-"""After this time a server that still recovers counts as started."""
+"""After this time, a server that is still in recovery counts as started."""
 EXIT_S: Final = 5.0
 POLL_S: Final = 0.01
 UP: Final = ("ready", "standby")
@@ -33,10 +34,10 @@ DPKG_LOCK: Final = Path("/var/lib/dpkg/lock")
 
 
 def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> None:
-    """Start it, and wait until it accepts connections or has recovered for UP_S.
+    """Start the server, and wait until it accepts connections or has been in recovery for UP_S.
 
-    `unit`: the one under which it ran, if any. `overrides`: settings for this start only; they are
-    removed as soon as the postmaster has read them. After an exception the server is stopped.
+    `unit` is the unit that last ran it, if any. `overrides` are settings for this start only; they
+    are removed as soon as the postmaster has read them. After an exception the server is stopped.
     """
     _require_no_upgrade(instance)
     if postmaster.find(instance.data) is not None:
@@ -61,7 +62,7 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
 
 
 def _require_no_upgrade(instance: Installation) -> None:
-    """dpkg stops the server before it replaces the binaries, and does not restart it afterwards."""
+    """Raise AdminError while dpkg is replacing the server's binaries."""
     if not instance.cluster or not _is_dpkg_running():
         return
     package, status = f"postgresql-{instance.version}", ""
@@ -97,7 +98,7 @@ def _has_manual_options(instance: Installation) -> bool:
 
 
 def _wait_for_last_server(instance: Installation, unit: str) -> None:
-    """A start fails while the old postmaster is exiting, or systemd has not noticed its exit."""
+    """Wait until the old postmaster has exited and systemd has noticed; a start fails before."""
     stopping.kill_remains(instance.data)
     pid = durable.read(instance.data / postmaster.FILE).partition("\n")[0].lstrip("-")
     end = time.monotonic() + EXIT_S
@@ -136,13 +137,13 @@ def _launch(instance: Installation, unit: str) -> AbstractContextManager[Running
 
 
 def _leave_the_daemon() -> None:
-    """Remove the mark by which the next guardian would find and kill the server."""
+    """Reset the RLIMIT_LOCKS marker by which the next guardian would find and kill the server."""
     with as_root(), suppress(OSError, ValueError):  # else the OOM score protects it
         resource.setrlimit(RLIMIT_LOCKS, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
 
 
 def _wait_for_postmaster(instance: Installation, unit: str, launcher: RunningProgram) -> None:
-    """A unit of Type=simple or exec counts as started before `postmaster.pid` exists."""
+    """Wait for `postmaster.pid`. A unit of Type=simple or exec is active before it exists."""
     end = time.monotonic() + LAUNCH_S
     while True:
         is_over = launcher.has_exited() and (not unit or units.is_down(unit))
@@ -158,13 +159,13 @@ def _wait_for_postmaster(instance: Installation, unit: str, launcher: RunningPro
 
 
 def is_up(instance: Installation) -> bool:
-    """True if the server runs and has reached a consistent state."""
+    """Return True if the server runs and has reached a consistent state."""
     is_running = postmaster.find(instance.data) is not None
     return is_running and durable.read(instance.data / postmaster.FILE).rstrip().endswith(UP)
 
 
 def wait_until_up(instance: Installation, limit_s: float) -> bool:
-    """False if the server still recovers after `limit_s`. Raises FailedError if it exits."""
+    """Wait for a consistent state; False after `limit_s`. Raises AdminError if the server exits."""
     end = time.monotonic() + limit_s
     while not is_up(instance):
         if postmaster.find(instance.data) is None:

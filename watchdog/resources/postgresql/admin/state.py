@@ -1,7 +1,7 @@
-"""What was changed on this machine for the server, so that it can be given back.
+"""Records what the adoption of the server has changed on this host, so that it can be undone.
 
-Only root may write the file: it names the unit that is started.  While it is locked, no second
-program works on the server.
+Only root may write the file, because it names the unit to start. The file's lock keeps a second
+admin job from working on the server.
 """
 
 import fcntl
@@ -21,19 +21,19 @@ POLL_S: Final = 0.1
 
 
 class AdoptionRecord(NamedTuple):
-    """What is remembered of the server."""
+    """The stored state of an adopted server. The field names are the keys in the file."""
 
     data: str = ""
     unit: str = ""
-    """The unit of systemd under which it ran last."""
+    """The systemd unit that last ran the server."""
     start_conf: str = ""
     """Debian's file in which `auto` was changed to `manual`."""
     disabled: str = ""
-    """The unit that would have started it at the boot."""
+    """The unit that was disabled because it would have started the server at boot."""
     guarded: str = ""
-    """The unit that starts it after a boot only as a standby."""
+    """The unit with a drop-in that lets it start the server after a boot only as a standby."""
     half_done: str = ""
-    """Not empty while the data is rewound. Such data must never be started."""
+    """Set while `pg_rewind` modifies the data. A server must never start on such data."""
     owner: str = ""
     """`UID:DIRECTORY`: who owned the data directory when it was first seen."""
     node: str = ""
@@ -51,12 +51,12 @@ class LastStart(NamedTuple):
 
 
 class AdoptionFile:
-    """The locked file. Use `open`."""
+    """The locked file that holds the `AdoptionRecord`. Create it with `open`."""
 
     def __init__(self, path: str, descriptor: int) -> None:
         self._path = path
         self._start_path = f"{path}.start"
-        """A file of its own: it spans many sectors, and a torn write must not lose `half_done`."""
+        """A separate file: it spans many sectors, and a torn write must not lose `half_done`."""
         self._fd = descriptor
         found = _load(descriptor)
         self.changes = AdoptionRecord(
@@ -65,7 +65,7 @@ class AdoptionFile:
 
     @classmethod
     def open(cls, path: str, wait_s: float = 0) -> Self:
-        """Raises FailedError if another program works on the server, and OSError."""
+        """Open and lock the file. Raises AdminError if another job holds the lock, and OSError."""
         descriptor, end = open_own(path), time.monotonic() + wait_s
         while True:
             try:
@@ -85,18 +85,18 @@ class AdoptionFile:
         self.changes = changes
 
     def last_start(self) -> LastStart:
-        """Empty before the first adoption."""
+        """Return how the postmaster was last started; empty before the first adoption."""
         with as_root(), os.fdopen(open_own(self._start_path)) as file:
             found = _load(file.fileno())
         return LastStart(found.get("command", []), found.get("environment", {}))
 
     def remember_start(self, start: LastStart) -> None:
-        """Raises OSError."""
+        """Store the postmaster's command line and environment. Raises OSError."""
         with as_root(), os.fdopen(open_own(self._start_path)) as file:
             _store(file.fileno(), start._asdict())
 
     def remove(self) -> None:
-        """Forget the server."""
+        """Delete the state files of the adoption."""
         with as_root():
             Path(self._start_path).unlink(missing_ok=True)
             Path(self._path).unlink()

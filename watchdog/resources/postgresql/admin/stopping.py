@@ -17,7 +17,7 @@ POLL_S: Final = 0.02
 
 
 def stop(data: Path) -> None:
-    """Stop the server, and let it start only as a standby. Raises OSError, FailedError.
+    """Stop the server, and let it start only as a standby. Raises OSError, AdminError.
 
     A primary gets no shutdown checkpoint, which would recycle or archive its diverged WAL.
     """

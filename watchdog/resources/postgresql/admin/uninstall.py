@@ -25,7 +25,7 @@ LOCK_S: Final = 60.0
 
 
 def release(path: Path, addresses: list[str]) -> None:
-    """Undo the adoption that `path` records. Raises FailedError, OSError, ValueError."""
+    """Undo the adoption that `path` records. Raises AdminError, OSError, ValueError."""
     file = AdoptionFile.open(str(path), LOCK_S)
     if not file.changes.data:
         return
@@ -57,7 +57,7 @@ def _find_primary(instance: Installation, addresses: list[str]) -> str:
 
 
 def _clusters() -> dict[Path, list[str]]:
-    """Each `data_dir`, with the addresses of the servers. The configuration may be broken."""
+    """Map each `data_dir` to the servers' addresses, tolerating broken configuration files."""
     found: dict[Path, list[str]] = {Path(DATA_DIR): []}
     for file in (CONFIGURATIONS / "quorumdog.conf", *CONFIGURATIONS.glob("*/quorumdog.conf")):
         with suppress(OSError, ValueError, LookupError, AttributeError, TypeError):
@@ -79,7 +79,7 @@ def _print(text: str) -> None:
 
 
 def main() -> None:
-    """A failure is printed, and does not prevent the removal."""
+    """Release all adopted servers. A failure is printed, and does not prevent the removal."""
     os.umask(0o077)
     for data_dir, addresses in _clusters().items():
         try:

@@ -1,4 +1,4 @@
-"""The systemd unit of the server. All functions raise FailedError."""
+"""Controls the server's systemd unit. All functions raise AdminError."""
 
 import os
 import re
@@ -22,14 +22,14 @@ STATE: Final = ("MainPID", "Restart", "UnitFileState", "ActiveState", "Job")
 
 
 def state_of(unit: str) -> dict[str, str]:
-    """What systemd knows about a unit."""
+    """Return the unit's STATE properties from `systemctl show`."""
     output = run("systemctl", "show", f"--property={','.join(STATE)}", "--", unit)
     pairs = (line.partition("=") for line in output.splitlines())
     return dict.fromkeys(STATE, "") | {name: value for name, _, value in pairs}
 
 
 def is_down(unit: str) -> bool:
-    """True if the unit has no process, and no job that could start one."""
+    """Return True if the unit has no process, and no job that could start one."""
     state = state_of(unit)
     return state["ActiveState"] in ("inactive", "failed") and not state["Job"]
 
@@ -47,13 +47,13 @@ def cancel(unit: str) -> None:
 
 
 def forget_failure(unit: str) -> None:
-    """Let systemd start it again at once. Debian's ExecStop= fails after a kill or a signal."""
+    """Reset the unit's failed state, which Debian's ExecStop= causes after a kill or a signal."""
     with suppress(AdminError):  # a unit that has not failed may not be loaded
         run("systemctl", "reset-failed", unit)
 
 
 def keep_down(unit: str, state: Mapping[str, str]) -> None:
-    """Let systemd not restart it. After a kill it would come back as a primary."""
+    """Disable the unit's Restart=, which would bring a killed server back as a primary."""
     if state["Restart"] == "no":
         return
     with as_root():
@@ -75,7 +75,7 @@ def _drop_in(unit: str) -> Path:
 
 
 def configured_for(instance: Installation) -> str:
-    """The unit that would start a server that was started by hand; empty if none is found."""
+    """Return the unit configured for a manually started server; "" if none is found."""
     if instance.cluster:
         return f"postgresql@{instance.version}-{instance.cluster}.service"
     listed = run(
@@ -89,7 +89,7 @@ def configured_for(instance: Installation) -> str:
 
 
 def guard(unit: str, data: Path) -> None:
-    """After the next boot, let the unit start the server only as a standby, until it is adopted."""
+    """Let the unit start the server after a boot only as a standby, until it is adopted again."""
     file, adopted = _guard_files(unit)
     signal = str(data / standby.SIGNAL).replace("%", "%%")
     text = f"[Unit]\nConditionPathExists=|{signal}\nConditionPathExists=|{adopted}\n"
@@ -132,12 +132,12 @@ def stop_after_quorumdog(unit: str) -> None:
 
 
 def own_unit(instance: Installation) -> str:
-    """The transient unit for a server that has none."""
+    """Return the transient unit for a server that has none."""
     return f"{OWN_UNIT}-{zlib.crc32(bytes(instance.data)):08x}.service"
 
 
 def own_unit_command(instance: Installation) -> list[str]:
-    """The command that starts it. The environment may have secrets, so it goes into a file."""
+    """Return the `systemd-run` command. The environment may hold secrets, so it goes in a file."""
     unit = own_unit(instance)
     file = Path(f"/run/{unit}.environment")
     escaped = {name: re.sub(r'[\\"`$]', r"\\\g<0>", v) for name, v in instance.environment.items()}

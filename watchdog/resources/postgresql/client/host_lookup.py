@@ -16,7 +16,7 @@ LOOKUPS_MAX: Final = 32
 
 
 def resolve(host: str) -> list[str]:
-    """The addresses of a host, in the order in which libpq tries them."""
+    """Return the addresses of a host, in the order in which libpq tries them."""
     if not topology.is_host_name(host) and not topology.is_address(host):
         return []
     try:
@@ -27,7 +27,7 @@ def resolve(host: str) -> list[str]:
 
 
 def names_for(address: str, known: Iterable[str], passfile: Path) -> dict[str, list[str]]:
-    """Names that `address` may have, each with the addresses that it resolves to.
+    """Return names that `address` may have, each with the addresses that it resolves to.
 
     A name of the password file must resolve to it, or the password of another server would be sent.
     """
@@ -44,7 +44,7 @@ def names_for(address: str, known: Iterable[str], passfile: Path) -> dict[str, l
 
 
 def own_addresses(listen_addresses: str, address: str, vips: Collection[str]) -> tuple[str, ...]:
-    """Where the server listens, apart from the node's `address`. Raises OSError."""
+    """Return where the server listens, apart from the node's `address`. Raises OSError."""
     hosts = [host.strip(' "') for host in listen_addresses.split(",")]
     if any(host in WILDCARDS for host in hosts):
         found = _other_networks(address)
@@ -55,7 +55,10 @@ def own_addresses(listen_addresses: str, address: str, vips: Collection[str]) ->
 
 
 def _other_networks(address: str) -> list[str]:
-    """A second address in the node's own subnet is left out: it may be a floating one."""
+    """Return the local addresses in other subnets.
+
+    Another address in the node's own subnet may be a floating one.
+    """
     with contextlib.closing(AddressSocket()) as kernel:
         held = [ipaddress.ip_interface((one.packed, one.prefix)) for one in kernel.addresses()]
     own = [one.network for one in held if str(one.ip) == address]
@@ -67,7 +70,7 @@ def _other_networks(address: str) -> list[str]:
 
 
 def own_names(certificate: Path) -> tuple[str, ...]:
-    """The names in the server's certificate, and that of the machine."""
+    """Return the host names in the server's certificate, and the machine's host name."""
     names: list[str] = []
     with contextlib.suppress(OSError, ValueError):
         contents = certificate.read_bytes()

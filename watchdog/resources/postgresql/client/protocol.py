@@ -1,7 +1,7 @@
-"""PostgreSQL's protocol, version 3: what is needed to log in and to ask one question. Pure.
+"""Encodes and decodes the part of PostgreSQL's wire protocol 3 needed for simple queries.
 
-There is no password: the keeper runs as the owner of the data directory and connects locally, where
-`peer` or `trust` lets it in.
+There is no password authentication: the keeper runs as the owner of the data directory and connects
+locally, using `peer` or `trust`.
 """
 
 import struct
@@ -16,25 +16,25 @@ ROW: Final = b"D"
 ERROR: Final = b"E"
 READY: Final = b"Z"
 AUTHENTICATION_OK: Final = bytes(4)
-"""Body of an AUTHENTICATION message when nothing more is wanted."""
+"""The body of an AuthenticationOk message."""
 _HEAD: Final = struct.Struct("!ci")
 _LENGTH: Final = struct.Struct("!i")
 _COUNT: Final = struct.Struct("!h")
 
 
 class PgProtocolError(Exception):
-    """The bytes are not those of a PostgreSQL server."""
+    """The peer does not follow PostgreSQL's wire protocol."""
 
 
 class PgMessage(NamedTuple):
-    """One message of the server."""
+    """One message from the server."""
 
     kind: bytes
     body: bytes
 
 
 class PgErrorResponse(NamedTuple):
-    """The server has refused something: SQLSTATE, and the text for people."""
+    """An ErrorResponse from the server: its SQLSTATE and message."""
 
     code: str
     text: str
@@ -52,7 +52,7 @@ def start_up(
 
 
 def query(text: str) -> bytes:
-    """Return a simple query."""
+    """Encode a simple Query message."""
     body = text.encode() + b"\0"
     return _HEAD.pack(b"Q", _LENGTH.size + len(body)) + body
 
@@ -64,7 +64,7 @@ class PgMessageSplitter:
         self._rest = b""
 
     def feed(self, data: bytes) -> Iterator[PgMessage]:
-        """Yield each message that is complete now. Raises ProtocolError."""
+        """Yield each message that is complete now. Raises PgProtocolError."""
         self._rest += data
         while len(self._rest) >= _HEAD.size:
             kind, length = _HEAD.unpack_from(self._rest)
@@ -77,7 +77,7 @@ class PgMessageSplitter:
 
 
 def row(body: bytes) -> tuple[str | None, ...]:
-    """Return the values of a ROW. Raises ProtocolError."""
+    """Decode a DataRow message. Raises PgProtocolError."""
     try:
         (count,) = _COUNT.unpack_from(body)
         values: list[str | None] = []
@@ -95,7 +95,7 @@ def row(body: bytes) -> tuple[str | None, ...]:
 
 
 def error_response(body: bytes) -> PgErrorResponse:
-    """Return code and text of an ERROR."""
+    """Decode an ErrorResponse message."""
     parts = (part.decode(errors="replace") for part in body.split(b"\0") if part)
     fields = {part[0]: part[1:] for part in parts}
     return PgErrorResponse(fields.get("C", ""), " ".join(fields.get("M", "no reason").split()))

@@ -31,7 +31,10 @@ MAY_REWIND: Final = "SELECT " + " AND ".join(
 
 
 class RemoteLogin:
-    """Create it as the user who runs the programs, and keep it for as long as they run."""
+    """Connection strings and environment for running client programs against another member.
+
+    Create it as the user who runs the programs, and keep it for as long as they run.
+    """
 
     def __init__(self, options: Mapping[str, str], timeout_s: int = 10) -> None:
         """`options`: those of `primary_conninfo`, with the target. Raises OSError."""

@@ -1,6 +1,6 @@
-"""One connection to the local PostgreSQL server, kept open so that its end is noticed at once.
+"""A persistent connection to the local PostgreSQL server, whose loss is noticed immediately.
 
-Rule: plain non-blocking sockets instead of asyncio transports, because they close at once.
+It uses plain non-blocking sockets because, unlike asyncio transports, they close synchronously.
 """
 
 import asyncio
@@ -24,25 +24,23 @@ INSUFFICIENT_PRIVILEGE: Final = "42501"
 
 
 class PgRefusedError(Exception):
-    """The server answers, and refuses: the login or the question."""
+    """The server has rejected a login or a query."""
 
     def __init__(self, refusal: PgErrorResponse) -> None:
-        """`refusal`: in the words of the server."""
         super().__init__(refusal.text)
         self.code = refusal.code
 
 
 class PgSession:
-    """A logged-in connection. All waits are limited by the caller."""
+    """An authenticated connection, created by `log_in`. The caller sets all timeouts."""
 
     def __init__(self, connection: socket.socket) -> None:
-        """Use `log_in`."""
         self._connection = connection
         self._splitter = PgMessageSplitter()
 
     @classmethod
     async def log_in(cls, server: Postmaster, user: str, *, replication: bool = False) -> Self:
-        """Connect and log in. Raises RefusedError, OSError, ProtocolError."""
+        """Connect and log in. Raises PgRefusedError, OSError, PgProtocolError."""
         try:
             return await cls._log_in(server, user, replication=replication, is_superuser=True)
         except PgRefusedError as refused:
@@ -66,7 +64,7 @@ class PgSession:
         return session
 
     async def ask(self, query: str) -> tuple[str | None, ...]:
-        """Return the first row. Raises RefusedError, OSError, ProtocolError."""
+        """Run a query and return its first row. Raises PgRefusedError, OSError, PgProtocolError."""
         await self._send(protocol.query(query))
         return await self._answer()
 
@@ -81,13 +79,13 @@ class PgSession:
         return await asyncio.get_running_loop().sock_recv(self._connection, CHUNK)
 
     async def _answer(self) -> tuple[str | None, ...]:
-        """Read until the server waits for the next question."""
+        """Read until ReadyForQuery, and return the first row."""
         first: tuple[str | None, ...] = ()
         refused: PgErrorResponse | None = None
         while True:
             data = await self._receive()
             if not data:
-                # After an error at the login the server closes without another word.
+                # After a login error the server closes without ReadyForQuery.
                 if refused is not None:
                     raise PgRefusedError(refused)
                 raise ConnectionResetError("the server has closed the connection")
@@ -107,14 +105,14 @@ class PgSession:
                         return first
 
     async def ended(self) -> None:
-        """Return when the server has closed the connection. Cancel it before the next question."""
+        """Return when the server closes the connection. Cancel this before the next query."""
         with contextlib.suppress(OSError, PgProtocolError):
             while data := await self._receive():
                 for _ in self._splitter.feed(data):
                     """A notice, or a changed setting."""
 
     def close(self) -> None:
-        """Say goodbye, without waiting for an answer."""
+        """Send Terminate and close the socket."""
         with contextlib.suppress(OSError):
             self._connection.send(protocol.TERMINATE)
         self._connection.close()

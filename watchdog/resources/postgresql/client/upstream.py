@@ -1,4 +1,4 @@
-"""Queries another member as a standby reaches it: with `psql`, which knows every way to log in."""
+"""Queries another member with `psql`, which supports every authentication method of a standby."""
 
 import asyncio
 import os
@@ -43,7 +43,7 @@ async def query(server: Postmaster, login: RemoteLogin, target: str, statement: 
 
 
 def _libpq_environment(server: Postmaster) -> dict[str, str]:
-    """The variables with which the server's own WAL receiver finds its credentials."""
+    """Return the variables with which the server's own WAL receiver finds its credentials."""
     try:
         entries = os.fsdecode(Path(f"/proc/{server.pid}/environ").read_bytes()).split("\0")
     except OSError:

@@ -1,1 +1,1 @@
-"""The decisions of the keeper, without I/O and without a clock."""
+"""The keeper's decision logic. It performs no I/O and reads no clock."""

@@ -1,9 +1,8 @@
-"""Orders: what the rules want to be done to the PostgreSQL server of this node.
+"""The actions that the keeper can perform on the local PostgreSQL server.
 
-The rules decide when an order is given; the hand (`resources/postgresql/controller.py`) carries it
-out.  It may be given again after a failure or a restart of the keeper, so each order must work when
-it is already done.  An order that cannot be carried out raises an error, whose text is shown to
-operators.
+The rules decide when an action is due, and `ServerController` executes it. An action may be
+repeated after a failure or a keeper restart, so each must be idempotent. A failed action raises an
+error whose text is shown to operators.
 """
 
 from typing import NamedTuple
@@ -39,13 +38,13 @@ class SetApplyDelay(NamedTuple):
 
 
 class RegisterPromotion(NamedTuple):
-    """Tell the guardian that this standby is about to be promoted."""
+    """Register the standby with the guardian as about to be promoted."""
 
     epoch: int
 
 
 class AwaitLease(NamedTuple):
-    """Wait until the guardian would kill the registered server at the end of the lease."""
+    """Wait until the guardian has bound the registered server to the lease."""
 
     epoch: int
 
@@ -55,19 +54,19 @@ class StopServer(NamedTuple):
 
 
 class Promote(NamedTuple):
-    """Make the standby a primary."""
+    """Promote the standby to primary."""
 
     epoch: int
     why: str = ""
-    """Why this one, for the log."""
+    """Why this standby was chosen, for the log."""
     lost: int | None = None
-    """Bytes of WAL of the last primary that it does not have; None if that is not known."""
+    """Bytes of the last primary's WAL that the standby lacks; None if unknown."""
     names: str | None = None
-    """The `synchronous_standby_names` that it needs first; None to keep its own."""
+    """The `synchronous_standby_names` to set before the promotion; None keeps the current value."""
 
 
 class Follow(NamedTuple):
-    """Let the running standby receive from the server of this node."""
+    """Make the running standby stream from the server of `node`."""
 
     node: str
     epoch: int
@@ -76,9 +75,9 @@ class Follow(NamedTuple):
 class ShutDown(NamedTuple):
     """Shut the primary down cleanly.
 
-    Write transactions that are open are waited for, but no longer than `drain_ms`.  A checkpoint
-    before the shutdown keeps it short.  The order is done only if the server has written its
-    shutdown checkpoint (`pg_controldata` says "shut down").
+    Open write transactions get up to `drain_ms` to finish. A checkpoint beforehand keeps the
+    shutdown short. The action succeeds only if the server has written its shutdown checkpoint
+    (`pg_controldata` reports "shut down").
     """
 
     epoch: int
@@ -86,25 +85,25 @@ class ShutDown(NamedTuple):
 
 
 class ReleaseServer(NamedTuple):
-    """Let the primary run on when this daemon has stopped: no other node promotes a server."""
+    """Leave the primary running after the daemon exits, because no other node would promote."""
 
     epoch: int
 
 
 class RestartPrimary(NamedTuple):
-    """Start the server again after ShutDown in this epoch, as a standby of no node.
+    """Restart the server after ShutDown in this epoch, as a standby without an upstream.
 
-    A promotion follows. A start as a primary could complete after the lease has ended.
+    A promotion follows. A start as a primary could complete after the lease has expired.
     """
 
     epoch: int
 
 
 class StartStandby(NamedTuple):
-    """Start the server, which is down, as a standby: `standby.signal` is written first.
+    """Write `standby.signal` and start the stopped server as a standby.
 
-    It receives from the server of `node`, or from no server if that is "". A server that cannot
-    follow `node` is rewound or re-cloned first, also if it is running.
+    The server streams from `node`, or has no upstream if `node` is "". A server that cannot follow
+    `node` is rewound or re-cloned first, even if it is running.
     """
 
     node: str
@@ -113,7 +112,7 @@ class StartStandby(NamedTuple):
 class Rejoin(NamedTuple):
     """Rewind or re-clone a server that was promoted, and start it as a standby of `node`.
 
-    Unlike Start it does not rely on timeline numbers: two promotions can take the same one.
+    Unlike StartStandby, this does not rely on timeline IDs: two promotions can pick the same one.
     """
 
     node: str
@@ -139,20 +138,20 @@ Action = (
 
 
 class DetachResult(NamedTuple):
-    """The result of Detach."""
+    """The state of a standby after it has stopped receiving WAL."""
 
     system: int
     timeline: int
     position: int
     """The end of the WAL on its disk."""
     synchronous: SynchronousStandbys
-    """The setting of this server, which is that of all servers."""
+    """The local `synchronous_standby_names`, which the keepers keep equal on all servers."""
     is_end_known: bool = True
-    """As in `Server`."""
+    """False if `position` is only a lower bound; see `ServerState.is_end_known`."""
 
 
 def describe_action(action: Action) -> str:
-    """Return an order for the log and for operators."""
+    """Describe an action for the log and for error messages."""
     match action:
         case Detach():
             return "stop receiving"

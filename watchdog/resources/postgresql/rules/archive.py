@@ -15,7 +15,7 @@ SLOW_S: Final = 3.0
 """With slower calls a promotion may exceed its time limit."""
 HUNG_S: Final = 10.0
 ABSENT_FILE: Final = "FFFFFFFF.history"
-"""What a probe asks for."""
+"""A file that no archive contains. Probes request it to time `restore_command`."""
 SUSPENDED: Final = "exit 1 # suspended by quorumdog until the archive responds"
 _LINE: Final = f"restore_command = '{SUSPENDED}'"
 UNRESPONSIVE: Final = ReadinessProblem(
@@ -34,6 +34,6 @@ def expand_command(command: str, values: Mapping[str, str]) -> str:
 
 
 def with_suspension(auto_conf: str, *, is_suspended: bool) -> str:
-    """Add or remove a last line, which overrides the operator's own without replacing it."""
+    """Add or remove a final line that overrides `restore_command` but keeps the operator's line."""
     lines = [line for line in auto_conf.splitlines() if line != _LINE] + [_LINE] * is_suspended
     return "".join(f"{line}\n" for line in lines)

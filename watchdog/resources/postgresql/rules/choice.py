@@ -1,8 +1,8 @@
 """Chooses the standby to promote after the primary is lost, or names the node to wait for.
 
-Only standbys that have stopped receiving in this epoch count: the position of any other one may
-still change, and it could acknowledge a commit of the old primary. They are compared by the end of
-the WAL on their disks, whether or not they have replayed it.
+Only standbys that have stopped receiving WAL in this epoch are considered: any other standby could
+still advance and acknowledge a commit of the old primary. Standbys are compared by the end of the
+WAL on disk, whether or not it has been replayed.
 """
 
 from collections.abc import Collection, Sequence
@@ -24,14 +24,14 @@ class Drawback(Flag):
 
     NONE = 0
     BACKLOG = 1
-    """It has much WAL left to replay."""
+    """The standby has much WAL left to replay."""
     PAUSED = 2
     FAILED = 4
-    """Its promotion has failed recently, for example on a full disk."""
+    """The standby's promotion failed recently, for example on a full disk."""
     DELAYED = 8
     """`recovery_min_apply_delay` is set. A promotion would discard the delay."""
     INELIGIBLE = 16
-    """Its node cannot lead, for example because it is drained."""
+    """The node cannot become coordinator, for example because it is drained."""
 
 
 WORTH_A_TRANSFER: Final = {
@@ -39,11 +39,12 @@ WORTH_A_TRANSFER: Final = {
     Drawback.DELAYED: "is a delayed standby",
     Drawback.FAILED: "could not be promoted",
 }
-"""Rather than promote such a standby, another one fetches its WAL."""
+"""A standby with one of these drawbacks is not promoted; another standby fetches its WAL instead.
+"""
 
 
 class CandidateProfile(NamedTuple):
-    """What the choice needs to know about a server besides its position."""
+    """The properties of a server, besides its WAL position, that affect its rank in a failover."""
 
     drawbacks: Drawback = Drawback.NONE
     application_name: str = ""
@@ -51,23 +52,23 @@ class CandidateProfile(NamedTuple):
     promoted_in: int = 0
     """The epoch of a promotion that no quorum has confirmed; 0 if there is none."""
     has_fetched: bool = False
-    """It has tried to fetch the WAL that it lacks from another standby."""
+    """The standby has already tried to fetch its missing WAL from another standby."""
     promoted_at: int = 0
-    """The end of its WAL before the promotion; 0 if it is unknown."""
+    """The end of the server's WAL before the unconfirmed promotion; 0 if unknown."""
 
 
 class Candidate(NamedTuple):
-    """The server of a node, after it has stopped receiving."""
+    """A server that could be promoted, as reported after it has stopped receiving WAL."""
 
     node: str
     system: int
     timeline: int
     position: int
-    """The end of its WAL; 0 for a running primary."""
+    """The end of the server's WAL; 0 for a running primary."""
     is_fork: bool = False
-    """It has started a timeline that no quorum has confirmed."""
+    """The server has started a timeline that no quorum has confirmed."""
     was_there: bool = True
-    """Its keeper has seen the last primary leading, and so knows how far that one got."""
+    """The node's keeper saw the last primary running, and so knows how far its WAL advanced."""
     profile: CandidateProfile | None = None
     """None from a keeper of version 0.2.0."""
 
@@ -77,27 +78,27 @@ class LastPrimary(NamedTuple):
 
     record: PrimaryRecord
     synchronous: SynchronousStandbys = SynchronousStandbys()
-    """The local copy of its `synchronous_standby_names`."""
+    """The local copy of the primary's `synchronous_standby_names`."""
     position: int = 0
-    """The highest WAL position that it has reported."""
+    """The highest WAL position that the primary has reported."""
     policies: Collection[CommitPolicy] = ()
-    """Its settings as the reachable keepers remember them. If they differ, all of them apply."""
+    """The primary's commit policy as stored by each reachable keeper. If they differ, all apply."""
 
     @property
     def is_synchronous(self) -> bool:
-        """True if its commits waited for a standby."""
+        """True if the primary's commits waited for a standby."""
         if not self.policies:
             return self.synchronous.need > 0
         return all(policy.is_synchronous for policy in self.policies)
 
     @property
     def standby_lists(self) -> set[SynchronousStandbys]:
-        """Every value that its `synchronous_standby_names` may have had."""
+        """Every value that the primary's `synchronous_standby_names` may have had."""
         return {self.synchronous, *(synchronous.read(policy.names) for policy in self.policies)}
 
 
 class CandidateChoice(NamedTuple):
-    """The result of `choose`."""
+    """The server to promote, or the reason to wait."""
 
     node: str | None
     """The node whose server is promoted; None if none may be."""
@@ -115,9 +116,9 @@ def choose(
     members: Collection[str],
     lag_max: int | None = None,
 ) -> CandidateChoice:
-    """Choose among the answers, which are in the order of preference.
+    """Choose the server to promote among `answers`, which are in order of preference.
 
-    `members`: all nodes with a server. `lag_max`: bytes that a failover may lose.
+    `members` are all nodes with a server. `lag_max` is the WAL in bytes that a failover may lose.
     """
     record = last.record
     ours = [answer for answer in answers if answer.system == record.system]
@@ -165,7 +166,7 @@ def choose(
 
 
 def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:
-    """True if it was chosen after the last primary, and no other standby can stand in for it."""
+    """Return True if `promoted` succeeded the last primary and no other standby can replace it."""
     profile = _profile(promoted)
     is_replaceable = promoted.node != record.node and 0 < profile.promoted_at <= end
     is_passed_over = is_replaceable and Drawback.INELIGIBLE in profile.drawbacks
@@ -184,7 +185,10 @@ def _without_unreachable_wal(on_timeline: list[Candidate], last: LastPrimary) ->
 def _with_last_primary(
     own: Candidate, on_timeline: Sequence[Candidate], lost: int | None
 ) -> CandidateChoice:
-    """The last primary has every commit that it acknowledged, so no other node is awaited."""
+    """Choose when the last primary has answered.
+
+    It has every acknowledged commit, so no other node is awaited.
+    """
     itself = CandidateChoice(own.node, "it was the last primary", lost)
     if not own.position or not all(answer.profile for answer in on_timeline):
         return itself
@@ -193,7 +197,7 @@ def _with_last_primary(
 
 
 def _best_of(on_timeline: Sequence[Candidate], lost: int | None) -> CandidateChoice:
-    """Take the most WAL, then the fewest drawbacks, then the order of preference."""
+    """Prefer the most WAL, then the fewest drawbacks, then the configured order."""
     why = f"it is ahead on timeline {on_timeline[0].timeline}"
     if not all(answer.profile for answer in on_timeline):
         # Choose as version 0.2.0 does. Otherwise two keepers could each wait for the other.
@@ -202,7 +206,7 @@ def _best_of(on_timeline: Sequence[Candidate], lost: int | None) -> CandidateCho
     other = min(on_timeline, key=lambda answer: (_rank(answer), -answer.position))
     avoidable = _profile(best).drawbacks & ~_profile(other).drawbacks
     if _profile(other).has_fetched:
-        avoidable &= Drawback.INELIGIBLE  # else the commits matter more than the drawback
+        avoidable &= Drawback.INELIGIBLE  # otherwise the commits matter more than the drawback
     for drawback, state in WORTH_A_TRANSFER.items():
         if drawback in avoidable:
             why = f"waits until {other.node} has the WAL of {best.node}, which {state}"

@@ -16,7 +16,7 @@ class StartOptions(NamedTuple):
 
 
 def split(text: str) -> list[str]:
-    """Return the executable and its arguments, which the server quotes but does not escape."""
+    """Return the executable and its arguments from the contents of `postmaster.opts`."""
     executable, _, rest = text.rstrip("\n").partition(' "')
     if not executable:
         return []
@@ -24,7 +24,7 @@ def split(text: str) -> list[str]:
 
 
 def join(args: Sequence[str]) -> str:
-    """The reverse of `split`."""
+    """Format a command line as in `postmaster.opts`."""
     return " ".join([args[0], *(f'"{arg}"' for arg in args[1:])]) + "\n"
 
 

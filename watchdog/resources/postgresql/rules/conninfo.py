@@ -1,7 +1,6 @@
-"""`primary_conninfo`: from which server a standby receives.
+"""Parses and formats `primary_conninfo`, the connection string of a standby.
 
-Only the place is replaced. User, password, certificates and all other options stay as they are.
-The setting may also be a URI.  It is written as key=value then.
+A connection URI is accepted too, and is written back in key=value form.
 """
 
 import re
@@ -9,14 +8,14 @@ from typing import Final
 from urllib.parse import unquote
 
 STOPPED: Final = "/run/quorumdog/no-primary"
-"""A host to which nothing can connect: a folder for Unix sockets that does not exist. An empty
-setting would stop the receiver, too, but forget the user and the password."""
+"""A host that nothing can connect to: a socket directory that does not exist. An empty
+`primary_conninfo` would also stop the WAL receiver, but would lose the user and the password."""
 DEFAULT_PORT: Final = "5432"
 UNNAMED: Final = "walreceiver"
-"""How PostgreSQL calls a standby without any name."""
+"""The `application_name` that PostgreSQL uses for a standby without a configured name."""
 SECRETS: Final = ("password", "sslpassword", "oauth_client_secret", "scram_client_key")
 PASSFILE: Final = "quorumdog.pgpass"
-"""In the data directory. It holds the password, because PostgreSQL logs each changed setting."""
+"""A file in the data directory for the password, because PostgreSQL logs every changed setting."""
 _ANY_SERVER: Final = "*:*:*:*:"
 _pair: Final = re.compile(
     r"\s*(\w+)\s*=\s*+(?:'((?:[^'\\]|\\.)*)'|(?!')((?:[^\s\\]|\\.)*)\\?)\s*", re.ASCII | re.DOTALL
@@ -32,7 +31,7 @@ _host: Final = re.compile(r"(?:\[([^]]*)\]|([^:]*))(?::(\d*))?")
 
 
 def read(text: str) -> dict[str, str]:
-    """Return the options. Raises ValueError if they cannot be read."""
+    """Parse a connection string or URI. Raises ValueError."""
     uri = _uri.fullmatch(text.strip())
     if uri is not None:
         return _read_uri(uri)
@@ -70,7 +69,7 @@ def _read_uri(uri: re.Match[str]) -> dict[str, str]:
 
 
 def write(options: dict[str, str]) -> str:
-    """Return the options as the setting has them."""
+    """Format options as a key=value connection string."""
     return " ".join(f"{name}='{_quoted(value)}'" for name, value in options.items())
 
 
@@ -79,16 +78,16 @@ def _quoted(value: str) -> str:
 
 
 def passfile_with(password: str) -> str:
-    """Return the contents of PASSFILE."""
+    """Return a password file that uses `password` for every server."""
     return _ANY_SERVER + re.sub(r"[\\:]", r"\\\g<0>", password) + "\n"
 
 
 def password_in(passfile: str) -> str:
-    """The reverse of `passfile_with`."""
+    """Extract the password from a file that `passfile_with` has produced."""
     return _escaped.sub(r"\1", passfile.removeprefix(_ANY_SERVER).removesuffix("\n"))
 
 
 def literal(text: str) -> str:
-    """Return a text as SQL has it, for a statement without parameters."""
+    """Quote `text` as an SQL string literal."""
     escaped = text.replace("\\", "\\\\").replace("'", "''")
     return f"E'{escaped}'"

@@ -27,23 +27,23 @@ LIMITS: Final = {
 }
 """Settings that must not be lower on a hot standby than on its primary, with their labels."""
 RECORD: Final = 120
-"""Bytes of the record of a checkpoint, rounded up to the next record."""
+"""The size of a checkpoint record in bytes, including alignment padding."""
 PAGE_HEAD: Final = 24
 FILE_HEAD: Final = 40
-"""Bytes at the beginning of each WAL page, and of the first page of a WAL file."""
+"""Header sizes in bytes: of an ordinary WAL page, and of the first page of a segment."""
 
 
 class ControlData(NamedTuple):
-    """The state of a server when it wrote the file last."""
+    """The contents of `pg_control`."""
 
     system: int
     state: int
-    """SHUT_DOWN, SHUT_DOWN_IN_RECOVERY (a standby), or another number: it runs or was killed."""
+    """An index into STATES. Other than SHUT_DOWN(_IN_RECOVERY), the server runs or has crashed."""
     timeline: int
     end: int
     """The end of the last checkpoint. After SHUT_DOWN no WAL follows."""
     can_rewind: bool
-    """Checksums or `wal_log_hints` are on. Without them `pg_rewind` refuses."""
+    """Checksums or `wal_log_hints` are on, as `pg_rewind` requires."""
     checkpoint: int = 0
     redo: int = 0
     """Where the next start begins to replay."""
@@ -56,7 +56,7 @@ class ControlData(NamedTuple):
 
 
 def read(output: str) -> ControlData:
-    """Raises ValueError."""
+    """Parse the output of `pg_controldata`. Raises ValueError."""
     if "warning:" in output.lower():  # it prints the values anyway, and exits with 0
         raise ValueError("pg_control is damaged, or pg_controldata is of another major version")
     lines = (line.partition(":") for line in output.splitlines())
@@ -85,7 +85,7 @@ def read(output: str) -> ControlData:
 
 
 def _end_of(checkpoint: int, page: int, file: int) -> int:
-    """The end of the record that begins there. It may continue on the next page."""
+    """Return the end of the checkpoint record at `checkpoint`, which may cross a page boundary."""
     end = checkpoint + RECORD
     border = checkpoint - checkpoint % page + page
     if end <= border:

@@ -1,4 +1,4 @@
-"""What the primary required before it acknowledged a commit."""
+"""The primary's synchronous replication settings, which determine what a failover can lose."""
 
 from collections import Counter
 from collections.abc import Collection, Mapping
@@ -22,9 +22,9 @@ AWAITS_REPLAY: Final = """(
   current_setting('synchronous_commit') = 'remote_apply'
   OR EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) AS item
              WHERE item ~* '^synchronous_commit=remote_apply$'))"""
-"""SQL: true if such a default makes commits wait until a standby has replayed them."""
+"""SQL: true if a server, database or role default makes commits wait for replay on a standby."""
 NAMES_SIZE_MAX: Final = 1500
-"""A longer setting is neither sent to the other keepers nor stored."""
+"""A longer commit policy is neither sent to the other keepers nor stored."""
 
 
 class CommitPolicy(NamedTuple):
@@ -47,9 +47,10 @@ class CommitPolicy(NamedTuple):
         return self.waits and synchronous.read(self.names).need > 0
 
     def with_members(self, standbys: Mapping[str, str], senders: Collection[str]) -> "CommitPolicy":
-        """Add the `application_name` of each other member, and judge the connected `senders`.
+        """Return the policy with the members' names, adjusted for the connected `senders`.
 
-        A sender that is not a member matches `*`, or uses a member's name. No failover asks it.
+        A non-member can confirm commits if it matches `*` or uses a member's `application_name`. A
+        failover never queries it, so the policy then counts as asynchronous.
         """
         aliases = sorted((node, name) for node, name in standbys.items() if name != node)
         outsiders = Counter(map(str.lower, senders)) - Counter(map(str.lower, standbys.values()))
@@ -57,7 +58,10 @@ class CommitPolicy(NamedTuple):
         return self._replace(waits=self.waits and not is_bypassed, aliases=tuple(aliases))
 
     def lacks_standbys(self, senders: Collection[str], held_back: Collection[str]) -> bool:
-        """True if commits wait indefinitely. `held_back`: senders with paused or delayed replay."""
+        """Return True if commits wait indefinitely.
+
+        `held_back` are the standbys whose replay is paused or delayed.
+        """
         useless = Counter(map(str.lower, held_back if self.awaits_replay else ()))
         confirming = Counter(map(str.lower, senders)) - useless
         return confirming.total() < synchronous.read(self.names).need

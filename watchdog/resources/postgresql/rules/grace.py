@@ -15,13 +15,16 @@ class ObservedProblem(NamedTuple):
     node: str
     problem: ReadinessProblem
     grace_ms: int = 0
-    """0 for a wrong configuration, which neither waiting nor a pause excuses."""
+    """0 for a configuration error, which is reported immediately, even during a pause."""
     condition: str = ""
     """What must persist for the grace period, if that is not the problem's code."""
 
 
 class GraceFilter:
-    """A condition ends when two polls in a row miss it: a retry can look healthy for a moment."""
+    """Suppresses problems until their grace period has passed.
+
+    A problem clears only after two consecutive polls without it: a retry can briefly look healthy.
+    """
 
     def __init__(self) -> None:
         self._due_ms: dict[tuple[str, str], int] = {}

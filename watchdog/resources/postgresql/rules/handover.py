@@ -1,13 +1,15 @@
-"""The coordinator's keeper during a planned switchover.
+"""The coordinator's side of a planned switchover.
 
-Three steps, while VIPs and lease stay.  *Ask*: the note has the present position, and every standby
-answers with its replay position, so one that could not be promoted at once is found before anything
-is stopped. *End*: the server is shut down cleanly, and the note has the end of its WAL.  *Prove*: a
-standby has flushed that position, so it lacks nothing, and the node may resign for it.  If no
-standby gets that far, the server is started and promoted again, and the node remains coordinator.
+The node keeps the VIPs and the lease during three steps:
 
-If the daemon stops, and all other nodes have `failover = "off"`, the server runs on: none of them
-would promote a standby.
+1. The keeper publishes the primary's WAL position, and every standby replies with its replay
+   position. This detects a lagging standby before anything is stopped.
+2. The keeper shuts the primary down cleanly and publishes the end of its WAL.
+3. Once a standby has flushed that position, it has all commits, and the node may resign for it.
+
+If no standby reaches that position, the server is started and promoted again, and the node remains
+coordinator. If the daemon stops while all other nodes have `failover = "off"`, the server keeps
+running, because none of them would promote a standby.
 """
 
 from collections.abc import Collection, Mapping
@@ -32,7 +34,10 @@ RESUME_MS: Final = 30_000
 
 
 class PrimaryHandover:
-    """The preparation of `node`. `members`: all nodes with a server, in the order of the file."""
+    """Tracks a switchover away from `node`.
+
+    `members` are all nodes with a server, in order of preference.
+    """
 
     def __init__(self, node: str, members: Collection[str], drain_ms: int) -> None:
         self._node = node
@@ -43,16 +48,16 @@ class PrimaryHandover:
         self._cluster = ClusterView()
         self._payloads: Mapping[str, KeeperPayload] = {}
         self._now_ms = self._since_ms = 0
-        """`_since_ms`: when the present step began."""
+        """`_since_ms` is when the current step began."""
         self._asked = 0
         """The position that a standby must have before the server is shut down."""
         self._is_asked_stale = False
-        """That position was polled before the switchover began, up to a second earlier."""
+        """`_asked` was polled before the switchover began, up to a second earlier."""
         self._stopped_in = 0
-        """The epoch in which this keeper has shut the server down, or has begun to; 0 if it runs
+        """The epoch in which this keeper began to shut the server down; 0 once it is a primary
         again."""
         self._is_acting = False
-        """The order to shut it down, or to start it again, is being carried out."""
+        """A ShutDown or RestartPrimary action is in progress."""
         self._result = HandoverProgress()
 
     def update(
@@ -63,7 +68,7 @@ class PrimaryHandover:
         payloads: Mapping[str, KeeperPayload],
         now_ms: int,
     ) -> None:
-        """The present facts. `server`: the last look."""
+        """Advance the switchover. `server` is the latest poll."""
         before, self._cluster = self._cluster, cluster
         if self._is_asked_stale and server is not self._server:
             self._asked, self._is_asked_stale = max(self._asked, server.position), False
@@ -80,17 +85,17 @@ class PrimaryHandover:
 
     @property
     def _is_coordinator(self) -> bool:
-        """True if this node leads to its primary."""
+        """True if this node is the coordinator and has stored its primary record for this epoch."""
         return self._record is not None and 0 < self._cluster.epoch == self._record.epoch
 
     @property
     def _is_down(self) -> bool:
-        """True if this keeper has shut the server down, so that a successor can follow."""
+        """True if this keeper has shut the server down cleanly for a successor."""
         is_ours = 0 < self._stopped_in == self._cluster.epoch
         return is_ours and self._server.is_shut_down and not self._is_acting
 
     def _evaluate(self) -> HandoverProgress:
-        """The result of the preparation. It may change until the node resigns."""
+        """Return the result of the switchover so far. It may change until the node resigns."""
         cluster, known = self._cluster, self._result
         if not self._is_down:
             if known.failure or cluster.must or not self._is_late or self._following():
@@ -117,12 +122,12 @@ class PrimaryHandover:
         return any(name in self._payloads for name in self._members)
 
     def _is_last(self) -> bool:
-        """True if every other node with a server is here, and leaves promotions to operators."""
+        """Return True if all other servers' nodes are reachable and have failover turned off."""
         others = [self._payloads.get(name) for name in self._members if name != self._node]
         return bool(others) and all(payload is not None and payload.is_manual for payload in others)
 
     def _following(self) -> list[str]:
-        """The standbys that may follow and have all WAL: of the shutdown, or what was asked for."""
+        """Return the acceptable successors that have the required WAL, best first."""
         wanted, record = self._cluster.successor, self._record
         position = self._server.position if self._is_down else self._asked
         complete = [
@@ -143,7 +148,7 @@ class PrimaryHandover:
         return Drawback.NONE if profile is None else profile.drawbacks
 
     def _refusal(self, name: str) -> str:
-        """Why this standby must not be the successor, even with all WAL; "" if it may."""
+        """Return why standby `name` must not be the successor even with all WAL; "" if it may."""
         drawbacks = self._drawbacks(name)
         if Drawback.INELIGIBLE in drawbacks:
             return f"{name} cannot lead: see `quorumdog status`"
@@ -170,11 +175,11 @@ class PrimaryHandover:
             self._refusal(wanted) or f"the standby of {wanted} has not {verb} all WAL of this node"
         )
 
-    # --- what follows
+    # --- derived state
 
     @property
     def is_excused(self) -> bool:
-        """True if the server may be down now, because this keeper has ended it in this epoch."""
+        """True if the server may be down because this keeper stopped it for a switchover."""
         if not (self._is_coordinator and self._stopped_in == self._cluster.epoch):
             return False
         if self._is_acting or self._is_down:
@@ -191,7 +196,7 @@ class PrimaryHandover:
 
     @property
     def wal_position(self) -> WalPosition | None:
-        """The position for the note: the question to the standbys, or the end of the WAL."""
+        """The position to publish: the one that standbys must reach, or the end of the WAL."""
         if self._record is None or not (self._is_coordinator and self._cluster.preparation):
             return None
         if self._is_down:
@@ -200,14 +205,14 @@ class PrimaryHandover:
 
     @property
     def report(self) -> HandoverProgress:
-        """What the node process gets to know."""
+        """The state of the switchover, for the node process."""
         is_needed = self._is_coordinator and (
             self._server.role is ServerRole.PRIMARY or self.is_excused
         )
         return self._result._replace(needed=is_needed)
 
     def next_action(self) -> Action | None:
-        """What must be done to the server now; None if nothing."""
+        """Return the next step of the switchover, if one is due."""
         cluster = self._cluster
         if not self._is_coordinator or self._is_acting:
             return None
@@ -227,12 +232,12 @@ class PrimaryHandover:
         return None
 
     def begun(self, action: Action) -> None:
-        """The order is being carried out."""
+        """Record that `action` has started."""
         if isinstance(action, ShutDown | RestartPrimary):
             self._is_acting, self._stopped_in = True, action.epoch
 
     def ended(self, action: Action, failure: str = "") -> None:
-        """The order was carried out, or has failed. The next look shows the server."""
+        """Record the outcome of `action`. `failure` is empty on success."""
         if isinstance(action, ReleaseServer) and not failure:
             self._result = HandoverProgress(done=self._cluster.preparation)
         if not isinstance(action, ShutDown | RestartPrimary):

@@ -10,7 +10,7 @@ from watchdog.resources.postgresql.rules import conninfo, topology
 from watchdog.resources.postgresql.rules.topology import Topology
 
 KEY: Final = "replication"
-"""Under this key a keeper publishes its `MemberInfo`."""
+"""The key under which a keeper publishes its `MemberInfo`."""
 SETTINGS: Final = (
     "primary_conninfo",
     "primary_slot_name",
@@ -37,7 +37,7 @@ _slot_name: Final = re.compile(r"[a-z0-9_]{0,63}")
 
 
 class LocalState(NamedTuple):
-    """The answer to QUERY."""
+    """The local server's replication settings and role, as returned by QUERY."""
 
     node: str
     settings: Mapping[str, str]
@@ -48,12 +48,11 @@ class LocalState(NamedTuple):
 
     @property
     def conninfo(self) -> str:
-        """`primary_conninfo`."""
         return self.settings["primary_conninfo"]
 
     @property
     def stored(self) -> Topology:
-        """What the server remembers."""
+        """The topology stored in the server's `quorumdog.replication` setting."""
         return topology.read(self.settings[topology.SETTING], self.node)
 
     @property
@@ -62,18 +61,18 @@ class LocalState(NamedTuple):
         return self.settings["primary_slot_name"] or self.stored.suspended_slot
 
     def after(self, changes: Mapping[str, str]) -> "LocalState":
-        """The state with changed settings."""
+        """Return a copy with `changes` applied to the settings."""
         return self._replace(settings={**self.settings, **changes})
 
     def storing(self, stored: Topology) -> "LocalState":
-        """The state with a changed memory."""
+        """Return a copy with `stored` as the stored topology."""
         if stored == self.stored:
             return self
         return self.after({topology.SETTING: topology.write(stored)})
 
 
 def parse(node: str, row: tuple[str | None, ...]) -> LocalState:
-    """Raises ValueError."""
+    """Parse the result row of QUERY. Raises ValueError."""
     settings, standby, streaming, started_at, pid = (value or "" for value in row)
     flags = standby == "t", streaming == "t"
     return LocalState(node, json.loads(settings), *flags, started_at, int(pid))
@@ -99,7 +98,7 @@ class MemberInfo(NamedTuple):
     """The primary's `synchronized_standby_slots`, including those that it has yet to add."""
 
     def describing(self, local: LocalState) -> "MemberInfo":
-        """Return it with the values that follow from the server's settings."""
+        """Return a copy updated from the local server's settings."""
         shared = {
             key: value
             for key, value in conninfo.read(local.conninfo).items()

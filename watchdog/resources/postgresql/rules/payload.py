@@ -1,7 +1,8 @@
-"""The note that HELLO carries from one keeper to the others.
+"""The text format of the payload that each keeper sends to the others in every heartbeat.
 
-It has the newest line and, after a takeover has begun, the state of the server in that epoch.  The
-coordinator answers first.  So its answer is the question to all others.
+The payload holds the sender's newest primary record and, during a failover, the state of its server
+in that epoch. The coordinator publishes its state first, which prompts the other keepers to publish
+theirs.
 """
 
 import json
@@ -21,12 +22,12 @@ _MANUAL: Final = r"( off)?"
 _read: Final = re.compile(rf"{_RECORD}{_ANSWER}{_POSITION}{_REACHED}{_MANUAL}(?: (.*))?")
 """The first word is the version. Keepers of 0.2.0 ignore the JSON object at the end."""
 NO_RECORD: Final = "1"
-"""The note of a running keeper that has not stored a line yet."""
+"""The payload of a running keeper that has not stored a primary record yet."""
 _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
 
 
 class DetachedState(NamedTuple):
-    """The server of a node after it has stopped receiving for `epoch`."""
+    """The state of a node's server after it has stopped receiving WAL for `epoch`."""
 
     epoch: int
     answer: Candidate | None
@@ -34,47 +35,47 @@ class DetachedState(NamedTuple):
 
 
 class WalPosition(NamedTuple):
-    """How far the WAL of a server goes, during a planned switchover (`handover`)."""
+    """A server's WAL position, exchanged during a planned switchover."""
 
     timeline: int
     position: int
     is_final: bool = False
-    """The server was shut down in order, and this is the end of its WAL."""
+    """The server was shut down cleanly, and this is the end of its WAL."""
 
 
 class KeeperPayload(NamedTuple):
-    """What one keeper tells the others."""
+    """The state that one keeper sends to the others. `line` is its newest primary record."""
 
     line: PrimaryRecord
     answered: DetachedState | None = None
     wal_position: WalPosition | None = None
     reached: int = 0
-    """How far the WAL of the primary of `line` was, as far as this keeper knows; 0: not said."""
+    """The highest WAL position of the recorded primary that the sender knows; 0 if unknown."""
     is_manual: bool = False
     """The node has a server that only an operator promotes: `failover = "off"`."""
     published: Mapping[str, object] | None = None
     """Values for the background tasks of the other keepers (`ClusterState`)."""
     profile: CandidateProfile | None = None
     policy: CommitPolicy | None = None
-    """The settings of the primary of `line`."""
+    """The commit policy of the recorded primary."""
     is_confirmed: bool = False
-    """The sender is the coordinator, and a quorum has stored its line."""
+    """The sender is the coordinator, and a quorum has stored its primary record."""
     lacks_standbys: bool = False
     """The sender's commits wait, because too few synchronous standbys confirm them."""
 
     def has_primary(self, record: PrimaryRecord) -> bool:
-        """True if the sender's server runs as a primary on the timeline of `line`."""
+        """Return True if the sender's server runs as a primary on the timeline of `record`."""
         answer = None if self.answered is None else self.answered.answer
         return answer is not None and answer.timeline == record.timeline and not answer.position
 
 
 def header(record: PrimaryRecord) -> str:
-    """Return the first words of every payload whose sender has stored `line`."""
+    """Return the prefix of every payload whose sender has stored `record`."""
     return f"1 {record.epoch} {record.system:x} {record.timeline} {record.node}"
 
 
 def write(payload: KeeperPayload) -> str:
-    """Return the text."""
+    """Encode a payload."""
     record, answered, wal_position, reached, is_manual, *_ = payload
     text = header(record)
     if answered is not None:
@@ -118,7 +119,7 @@ def _profile(value: object) -> CandidateProfile | None:
 
 
 def read(text: str, node: str) -> KeeperPayload | None:
-    """Return the note of `node`; None if there is none, or one that this version cannot read."""
+    """Decode the payload of `node`; None if it is empty or this version cannot parse it."""
     found = _read.fullmatch(text)
     if found is None:
         return None

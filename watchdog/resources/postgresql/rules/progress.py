@@ -1,7 +1,8 @@
-"""How far the WAL of the primary was when it was last heard.
+"""Tracks the last known WAL position of the primary.
 
-The primary says so at most once a second, so the loss of a failover is known only to the second.
-After its death all keepers repeat the highest position that they know: so they choose alike.
+The primary publishes its position at most once a second, so the loss of a failover is known only to
+within a second. After the primary fails, all keepers relay the highest position that they know, so
+that they choose the same standby.
 """
 
 from collections.abc import Iterable
@@ -13,19 +14,19 @@ from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 
 EVERY_MS: Final = 1000
 COARSE: Final = 1 << 20
-"""Outside a failover the position is repeated rounded down to this, so that notes rarely change. A
-standby that was cut off learns its lag that way, also from a witness."""
+"""Outside a failover, relayed positions are rounded down to this, so that payloads rarely change. A
+standby that was partitioned learns its lag that way, even from a witness."""
 
 
 class WalProgress:
-    """`node`: that of this keeper."""
+    """The primary's last known WAL position, as tracked by the keeper of `node`."""
 
     def __init__(self, node: str) -> None:
         self._node = node
         self._record: PrimaryRecord | None = None
         self._reported_ms: int | None = None
         self.reached = 0
-        """The highest known position of the primary of the last line; 0: none is known."""
+        """The highest known WAL position of the recorded primary; 0 if unknown."""
 
     def update(
         self,
@@ -34,7 +35,7 @@ class WalProgress:
         payloads: Iterable[KeeperPayload],
         now_ms: int,
     ) -> None:
-        """The present facts. `line`: the last one."""
+        """Update the position from the local server or from the peers' payloads."""
         if record is None or not is_same(record, self._record):
             self._reported_ms, self.reached = None, 0
         self._record = record
@@ -48,6 +49,6 @@ class WalProgress:
         self.reached = max(self.reached, *known, 0)
 
     def to_report(self, server: ServerState, *, is_asked: bool) -> int:
-        """The position for our note: of our own primary, or repeated in a takeover."""
+        """Return the position to publish: exact on the primary or in a failover, else rounded."""
         is_exact = server.role is ServerRole.PRIMARY or is_asked
         return self.reached if is_exact else self.reached - self.reached % COARSE

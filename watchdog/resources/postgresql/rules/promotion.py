@@ -6,11 +6,11 @@ time. So a server that was asked to promote counts as a primary until it has bee
 1. The keeper stores the new timeline as unconfirmed (`KeeperRecord.fork`).
 2. It registers the server with the guardian, and lets the node process escalate.
 3. The guardian accepts the lease and holds the VIPs back. From now on it kills the server when the
-   lease ends, whatever happens to the keeper (docs/election.md, G15).
+   lease expires, whatever happens to the keeper (docs/election.md, G15).
 4. With `fence`, the service runner fences the former coordinator.
 5. The keeper calls `pg_promote()`. The VIPs follow when a quorum has confirmed the new primary.
 
-If the call fails or the tenure ends first, the keeper stops the server itself.
+If the call fails or the node stops being coordinator first, the keeper stops the server itself.
 """
 
 from typing import Final
@@ -30,7 +30,10 @@ FAILURE_MS: Final = 60_000
 
 
 class Promotion:
-    """`has_guardian_support` is False under a guardian of version 0.2.0, which lacks step 3."""
+    """Tracks a promotion of the local standby.
+
+    A guardian of version 0.2.0 lacks step 3; `has_guardian_support` is then False.
+    """
 
     def __init__(self, *, has_guardian_support: bool) -> None:
         self._has_guardian_support = has_guardian_support
@@ -43,12 +46,13 @@ class Promotion:
         self._now_ms = 0
         self._failed_ms: int | None = None
         self.requested_in = 0
-        """The epoch of a request that is neither confirmed nor ended by a stop; 0 if none."""
+        """The epoch of a pending `pg_promote()`; 0 once it is confirmed or the server has stopped.
+        """
         self.registered_in = 0
         """The last epoch in which the node process may escalate before there is a primary."""
 
     def update(self, server: ServerState, stored: KeeperRecord, epoch: int, now_ms: int) -> None:
-        """Take the current facts. `server` is the latest poll."""
+        """Update the promotion's state. `server` is the latest poll."""
         if not self._is_initialized:  # the previous keeper may have sent the request
             self._is_initialized, self.requested_in = True, stored.promoted_in
         is_confirmed = server.role is ServerRole.PRIMARY and not stored.fork
@@ -70,28 +74,28 @@ class Promotion:
 
     @property
     def has_failed_recently(self) -> bool:
-        """True for a limited time, so that standbys that have all failed take turns."""
+        """True for FAILURE_MS after a failure, so that standbys that have all failed take turns."""
         return self._failed_ms is not None and self._now_ms - self._failed_ms < FAILURE_MS
 
     @property
     def is_abandoned(self) -> bool:
-        """True if the server may become a primary although it must not."""
+        """True if a pending `pg_promote()` is no longer allowed but could still complete."""
         return self.requested_in > 0 and (self.requested_in != self._epoch or self.has_failed)
 
     def next_step(self, promote: Promote) -> Action | None:
-        """Begin or continue this promotion. Its timeline must be stored already."""
+        """Return the next action of `promote`. Its new timeline must be stored already."""
         self._chosen = promote
         steps: list[Action] = [RegisterPromotion(promote.epoch), AwaitLease(promote.epoch)]
         steps = [*steps, promote] if self._has_guardian_support else [promote]
         return next((step for step in steps if type(step) not in self._steps_done), None)
 
     def begun(self, action: Action) -> None:
-        """Record that `order` is being sent."""
+        """Record that `action` has started."""
         if isinstance(action, Promote):
             self.requested_in = action.epoch
 
     def ended(self, action: Action, *, is_done: bool) -> None:
-        """Record the outcome of `order`."""
+        """Record the outcome of `action`."""
         match action:
             case StopServer() if is_done:
                 self.requested_in = 0

@@ -99,7 +99,7 @@ LAGGING: Final = ReadinessProblem(
 
 
 class ServerSettings(NamedTuple):
-    """What the last fresh login has read."""
+    """The server's settings, as read at the last new connection."""
 
     running: Mapping[str, str] = {}
     in_files: Mapping[str, str] = {}
@@ -109,7 +109,7 @@ class ServerSettings(NamedTuple):
 
 
 def login_refused(sqlstate: str, reason: str) -> ReadinessProblem:
-    """`reason`: the server's message."""
+    """Return the problem for a refused login. `reason` is the server's error message."""
     remedy = (
         "let the data directory's owner connect to the database postgres without a password "
         "(`local all postgres peer` in pg_hba.conf), and keep a connection slot free"
@@ -134,7 +134,10 @@ def _shortfall(settings: Mapping[str, str], published: object) -> str:
 
 
 class ReadinessRules:
-    """`members`: name and address of each node with a server. `lag_max` is in bytes."""
+    """Derives failover problems and warnings from samples of the local server.
+
+    `members` maps each node with a server to its address. `lag_max` is in bytes.
+    """
 
     def __init__(
         self, node: str, members: Mapping[str, str], state: ClusterState, lag_max: int | None
@@ -146,7 +149,7 @@ class ReadinessRules:
         self._names: dict[str, str] = {}
 
     def standby_names(self) -> dict[str, str]:
-        """Each member's `application_name` in lower case, remembered while its node is away."""
+        """Return each member's last known `application_name`, in lower case."""
         for node, values in {**self._state.peers, self._node: self._state.published}.items():
             if isinstance(name := values.get(NAME_KEY), str):
                 self._names[node] = name.lower()
@@ -155,7 +158,7 @@ class ReadinessRules:
     def findings(
         self, facts: Mapping[str, Any], settings: ServerSettings, failure: ReadinessProblem | None
     ) -> Iterator[ObservedProblem]:
-        """`facts`: from `survey.facts`; empty if the server did not answer."""
+        """Yield the current problems. `facts` is from `stats.facts`, or empty without a sample."""
         node, primary, role = self._node, self._state.primary, facts.get("role")
         for problem in self._configuration(settings, is_primary=role == "primary"):
             yield ObservedProblem(node, problem)
@@ -174,7 +177,7 @@ class ReadinessRules:
             )
 
     def advice(self, settings: ServerSettings) -> Iterator[str]:
-        """Yield warnings about what is deliberate, or not harmful yet."""
+        """Yield warnings about settings that are deliberate or not yet harmful."""
         is_delayed = settings.running.get("recovery_min_apply_delay", "0") != "0"
         if is_delayed and self._state.primary != self._node:
             yield (
@@ -220,7 +223,10 @@ class ReadinessRules:
             yield ObservedProblem(self._node, REPLAY_BLOCKED, STALL_MS, facts["replay_lsn"])
 
     def _senders(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
-        """A frozen WAL receiver still calls itself streaming, and older keepers report nothing."""
+        """Yield the standbys' problems as seen from the primary.
+
+        A frozen WAL receiver still reports itself as streaming, and older keepers report nothing.
+        """
         connected = {row["node"]: row for row in facts["standbys"]}
         names = self.standby_names()
         for node in self._members.keys() & self._state.peers.keys():
@@ -239,7 +245,7 @@ class ReadinessRules:
                 yield ObservedProblem(node, NOT_STREAMING, STALL_MS, row["flush_lsn"])
 
     def _synchronous(self, facts: Mapping[str, Any]) -> Iterator[ReadinessProblem]:
-        """A standby that is away does not count here: it is reported by itself, or is drained."""
+        """Check `synchronous_standby_names`. Disconnected standbys are reported separately."""
         need, written = synchronous.read(facts["synchronous"])
         if not need:
             return

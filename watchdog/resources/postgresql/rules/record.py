@@ -1,7 +1,8 @@
-"""The line: which node writes on which timeline, since which epoch. Every keeper remembers one.
+"""The primary record: which node accepts writes on which timeline, and since which epoch.
 
-A coordinator claims its line before the VIPs go up, and every other keeper checks the claim against
-the line that it remembers.  So a server with old data finds no quorum that agrees.
+Every keeper stores one. A coordinator claims its record before the VIPs are added, and every other
+keeper checks the claim against its own stored record. A server with stale data therefore cannot
+obtain a quorum.
 """
 
 from typing import NamedTuple
@@ -14,28 +15,29 @@ class PrimaryRecord(NamedTuple):
     """The primary on `node` writes on `timeline` of the database cluster `system`."""
 
     epoch: int
-    """The epoch of the election in which it was claimed last. A later one replaces an earlier."""
+    """The election epoch in which the record was last claimed. A higher epoch supersedes a lower.
+    """
     system: int
     timeline: int
     node: str
 
 
 class KeeperRecord(NamedTuple):
-    """What a keeper must not forget. It is written as a whole."""
+    """The keeper's durable state. It is written atomically; the field names are the stored keys."""
 
     line: PrimaryRecord | None = None
-    """The line with the highest epoch that this keeper has agreed to."""
+    """The primary record with the highest epoch that this keeper has accepted."""
     fork: int = 0
-    """0, or the first timeline of this node's server that may lack rows of another node: the server
-    became a primary without the lead, or was about to, and no quorum has agreed yet."""
+    """The first unconfirmed timeline of the local server, or 0. Such a timeline may lack another
+    node's commits: the server became a primary, or was about to, and no quorum has confirmed it."""
     member_in: int = 0
-    """The epoch of the last line during which the server of this node led or was a standby; 0: none
-    is known. A primary is ended only if that shows whose rows are the right ones."""
+    """The epoch of the last primary record under which the local server was the primary or a
+    standby; 0 if unknown. A second primary is stopped only if this proves its data outdated."""
     promoted_in: int = 0
-    """The epoch in which this keeper has promoted the server to the timeline `fork`; 0: it has not.
-    If no other node has led since, the server lacks nothing."""
+    """The epoch in which this keeper promoted the server to timeline `fork`; 0 if it did not. If no
+    other node has had the primary since, the server has all commits."""
     policy: CommitPolicy | None = None
-    """The settings that the primary of `line` reported last."""
+    """The commit policy that the recorded primary last reported."""
     suspended_delay: str = ""
     """The `ServerState.apply_delay` that must be restored; "" if none is suspended."""
     promoted_at: int = 0
@@ -43,31 +45,31 @@ class KeeperRecord(NamedTuple):
 
 
 def describe_record(record: PrimaryRecord | None) -> str:
-    """Return a line for the log."""
+    """Format a primary record for the log."""
     return (
         "" if record is None else f"{record.node}, timeline {record.timeline}, epoch {record.epoch}"
     )
 
 
 def record_of(server: ServerState, node: str, epoch: int) -> PrimaryRecord | None:
-    """Return the line of a server that takes writes; None for any other one."""
+    """Return the primary record for `server`; None unless it is a primary."""
     if server.role is not ServerRole.PRIMARY:
         return None
     return PrimaryRecord(epoch, server.system, server.timeline, node)
 
 
 def is_same(record: PrimaryRecord, other: PrimaryRecord | None) -> bool:
-    """True if the same server writes on the same timeline, whatever the epoch."""
+    """Return True if both records name the same server and timeline, whatever the epoch."""
     return other is not None and record[1:] == other[1:]
 
 
 def newest(*records: PrimaryRecord | None) -> PrimaryRecord | None:
-    """Return the line with the highest epoch; None if there is none."""
+    """Return the record with the highest epoch; None if there is none."""
     return max((record for record in records if record is not None), default=None)
 
 
 def conflict(record: PrimaryRecord, known: PrimaryRecord | None) -> str:
-    """Why the server of `line` must not lead, because of a line that is known; "" if it may."""
+    """Return why the `known` record rules out `record` as the primary; "" if it does not."""
     if known is None or is_same(record, known):
         return ""
     if record.system != known.system:

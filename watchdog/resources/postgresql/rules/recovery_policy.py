@@ -1,12 +1,11 @@
-"""When a server that is down is started, and one that cannot follow is rebuilt.
+"""Decides when to start a stopped server, and when to rebuild one that cannot follow.
 
-It is only ever started as a standby.  So nothing is started as a primary, or promoted, because a
-daemon has started.  An old primary becomes a standby of the new one; after an outage of all nodes
-it becomes a standby of no node, and the ordinary choice (`takeover`) promotes it.
+A server is only ever started as a standby, so starting a daemon never creates a primary. An old
+primary becomes a standby of the new one. After an outage of all nodes it starts as a standby
+without an upstream, and an ordinary failover (`takeover`) promotes it.
 
-A second primary that runs beside the leading one is ended, and becomes a standby, too: cron or an
-operator has started or promoted it, and clients that connect to it directly would write rows that
-are lost later.
+A second primary, started or promoted by cron or an operator, is stopped and made a standby too.
+Otherwise clients that connect to it directly would make commits that are later lost.
 """
 
 from typing import Final
@@ -19,24 +18,24 @@ from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, 
 ALONE_MS: Final = 5_000
 """How long a server that is down waits for a primary that it can follow."""
 RIVAL_POLLS: Final = 5
-"""Looks in a row that must show a second primary, before it is ended."""
+"""Consecutive polls that must show a second primary before it is stopped."""
 STUCK_MS: Final = 3_000
 STUCK_MAX_MS: Final = 30_000
 """How long a server may fail to stream before it is compared with the primary. The time doubles."""
 
 
 class RecoveryPolicy:
-    """What one keeper does with its own server while another node leads, or none."""
+    """Decides when to start or rejoin the local server while this node is not the coordinator."""
 
     def __init__(self) -> None:
         self._alone_ms: int | None = None
-        """Since when no node has led to a primary."""
+        """Since when the cluster has had no confirmed primary."""
         self._rival_polls = 0
-        """Looks in a row that have shown a second primary here."""
+        """Consecutive polls that have shown the local server as a second primary."""
         self._polled_ms = 0
-        """The time of the last look that was counted."""
+        """The time of the last poll that was counted."""
         self._stuck_ms: int | None = None
-        """Since when it has failed to stream, or when that was last examined."""
+        """Since when the server has failed to stream, or when that was last diagnosed."""
         self._patience_ms = STUCK_MS
         self._replayed = 0
 
@@ -49,10 +48,11 @@ class RecoveryPolicy:
         *,
         is_led: bool,
     ) -> Action | None:
-        """What must be done now; None if nothing.
+        """Return the start or rejoin that is due, if any.
 
-        `is_led`: a quorum has agreed to the last line, and its primary runs.  A fork cannot follow
-        as it is, and PostgreSQL does not notice that if both timelines have the same number.
+        `is_led` means that a quorum has stored the latest primary record and that primary is
+        running. A server on an unconfirmed timeline must rejoin: PostgreSQL does not notice the
+        divergence if both timelines have the same ID.
         """
         record = stored.line
         if is_led and is_rival(server, stored, cluster) and is_outdated(server, stored):
@@ -62,7 +62,7 @@ class RecoveryPolicy:
         self._polled_ms = now_ms
         is_stuck = self._is_stuck(server, now_ms, is_led=is_led)
         if record is None or cluster == NO_VIEW or cluster.epoch or cluster.paused:
-            self._alone_ms = None  # it was never a server of this cluster, or it is not our turn
+            self._alone_ms = None  # no primary is recorded yet, or recovery does not apply now
             return None
         if is_led and record.node == cluster.coordinator:
             self._alone_ms = None
@@ -96,18 +96,18 @@ class RecoveryPolicy:
         return False
 
     def done(self, action: Action) -> None:
-        """Give a server that was started or examined time to connect."""
+        """Give a server that was just started or diagnosed time to connect."""
         if isinstance(action, StartStandby | Rejoin):
             self._stuck_ms, self._patience_ms = None, min(2 * self._patience_ms, STUCK_MAX_MS)
 
 
 def is_fork(server: ServerState, stored: KeeperRecord) -> bool:
-    """True if the server is on a timeline of its own that no quorum has confirmed."""
+    """Return True if the server is on a timeline of its own that no quorum has confirmed."""
     return 0 < stored.fork <= server.timeline
 
 
 def is_rival(server: ServerState, stored: KeeperRecord, cluster: ClusterView) -> bool:
-    """True if the server here takes writes while another node leads to a primary of the cluster."""
+    """Return True if the local server is a primary while another node has the recorded primary."""
     record = stored.line
     is_other = record is not None and record.node == cluster.coordinator and not cluster.epoch
     is_ours = record is not None and server.system == record.system
@@ -115,10 +115,11 @@ def is_rival(server: ServerState, stored: KeeperRecord, cluster: ClusterView) ->
 
 
 def is_outdated(server: ServerState, stored: KeeperRecord) -> bool:
-    """True if it is certain that the rows of a second primary are not the right ones.
+    """Return True if the data of a second primary is certainly not the authoritative data.
 
-    Its timeline is not newer than that of the leading one, or it began while that one led.  At the
-    first start, and if an operator has promoted it while all daemons were stopped, no node knows.
+    That holds if its timeline is not newer than the recorded primary's, or began while that primary
+    was running. At the first start, or after a manual promotion with all daemons stopped, no node
+    can tell.
     """
     record, epoch = stored.line, stored.member_in
     is_old = record is not None and epoch > 0 and server.timeline <= record.timeline

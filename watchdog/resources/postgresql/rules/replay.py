@@ -32,14 +32,17 @@ class Urgency(IntEnum):
 
 
 class ReplayControl:
-    """`suspended` is always `Memory.suspended_delay`, as it is on disk."""
+    """Overrides blocked, paused or delayed replay.
+
+    `suspended` is always the stored `KeeperRecord.suspended_delay`.
+    """
 
     def __init__(self) -> None:
         self._is_restored = False
         """The delay is in effect again, and its stored copy has yet to be removed."""
 
     def to_store(self, server: ServerState, urgency: Urgency, suspended: str) -> str:
-        """Return the next value of `Memory.suspended_delay`."""
+        """Return the next value of `KeeperRecord.suspended_delay`."""
         if self._is_restored:
             return ""
         if urgency is Urgency.REQUIRED and server.replay is ReplayState.DELAYED:
@@ -47,7 +50,7 @@ class ReplayControl:
         return suspended
 
     def next_action(self, server: ServerState, urgency: Urgency, suspended: str) -> Action | None:
-        """Return what must be done to the server now, if anything."""
+        """Return the action that unblocks replay or restores the delay, if one is due."""
         if not suspended:
             self._is_restored = False
         if not server.is_known or self._is_restored:
@@ -63,6 +66,6 @@ class ReplayControl:
         return TerminateQueries() if urgency and is_blocked else None
 
     def ended(self, action: Action, *, is_done: bool) -> None:
-        """Record the outcome of `order`."""
+        """Record the outcome of `action`."""
         if isinstance(action, SetApplyDelay):
             self._is_restored = is_done and action.value != NO_DELAY

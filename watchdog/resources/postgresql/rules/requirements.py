@@ -41,7 +41,7 @@ REJOIN_PROGRAMS: Final = {"copy": ("pg_rewind", "pg_basebackup"), "rewind": ("pg
 
 
 def version_problems(major: int) -> Iterator[ReadinessProblem]:
-    """`major` is 0 if the version is unknown."""
+    """Yield a problem if the major version is unsupported. `major` is 0 if it is unknown."""
     if major and not OLDEST <= major <= NEWEST:
         yield ReadinessProblem(
             "unsupported_version",
@@ -52,7 +52,7 @@ def version_problems(major: int) -> Iterator[ReadinessProblem]:
 
 
 def program_problems(installed: Collection[str], rejoin: str) -> Iterator[ReadinessProblem]:
-    """`installed`: the executables in the server's binary directory."""
+    """Yield a problem if a required program is not among the `installed` executables."""
     needed = (*PROGRAMS, *REJOIN_PROGRAMS.get(rejoin, ()))
     if missing := [name for name in needed if name not in installed]:
         yield ReadinessProblem(
@@ -63,7 +63,7 @@ def program_problems(installed: Collection[str], rejoin: str) -> Iterator[Readin
 
 
 def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator[ReadinessProblem]:
-    """Check for both roles, since every server may get either. Missing settings pass."""
+    """Yield settings that prevent running as a primary or as a standby. Missing settings pass."""
     if settings.get("hot_standby", "").lower() in FALSE:
         yield ReadinessProblem(
             "hot_standby_off",
@@ -90,7 +90,7 @@ def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator
 
 
 def space_problems(free: int, segment_size: int) -> Iterator[ReadinessProblem]:
-    """`free`: bytes on the fullest volume. A promotion creates a new WAL segment."""
+    """Yield a problem if `free` bytes are too few for a promotion, which creates a WAL segment."""
     if free < 2 * segment_size:
         yield ReadinessProblem(
             "disk_full",
@@ -100,14 +100,14 @@ def space_problems(free: int, segment_size: int) -> Iterator[ReadinessProblem]:
 
 
 def tls_files(settings: Mapping[str, str]) -> dict[str, str]:
-    """The files without which the server does not start, by setting."""
+    """Return the TLS files that the server needs in order to start, by setting name."""
     if settings.get("ssl", "off").lower() in FALSE:
         return {}
     return {name: settings[name] for name in TLS_FILES if settings.get(name)}
 
 
 def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, list[str]]:
-    """Each of `shared_preload_libraries`, with the paths at which the server looks for it."""
+    """Map each of `shared_preload_libraries` to the paths where the server searches for it."""
     directories = settings.get("dynamic_library_path", "$libdir").split(":")
     names = (name.strip(' \t"') for name in settings.get("shared_preload_libraries", "").split(","))
     return {
@@ -124,7 +124,10 @@ def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, l
 def rejoin_problems(
     rejoin: str, unreadable: Collection[str], *, can_rewind: bool, has_tablespaces: bool
 ) -> Iterator[ReadinessProblem]:
-    """`unreadable`: entries of the data directory that its owner cannot read."""
+    """Yield what would prevent a rejoin.
+
+    `unreadable` are the data directory's entries that its owner cannot read.
+    """
     if rejoin == "off":
         return
     if unreadable:

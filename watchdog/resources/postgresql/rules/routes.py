@@ -18,11 +18,11 @@ COMMON_BITS_MIN: Final = 8
 
 
 def addresses_to_try(address: str, others: Collection[str], network: str, stored: str) -> list[str]:
-    """The addresses of a member, best first.
+    """Return the addresses at which to try a member, best first.
 
-    `address` is the one in `[nodes]`, `others` are those that it has published, and `network` is
-    any address of a separate replication network. Once that network has worked (`stored`), an
-    outage does not move the replication off it.
+    `address` is the one in `[nodes]`, `others` are those that the member has published, and
+    `network` is any address of a separate replication network. Once that network has worked
+    (`stored`), an outage does not move replication off it.
     """
     if not network:
         return [address, *(other for other in others if other == stored != address)]
@@ -37,9 +37,10 @@ def _common_bits(first: str, second: str) -> int:
 
 
 def hosts_to_try(address: str, origin: str, names: Mapping[str, Collection[str]]) -> list[str]:
-    """The values of `host` for `address`, best first. `names`: each with its addresses.
+    """Return the `host` values to try for `address`, best first.
 
-    A name that resolves elsewhere may still be the one in a shared certificate or password file.
+    `names` maps host names to their addresses. A name that resolves to another address may still be
+    the one in a shared certificate or password file.
     """
     matching = [name for name, addresses in names.items() if address in addresses]
     rest = [name for name in names if name not in matching]
@@ -55,7 +56,7 @@ def depends_on_host(error: str) -> bool:
 
 
 def pointed(local: LocalState, route: ServerRoute) -> LocalState:
-    """The state with `route` in `primary_conninfo`; unchanged if only the spelling would differ."""
+    """Return `local` with `route` in `primary_conninfo`; unchanged if the two are equivalent."""
     wanted = topology.primary_conninfo(local.settings, route, local.node)
     present = topology.routed(local.conninfo, topology.route_of(local.conninfo))
     present["application_name"] = topology.effective_name(local.settings)
@@ -69,9 +70,9 @@ def pointed(local: LocalState, route: ServerRoute) -> LocalState:
 def following(
     local: LocalState, address: str, others: Iterable[str], primary: MemberInfo | None
 ) -> LocalState:
-    """The state in which the standby follows the member at `address`, and none of `others`.
+    """Return `local` configured to follow the member at `address`, and none of `others`.
 
-    A working connection to an unknown target stays until a login has verified another route.
+    A working connection to an unknown target is kept until a login has verified another route.
     """
     stored, present = local.stored, topology.route_of(local.conninfo)
     port = (primary and primary.port) or local.settings["port"]

@@ -1,8 +1,8 @@
 """One keeper's part in selecting the next primary: it reports a position and collects the others.
 
-The elected node detaches its standby and puts the position into its note, which asks all others to
-do the same. When they have answered, every keeper computes the same result (`choice`). After a
-planned switchover nobody is asked: the successor has proved that it lacks nothing.
+The elected node detaches its standby and publishes the WAL position, which asks all other keepers
+to do the same. Once they have answered, every keeper computes the same result (`choice`). A planned
+switchover skips this, because the successor has proved that it has all WAL.
 """
 
 from collections.abc import Collection
@@ -34,12 +34,15 @@ from watchdog.resources.postgresql.rules.view import KeeperView
 
 
 class Selection:
-    """`members`: all nodes with a server, in the order of preference."""
+    """Collects WAL positions for a failover.
+
+    `members` are all nodes with a server, in order of preference.
+    """
 
     def __init__(
         self, view: KeeperView, members: Collection[str], lag_max: int | None, promotion: Promotion
     ) -> None:
-        """`lag_max`: bytes of WAL that a failover may lose; None: any number."""
+        """`lag_max` is the WAL in bytes that a failover may lose; None for no limit."""
         self._view = view
         self._members = members
         self.lag_max = lag_max
@@ -53,12 +56,11 @@ class Selection:
         """The epoch in which members that have not answered are no longer awaited."""
         self._has_fetched = False
         self._accepted: PrimaryRecord | None = None
-        """An operator has accepted what is lost if this node succeeds the primary of this line."""
+        """The primary whose unreplicated commits an operator has agreed to lose."""
         self.seen_leading: PrimaryRecord | None = None
-        """The last line whose node led with a primary while this keeper ran."""
+        """The last primary that this keeper process saw running on the coordinator."""
 
     def update(self, view: KeeperView) -> None:
-        """Take the current facts."""
         self._view, record = view, view.stored.line
         self._last_asked = max(self._last_asked, self.asked)
         if (
@@ -71,13 +73,13 @@ class Selection:
             self._forget_position()
 
     def begun(self, action: Action) -> None:
-        """Record that `order` is being sent. The server may receive WAL again even if it fails."""
+        """Record that `action` has started. The server may receive WAL again even if it fails."""
         if isinstance(action, Follow | StartStandby | Rejoin):
             self._forget_position()
             self._has_fetched = False
 
     def ended(self, action: Action, result: DetachResult | None) -> None:
-        """Record the outcome of `order`."""
+        """Record the outcome of `action`."""
         if isinstance(action, Fetch):
             self._forget_position()
             self._has_fetched = True
@@ -88,20 +90,20 @@ class Selection:
         self.detached_in, self._stopped = 0, None
 
     def wait_no_longer(self, epoch: int) -> None:
-        """Choose among those who have answered."""
+        """Stop waiting for members that have not reported a position in `epoch`."""
         self._timed_out_in = epoch
 
     def accept_loss(self, record: PrimaryRecord) -> None:
-        """Choose the local standby as the successor of `line`, whatever it lacks."""
+        """Choose the local standby to succeed the primary of `record`, whatever WAL it lacks."""
         self._accepted = record
 
-    # --- the question
+    # --- the request for positions
 
     @property
     def is_successor(self) -> bool:
-        """True if the last primary was shut down for this node, which leads now."""
+        """True if this node is coordinator after a planned switchover from the last primary."""
         view = self._view
-        record, cluster = view.last_record, view.cluster  # another node may have led since
+        record, cluster = view.last_record, view.cluster  # a later primary may exist
         if record is None or record.node == view.node or self._members_without_record():
             return False
         is_intact = self._promotion.chosen is not None or not view.is_fork
@@ -127,7 +129,7 @@ class Selection:
         return payload.answered.epoch
 
     def _open_question(self) -> int:
-        """The epoch of an unfinished choice whose coordinator has resigned; 0 if there is none."""
+        """Return the epoch of an unfinished selection whose coordinator has resigned, or 0."""
         view, record = self._view, self._view.last_record
         if record is None or view.has_primary(record):
             return 0
@@ -141,7 +143,7 @@ class Selection:
 
     @property
     def detach(self) -> Detach | None:
-        """The order that the local standby needs before it can answer, if any."""
+        """The Detach that the local standby needs before it can report a position, if any."""
         asked = self.asked
         is_provisional = self._stopped is not None and not self._stopped.is_end_known
         is_due = asked and is_provisional and self._view.server.is_end_known
@@ -166,7 +168,7 @@ class Selection:
 
     @property
     def answered(self) -> DetachedState | None:
-        """The state of the local server for the note; None while its standby may still receive."""
+        """The local server's state to publish; None while the standby may still receive WAL."""
         view, at = self._view, self._stopped
         server, record = view.server, view.stored.line
         epoch = max(self._last_asked, 0 if record is None else record.epoch)
@@ -199,7 +201,7 @@ class Selection:
 
     @property
     def may_settle_choice(self) -> bool:
-        """False if the choice would wait for another node whatever WAL the local standby has."""
+        """False if the failover would wait for another node whatever WAL the local standby has."""
         view = self._view
         if synchronous.read(view.policy.names).need:
             return self.may_acknowledge
@@ -230,7 +232,7 @@ class Selection:
         return choose(answers, last, self._members, self.lag_max)
 
     def _answers(self) -> list[Candidate] | None:
-        """None while a reachable keeper is still awaited."""
+        """Return the reported candidates; None while a reachable keeper has yet to report."""
         view, answers = self._view, []
         for name in self._members:
             payload = view.payloads.get(name)
@@ -246,9 +248,9 @@ class Selection:
         return answers
 
     def _members_without_record(self) -> list[str]:
-        """The members that may have been promoted without any reachable keeper remembering it.
+        """Return the members that may have been promoted unknown to all reachable keepers.
 
-        A keeper whose file is new or was lost cannot vouch for the last line.
+        A keeper whose state file is new or was lost cannot vouch for the latest primary record.
         """
         view = self._view
         informed = {*view.payloads, *([view.node] if view.stored.line else [])}

@@ -1,4 +1,4 @@
-"""What one look at a PostgreSQL server has shown, and the position of its WAL."""
+"""The result of polling a PostgreSQL server, and conversions of WAL positions (LSNs)."""
 
 from enum import Enum
 from typing import Final, NamedTuple
@@ -10,56 +10,56 @@ BACKLOG_SMALL: Final = 16 << 20
 INHERITED: Final = "default"
 """`ServerState.apply_delay` when the delay is set elsewhere than in postgresql.auto.conf."""
 HALF: Final = 32
-"""Bits after the slash of a position."""
+"""The number of bits after the slash of an LSN."""
 
 
 class ServerRole(Enum):
-    """What the server does."""
+    """The role of a server, or the reason why it cannot be queried."""
 
     PRIMARY = "primary"
-    """It takes writes."""
+    """The server accepts writes."""
     STANDBY = "standby"
-    """It follows another server, or replays its own WAL and takes only reads."""
+    """The server is in recovery and accepts only reads."""
     STARTING = "starting"
-    """Its process lives and answers that it takes no connections yet, or does not answer at all."""
+    """The postmaster runs, but does not accept connections yet or does not respond."""
     REFUSING = "refusing"
-    """It works, but does not let the keeper in: its connections are used up, or pg_hba.conf."""
+    """The server runs but rejects the keeper, because of connection limits or pg_hba.conf."""
     ABSENT = "absent"
-    """It has no process."""
+    """The server is not running."""
 
 
 class ReplayState(Enum):
     """What the startup process of a standby is doing."""
 
     IDLE = "idle"
-    """It has replayed all complete records, and waits for more WAL."""
+    """All complete records are replayed, and the process waits for more WAL."""
     RUNNING = "running"
     BLOCKED = "blocked"
-    """It waits for a conflicting query."""
+    """Replay waits for a conflicting query."""
     PAUSED = "paused"
     DELAYED = "delayed"
-    """It waits for `recovery_min_apply_delay`."""
+    """Replay waits for `recovery_min_apply_delay`."""
 
 
 class ServerState(NamedTuple):
-    """One look at the server."""
+    """The result of one poll of the server."""
 
     role: ServerRole
     why: str = ""
-    """Why it is STARTING, REFUSING or ABSENT; in another role, why it refuses new connections."""
+    """Why the server is STARTING, REFUSING or ABSENT; otherwise why it refuses new connections."""
     system: int = 0
     """The system identifier: the same on a primary and its standbys."""
     timeline: int = 0
     position: int = 0
-    """Bytes of WAL that are safe on its disk. 0 if it is down, unless `is_shut_down`."""
+    """The flushed WAL position. 0 if the server is down, unless `is_shut_down`."""
     is_shut_down: bool = False
-    """It is ABSENT, and has written its shutdown checkpoint. Then system, timeline and position are
-    those of `pg_control`, and `position` is the end of that checkpoint."""
+    """The server is ABSENT after a clean shutdown. `system` and `timeline` then come from
+    `pg_control`, and `position` is the end of the shutdown checkpoint."""
     is_end_known: bool = True
     """False for a standby that has not reached the end of its WAL since it started. PostgreSQL
     keeps the receive position only in memory, so until then `position` is just a lower bound."""
     backlog: int = 0
-    """Bytes up to `position` that it has not replayed."""
+    """Bytes of WAL up to `position` that are not yet replayed."""
     replay: ReplayState = ReplayState.IDLE
     is_streaming: bool = False
     apply_delay: str = ""
@@ -76,9 +76,9 @@ class ServerState(NamedTuple):
         )
 
     def with_idle_carried_over(self, earlier: "ServerState") -> "ServerState":
-        """Return this poll, corrected by the one before.
+        """Return this poll, with replay marked idle if it was idle before and has not advanced.
 
-        A standby whose last record is incomplete reads it again and again, and is rarely seen idle.
+        A standby whose last record is incomplete rereads it continually, and is rarely seen idle.
         """
         is_unchanged = (self.position, self.backlog) == (earlier.position, earlier.backlog)
         is_rereading = self.replay is ReplayState.RUNNING and earlier.replay is ReplayState.IDLE
@@ -91,7 +91,7 @@ class ServerState(NamedTuple):
 
 
 def position_of(text: str) -> int:
-    """Return `16/B374D848` as a number of bytes. Raises ValueError."""
+    """Convert an LSN such as `16/B374D848` to a byte position. Raises ValueError."""
     high, slash, low = text.partition("/")
     if not slash:
         raise ValueError(f"no position in the WAL: {text!r}")
@@ -99,5 +99,5 @@ def position_of(text: str) -> int:
 
 
 def text_of(position: int) -> str:
-    """Return a position as PostgreSQL writes it."""
+    """Format a byte position as an LSN."""
     return f"{position >> HALF:X}/{position & (1 << HALF) - 1:X}"

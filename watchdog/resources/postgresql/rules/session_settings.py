@@ -44,7 +44,7 @@ FOR_SUPERUSER: Final = {
 
 
 def for_version(major: int, *, is_superuser: bool) -> dict[str, str]:
-    """Return only what this version knows: an unknown setting fails the login."""
+    """Return the session settings that this version supports. An unknown one fails the login."""
     found = FOR_ANY_ROLE | (FOR_SUPERUSER if is_superuser and major >= 13 else {})
     if major >= 14:
         found["idle_session_timeout"] = "0"

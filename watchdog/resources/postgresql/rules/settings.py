@@ -1,4 +1,4 @@
-"""Files of settings, such as postgresql.conf: one `name = value` per line, the last one counts."""
+"""Parses and edits PostgreSQL configuration files such as postgresql.conf."""
 
 import re
 from collections.abc import Mapping
@@ -11,7 +11,7 @@ _escaped: Final = re.compile(r"\\(.)|''", re.DOTALL)
 
 
 def read(text: str) -> dict[str, str]:
-    """Return the settings. Files that this one includes are left out."""
+    """Return the settings in `text`; the last entry wins. Included files are not read."""
     return {
         found[1].lower(): found[3] if found[2] is None else _plain(found[2])
         for found in _line.finditer(text)
@@ -23,7 +23,7 @@ def _plain(quoted: str) -> str:
 
 
 def changed(text: str, values: Mapping[str, str | None]) -> str:
-    """Return the text with other values; None removes one. All other lines stay as they are."""
+    """Return `text` with `values` set; None removes a setting. Other lines are preserved."""
     kept = [
         line
         for line in text.splitlines()

@@ -32,14 +32,14 @@ class ReplicationSlot(NamedTuple):
 
 
 def default_name(node: str) -> str:
-    """The slot of a node that has never been a standby."""
+    """Return the slot name for a node that has never been a standby."""
     plain = re.sub(r"[^a-z0-9_]", "_", node)[:44]
     suffix = "" if plain == node else f"_{zlib.crc32(node.encode()):08x}"
     return f"quorumdog_{plain}{suffix}"
 
 
 def names_in(setting: str) -> tuple[str, ...]:
-    """The elements of `synchronized_standby_slots`."""
+    """Split the value of `synchronized_standby_slots` into slot names."""
     return tuple(re.findall(r"\w+", setting.lower()))
 
 
@@ -49,7 +49,7 @@ def learning(
     peers: Mapping[str, MemberInfo],
     existing: Collection[str],
 ) -> LocalState:
-    """Remember the slots of the other members. If they use slots, the primary will use one, too."""
+    """Store the other members' slot names. If they use slots, give the primary one too."""
     stored = local.stored
     known = {**stored.slots, **{node: info.slot for node, info in peers.items() if info.is_up}}
     used = {node: slot for node, slot in known.items() if slot and node in members}
@@ -68,7 +68,7 @@ def learning(
 
 
 def using_free_slot(local: LocalState, primary: MemberInfo | None) -> LocalState:
-    """Stream without the slot while it is missing or occupied: commits may be waiting."""
+    """Use the slot only if it is free on the primary: commits may be waiting for this standby."""
     is_free = primary is not None and local.slot in primary.free_slots
     used, suspended = (local.slot, "") if is_free else ("", local.slot)
     stored = local.stored._replace(suspended_slot=suspended)
@@ -76,15 +76,15 @@ def using_free_slot(local: LocalState, primary: MemberInfo | None) -> LocalState
 
 
 def is_member_slot(local: LocalState, slot: ReplicationSlot) -> bool:
-    """True if another member uses it, or has used it."""
+    """Return True if another member uses or has used `slot`."""
     stored = local.stored
     return slot.is_physical and slot.name in (*stored.slots.values(), *stored.retired_slots)
 
 
 def obsolete_on_primary(local: LocalState, slot: ReplicationSlot, limit_mib: int | None) -> bool:
-    """True if the slot must be dropped. That of a present member is then created again, empty.
+    """Return True if the primary must drop `slot`. A current member's slot is then recreated.
 
-    `limit_mib`: the WAL that is kept without any slot; None if the operator wants more.
+    `limit_mib` is the WAL that is kept without any slot; None if the operator allows more.
     """
     if slot.is_active or not is_member_slot(local, slot):
         return False
@@ -94,13 +94,13 @@ def obsolete_on_primary(local: LocalState, slot: ReplicationSlot, limit_mib: int
 
 
 def obsolete_on_standby(local: LocalState, slot: ReplicationSlot, primary: MemberInfo) -> bool:
-    """True if the slot is left over from the time as a primary."""
+    """Return True if the slot is left over from the time as a primary."""
     is_stale_copy = slot.is_failover and not slot.is_synced and slot.name in primary.failover_slots
     return not slot.is_active and (is_member_slot(local, slot) or is_stale_copy)
 
 
 def inheriting_awaited(local: LocalState, primary: MemberInfo) -> LocalState:
-    """Remember the primary's `synchronized_standby_slots`, with its slot in place of ours."""
+    """Store the primary's `synchronized_standby_slots`, with its slot in place of the local one."""
     turned = {primary.slot if name == local.slot else name for name in primary.awaited_slots}
     awaited = sorted(turned & {*local.stored.slots.values()})
     return local.storing(local.stored._replace(awaited_slots=tuple(awaited)))

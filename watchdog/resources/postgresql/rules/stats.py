@@ -1,7 +1,7 @@
-"""What an operator should know of the servers: who is behind, and what a failover would lose now.
+"""Computes replication statistics for `status`: standby lag, and what a failover would lose.
 
-Only the primary knows how far its standbys are. No acknowledged commit is lost if every commit
-waits until a member has flushed it; `synchronous_standby_names` alone does not ensure that.
+Only the primary knows its standbys' positions. No acknowledged commit is lost if every commit waits
+until a member has flushed it; `synchronous_standby_names` alone does not ensure that.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -48,19 +48,19 @@ SELECT json_build_object(
 NAME_SIZE_MAX: Final = 63
 GIB: Final = 1 << 30
 FREE_MS: Final = 80
-"""Time in ms that the kernel needs for each GiB of shared memory, to end a killed server."""
+"""The time in ms that the kernel needs to free each GiB of a killed server's shared memory."""
 STEP_MS: Final = 100
 HINTS: Final = "neither data checksums nor wal_log_hints are on, so pg_rewind cannot work"
 
 
 class LeaseTimes(NamedTuple):
-    """The times of the lease, in ms, after the last round that a quorum has answered."""
+    """The lease deadlines, in ms after the last renewal that a quorum acknowledged."""
 
     soft: int
-    """When this node begins to go off."""
+    """When the node begins to de-escalate."""
     slack: int
     hard: int
-    """When everything must be off."""
+    """When all resources must have stopped."""
 
 
 class SynchronousSince:
@@ -70,7 +70,7 @@ class SynchronousSince:
         self.position: int | None = None
 
     def update(self, found: Mapping[str, Any]) -> None:
-        """Take the result of `facts`."""
+        """Update the position from the result of `facts`."""
         if not (found["flush_lsn"] and _is_synchronous(found)):
             self.position = None
         elif self.position is None:
@@ -88,10 +88,10 @@ def facts(
     names: Mapping[str, str],
     since: SynchronousSince | None = None,
 ) -> dict[str, Any]:
-    """Return the result of QUESTION with the members' standbys, and what a failover would lose.
+    """Return a sample of QUERY, extended by the members' standbys and the loss of a failover.
 
-    `members`: name and address of the other nodes with a server. `names`: their `application_name`,
-    where it is known. A loss of None is unknown.
+    `members` maps the other nodes with a server to their addresses, and `names` to their
+    `application_name` where known. A loss of None is unknown.
     """
     standbys, others = _assign(sample["standbys"], members, names)
     # A standby that has reconnected may still have its old WAL sender.
@@ -152,7 +152,7 @@ def standby_name(settings: Mapping[str, str], node: str, *, is_standby: bool) ->
 
 
 def hard_needed(memory: int, limits: LeaseTimes) -> int:
-    """The `hard` in ms at which a killed server with so much shared memory is certainly gone."""
+    """Return the `hard` deadline in ms that a killed server needs to free `memory` bytes."""
     least = limits.soft + limits.slack + memory * FREE_MS // GIB
     return -(-least // STEP_MS) * STEP_MS
 
@@ -165,7 +165,7 @@ def advice(
     limits: LeaseTimes,
     can_rewind: bool,
 ) -> Iterator[str]:
-    """What an operator should change, as sentences. `memory`: shared memory in bytes."""
+    """Yield configuration advice for operators. `memory` is the shared memory in bytes."""
     needed = hard_needed(memory, limits)
     if needed > limits.hard:
         yield (

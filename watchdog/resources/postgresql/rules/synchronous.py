@@ -1,8 +1,8 @@
-"""`synchronous_standby_names`: which standbys had a row when its COMMIT succeeded.
+"""Interprets `synchronous_standby_names`: which standbys may hold an acknowledged commit.
 
 `2 (a, b, c)`, `FIRST 2 (a, b, c)` and `ANY 2 (a, b, c)` wait for two of the three. FIRST prefers
-the first ones, but takes any two while others are away.  `a, b` means `FIRST 1 (a, b)`, and `*` any
-standby.  Names are those of the nodes; their case is ignored, as PostgreSQL does.
+the first ones, but takes any two while others are disconnected. `a, b` means `FIRST 1 (a, b)`, and
+`*` matches any standby. Names are node names and, as in PostgreSQL, case-insensitive.
 """
 
 import re
@@ -18,7 +18,10 @@ _token: Final = re.compile(r'"((?:[^"]|"")+)"|([^\s",()]+)')
 
 
 class SynchronousStandbys(NamedTuple):
-    """A commit waits for `need` of the standbys `names`. 0: for none."""
+    """A commit waits for `need` of the standbys in `names`.
+
+    `need` is 0 for asynchronous commits.
+    """
 
     need: int = 0
     names: tuple[str, ...] = ()
@@ -26,10 +29,11 @@ class SynchronousStandbys(NamedTuple):
     def missing(
         self, answering: Collection[str], primary: str, members: Iterable[str]
     ) -> tuple[str, ...]:
-        """The standbys that may have a row confirmed for `primary` which none of `answering` has.
+        """Return the absent standbys that may hold a commit which none of `answering` has.
 
-        () if every set of standbys that could have confirmed a commit contains one that answers.
-        `members`: all nodes with a server, for `*`. A primary never waits for itself.
+        The result is empty if every set of standbys that could have confirmed a commit contains one
+        that answers. `members` are all nodes with a server, for `*`. A primary never waits for
+        itself.
         """
         if not self.need:
             return ()
@@ -42,9 +46,9 @@ class SynchronousStandbys(NamedTuple):
 
 
 def turned(text: str, primary: str, node: str) -> str:
-    """Return the setting of `primary` as `node` needs it when it is the primary itself.
+    """Adapt the `synchronous_standby_names` of `primary` for use on `node` after a promotion.
 
-    Where the list names `node`, it names `primary` then, unless it does so already.
+    `node` is replaced by `primary`, unless the list already contains `primary`.
     """
     head, bracket, rest = text.partition("(")
     names = rest if bracket else head
@@ -62,7 +66,7 @@ def turned(text: str, primary: str, node: str) -> str:
 
 
 def read(text: str) -> SynchronousStandbys:
-    """Return the value of the setting. Raises ValueError if it cannot be read."""
+    """Parse `synchronous_standby_names`. Raises ValueError."""
     text = text.strip()
     if not text:
         return SynchronousStandbys()

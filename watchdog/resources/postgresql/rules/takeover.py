@@ -1,8 +1,8 @@
-"""What a keeper with `failover = "auto"` does to its server next, and whether its standby may lead.
+"""Decides the next action of a keeper with `failover = "auto"`, and if its standby is eligible.
 
-It combines the parts that decide one thing each: `selection` and `promotion` for a failover,
-`handover` for a planned switchover, `replay` for a standby that is held up, and `revival` for a
-server that is down or cannot follow.
+It combines `selection` and `promotion` for a failover, `handover` for a planned switchover,
+`replay` for a standby whose replay is held up, and `recovery_policy` for a server that is down or
+cannot follow.
 """
 
 from collections.abc import Collection
@@ -39,7 +39,10 @@ UNKILLED_MS: Final = 3_000
 
 
 class Takeover:
-    """`members`: all nodes with a server, in the order of preference."""
+    """The automatic failover logic of one node.
+
+    `members` are all nodes with a server, in order of preference.
+    """
 
     def __init__(
         self,
@@ -50,7 +53,7 @@ class Takeover:
         *,
         has_guardian_support: bool = True,
     ) -> None:
-        """`lag_max`: bytes of WAL that a failover may lose; None: any number."""
+        """`lag_max` is the WAL in bytes that a failover may lose; None for no limit."""
         self.members = members
         self._view = KeeperView(node)
         self.promotion = Promotion(has_guardian_support=has_guardian_support)
@@ -60,7 +63,7 @@ class Takeover:
         self._recovery = RecoveryPolicy()
         self._followed: Follow | None = None
         self._complete: PrimaryRecord | None = None
-        """This standby has all WAL of the primary of this line, which was shut down cleanly."""
+        """The cleanly stopped primary whose entire WAL the local standby has."""
         self._lacking_ms: int | None = None
         """Since when the primary has reported too few synchronous standbys."""
         self._unkilled_ms: int | None = None
@@ -68,7 +71,7 @@ class Takeover:
         self._is_released = False
 
     def update(self, view: KeeperView, seen: ServerState) -> None:
-        """Take the current facts. `seen` is the latest poll, even if it was not conclusive."""
+        """Update all parts from `view`. `seen` is the latest poll, even if it was inconclusive."""
         self._view = view
         self.handover.update(seen, view.stored.line, view.cluster, view.payloads, view.now_ms)
         self.promotion.update(seen, view.stored, view.cluster.epoch, view.now_ms)
@@ -88,11 +91,11 @@ class Takeover:
 
     @property
     def is_led(self) -> bool:
-        """As in `KeeperView`."""
+        """True if a quorum has confirmed the recorded primary and it accepts writes."""
         return self._view.is_led
 
     def _compare(self, record: PrimaryRecord | None) -> None:
-        """Note whether the local standby has all WAL of a primary that was shut down."""
+        """Record whether the local standby has all WAL of a primary that was shut down."""
         view = self._view
         if self._complete != record or view.server.role is not ServerRole.STANDBY:
             self._complete = None
@@ -104,16 +107,16 @@ class Takeover:
             if payload.wal_position is not None and payload.wal_position.is_final
             else None
         )
-        if end is None:  # it has resigned, or its server runs again
+        if end is None:  # the node has resigned, or its server is running again
             self._complete = None if view.has_primary(record) else self._complete
             return
         has_all = view.is_standby_on(record) and view.server.position >= end.position
         self._complete = record if has_all else None
 
-    # --- orders and their results
+    # --- actions and their results
 
     def next_action(self) -> Action | None:
-        """What must be done to the server now; None if nothing."""
+        """Return the next action on the local server, if one is due."""
         view = self._view
         _, server, stored, cluster, *_ = view
         if cluster == NO_VIEW:
@@ -152,7 +155,7 @@ class Takeover:
         return follow if view.is_led and not view.is_fork and follow != self._followed else None
 
     def begun(self, action: Action) -> None:
-        """Record that `order` is being sent."""
+        """Record that `action` has started."""
         self.handover.begun(action)
         self.promotion.begun(action)
         self.selection.begun(action)
@@ -160,7 +163,7 @@ class Takeover:
             self._followed = None
 
     def done(self, action: Action, result: DetachResult | None) -> None:
-        """Record that `order` has succeeded."""
+        """Record that `action` has succeeded."""
         self._ended(action, result, "")
         self._recovery.done(action)
         self._is_released |= isinstance(action, ReleaseServer)
@@ -170,7 +173,7 @@ class Takeover:
             self._followed = action
 
     def failed(self, action: Action, why: str) -> None:
-        """Record that `order` has failed."""
+        """Record that `action` has failed."""
         self._ended(action, None, why or "it failed")
 
     def _ended(self, action: Action, result: DetachResult | None, failure: str) -> None:
@@ -198,7 +201,7 @@ class Takeover:
         return Urgency.WANTED if is_changing else Urgency.NONE
 
     def _is_awaited(self) -> bool:
-        """True if there can be no primary until the local standby has replayed its WAL."""
+        """Return True if there can be no primary until the local standby has replayed its WAL."""
         choice, view = self.selection.choice, self._view
         if choice is None or choice.node is not None:
             return choice is not None and choice.node == view.node
@@ -207,7 +210,7 @@ class Takeover:
 
     @property
     def suspended_delay(self) -> str:
-        """The value that `Memory.suspended_delay` must have."""
+        """The value that `KeeperRecord.suspended_delay` must have."""
         view = self._view
         return self._replay.to_store(view.server, self._urgency(), view.stored.suspended_delay)
 
@@ -221,7 +224,7 @@ class Takeover:
 
     @property
     def wal_position(self) -> WalPosition | None:
-        """The position for our note: asked for by the coordinator, or the answer to it."""
+        """The WAL position to publish in a switchover: the coordinator's request, or the reply."""
         view = self._view
         if view.cluster.epoch:
             return self.handover.wal_position
@@ -246,9 +249,9 @@ class Takeover:
     # --- the promotion
 
     def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
-        """An operator wants our standby to lead although rows may be missing.
+        """Handle `quorumdog takeover`, which promotes the local standby despite possible data loss.
 
-        Returns whether it can, and what may be lost or why not.
+        Return whether that is possible, and either what may be lost or why it is refused.
         """
         view = self._view
         record, server, leader = view.last_record, view.server, view.cluster.coordinator
@@ -268,7 +271,7 @@ class Takeover:
         return True, f"what {record.node} has written last may be lost: {known}"
 
     def ineligibility_reason(self) -> str:
-        """Why this node may not lead although its standby works; "" if it may."""
+        """Return why this node, with a working standby, cannot be coordinator; "" if it can."""
         view, selection = self._view, self.selection
         record, leader = view.last_record, view.cluster.coordinator
         if record is None:
@@ -295,11 +298,11 @@ class Takeover:
 
     @property
     def next_timeline(self) -> int:
-        """The lowest timeline that a promotion may begin; 0 if our server is not to be promoted."""
+        """The lowest timeline that the due promotion may start; 0 if no promotion is due."""
         return 0 if self._promotion() is None else self._view.server.timeline + 1
 
     def _promotion(self) -> Promote | None:
-        """The promotion that is due in this epoch, if any."""
+        """Return the promotion that is due in this epoch, if any."""
         view, promotion, selection = self._view, self.promotion, self.selection
         epoch, is_barred = view.cluster.epoch, promotion.has_failed or promotion.is_abandoned
         if not epoch or is_barred or view.server.role is not ServerRole.STANDBY:
@@ -323,7 +326,7 @@ class Takeover:
         return Promote(epoch, choice.why, lost, self._names())
 
     def _names(self) -> str | None:
-        """The last primary's `synchronous_standby_names`, as our server needs it."""
+        """Return the last primary's `synchronous_standby_names`, adapted for the local server."""
         node, server, stored, *_ = self._view
         record, policy = stored.line, stored.policy
         if not record or not policy or record.node == node or record != self.selection.seen_leading:

@@ -1,4 +1,4 @@
-"""Timeline histories and WAL segment names: where the WAL of two servers parts."""
+"""Parses timeline histories and WAL segment names, to find where two servers have diverged."""
 
 import re
 from collections.abc import Iterable
@@ -33,7 +33,7 @@ def lineage(timeline: int, history: str) -> Lineage:
 
 
 def last_shared(ours: Lineage, theirs: Lineage) -> TimelineSpan:
-    """The newest timeline of both histories. It ends where the first of them leaves it."""
+    """Return the newest timeline common to both histories, up to where either branches off."""
     for own in reversed(ours):
         for other in theirs:
             # A server without its history file knows only the number of its timeline.
@@ -44,13 +44,13 @@ def last_shared(ours: Lineage, theirs: Lineage) -> TimelineSpan:
 
 
 def replayed(control: ControlData) -> tuple[int, int]:
-    """The timeline and the position that the data files have certainly reached."""
+    """Return the timeline and position that the data files have certainly reached."""
     timeline = max(control.timeline, control.min_recovery_timeline)
     return timeline, max(control.end, control.min_recovery)
 
 
 def newest_reachable(control: ControlData, on_disk: Iterable[Lineage]) -> int:
-    """The timeline that replays all local WAL. `on_disk`: the timelines that have segments."""
+    """Return the timeline that replays all local WAL. `on_disk` are the timelines with segments."""
     timeline, position = replayed(control)
     if control.state in (SHUT_DOWN, IN_PRODUCTION):
         return timeline  # a primary has received nothing that it has yet to replay
@@ -64,21 +64,23 @@ def newest_reachable(control: ControlData, on_disk: Iterable[Lineage]) -> int:
 
 
 def timeline_of_segment(spans: Lineage, number: int, size: int) -> int:
-    """The timeline whose file has all of a segment: a new timeline copies its first one."""
+    """Return the timeline whose file holds all of segment `number`.
+
+    A new timeline starts with a copy of the segment in which it branches off.
+    """
     return max(span.timeline for span in spans if span.begin // size <= number)
 
 
 def segment_name(timeline: int, number: int, size: int) -> str:
-    """The file name of segment `number`."""
+    """Return the file name of WAL segment `number`."""
     high, low = divmod(number, (1 << 32) // size)
     return f"{timeline:08X}{high:08X}{low:08X}"
 
 
 def segment_number(name: str, size: int) -> int:
-    """The reverse of `segment_name`."""
+    """Return the segment number of a WAL file name."""
     return int(name[8:16], 16) * ((1 << 32) // size) + int(name[16:24], 16)
 
 
 def history_name(timeline: int) -> str:
-    """The name of a timeline's history file."""
     return f"{timeline:08X}.history"

@@ -1,7 +1,7 @@
-"""What one server remembers about its replication connections.
+"""The replication topology that each server stores: routes to its peers, and their slots.
 
 It is stored as JSON in a custom setting of the server, so it survives a restart of all nodes and
-can be read while the server is down. Every database user can read it: it holds no secret.
+can be read while the server is down. Every database user can read it, so it holds no secret.
 """
 
 import ipaddress
@@ -24,13 +24,13 @@ class ServerRoute(NamedTuple):
 
 
 class Topology(NamedTuple):
-    """The stored value."""
+    """The routes and slots that a server stores in the setting `quorumdog.replication`."""
 
     node: str = ""
     origin: ServerRoute = ServerRoute()
     """The operator's own connection, from which the routes to other members are derived."""
     routes: Mapping[str, ServerRoute] = MappingProxyType({})
-    """By the member's address in `[nodes]`, which is all that the guardian passes on."""
+    """Keyed by the member's address in `[nodes]`, which is all that the guardian passes on."""
     application_name: str = ""
     """The name of this standby if `primary_conninfo` has none."""
     slots: Mapping[str, str] = MappingProxyType({})
@@ -45,7 +45,7 @@ class Topology(NamedTuple):
     """`max_slot_wal_keep_size` is known to be the operator's own."""
 
     def route_to(self, address: str, port: str, present: str) -> ServerRoute:
-        """The stored route; else the member's address, under the host name used so far."""
+        """Return the stored route to `address`, or else `address` with the current host name."""
         if address == conninfo.STOPPED:
             return ServerRoute(address, "", port)
         names = filter(is_host_name, (route_of(present).host, self.origin.host))
@@ -79,12 +79,12 @@ def read(text: str, node: str = "") -> Topology:
 
 
 def write(topology: Topology) -> str:
-    """Return the value of the setting."""
+    """Encode a topology as the value of `quorumdog.replication`."""
     return json.dumps(topology._asdict(), default=dict, sort_keys=True)
 
 
 def is_address(host: str) -> bool:
-    """True for a numeric IPv4 or IPv6 address."""
+    """Return True for a numeric IPv4 or IPv6 address."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -93,12 +93,12 @@ def is_address(host: str) -> bool:
 
 
 def is_host_name(host: str) -> bool:
-    """False for an address, a socket directory and a host list."""
+    """Return True for a host name; False for an address, a socket directory or a host list."""
     return bool(host) and host[0] not in "/@" and "," not in host and not is_address(host)
 
 
 def route_of(text: str) -> ServerRoute:
-    """The target of a connection string. `hostaddr` is empty if it takes a DNS lookup."""
+    """Return the target of a connection string. `hostaddr` is empty if it needs a DNS lookup."""
     options = conninfo.read(text)
     host = options.get("host") or options.get("hostaddr", "")
     address = options.get("hostaddr") or (host if is_address(host) else "")
@@ -106,7 +106,7 @@ def route_of(text: str) -> ServerRoute:
 
 
 def routed(text: str, route: ServerRoute) -> dict[str, str]:
-    """The options of a connection string, with `route` as their only target."""
+    """Return the options of a connection string, with `route` as their only target."""
     options = conninfo.read(text)
     target = {"host": route.host, "port": route.port}
     # Even an empty hostaddr overrides that of a service file.
@@ -117,7 +117,7 @@ def routed(text: str, route: ServerRoute) -> dict[str, str]:
 
 
 def primary_conninfo(settings: Mapping[str, str], route: ServerRoute, node: str) -> str:
-    """The value with which a server that has these settings streams over `route`."""
+    """Return the `primary_conninfo` with which a server with `settings` streams over `route`."""
     options = routed(settings["primary_conninfo"], route)
     options["application_name"] = application_name(settings, node)
     if settings.get("sync_replication_slots") == "on" and needs_dbname(options):
@@ -126,18 +126,18 @@ def primary_conninfo(settings: Mapping[str, str], route: ServerRoute, node: str)
 
 
 def needs_dbname(options: Mapping[str, str]) -> bool:
-    """True if the slot synchronization worker would find no database to log in to."""
+    """Return True if the slot synchronization worker would find no database to log in to."""
     return options.get("dbname", "") in ("", "replication")
 
 
 def effective_name(settings: Mapping[str, str]) -> str:
-    """The name under which the standby appears in `pg_stat_replication` now."""
+    """Return the name under which the standby appears in `pg_stat_replication` now."""
     own = conninfo.read(settings["primary_conninfo"]).get("application_name")
     return own or settings.get("cluster_name") or conninfo.UNNAMED
 
 
 def application_name(settings: Mapping[str, str], node: str, primary_names: str = "") -> str:
-    """The name that the standby must have: that of its node, unless it has one that matters.
+    """Return the name that the standby must have: that of its node, unless it has one that matters.
 
     PostgreSQL's fallback is `cluster_name`, which is `15/main` on every Debian. It is kept only
     if `synchronous_standby_names` refers to it, here or on the primary (`primary_names`).

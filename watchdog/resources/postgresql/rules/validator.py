@@ -1,8 +1,9 @@
-"""Whether the VIP may lead to the server of this node.
+"""Decides whether the VIPs may point to the local server.
 
-The coordinator claims its line in its note. Every other keeper stores the claim, if the line that
-it remembers does not speak against it, and repeats it. The coordinator gives its consent when
-voters of quorum weight repeat the claim. So every later claim meets a voter that remembers it.
+The coordinator claims a primary record in its payload. Every other keeper stores and echoes the
+claim, unless it conflicts with the record that it has stored. The coordinator reports the epoch as
+ready once a quorum echoes the claim. Every later claim therefore meets a voter that has stored this
+one.
 """
 
 from collections.abc import Mapping
@@ -30,15 +31,15 @@ from watchdog.resources.postgresql.rules.view import KeeperView
 from watchdog.status.reasons import Reason, ReasonCode
 
 START_MS: Final = 30_000
-"""How long a server that took writes may take to recover, or may give no answer."""
+"""How long a former primary may spend in crash recovery, or fail to respond."""
 FORK_POLLS: Final = 3
-"""Looks that must show two nodes with a primary. After the death of a coordinator an operator may
-promote a standby a moment before the election has noticed."""
+"""Consecutive polls that must show a second primary. After a coordinator fails, an operator may
+promote a standby just before the election notices the failure."""
 NOT_POLLED: Final = ServerState(ServerRole.STARTING, "not looked at yet")
 
 
 class PrimaryValidator:
-    """The decisions of one keeper. `takeover` is None if this node promotes nothing."""
+    """The state machine of one keeper. `takeover` is None if this node never promotes a server."""
 
     def __init__(
         self, node: str, stored: KeeperRecord, *, has_server: bool, takeover: Takeover | None = None
@@ -47,34 +48,34 @@ class PrimaryValidator:
         self._has_server = has_server
         self._takeover = takeover
         self._stored = stored
-        """As it is on the disk."""
+        """The state that is on disk."""
         self._saving = stored
-        """What was last handed out to be stored."""
+        """The state that `to_save` last returned for writing."""
         self._last_poll = NOT_POLLED
-        """The last look."""
         self._server = NOT_POLLED
-        """The look that counts: an earlier one, while the server gives no answer."""
+        """The last conclusive poll. It is older than `_last_poll` while the server is unresponsive.
+        """
         self._silent_ms: int | None = None
         """Since when the server has been starting."""
         self._now_ms = 0
-        """The time of the last look."""
+        """The time of the last poll."""
         self._rival_polls = 0
-        """Looks in a row at which our server took writes while another node was coordinator."""
+        """Consecutive polls that showed a local primary while another node was coordinator."""
         self._was_paused = False
-        """A pause has ended since the last look: the server may have been started meanwhile."""
+        """A pause has ended since the last poll, so the server may have been started meanwhile."""
         self._cluster = ClusterView()
         self._payloads: dict[str, KeeperPayload] = {}
-        """Those of the other keepers that are reachable."""
+        """The payloads of the other reachable keepers."""
         self._confirmed: PrimaryRecord | None = None
         """The last claim of this node that a quorum has stored."""
         self._progress = WalProgress(node)
         self._is_rejoined = False
         """The server was rewound or re-cloned, and its fork is still stored."""
 
-    # --- what has happened
+    # --- inputs
 
     def on_poll(self, server: ServerState, now_ms: int) -> None:
-        """The server was looked at."""
+        """Process the result of a poll of the local server."""
         server = server.with_idle_carried_over(self._last_poll)
         self._last_poll, self._now_ms = server, now_ms
         self._was_paused = False
@@ -92,7 +93,7 @@ class PrimaryValidator:
         self._update()
 
     def on_cluster_view(self, cluster: ClusterView) -> None:
-        """The facts of the election have changed."""
+        """Process a new cluster view from the node process."""
         self._was_paused |= self._cluster.paused and not cluster.paused
         self._cluster = cluster
         read = (
@@ -102,7 +103,7 @@ class PrimaryValidator:
         self._update()
 
     def on_saved(self, stored: KeeperRecord) -> None:
-        """This is on the disk now."""
+        """Record that `stored` has been written to disk."""
         self._stored = stored
         self._is_rejoined &= stored.fork > 0
         self._update()
@@ -116,10 +117,10 @@ class PrimaryValidator:
             view = KeeperView(self._node, self._server, *facts, self._progress.reached)
             self._takeover.update(view, self._last_poll)
 
-    # --- what follows
+    # --- outputs
 
     def to_save(self) -> KeeperRecord | None:
-        """What must be stored now; None if it is on the disk already."""
+        """Return the state that must be written to disk; None if the stored state is current."""
         record, fork = self._record_to_store(), self._fork()
         wanted = KeeperRecord(
             record,
@@ -134,7 +135,7 @@ class PrimaryValidator:
         return wanted if wanted != self._stored else None
 
     def next_action(self) -> Action | None:
-        """What must be done to the server now; None if nothing."""
+        """Return the next action on the local server, if one is due."""
         action = (
             None if self._takeover is None or self._is_rejoined else self._takeover.next_action()
         )
@@ -142,35 +143,35 @@ class PrimaryValidator:
         return None if isinstance(action, Promote) and not self._saving.fork else action
 
     def begun(self, action: Action) -> None:
-        """The order is being carried out."""
+        """Record that `action` has started."""
         if self._takeover is not None:
             self._takeover.begun(action)
 
     def done(self, action: Action, result: DetachResult | None) -> None:
-        """The order was carried out."""
+        """Record that `action` has succeeded."""
         self._is_rejoined = isinstance(action, Rejoin) and self._stored.fork > 0
         if self._takeover is not None:
             self._takeover.done(action, result)
         self._update()
 
     def failed(self, action: Action, why: str) -> None:
-        """The order could not be carried out."""
+        """Record that `action` has failed."""
         if self._takeover is not None:
             self._takeover.failed(action, why)
         self._update()
 
     @property
     def is_urgent(self) -> bool:
-        """True if the next look at the server must come soon.
+        """True if the server must be polled soon.
 
-        Other nodes wait for our position, or the end of a pause makes the server's state count.
+        Either other nodes wait for the local WAL position, or a pause has just ended.
         """
         is_asked = self._takeover is not None and self._takeover.is_urgent
         return is_asked or self._was_paused
 
     @property
     def cluster(self) -> ClusterView:
-        """The latest facts of the election."""
+        """The latest cluster view."""
         return self._cluster
 
     @property
@@ -194,7 +195,7 @@ class PrimaryValidator:
         return {node: payload.published or {} for node, payload in self._payloads.items()}
 
     def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
-        """An operator wants the standby here to lead although rows may be missing."""
+        """Handle `quorumdog takeover`; see `Takeover.take_over`."""
         if self._takeover is None:
             return False, 'quorumdog promotes only with failover = "auto" in [postgresql]'
         return self._takeover.take_over(is_accepted=is_accepted)
@@ -206,7 +207,7 @@ class PrimaryValidator:
 
     @property
     def confirmed_epoch(self) -> int:
-        """The last epoch in which a quorum confirmed the local primary, so the VIPs may come."""
+        """The last epoch in which a quorum confirmed the local primary, which allows the VIPs."""
         return 0 if self._confirmed is None else self._confirmed.epoch
 
     def decide(self, published: Mapping[str, object] | None = None) -> ResourceReport:
@@ -256,16 +257,16 @@ class PrimaryValidator:
 
     @property
     def _is_confirmed(self) -> bool:
-        """True if our server is the primary of this epoch, and a quorum has stored that."""
+        """True if the local server is the primary of this epoch, and a quorum has stored that."""
         return (
             self._confirmed is not None
             and self._confirmed == self._own_record() == self._stored.line
         )
 
-    # --- the memory
+    # --- the stored state
 
     def _record_to_store(self) -> PrimaryRecord | None:
-        """The claim of the coordinator, if nothing speaks against it; else the stored line."""
+        """Return the coordinator's claim if it is acceptable, otherwise the stored record."""
         cluster, known = self._cluster, self._stored.line
         if cluster.epoch:
             claim = None if self._ineligibility_reason() else self._own_record()
@@ -280,13 +281,16 @@ class PrimaryValidator:
                 and not known
                 and not (payload.is_manual or payload.has_primary(payload.line))
             ):
-                return None  # a copy of a stale line would count toward the quorum in `selection`
+                return None  # a copied stale record would count toward the quorum in `selection`
         if claim is None or claim.node != cluster.coordinator or conflict(claim, known):
             return known
         return newest(claim, known)
 
     def _fork(self) -> int:
-        """A fork is forgotten only when it is confirmed, rewound, or known not to have happened."""
+        """Return the unconfirmed timeline to store, or 0.
+
+        It is cleared only once it is confirmed, rewound, or known never to have started.
+        """
         stored, server, takeover = self._stored, self._server, self._takeover
         if self._is_confirmed or self._is_rejoined:
             return 0
@@ -304,20 +308,20 @@ class PrimaryValidator:
         return stored.fork
 
     def _promoted_in(self, fork: int) -> int:
-        """`fork`: the one that will be remembered."""
+        """Return the `promoted_in` to store together with `fork`."""
         if fork and self._takeover is not None and self._takeover.next_timeline:
             return self._cluster.epoch
         return self._stored.promoted_in if fork else 0
 
     def _promoted_at(self, fork: int) -> int:
-        """`fork`: the one that will be remembered."""
+        """Return the `promoted_at` to store together with `fork`."""
         server, stored = self._server, self._stored.promoted_at
         is_unpromoted = server.role is ServerRole.STANDBY and server.timeline < fork
         end = server.position if is_unpromoted and server.is_end_known else 0
         return max(stored, end) if self._promoted_in(fork) else 0
 
     def _policy(self, record: PrimaryRecord | None) -> CommitPolicy | None:
-        """`line`: the one that will be remembered."""
+        """Return the commit policy to store together with `record`."""
         if record is None:
             return None
         if is_same(record, self._own_record()):
@@ -329,7 +333,7 @@ class PrimaryValidator:
         return self._stored.policy if is_same(record, self._stored.line) else None
 
     def _standby_names(self) -> dict[str, str]:
-        """The `application_name` of each other member, remembered while its node is away."""
+        """Return the last known `application_name` of each other member."""
         members = self._payloads.keys() if self._takeover is None else self._takeover.members
         names = dict(self._stored.policy.aliases if self._stored.policy else ())
         for node, payload in self._payloads.items():
@@ -349,7 +353,7 @@ class PrimaryValidator:
         return is_primary and server.policy.lacks_standbys(server.senders, held_back)
 
     def _member_in(self, record: PrimaryRecord | None) -> int:
-        """`line`: the one that will be remembered."""
+        """Return the `member_in` to store together with `record`."""
         known, server = self._stored, self._server
         if record is None:
             return 0
@@ -364,7 +368,7 @@ class PrimaryValidator:
         own, is_led = self._own_record(), self._cluster.coordinator not in (None, self._node)
         return own is not None and is_led and not is_same(own, self._stored.line)
 
-    # --- the place
+    # --- eligibility
 
     def _own_record(self) -> PrimaryRecord | None:
         return record_of(self._server, self._node, self._cluster.epoch)
@@ -394,7 +398,7 @@ class PrimaryValidator:
 
     @property
     def _is_excused(self) -> bool:
-        """True if the server need not run now, though this node leads to it."""
+        """True if the coordinator's server may be down, because of a pause or a switchover."""
         cluster, record = self._cluster, self._stored.line
         leads = record is not None and 0 < cluster.epoch == record.epoch
         is_paused = cluster.paused or self._was_paused
@@ -403,7 +407,7 @@ class PrimaryValidator:
         return self._takeover is not None and self._takeover.handover.is_excused
 
     def _was_promoted_after(self, known: PrimaryRecord | None) -> bool:
-        """True if this keeper has promoted the server in a tenure, and no node has led since."""
+        """Return True if this keeper promoted the server and no later primary is recorded."""
         epoch = self._stored.promoted_in
         return epoch > 0 and (known is None or known.epoch <= epoch)
 
@@ -413,7 +417,7 @@ class PrimaryValidator:
         return self._server.why
 
     def _is_agreed(self) -> bool:
-        """True if voters of quorum weight repeat the claim of this node."""
+        """Return True if a quorum echoes this node's primary record."""
         own = self._own_record()
         agreeing = {node for node, payload in self._payloads.items() if payload.line == own}
         if own == self._stored.line:
@@ -424,7 +428,7 @@ class PrimaryValidator:
         if self._cluster.paused and self._is_excused and self._server.role is ServerRole.ABSENT:
             return f"PostgreSQL: {self._server.why}; nothing moves during the pause"
         if self._rival_polls >= FORK_POLLS and is_rival(self._server, self._stored, self._cluster):
-            assert self._stored.line is not None, "a rival of no line"
+            assert self._stored.line is not None, "a second primary without a primary record"
             if not is_outdated(self._server, self._stored):
                 node, leader = self._node, self._stored.line.node
                 return (

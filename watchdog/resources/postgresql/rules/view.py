@@ -1,4 +1,4 @@
-"""What one keeper knows at one moment, and what follows from that alone."""
+"""A snapshot of everything that one keeper knows, with the facts derived from it."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -13,7 +13,7 @@ from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 
 
 class KeeperView(NamedTuple):
-    """The local server, the stored record, the election, and the notes of reachable keepers."""
+    """The local server, the stored state, the cluster view and the reachable keepers' payloads."""
 
     node: str
     server: ServerState = ServerState(ServerRole.STARTING)
@@ -27,17 +27,17 @@ class KeeperView(NamedTuple):
 
     @property
     def last_record(self) -> PrimaryRecord | None:
-        """The newest one that any reachable keeper has stored."""
+        """The newest primary record that any reachable keeper has stored."""
         return newest(self.stored.line, *(payload.line for payload in self.payloads.values()))
 
     @property
     def coordinator_payload(self) -> KeeperPayload | None:
-        """None if there is no coordinator, or this node is the coordinator."""
+        """The coordinator's payload; None without a coordinator, or on the coordinator itself."""
         return self.payloads.get(self.cluster.coordinator or "")
 
     @property
     def policy(self) -> CommitPolicy:
-        """The last primary's settings, or else the local copy of them."""
+        """The last primary's commit policy, or else that of the local server."""
         return self.stored.policy or self.server.policy
 
     @property
@@ -49,7 +49,7 @@ class KeeperView(NamedTuple):
 
     @property
     def is_led(self) -> bool:
-        """True if a quorum has stored the last line, and its primary accepts writes."""
+        """True if a quorum has stored the latest primary record and that primary accepts writes."""
         record = self.stored.line
         payload = None if record is None else self.payloads.get(record.node)
         if (
@@ -65,17 +65,17 @@ class KeeperView(NamedTuple):
 
     @property
     def hears_quorum(self) -> bool:
-        """True if a quorum of keepers is running. Fewer need not know the last line."""
+        """True if a quorum of keepers is running. A minority may not know the latest primary."""
         running = (other.node for other in self.cluster.others if other.note.startswith(NO_RECORD))
         return self.cluster.has_quorum({self.node, *running}, self.node)
 
     def has_primary(self, record: PrimaryRecord) -> bool:
-        """True if the primary of `line` is on another node, is reachable and accepts writes."""
+        """Return True if the primary of `record` is remote, reachable and accepts writes."""
         payload = self.payloads.get(record.node)
         return payload is not None and payload.has_primary(record)
 
     def is_standby_on(self, record: PrimaryRecord) -> bool:
-        """True if the local server is a standby on the timeline of `line`."""
+        """Return True if the local server is a standby on the timeline of `record`."""
         server = self.server
         is_same_timeline = (server.system, server.timeline) == (record.system, record.timeline)
         return server.role is ServerRole.STANDBY and is_same_timeline and not self.is_fork

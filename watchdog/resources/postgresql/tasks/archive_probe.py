@@ -36,7 +36,7 @@ SELECT coalesce(
 
 
 class ArchiveProbe:
-    """Runs beside the keeper's other tasks."""
+    """A background task that times `restore_command` and reports an unresponsive archive."""
 
     def __init__(self, data: str, user: str, replication: Replication) -> None:
         self._data = Path(data)
@@ -59,7 +59,7 @@ class ArchiveProbe:
                     probed, due = server, loop.time() + INTERVAL_S
 
     async def probe(self, server: Postmaster) -> None:
-        """Probe once. Raises OSError, RefusedError, ProtocolError, ValueError."""
+        """Probe once. Raises OSError, PgRefusedError, PgProtocolError, ValueError."""
         async with asyncio.timeout(LIMIT_S):
             with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
                 command, suspended, is_alone = await session.ask(COMMAND)

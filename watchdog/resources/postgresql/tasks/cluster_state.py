@@ -1,6 +1,6 @@
 """What the keeper's background tasks know about the cluster, and what they share with peers.
 
-Nothing here takes part in the choice of a primary. Published values travel in the keeper's note, so
+Nothing here affects the choice of a primary. Published values travel in the keeper's payload, so
 they must be small and change rarely. A keeper of version 0.2.0 publishes nothing.
 """
 
@@ -18,7 +18,7 @@ class ReadinessProblem(NamedTuple):
 
 
 class ClusterState:
-    """Updated by the keeper's main loop; read by the tasks beside it."""
+    """State shared between the keeper's main loop and its background tasks."""
 
     def __init__(self) -> None:
         self.primary: str | None = None

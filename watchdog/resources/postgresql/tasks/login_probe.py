@@ -39,7 +39,10 @@ Findings = dict[tuple[str, str], ReadinessProblem]
 
 
 class LoginProbe:
-    """`rejoin`: the option of that name."""
+    """A background task that tests logins to the other members.
+
+    `rejoin` is the configured option.
+    """
 
     def __init__(
         self, data: str, user: str, replication: Replication, finder: RouteFinder, rejoin: str

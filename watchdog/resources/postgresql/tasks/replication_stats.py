@@ -22,7 +22,10 @@ INSPECT_EVERY_MS: Final = 10_000
 
 
 class ReplicationStats:
-    """`members`: name and address of each node with a server."""
+    """Samples the local server for `status`.
+
+    `members` maps each node with a server to its address.
+    """
 
     def __init__(
         self,

@@ -28,7 +28,10 @@ class VerifiedRoute(NamedTuple):
 
 
 class RouteFinder:
-    """`hosts`: the option of that name."""
+    """Finds and verifies routes to other members.
+
+    `hosts` is the `hosts` option of `[postgresql]`.
+    """
 
     def __init__(
         self, replication: Replication, hosts: Mapping[str, str], vips: Collection[str]
@@ -56,7 +59,7 @@ class RouteFinder:
         replication.publish(info.describing(local))
 
     async def direct_route(self, local: LocalState, node: str) -> ServerRoute | None:
-        """The target of `primary_conninfo`, resolved, if it is this member and no other."""
+        """Return the resolved target of `primary_conninfo` if it points only to `node`."""
         present = topology.route_of(local.conninfo)
         addresses = await self._resolve(present.hostaddr or present.host)
         servers, info = self._replication.servers, self._replication.peers.get(node, MemberInfo())
@@ -66,7 +69,7 @@ class RouteFinder:
         return next((present._replace(hostaddr=one) for one in addresses if one in own), None)
 
     async def origin(self, local: LocalState) -> ServerRoute:
-        """The operator's own connection. A server that has none takes that of another member."""
+        """Return the connection that the operator configured, here or else on another member."""
         origin = local.stored.with_origin(local.conninfo).origin
         if not local.is_standby and not local.stored.origin.host:
             peers = (ServerRoute(*info.origin[:3]) for info in self._replication.peers.values())

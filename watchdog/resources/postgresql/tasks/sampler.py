@@ -26,7 +26,7 @@ SHUTDOWN_OR_STARTUP: Final = "57P0"
 
 
 class ServerSampler:
-    """The attributes describe the last sample."""
+    """Queries the local server for statistics. The public attributes describe the last sample."""
 
     def __init__(self, data: Path, user: str) -> None:
         self._data = data
@@ -40,7 +40,7 @@ class ServerSampler:
         """Kept while the server is down, because they may be the cause."""
 
     async def sample(self, now_ms: int) -> dict[str, Any]:
-        """Return the result of `survey.QUESTION`; {} if there is none."""
+        """Return the result of `stats.QUERY`; {} if the server does not answer."""
         self.failure = self._find()
         found: dict[str, Any] = {}
         if self.server is None or self.failure is not None:

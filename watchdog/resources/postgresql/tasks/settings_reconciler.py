@@ -1,8 +1,8 @@
-"""Keeps the settings that every server needs. Nothing here needs a restart.
+"""Maintains the settings that every server needs. None of them requires a restart.
 
-- A server that is down becomes a standby at its next start, and only quorumdog starts it.
-- It keeps old WAL and replication slots for the others, up to a limit.
-- A primary knows with which user it would receive as a standby.
+- A stopped server starts as a standby, and only quorumdog starts it.
+- The server keeps old WAL and replication slots for the other members, up to a limit.
+- A primary has the replication user that it would need as a standby.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ RETRY_S: Final = 5.0
 SETTINGS_S: Final = 5.0
 """Time between two passes over settings and slots, if nothing changes in the cluster."""
 UNSETTLED_S: Final = 1.0
-"""The same while the server starts, or a standby does not stream."""
+"""The time between passes while the server is starting or a standby is not streaming."""
 LIMIT_S: Final = 10.0
 ERRORS: Final = (OSError, PgRefusedError, PgProtocolError, ValueError)
 KEPT: Final = "SELECT setting FROM pg_settings WHERE name = 'wal_keep_size'"
@@ -37,7 +37,7 @@ USER: Final = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming'
 
 
 class SettingsReconciler:
-    """Runs beside everything else."""
+    """A background task that adopts the local server and maintains its settings and slots."""
 
     def __init__(
         self,
@@ -114,7 +114,7 @@ class SettingsReconciler:
             await asyncio.sleep(POLL_S)
 
     async def tend(self, server: Postmaster) -> None:
-        """One pass over settings and slots."""
+        """Reconcile the server's settings and slots once."""
         session = None
         try:
             async with asyncio.timeout(LIMIT_S):
@@ -136,7 +136,7 @@ class SettingsReconciler:
             self._failed("settings", error)
 
     async def _keep_wal(self, session: PgSession, local: LocalState) -> None:
-        """A larger value of the operator stays."""
+        """Raise `wal_keep_size` to `wal_keep_mib`. A larger value is left unchanged."""
         value = f"{self._wal_keep_mib}MB"
         if not local.stored.is_limit_checked:
             # Version 0.2.0 wrote this pair. The limit also invalidates the slots of other programs.

@@ -41,7 +41,10 @@ PUBLISHED_MAX: Final = 100
 
 
 class SlotMaintainer:
-    """`is_bounded`: False if the operator manages the retention of WAL."""
+    """Maintains the local replication slots.
+
+    `is_bounded` is False if the operator manages WAL retention.
+    """
 
     def __init__(self, replication: Replication, *, is_bounded: bool) -> None:
         self._replication = replication
@@ -52,12 +55,12 @@ class SlotMaintainer:
         self._has_feedback = False
 
     def _duration_s(self, condition: str) -> float:
-        """For how long each pass has seen this condition."""
+        """Return how long `condition` has held in consecutive passes."""
         now = asyncio.get_running_loop().time()
         return now - self._since.setdefault(condition, self._earlier.get(condition, now))
 
     async def maintain(self, session: PgSession) -> None:
-        """One pass. It also publishes the state of the server."""
+        """Reconcile the slots once, and publish the server's state."""
         replication, state = self._replication, self._replication.state
         async with replication.locked(session) as local:
             period = local.started_at, state.primary, state.is_paused
