@@ -40,9 +40,9 @@ class FakeServer:
         self.data = data
         self.login = AUTHENTICATION_OK + READY
         self.answer = b""
-        """Of each question; b"" closes the connection."""
+        """The reply to each query; b"" closes the connection."""
         self.answers: dict[str, list[bytes]] = {}
-        """By a word of the question, in their order; the last one stays."""
+        """Successive replies, keyed by a substring of the query. The last one repeats."""
         self.asked: list[str] = []
         self.is_silent = False
         self.logins: list[bytes] = []
@@ -98,7 +98,7 @@ class FakeServer:
 
 @contextmanager
 def working_in(directory: Path) -> Iterator[None]:
-    """Make `folder` the working directory of this process."""
+    """Make `directory` the working directory of this process."""
     before = Path.cwd()
     os.chdir(directory)
     try:

@@ -1,4 +1,4 @@
-"""The safety promises of docs/postgresql.md, judged by what clients were told.
+"""The safety guarantees of docs/postgresql.md, checked against acknowledged commits.
 
 Clients write to every server that lets them, with or without the VIP.
 """

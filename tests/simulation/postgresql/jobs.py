@@ -13,14 +13,14 @@ from tests.simulation.postgresql.wal import DataDirectory
 from watchdog.timing.instant import MS, SECOND
 
 WAIT_NS: Final = 60 * SECOND
-"""How long a job waits for a start or a stop. The server goes on after that."""
+"""How long a job waits for a start or a stop. The server continues after that."""
 POLL_NS: Final = 50 * MS
 Job = Iterator[int]
 """Yields the times for which it sleeps. Raises OSError."""
 
 
 class ServerJobs:
-    """Has the interface of the keeper's `Errands`."""
+    """A simulated `AdminRequests`."""
 
     progress = ""
 

@@ -135,7 +135,7 @@ class ControlConnection:
             self._keeper.repeat()
 
     def register(self) -> None:
-        """Connect to the present node process, which sends the council first."""
+        """Connect to the current node process, which sends the cluster view first."""
         node = local_machine().node
         if node is None or node is self._node:
             return
@@ -149,7 +149,7 @@ class ControlConnection:
         self._keeper.registered()
 
     def push(self, view: ClusterView) -> None:
-        """Send the council to the keeper if it has changed."""
+        """Send the cluster view to the keeper if it has changed."""
         if self._node is self._machine.node and view != self._pushed:
             self._pushed = view
             self._heap.after(DELAY_NS, self._loop.call_soon, self._keeper.pushed, view.to_message())

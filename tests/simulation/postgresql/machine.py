@@ -136,6 +136,6 @@ class PostgresMachine(Machine):
         super().guardian_ended(code)
 
     def resume(self) -> None:
-        """End a suspend."""
+        """Resume from a suspend."""
         super().resume()
         self.keeper.thaw()

@@ -61,7 +61,7 @@ class DatabaseConfig:
 
     @property
     def durability(self) -> str:
-        """A word for reports."""
+        """A short label for reports."""
         return "sync" if self.confirmations else "async"
 
 

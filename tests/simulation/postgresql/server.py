@@ -73,7 +73,7 @@ class Instance:
     stop_at_ns: int | None = None
     """When the checkpoint of a fast shutdown is complete."""
     is_hung: bool = False
-    """The postmaster is stopped. Its children go on."""
+    """The postmaster is stopped by SIGSTOP. Its children keep running."""
     pending_signals: list[Callable[[], None]] = field(default_factory=list)
     on_disconnect: list[Callable[[], None]] = field(default_factory=list)
 
@@ -144,7 +144,7 @@ class PostgresServer:
     # --- the postmaster
 
     def start(self, pid: int = 0) -> None:
-        """Start it. It exits at once if its data is beyond the fork of the newest timeline."""
+        """Start the server. It exits if its data is beyond the fork of the newest timeline."""
         data = self.data
         target, consistent_at = data.min_recovery
         if data.has_standby_signal:

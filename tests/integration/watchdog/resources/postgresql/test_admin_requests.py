@@ -1,4 +1,4 @@
-"""Work on the server that the guardian orders for the keeper."""
+"""The admin jobs that the guardian runs for the keeper."""
 
 import asyncio
 import os
@@ -33,7 +33,7 @@ def test_a_failure_has_the_reason_that_the_program_left(report: str, tmp_path: P
         asyncio.run(admin.run("rejoin", "beta"))
 
 
-def test_work_that_is_done_says_nothing(tmp_path: Path) -> None:
+def test_a_successful_job_reports_no_progress(tmp_path: Path) -> None:
     """The node is a name from the file."""
     guard = FakeGuard("")
     admin = AdminRequests(guard, str(tmp_path))

@@ -34,7 +34,7 @@ class Recorder:
 
 
 def make_controller(data, recorder=None):
-    """The hand of node b."""
+    """Return the controller of node b."""
     return ServerController(str(data), "postgres", *[recorder or Recorder()] * 3)
 
 
@@ -91,7 +91,7 @@ def test_a_promotion_that_takes_too_long_or_outlasts_the_tenure_has_failed(tmp_p
 
 
 def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
-    """The order is repeated later."""
+    """The action is retried later."""
 
     async def story(server):
         server.write_pid_file(pid=1)
@@ -104,6 +104,6 @@ def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
     play(tmp_path, story)
 
 
-def test_a_promotion_ends_before_the_election_gives_up():
+def test_a_promotion_times_out_before_the_election_does():
     """So its failure is reported with a reason."""
     assert controller.PROMOTE_S < 30

@@ -76,14 +76,14 @@ class Stage:
 
 @pytest.fixture
 def descriptor(tmp_path: Path) -> Iterator[int]:
-    """The file of the memory."""
+    """The descriptor of the keeper's state file."""
     found = os.open(tmp_path / "memory", os.O_RDWR | os.O_CREAT)
     yield found
     os.close(found)
 
 
 def play(descriptor: int, story: Callable[[Stage], Awaitable[None]]) -> None:
-    """Run `story` beside the part of the keeper that stores."""
+    """Run `story` alongside the keeper's save loop."""
 
     async def run() -> None:
         log = LogWriter("a", "keeper", fd=os.open(os.devnull, os.O_WRONLY))
@@ -97,7 +97,7 @@ def play(descriptor: int, story: Callable[[Stage], Awaitable[None]]) -> None:
     asyncio.run(run())
 
 
-def test_a_line_is_on_the_disk_before_a_note_has_it(descriptor: int) -> None:
+def test_a_primary_record_is_on_disk_before_a_payload_announces_it(descriptor: int) -> None:
     """The other nodes rely on it, also after a power cut."""
 
     async def story(stage: Stage) -> None:
@@ -113,7 +113,7 @@ def test_a_line_is_on_the_disk_before_a_note_has_it(descriptor: int) -> None:
     play(descriptor, story)
 
 
-def test_the_consent_is_sent_with_the_last_note_that_was_missing(descriptor: int) -> None:
+def test_the_epoch_is_ready_when_the_last_missing_payload_arrives(descriptor: int) -> None:
     """Clients are waiting for it."""
 
     async def story(stage: Stage) -> None:
@@ -148,7 +148,7 @@ def test_the_same_report_is_sent_once_and_to_each_new_node_process(descriptor: i
     play(descriptor, story)
 
 
-def test_a_disk_that_refuses_the_line_keeps_the_note_as_it_was(
+def test_a_failed_write_of_the_record_leaves_the_payload_unchanged(
     descriptor: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The VIPs stay down, and the reason is in the log."""
@@ -172,14 +172,13 @@ def test_a_disk_that_refuses_the_line_keeps_the_note_as_it_was(
 
 
 class SleepingEyes:
-    """Looks at a standby, and sleeps until it is woken."""
+    """Reports a standby, and sleeps until it is woken."""
 
     def __init__(self) -> None:
         self.looks = 0
         self.has_looked = asyncio.Event()
 
     async def poll(self) -> ServerState:
-        """Look once."""
         self.looks += 1
         self.has_looked.set()
         return ServerState(ServerRole.STANDBY, "", 7, 1, 100 + self.looks)
@@ -189,7 +188,7 @@ class SleepingEyes:
         await asyncio.Event().wait()
 
 
-def test_nothing_is_reported_before_the_first_look(descriptor: int) -> None:
+def test_nothing_is_reported_before_the_first_poll(descriptor: int) -> None:
     """A coordinator would resign for such a report, and kill a primary that is well."""
 
     async def story(stage: Stage) -> None:
@@ -206,7 +205,7 @@ def test_nothing_is_reported_before_the_first_look(descriptor: int) -> None:
     play(descriptor, story)
 
 
-def test_a_successor_looks_at_once_when_its_position_is_asked_for(descriptor: int) -> None:
+def test_a_successor_polls_immediately_when_its_position_is_requested(descriptor: int) -> None:
     """The clients of the old primary are waiting."""
 
     async def story(stage: Stage) -> None:
@@ -235,7 +234,7 @@ def test_a_successor_looks_at_once_when_its_position_is_asked_for(descriptor: in
 
 
 class FakeHand:
-    """Cannot carry out its order."""
+    """A controller whose actions fail."""
 
     progress = "copies the data: 7% of 900 MiB"
 
@@ -252,7 +251,7 @@ class FakeHand:
         raise OSError("no space for a copy")
 
 
-def test_a_long_order_says_what_it_does_and_why_it_failed(
+def test_a_long_action_reports_its_progress_and_its_failure(
     descriptor: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An operator sees it in `status`."""
@@ -276,7 +275,7 @@ def test_a_long_order_says_what_it_does_and_why_it_failed(
     play(descriptor, story)
 
 
-def test_the_backoff_of_a_failing_order_does_not_delay_another_one(descriptor, monkeypatch):
+def test_the_backoff_of_a_failing_action_does_not_delay_another_one(descriptor, monkeypatch):
     """A failover must not wait for the next attempt of a rejoin."""
     monkeypatch.setattr("watchdog.resources.postgresql.keeper.RETRY_S", 3600.0)
 

@@ -45,7 +45,7 @@ def test_a_primary_and_a_standby_are_told_apart(tmp_path: Path) -> None:
         (b"", ServerRole.STARTING, "no answer within"),
     ],
 )
-def test_a_server_that_does_not_let_us_in_says_why(
+def test_a_refused_login_reports_the_reason(
     login: bytes, role: ServerRole, why: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only some of the reasons mean that it does not work."""
@@ -61,7 +61,7 @@ def test_a_server_that_does_not_let_us_in_says_why(
     play(tmp_path, story)
 
 
-def test_a_refused_question_is_no_death(tmp_path: Path) -> None:
+def test_a_refused_query_does_not_count_as_a_server_exit(tmp_path: Path) -> None:
     """A right may be missing."""
 
     async def story(server: FakeServer) -> None:
@@ -85,7 +85,7 @@ def test_an_answer_without_a_value_is_not_used(answer: bytes, tmp_path: Path) ->
     play(tmp_path, story)
 
 
-def test_the_end_of_the_server_is_noticed_at_once(tmp_path: Path) -> None:
+def test_a_server_exit_is_noticed_immediately(tmp_path: Path) -> None:
     """A killed server leaves its pid file, and the pid may be that of another program."""
 
     async def story(server: FakeServer) -> None:
@@ -103,7 +103,7 @@ def test_the_end_of_the_server_is_noticed_at_once(tmp_path: Path) -> None:
 
 
 def test_a_connection_that_was_lost_is_made_again(tmp_path: Path) -> None:
-    """An administrator may have ended it."""
+    """An administrator may have terminated the session."""
 
     async def story(server: FakeServer) -> None:
         server.answer = PRIMARY

@@ -27,13 +27,13 @@ def test_another_process_with_the_same_pid_is_no_server(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("text", ["", "12\n/x\n", "a\nb\nc\nd\ne\nf\n"])
 def test_a_file_that_is_being_written_names_no_server_yet(text: str, tmp_path: Path) -> None:
-    """The next look finds the rest."""
+    """The next poll reads the complete file."""
     (tmp_path / "postmaster.pid").write_text(text, encoding="ascii")
     assert find(tmp_path) is None
 
 
 def test_without_the_file_there_is_no_server(tmp_path: Path) -> None:
-    """But a missing directory is another fault."""
+    """A missing directory, however, is an error."""
     assert find(tmp_path) is None
     with pytest.raises(FileNotFoundError):
         find(tmp_path / "none")

@@ -1,4 +1,4 @@
-"""How the keeper names the server that must end with the lease."""
+"""How the keeper registers the server that the guardian kills when the lease expires."""
 
 import os
 import subprocess
@@ -11,7 +11,7 @@ from watchdog.resources.postgresql.registration import PostmasterRegistration, h
 
 
 def test_a_server_is_named_once_and_again_when_it_was_restarted() -> None:
-    """A primary stays one: a look during its promotion may still see a standby."""
+    """A primary stays registered as one: a poll during its promotion may still see a standby."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
         registration = PostmasterRegistration(guard)
@@ -24,7 +24,7 @@ def test_a_server_is_named_once_and_again_when_it_was_restarted() -> None:
 
 
 def test_a_server_that_shall_run_on_is_not_named_again() -> None:
-    """The next look still shows a primary."""
+    """The next poll still shows a primary."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
         registration = PostmasterRegistration(guard)
@@ -36,8 +36,8 @@ def test_a_server_that_shall_run_on_is_not_named_again() -> None:
     play(story)
 
 
-def test_a_primary_that_the_guardian_cannot_end_does_not_count() -> None:
-    """A standby does: it needs no end."""
+def test_a_primary_that_the_guardian_cannot_kill_is_rejected() -> None:
+    """A standby is accepted, because it never has to be killed."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
         registration, guardian.why = PostmasterRegistration(guard), "it has ended"

@@ -46,7 +46,7 @@ def test_long_transactions_are_waited_for_and_short_ones_not(
 
 
 def test_a_server_that_was_killed_was_not_shut_down(tmp_path: Path) -> None:
-    """Its successor could lack rows."""
+    """The successor could lack commits."""
     (tmp_path / "global").mkdir()
     (tmp_path / "global/pg_control").write_bytes(pg_control(state=6))
     with pytest.raises(OSError, match="without its shutdown checkpoint"):

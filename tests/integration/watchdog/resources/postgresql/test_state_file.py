@@ -1,4 +1,4 @@
-"""The file in which the keeper remembers the line."""
+"""The file in which the keeper stores the primary record."""
 
 import os
 from collections.abc import Iterator
@@ -27,8 +27,8 @@ def opened(descriptor: int) -> KeeperStateFile:
     return KeeperStateFile(descriptor, CLUSTER, "a")
 
 
-def test_a_new_file_remembers_nothing(descriptor: int) -> None:
-    """That is no fault."""
+def test_a_new_file_is_empty(descriptor: int) -> None:
+    """An empty file is not an error."""
     assert opened(descriptor).load() == (KeeperRecord(), "")
 
 
@@ -51,8 +51,8 @@ def test_a_file_with_fewer_facts_is_read(descriptor: int) -> None:
     assert opened(descriptor).load()[0] == KeeperRecord(PrimaryRecord(9, 7, 2, "b"), 3)
 
 
-def test_a_damaged_slot_is_reported_and_written_anew(descriptor: int) -> None:
-    """The other slot has an older line, which is better than none."""
+def test_a_damaged_slot_is_reported_and_rewritten(descriptor: int) -> None:
+    """The other slot has an older record, which is better than none."""
     file = opened(descriptor)
     file.load()
     file.save(KeeperRecord(PrimaryRecord(8, 7, 1, "a")))

@@ -1,4 +1,4 @@
-"""What a PostgreSQL server says, as bytes."""
+"""Encodes the messages of a PostgreSQL server."""
 
 import struct
 
@@ -12,7 +12,7 @@ def message(kind: bytes, body: bytes) -> bytes:
 
 
 def row_of(*values: str | None) -> bytes:
-    """A row."""
+    """Encode a DataRow message."""
     cells = [
         b"\xff\xff\xff\xff" if v is None else struct.pack("!i", len(v)) + v.encode() for v in values
     ]

@@ -1,4 +1,4 @@
-"""What a look at a server does that does not let the keeper in."""
+"""Polling a server that rejects the keeper's login."""
 
 import asyncio
 from pathlib import Path
@@ -26,7 +26,7 @@ class Told:
 
 
 @pytest.mark.parametrize("is_standby", [True, False])
-def test_a_primary_ends_with_the_lease_also_if_it_refuses_the_keeper(
+def test_a_primary_is_bound_to_the_lease_even_if_it_rejects_the_keeper(
     is_standby: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It may have been restarted, and the guardian would know only the process before it."""

@@ -19,7 +19,7 @@ from watchdog.resources.postgresql.postmaster import Postmaster
 NOTICE = message(b"N", b"SNOTICE\0Mhello\0\0")
 
 
-def test_a_server_that_is_starting_has_no_place_yet() -> None:
+def test_a_starting_server_has_no_address_yet() -> None:
     """Its file has neither a socket nor an address at first."""
     with pytest.raises(ConnectionRefusedError, match="does not listen yet"):
         asyncio.run(PgSession.log_in(Postmaster(1, 5432, "", ""), "postgres"))
@@ -52,8 +52,7 @@ def test_a_server_is_asked_by_tcp() -> None:
     asyncio.run(run())
 
 
-def test_an_error_does_not_end_the_connection(tmp_path: Path) -> None:
-    """The next question may be answered."""
+def test_an_error_does_not_close_the_connection(tmp_path: Path) -> None:
 
     async def story(server: FakeServer) -> None:
         path = str(tmp_path / ".s.PGSQL.5432")

@@ -48,7 +48,7 @@ def test_the_password_of_the_key_is_in_a_private_temporary_file(
     assert not Path(file[4:]).exists()
 
 
-def test_a_refusal_has_the_words_of_the_primary(
+def test_a_refusal_carries_the_message_of_the_primary(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Usually the password is wrong."""

@@ -1,4 +1,4 @@
-"""What the keeper tells `status` about the server."""
+"""The server statistics that the keeper collects for `status`."""
 
 import json
 from pathlib import Path
@@ -44,7 +44,7 @@ def survey(data: Path, *, ends_it: bool, state: ClusterState | None = None) -> R
     )
 
 
-def test_the_facts_come_with_advice_if_the_server_ends_with_the_lease(tmp_path: Path) -> None:
+def test_advice_is_included_if_the_server_is_bound_to_the_lease(tmp_path: Path) -> None:
     """With `failover = "off"` the servers are none of our business."""
 
     async def story(server: FakeServer) -> None:
@@ -72,7 +72,7 @@ def test_a_server_that_does_not_answer_gives_no_facts(tmp_path: Path) -> None:
 
 
 def test_a_server_that_is_being_stopped_does_not_wait_for_us(tmp_path: Path) -> None:
-    """A smart shutdown ends when all clients have left."""
+    """A smart shutdown waits until all clients have disconnected."""
 
     async def story(server: FakeServer) -> None:
         server.answer, server.answers = FACTS, SETTINGS

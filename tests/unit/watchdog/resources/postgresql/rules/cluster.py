@@ -1,4 +1,4 @@
-"""Several keepers with their real decisions, and a server for each that does what it is told.
+"""Several keepers running the real rules, each with a model server that executes its actions.
 
 The election is played by a rule: a fit node leads until it is not fit any more, or until its keeper
 has prepared a planned resignation. Notes arrive at once. `settle` runs until nothing changes, also
@@ -37,7 +37,7 @@ from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 ROUNDS_MAX = 200
 STEP_MS = 8_000
 STEPS = 2
-"""`settle` lets this much time pass after the last change, to see whether a time limit ends."""
+"""`settle` advances the clock this many steps after the last change, to let timeouts expire."""
 CHECKPOINT = 1
 """Bytes of a shutdown checkpoint."""
 ASYNCHRONOUS = SynchronousStandbys()
@@ -66,7 +66,7 @@ class Node:
     has_standbys: bool = True
     """As a primary, it sees all other members connected."""
     is_broken: bool = False
-    """No order to start its server succeeds."""
+    """Every action that starts the server fails."""
     is_manual: bool = False
     """With `failover = "off"`."""
     stored: KeeperRecord = field(default_factory=KeeperRecord)
@@ -88,7 +88,7 @@ class Node:
         self.poll()
 
     def poll(self, now_ms: int = 0) -> None:
-        """The keeper looks at its server. One that was not shut down says nothing of its WAL."""
+        """Poll the server. After a crash, the poll shows no WAL position."""
         if self.server is None:
             return
         is_connected = self.upstream is not None and not self.is_stalled
@@ -177,7 +177,7 @@ class Cluster:
     # --- the election
 
     def _elect(self) -> None:
-        """The leader stays while it is fit and has a quorum. Then the first fit node follows."""
+        """Keep an eligible coordinator that has a quorum; else elect the first eligible node."""
         has_quorum = len(self.reachable) * 2 > len(self.nodes)
         if self.leader is not None and not has_quorum:
             before = self.leader
@@ -213,7 +213,7 @@ class Cluster:
             self.preparation, self.successor, self.must = next(self._numbers), successor, must
 
     def _resign_if_prepared(self, fit: list[str]) -> None:
-        """As `core.election.preparation`: resign for a fit successor, or lead on after a failure.
+        """As `core.election.preparation`: resign for a successor, or stay after a failure.
 
         A node that must leave is gone then, because its daemon has stopped.
         """
@@ -330,7 +330,7 @@ class Cluster:
         )
 
     def _shut_down(self, node: Node, server: ServerState) -> DetachResult:
-        """Like a walsender, it ends only when the connected standbys have everything."""
+        """Like a WAL sender, finish only when the connected standbys have all WAL."""
         server = server._replace(position=server.position + CHECKPOINT)
         node.server = server
         for other in self.reachable:
@@ -398,5 +398,5 @@ class Cluster:
         self.nodes[name].start()
 
     def why(self, name: str) -> str:
-        """Why this node may not lead."""
+        """Return why this node is ineligible."""
         return self.nodes[name].validator.decide().ineligible_text

@@ -1,4 +1,4 @@
-"""Random stories of a cluster whose keepers make the real decisions, and of a client that writes.
+"""Random fault scenarios for keepers that run the real rules, with a client that writes.
 
 One seed is one story. The WAL of a server is a list of rows; the end of a shutdown is a row, too.
 Faults also come between two steps of the keepers. A machine that comes back has its server down, or
@@ -16,7 +16,7 @@ STEPS = 40
 
 
 class Story(NamedTuple):
-    """How it ended."""
+    """The outcome of a scenario."""
 
     broken: str
     """The first broken promise; "" if all were kept."""
@@ -39,7 +39,7 @@ class Written(Cluster):
         """How often the server is down when its machine has started."""
 
     def put(self, node: Node, wal: list[int], **server: object) -> None:
-        """A server has these rows now."""
+        """Set the rows of a server."""
         self.wal[node.name] = list(wal)
         self.change(node.name, position=100 + len(wal), **server)
 
@@ -48,12 +48,12 @@ class Written(Cluster):
         return super().is_connected(node) and self.rng.random() < 0.8
 
     def may_follow(self, node: Node, source: Node) -> bool:
-        """The rows of one are the first rows of the other."""
+        """Return True if one server's rows are a prefix of the other's."""
         mine, theirs = self.wal[node.name], self.wal[source.name]
         return theirs[: len(mine)] == mine
 
     def copy(self, upstream: str, node: Node) -> None:
-        """With the rows."""
+        """Execute the action, and update the rows accordingly."""
         self.wal[node.name] = list(self.wal[upstream])
         super().copy(upstream, node)
 
@@ -105,9 +105,9 @@ class Teller:
         self.timeline = 1
         """The newest one on which the client has written."""
         self.begun_with: list[int] = []
-        """The rows with which it began."""
+        """The rows at the start."""
         self.planned: tuple[str, list[int]] | None = None
-        """The holder and its rows when the operator ordered a switchover."""
+        """The VIP holder and its rows when the operator requested a switchover."""
         self.switchovers = 0
 
     def write(self) -> None:
@@ -205,7 +205,7 @@ class Teller:
 
 
 def run_story(seed: int, synchronous: SynchronousStandbys, *, only_losses: bool = False) -> Story:
-    """Run one story. `only_losses`: machines are lost and come back with their servers running."""
+    """Run one scenario. With `only_losses`, lost machines return with their servers running."""
     teller = Teller(seed, synchronous)
     cluster = teller.cluster
     moves = [teller.write] * 9 + [cluster.break_or_mend] * 4 + [teller.copy] * 2

@@ -1,4 +1,4 @@
-"""The orders in the words of the log."""
+"""The descriptions of actions in the log."""
 
 import pytest
 
@@ -27,6 +27,5 @@ from watchdog.resources.postgresql.rules.actions import (
         (Rejoin("b"), "make the server a standby of b again"),
     ],
 )
-def test_an_order_has_words_for_the_log(action, text) -> None:
-    """Operators read them when an order fails."""
+def test_every_action_has_a_description_for_the_log(action, text) -> None:
     assert describe_action(action) == text

@@ -40,8 +40,8 @@ def test_more_wal_on_an_older_timeline_does_not_count() -> None:
     assert choose([answer("b", 99, 1), answer("c", 3)], LastPrimary(A_WROTE), NAMES).node == "c"
 
 
-def test_the_last_primary_leads_again_after_an_outage_of_all_nodes() -> None:
-    """It has every row that it has confirmed."""
+def test_the_last_primary_is_chosen_again_after_an_outage_of_all_nodes() -> None:
+    """It has every commit that it has acknowledged."""
     found = choose([answer("b", 10), answer("a", 10)], LastPrimary(A_WROTE, ONE_OF_ALL), NAMES)
     assert found == CandidateChoice("a", "it was the last primary", 0)
 
@@ -68,7 +68,7 @@ def test_a_fork_and_another_database_cluster_are_no_candidates(odd: Candidate) -
     assert choose([odd, answer("c", 3)], LastPrimary(A_WROTE), NAMES).node == "c"
 
 
-def test_every_standby_that_may_have_a_confirmed_row_is_awaited() -> None:
+def test_every_standby_that_may_have_an_acknowledged_commit_is_awaited() -> None:
     """Either of them could be the one that confirmed the last commit."""
     last = LastPrimary(A_WROTE, SynchronousStandbys(1, ("b", "c")))
     found = choose([answer("b", 10)], last, NAMES)
@@ -96,7 +96,7 @@ def test_the_loss_is_unknown_if_a_non_member_could_confirm_commits(senders, lost
     assert (found.node, found.lost) == ("b", lost)
 
 
-def test_asynchronous_replication_says_what_it_may_lose() -> None:
+def test_asynchronous_replication_reports_the_possible_loss() -> None:
     """And a limit can forbid it."""
     last = LastPrimary(A_WROTE, position=110)
     assert choose([answer("b", 10)], last, NAMES).lost == 100
@@ -112,7 +112,7 @@ def test_asynchronous_replication_says_what_it_may_lose() -> None:
 
 @pytest.mark.parametrize("synchronous", [ASYNCHRONOUS, ONE_OF_ALL], ids=["async", "sync"])
 def test_no_promise_is_broken_while_servers_fail(synchronous: SynchronousStandbys) -> None:
-    """Each seed is another story of crashes, cuts and takeovers."""
+    """Each seed is a different sequence of crashes, partitions and failovers."""
     stories = [play(seed, synchronous) for seed in range(SEEDS)]
     assert [story.broken for story in stories if story.broken] == []
     assert sum(story.takeovers for story in stories) > SEEDS / 2, "too few takeovers to prove much"
@@ -124,7 +124,7 @@ def without_asking(winner: str, _: list[Candidate], __: LastPrimary) -> Candidat
 
 
 def old_primary_is_fit(_: str, answers: list[Candidate], last: LastPrimary) -> CandidateChoice:
-    """A server that was a primary once may lead again, whatever was written since."""
+    """Any former primary may be chosen again, whatever was written since."""
     return (
         CandidateChoice(min(answer.node for answer in answers), "planted")
         if last
@@ -139,18 +139,20 @@ def timeline_is_ignored(_: str, answers: list[Candidate], __: LastPrimary) -> Ca
 
 def nobody_is_awaited(_: str, answers: list[Candidate], last: LastPrimary) -> CandidateChoice:
     """The best one that answers is promoted, although another one may have confirmed more."""
-    return choose(answers, LastPrimary(last.line), NAMES)
+    return choose(answers, LastPrimary(last.record), NAMES)
 
 
 @pytest.mark.parametrize(
     "planted", [without_asking, old_primary_is_fit, timeline_is_ignored, nobody_is_awaited]
 )
-def test_the_stories_find_a_planted_bug(planted: Chooser) -> None:
+def test_random_scenarios_find_a_planted_bug(planted: Chooser) -> None:
     """Otherwise they would prove nothing."""
     assert any(play(seed, ONE_OF_ALL, planted).broken for seed in range(SEEDS))
 
 
 @pytest.mark.parametrize("planted", [without_asking, old_primary_is_fit, timeline_is_ignored])
-def test_the_stories_find_it_with_asynchronous_replication(planted: Chooser) -> None:
-    """There a lost row is allowed, and old data is not."""
+def test_random_scenarios_find_a_planted_bug_with_asynchronous_replication(
+    planted: Chooser,
+) -> None:
+    """Losing recent commits is then allowed, but promoting stale data is not."""
     assert any(play(seed, ASYNCHRONOUS, planted).broken for seed in range(SEEDS))

@@ -15,7 +15,7 @@ ROUTE = ServerRoute("10.0.0.2", "10.0.0.2", "5432")
 OPTIONS = {"user": "rep", "password": "it's \\ a secret", "sslmode": "prefer", "passfile": ""}
 
 
-def test_all_options_are_kept_except_the_place() -> None:
+def test_all_options_are_kept_except_the_target() -> None:
     """Above all the password."""
     text = "host=10.0.0.1 hostaddr=10.0.0.1 port=5433 " + write(OPTIONS)
     found = read(primary_conninfo({"primary_conninfo": text}, ROUTE, "b"))
@@ -93,7 +93,7 @@ def test_another_form_is_refused(text: str) -> None:
         ("", False),
     ],
 )
-def test_a_standby_that_is_at_its_place_is_recognised(text: str, expected: bool) -> None:
+def test_a_standby_with_the_right_target_is_recognised(text: str, expected: bool) -> None:
     """An existing standby must not be interrupted."""
     assert (route_of(text)[1:] == ("10.0.0.1", "5432")) is expected
 

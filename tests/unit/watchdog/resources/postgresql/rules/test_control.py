@@ -43,7 +43,7 @@ Data page checksum version:           {sums}
 
 
 @pytest.mark.parametrize("layout", [1300, 1700, 1800])
-def test_a_server_that_was_shut_down_says_where_its_wal_ends(layout: int) -> None:
+def test_a_cleanly_stopped_server_reports_the_end_of_its_wal(layout: int) -> None:
     """A standby with this position lacks nothing."""
     found = control.read(pg_control(0x28, layout=layout).decode())
     assert found[:5] == (7, SHUT_DOWN, 3, 0x28 + 120, False)
@@ -75,8 +75,8 @@ def test_a_file_of_another_version_is_not_guessed(data: bytes) -> None:
         control.read(data.decode())
 
 
-def test_the_history_says_where_a_timeline_was_left() -> None:
-    """A server with WAL behind that place cannot follow."""
+def test_the_history_gives_the_switch_point_of_a_timeline() -> None:
+    """A server with WAL beyond that point cannot follow."""
     assert [span.end for span in timelines.lineage(3, HISTORY)] == [
         0x3000060,
         0x5000000,

@@ -1,4 +1,4 @@
-"""Planned switchovers: the primary ends in order, and the successor lacks nothing."""
+"""Planned switchovers: the primary shuts down cleanly, and the successor has all WAL."""
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster
 from watchdog.resources.api import ClusterView, PeerView
@@ -9,7 +9,7 @@ from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 
 
 def settled(names: str = "abc") -> Cluster:
-    """A cluster whose VIPs lead to the primary on `a`."""
+    """Return a cluster whose VIPs point to the primary on `a`."""
     cluster = Cluster(names)
     assert cluster.settle() == "a"
     return cluster
@@ -27,8 +27,8 @@ def test_the_named_standby_takes_over_with_all_wal() -> None:
     assert [cluster.nodes[name].upstream for name in "ab"] == ["c", "c"]
 
 
-def test_the_successor_stays_fit_while_the_old_primary_resigns() -> None:
-    """Its note has no position any more, but it is still known as the coordinator."""
+def test_the_successor_stays_eligible_while_the_old_primary_resigns() -> None:
+    """The old primary's payload no longer has a position, but it is still the coordinator."""
     cluster = settled()
     heir = cluster.nodes["b"]
     line = heir.stored.line
@@ -64,7 +64,7 @@ def test_a_standby_that_cannot_follow_is_found_before_anything_stops() -> None:
     assert cluster.nodes["a"].orders == []
 
 
-def test_the_old_primary_leads_on_if_its_successor_is_lost_after_the_shutdown() -> None:
+def test_the_old_primary_remains_coordinator_if_its_successor_is_lost_after_the_shutdown() -> None:
     """It is promoted again in the same epoch."""
     cluster = settled()
     shut_down = cluster._shut_down
@@ -82,7 +82,7 @@ def test_the_old_primary_leads_on_if_its_successor_is_lost_after_the_shutdown() 
     assert cluster.nodes["w"].stored.line.timeline == 2
 
 
-def test_a_server_that_does_not_start_again_is_no_reason_to_keep_the_lead() -> None:
+def test_a_coordinator_whose_server_does_not_restart_resigns() -> None:
     """Another node has all its data."""
     cluster = settled()
     shut_down = cluster._shut_down
@@ -111,7 +111,7 @@ def test_the_daemon_of_the_coordinator_stops_after_its_server() -> None:
 
 
 def test_the_last_daemon_stops_its_server_without_a_successor() -> None:
-    """Nothing may take writes without a lease."""
+    """No server may accept writes without a lease."""
     cluster = settled()
     cluster.lose("b")
     cluster.change("c", role=ServerRole.ABSENT)
@@ -176,7 +176,7 @@ def test_during_a_pause_a_server_that_is_restarted_moves_nothing() -> None:
     assert (cluster.epoch, cluster.nodes["b"].upstream) == (1, "a")
 
 
-def test_the_end_of_a_pause_waits_for_the_next_look() -> None:
+def test_the_end_of_a_pause_waits_for_the_next_poll() -> None:
     """The server may have been started since the last one."""
     cluster = settled()
     cluster.is_paused = True

@@ -1,4 +1,4 @@
-"""The note in HELLO."""
+"""The payload that keepers exchange in heartbeats."""
 
 import pytest
 
@@ -28,10 +28,10 @@ LINE = PrimaryRecord(1_797_000_000_123, 7_300_000_000_000_000_001, 3, "alpha")
 @pytest.mark.parametrize(
     "place", [None, WalPosition(3, 0x16B374D848), WalPosition(3, 0x16B374D8C0, is_final=True)]
 )
-def test_a_note_is_read_as_it_was_written(
+def test_a_payload_survives_a_round_trip(
     answered: DetachedState | None, place: WalPosition | None
 ) -> None:
-    """Also if a later version adds words."""
+    """Even if a later version appends fields."""
     text = write(KeeperPayload(LINE, answered, place))
     assert read(text, "beta") == KeeperPayload(LINE, answered, place)
     assert read(f"{text} and more", "beta") == KeeperPayload(LINE, answered, place)
@@ -47,7 +47,7 @@ def test_the_position_of_the_primary_is_read_with_and_without_other_parts() -> N
         assert read(write(note), "beta") == note
 
 
-def test_the_longest_note_fits_into_a_hello() -> None:
+def test_the_longest_payload_fits_into_a_heartbeat() -> None:
     """A text has at most 256 characters there."""
     big = 2**64 - 1
     line = PrimaryRecord(2**63 - 1, big, 2**32 - 1, "n" * 63)
@@ -57,6 +57,6 @@ def test_the_longest_note_fits_into_a_hello() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "2 1 7 3 alpha", "1 1 7 x alpha", "1 1 7 3", "1 1 7 3 A/b"])
-def test_another_text_has_no_line(text: str) -> None:
-    """A member without a keeper sends an empty note."""
+def test_an_invalid_payload_has_no_primary_record(text: str) -> None:
+    """A member without a keeper sends an empty payload."""
     assert read(text, "beta") is None

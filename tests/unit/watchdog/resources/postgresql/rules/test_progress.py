@@ -14,7 +14,7 @@ def primary(position: int) -> ServerState:
     return ServerState(ServerRole.PRIMARY, "", 7, 1, position)
 
 
-def test_the_primary_says_its_position_at_most_once_a_second() -> None:
+def test_the_primary_reports_its_position_at_most_once_a_second() -> None:
     """Each change is sent to all nodes."""
     own, said = WalProgress("a"), []
     for now_ms, position in ((0, 100), (400, 200), (999, 300), (1000, 400)):

@@ -52,10 +52,10 @@ class Observer:
         (sample(), "not_a_standby"),
     ],
 )
-def test_a_fault_is_reported_only_while_it_lasts(
+def test_a_problem_is_reported_only_while_it_lasts(
     seen: dict[str, Any] | ReadinessProblem, code: str
 ) -> None:
-    """A blip raises no alarm, and one good poll ends none."""
+    """One bad poll raises no alarm, and one good poll clears none."""
     keeper = Observer("b")
     assert keeper.after(60, STANDBY) == keeper.after(2, seen) == []
     assert keeper.after(40, seen) == keeper.after(1, STANDBY) == [f"b {code}"]

@@ -1,4 +1,4 @@
-"""The line of a primary."""
+"""The primary record."""
 
 import pytest
 
@@ -15,7 +15,7 @@ from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 LINE = PrimaryRecord(9, 7, 3, "alpha")
 
 
-def test_only_a_primary_has_a_line() -> None:
+def test_only_a_primary_has_a_record() -> None:
     """A standby writes nothing of its own."""
     assert record_of(ServerState(ServerRole.PRIMARY, "", 7, 3), "a", 9) == PrimaryRecord(
         9, 7, 3, "a"
@@ -23,8 +23,8 @@ def test_only_a_primary_has_a_line() -> None:
     assert record_of(ServerState(ServerRole.STANDBY, "", 7, 3), "a", 9) is None
 
 
-def test_the_line_of_the_last_election_is_the_newest() -> None:
-    """The same server claims its line anew in each epoch."""
+def test_the_record_of_the_last_election_is_the_newest() -> None:
+    """The same server claims its record again in each epoch."""
     later = LINE._replace(epoch=10)
     assert newest(None, later, LINE) == later
     assert newest(None) is None
@@ -43,15 +43,15 @@ def test_the_line_of_the_last_election_is_the_newest() -> None:
         (PrimaryRecord(8, 8, 3, "alpha"), "another database cluster"),
     ],
 )
-def test_a_server_with_older_or_other_data_must_not_lead(
+def test_a_server_with_older_or_foreign_data_conflicts_with_the_record(
     known: PrimaryRecord | None, why: str
 ) -> None:
-    """`known` is what any keeper remembers."""
+    """`known` is the newest record that any keeper has stored."""
     assert why in conflict(LINE, known)
     assert bool(why) == bool(conflict(LINE, known))
 
 
-def test_a_line_has_words_for_the_log() -> None:
+def test_a_record_has_a_description_for_the_log() -> None:
     """They say who wrote last."""
     assert describe_record(LINE) == "alpha, timeline 3, epoch 9"
     assert describe_record(None) == ""

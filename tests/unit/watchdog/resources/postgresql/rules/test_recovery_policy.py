@@ -6,7 +6,7 @@ from watchdog.resources.postgresql.rules.server import ServerRole
 
 
 def settled() -> Cluster:
-    """A cluster whose VIPs lead to the primary on `a`."""
+    """Return a cluster whose VIPs point to the primary on `a`."""
     cluster = Cluster()
     assert cluster.settle() == "a"
     return cluster
@@ -25,7 +25,7 @@ def test_a_killed_primary_comes_back_as_a_standby() -> None:
 
 
 def test_a_server_with_wal_of_its_own_is_rebuilt() -> None:
-    """It wrote rows that no standby had."""
+    """The old primary has commits that no standby received."""
     cluster = settled()
     cluster.change("a", position=150)
     cluster.crash("a")
@@ -35,7 +35,7 @@ def test_a_server_with_wal_of_its_own_is_rebuilt() -> None:
 
 
 def test_after_an_outage_of_all_nodes_the_last_primary_is_started_elected_and_promoted() -> None:
-    """Only it certainly has every row."""
+    """Only the last primary is certain to have every commit."""
     cluster = settled()
     cluster.lose("a", "b", "c", "w")
     for name in "bcwa":
@@ -67,13 +67,13 @@ def test_a_daemon_that_starts_promotes_nothing_beside_a_primary() -> None:
 
 
 def settle_often(cluster: Cluster) -> str | None:
-    """Long enough for several looks in a row."""
+    """Advance the clock by several consecutive polls."""
     for _ in range(RIVAL_POLLS):
         cluster.settle()
     return cluster.holder
 
 
-def test_an_old_primary_that_was_started_at_the_boot_is_ended_and_rejoined() -> None:
+def test_an_old_primary_that_was_started_at_boot_is_stopped_and_rejoined() -> None:
     """Otherwise clients that connect to it directly would write for ever."""
     cluster = settled()
     cluster.lose("a")
@@ -101,8 +101,8 @@ def test_a_standby_that_was_promoted_beside_the_primary_is_rejoined() -> None:
     )
 
 
-def test_of_two_primaries_at_the_first_start_none_is_ended() -> None:
-    """Nobody has chosen yet whose rows are the right ones."""
+def test_neither_of_two_primaries_at_the_first_start_is_stopped() -> None:
+    """No operator has decided yet which data is authoritative."""
     cluster = Cluster()
     cluster.change("b", role=ServerRole.PRIMARY, timeline=2)
     assert settle_often(cluster) == "a"
@@ -113,8 +113,8 @@ def test_of_two_primaries_at_the_first_start_none_is_ended() -> None:
     assert cluster.nodes["b"].server.role is ServerRole.STANDBY
 
 
-def test_a_standby_that_was_promoted_while_all_daemons_were_stopped_is_not_ended() -> None:
-    """It may have the newest rows, though the old primary was elected first."""
+def test_a_standby_that_was_promoted_while_all_daemons_were_stopped_keeps_running() -> None:
+    """It may have the newest commits, although the old primary was elected first."""
     cluster = settled()
     cluster.lose("a", "b", "c", "w")
     cluster.nodes["b"].server = cluster.nodes["b"].server._replace(

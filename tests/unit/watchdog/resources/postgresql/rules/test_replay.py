@@ -63,7 +63,7 @@ def test_a_delayed_standby_is_promoted_if_its_wal_cannot_be_fetched():
 
 @pytest.mark.parametrize("position", [100, 120])
 def test_a_drained_standby_hands_its_wal_to_another_one(position):
-    """If it were chosen, no node could lead."""
+    """If it were chosen, no node could become coordinator."""
     cluster = settled()
     cluster.nodes["b"].is_drained = True
     cluster.change("b", position=position)

@@ -1,4 +1,4 @@
-"""What is said of the servers: the loss of a failover, and what an operator should change."""
+"""Replication statistics: the loss of a failover, and configuration advice."""
 
 from typing import Any
 
@@ -65,7 +65,7 @@ def test_a_large_server_needs_a_longer_hard() -> None:
     assert text.endswith('set hard = "2300ms" in [timing]')
 
 
-def test_settings_that_do_not_fit_are_named() -> None:
+def test_unsuitable_settings_are_reported() -> None:
     """Each with what to do."""
     found = answer(("beta", 0, 0), synchronous="ANY 1 (*, delta, beta)")
     texts = "; ".join(advice_for(found, can_rewind=False))

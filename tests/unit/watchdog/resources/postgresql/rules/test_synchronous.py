@@ -26,7 +26,7 @@ def test_every_form_of_the_setting_is_read(text: str, expected: SynchronousStand
 
 @pytest.mark.parametrize("text", ["b c", "2 (b", "(b)", ", b"])
 def test_an_unknown_form_is_refused(text: str) -> None:
-    """A wrong guess could lose rows."""
+    """A wrong guess could lose commits."""
     with pytest.raises(ValueError, match="cannot be read"):
         read(text)
 

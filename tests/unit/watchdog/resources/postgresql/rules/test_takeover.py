@@ -56,7 +56,7 @@ def test_the_standby_that_is_ahead_takes_over(is_machine_lost: bool) -> None:
 
 
 def test_a_restart_of_daemons_moves_nothing() -> None:
-    """The primary still runs, so it leads again, whoever is elected first."""
+    """The primary still runs, so its node is coordinator again, whoever is elected first."""
     cluster = Cluster()
     cluster.settle()
     for node in cluster.nodes.values():
@@ -84,7 +84,7 @@ def test_an_old_primary_stays_out_until_it_is_a_standby_again() -> None:
 
 
 def test_a_standby_that_never_saw_the_last_timeline_waits_for_its_owner() -> None:
-    """Rows of that timeline would be lost."""
+    """The commits of that timeline would be lost."""
     cluster = Cluster()
     cluster.settle()
     cluster.lose("a", "c")
@@ -111,7 +111,7 @@ def test_with_synchronous_replication_every_possible_confirmation_is_awaited() -
     assert cluster.settle() == "c"
 
 
-def test_a_promotion_without_the_lead_is_no_right_to_lead() -> None:
+def test_a_promotion_outside_a_tenure_does_not_make_a_node_eligible() -> None:
     """The lease was lost between the promotion and the agreement of the others."""
     cluster = Cluster()
     cluster.settle()
@@ -125,7 +125,7 @@ def test_a_promotion_without_the_lead_is_no_right_to_lead() -> None:
 
 
 def test_the_stored_fork_stays_while_the_server_is_promoted() -> None:
-    """A look may show the new timeline when the server is still a standby."""
+    """A poll may show the new timeline while the server is still a standby."""
     cluster = Cluster()
     cluster.settle()
     obey, wanted = cluster.obey, []
@@ -146,7 +146,7 @@ def test_the_stored_fork_stays_while_the_server_is_promoted() -> None:
 
 
 def test_after_an_outage_of_all_nodes_no_standby_replaces_the_last_primary() -> None:
-    """No keeper has seen whether its standby had every row. The last primary leads again."""
+    """No keeper knows whether the standby had every commit, so the last primary is chosen."""
     cluster = Cluster()
     cluster.settle()
     cluster.lose("a", "b", "c", "w")
@@ -164,7 +164,7 @@ SEEDS = 50
 
 
 @pytest.mark.parametrize("synchronous", [SynchronousStandbys(), ANY_ONE], ids=["async", "sync"])
-def test_no_promise_is_broken_in_random_stories(synchronous: SynchronousStandbys) -> None:
+def test_no_guarantee_is_violated_in_random_scenarios(synchronous: SynchronousStandbys) -> None:
     """Machines are lost and come back while a client writes."""
     stories = [run_story(seed, synchronous) for seed in range(SEEDS)]
     assert [story.broken for story in stories if story.broken] == []
@@ -182,7 +182,7 @@ def without_asking(patch: pytest.MonkeyPatch) -> None:
 
 
 def old_primary_is_fit(patch: pytest.MonkeyPatch) -> None:
-    """Any server that takes writes may lead."""
+    """Any server that accepts writes is eligible."""
     patch.setattr(validator, "conflict", lambda _, __: "")
 
 
@@ -190,7 +190,7 @@ def timeline_is_ignored(patch: pytest.MonkeyPatch) -> None:
     """The longest WAL wins."""
 
     def longest(answers: list[Candidate], last: LastPrimary, *_: object) -> CandidateChoice:
-        level = [answer._replace(timeline=last.line.timeline) for answer in answers]
+        level = [answer._replace(timeline=last.record.timeline) for answer in answers]
         return CandidateChoice(max(level, key=lambda answer: answer.position).node, "planted")
 
     patch.setattr(selection, "choose", longest)
@@ -221,7 +221,7 @@ def always_inherits(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     "plant", [without_asking, old_primary_is_fit, successor_without_proof, always_inherits]
 )
-def test_the_stories_find_a_planted_bug(
+def test_random_scenarios_find_a_planted_bug(
     plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise they would prove nothing."""
@@ -236,7 +236,7 @@ def test_the_stories_find_a_planted_bug(
 def test_the_other_keepers_refuse_a_server_that_was_chosen_without_its_timeline(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The choice alone would lead to old data (test_choice). Here the claim finds no quorum."""
+    """The choice alone would promote stale data (test_choice), but the claim gets no quorum."""
     timeline_is_ignored(monkeypatch)
     assert not any(run_story(seed, SynchronousStandbys()).broken for seed in range(SEEDS))
 
@@ -271,7 +271,7 @@ def behind(lag_max: int | None = None) -> Cluster:
 
 
 def test_a_failover_knows_what_it_loses() -> None:
-    """As far as the primary has said it, once a second."""
+    """The lag is measured against the position that the primary reports once a second."""
     cluster = behind()
     promotions: list[Promote] = []
     obey = cluster.obey
@@ -286,7 +286,7 @@ def test_a_failover_knows_what_it_loses() -> None:
 
 
 def test_a_standby_that_lacks_more_than_is_allowed_waits_for_the_primary_or_an_operator() -> None:
-    """Who is told first what may be lost."""
+    """The operator is first shown what may be lost."""
     cluster = behind(lag_max=100)
     assert cluster.settle() is None
     assert "waits for a: b lacks 400 bytes, and 100 are allowed" in cluster.why("b")
@@ -327,7 +327,7 @@ def test_an_operator_can_take_over_with_a_reinstalled_witness() -> None:
     assert cluster.settle() == "a"
 
 
-def test_a_primary_whose_standbys_are_far_behind_leads_again_after_a_crash() -> None:
+def test_a_primary_whose_standbys_are_far_behind_is_chosen_again_after_a_crash() -> None:
     """Its machine is still there, so nothing need be lost."""
     cluster = behind(lag_max=100)
     cluster.bring_back("a")
@@ -337,7 +337,7 @@ def test_a_primary_whose_standbys_are_far_behind_leads_again_after_a_crash() -> 
 
 
 def test_a_standby_is_not_behind_because_the_last_position_is_old() -> None:
-    """The primary says its position once a second, and the standby has more by then."""
+    """The primary reports its position once a second, and the standby has more by then."""
     cluster = behind(lag_max=0)
     cluster.change("c", position=700)
     assert cluster.settle() == "c"
@@ -379,7 +379,7 @@ def test_a_server_that_was_promoted_in_vain_is_rebuilt() -> None:
 
 
 def test_a_prepared_successor_that_comes_too_late_promotes_nothing_without_a_choice() -> None:
-    """Another node has led since then, and the successor has not heard of it."""
+    """Another node has had the primary since, unknown to the successor."""
     cluster = Cluster()
     cluster.settle()
     b = cluster.nodes["b"]
@@ -395,7 +395,7 @@ def test_a_prepared_successor_that_comes_too_late_promotes_nothing_without_a_cho
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 @pytest.mark.parametrize("synchronous", [SynchronousStandbys(), SynchronousStandbys(1, ("a", "b"))])
-def test_a_promotion_that_took_longer_than_the_tenure_was_not_in_vain(
+def test_a_promotion_that_outlasts_the_tenure_can_still_be_used(
     synchronous: SynchronousStandbys, is_restarted: bool
 ) -> None:
     """It is stopped, and promoted again in a later tenure: no other standby may replace it."""

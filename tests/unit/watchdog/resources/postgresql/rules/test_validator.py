@@ -1,4 +1,4 @@
-"""Whether the VIP may lead to the server of this node."""
+"""Whether the VIPs may point to the local server."""
 
 from typing import Any
 
@@ -26,12 +26,12 @@ B_WROTE = PrimaryRecord(8, 7, 2, "b")
 
 
 def payload_of(line: PrimaryRecord) -> str:
-    """The note of a keeper that remembers this line."""
+    """Return the payload of a keeper that has stored this record."""
     return write(KeeperPayload(line, is_manual=True))
 
 
 def cluster_view(epoch: int = 0, coordinator: str | None = None, **payloads: Any) -> ClusterView:
-    """Three members of weight 1. `notes`: the lines that others remember."""
+    """Return a view of three members of weight 1, with the records that the others store."""
     others = (
         PeerView(name, 1, "" if line is None else payload_of(line))
         for name, line in payloads.items()
@@ -42,7 +42,7 @@ def cluster_view(epoch: int = 0, coordinator: str | None = None, **payloads: Any
 def make_validator(
     *looks: ServerState, line: PrimaryRecord | None = None, facts: ClusterView | None = None
 ) -> PrimaryValidator:
-    """The keeper of node a, after these looks."""
+    """Return the validator of node a after these polls."""
     validator = PrimaryValidator("a", KeeperRecord(line), has_server=True)
     if facts is not None:
         validator.on_cluster_view(facts)
@@ -60,7 +60,7 @@ def settle(validator: PrimaryValidator) -> ResourceReport:
 
 
 def claim(found: ResourceReport):
-    """A statement with the line in place of its whole note."""
+    """Return the report with the primary record in place of the whole payload."""
     return found.ineligible_text, read(found.payload, "a").line, found.ready_epoch, found.warning
 
 
@@ -77,12 +77,12 @@ def claim(found: ResourceReport):
         ),
     ],
 )
-def test_only_a_primary_may_lead(server: ServerState, why: str) -> None:
-    """The VIP leads to a server that takes writes, or to nobody."""
+def test_only_a_primary_is_eligible(server: ServerState, why: str) -> None:
+    """The VIPs point to a server that accepts writes, or to none."""
     assert make_validator(server).decide().ineligible_text == why
 
 
-def test_nothing_leads_before_the_first_look() -> None:
+def test_a_node_is_ineligible_before_the_first_poll() -> None:
     """The server may be a standby."""
     assert make_validator().decide().ineligible_text == "PostgreSQL: not looked at yet"
 
@@ -106,20 +106,20 @@ def test_the_agreement_to_an_earlier_claim_does_not_count() -> None:
     assert settle(validator).ready_epoch == 0
 
 
-def test_the_own_memory_counts_only_when_it_is_on_the_disk() -> None:
-    """After a power cut nobody would remember."""
+def test_the_local_record_counts_only_when_it_is_on_disk() -> None:
+    """Otherwise it would be lost in a power failure."""
     validator = make_validator(PRIMARY, facts=cluster_view(epoch=9, b=A_CLAIMS))
     assert validator.decide().ready_epoch == 0
     assert settle(validator).ready_epoch == 9
 
 
-def test_a_standby_remembers_the_line_of_the_coordinator() -> None:
-    """And repeats it in its note."""
+def test_a_standby_stores_the_record_of_the_coordinator() -> None:
+    """It also echoes the record in its payload."""
     validator = make_validator(STANDBY, facts=cluster_view(coordinator="b", b=B_WROTE, c=None))
     assert settle(validator).payload == payload_of(B_WROTE)
 
 
-def test_a_line_counts_only_from_its_own_node_while_that_one_leads() -> None:
+def test_a_record_is_accepted_only_from_its_own_node_while_that_is_coordinator() -> None:
     """A server that was promoted by mistake must not stop the others."""
     for facts in (
         cluster_view(coordinator="c", b=B_WROTE, c=None),
@@ -131,7 +131,7 @@ def test_a_line_counts_only_from_its_own_node_while_that_one_leads() -> None:
         )
 
 
-def test_an_old_primary_stays_out_although_only_a_witness_remembers_the_new_one() -> None:
+def test_an_old_primary_is_ineligible_even_if_only_a_witness_has_stored_the_new_one() -> None:
     """The new primary is down at this moment."""
     validator = make_validator(PRIMARY, line=A_WRITES, facts=cluster_view(w=B_WROTE))
     assert "an old primary" in settle(validator).ineligible_text
@@ -141,21 +141,21 @@ def test_an_old_primary_stays_out_although_only_a_witness_remembers_the_new_one(
     assert claim(found)[1] == A_WRITES, "it must not claim its own line again"
 
 
-def test_after_an_outage_of_all_nodes_the_last_primary_leads_again() -> None:
+def test_the_last_primary_is_eligible_after_an_outage_of_all_nodes() -> None:
     """Everything was read from the disks."""
     validator = make_validator(PRIMARY, line=A_WRITES, facts=cluster_view(epoch=9, b=A_CLAIMS))
     assert claim(settle(validator)) == ("", A_CLAIMS, 9, "")
 
 
-def test_a_standby_that_an_operator_promoted_after_a_failure_leads() -> None:
-    """No other node leads meanwhile."""
+def test_a_standby_that_an_operator_promoted_after_a_failure_is_eligible() -> None:
+    """No other node is coordinator meanwhile."""
     promoted = PRIMARY._replace(timeline=2)
     validator = make_validator(*[promoted] * 9, line=B_WRITES, facts=cluster_view(c=B_WRITES))
     assert settle(validator).ineligible_text == ""
 
 
-def test_a_server_that_became_a_primary_beside_another_one_never_leads() -> None:
-    """The rows of the other one are missing there. It may lead again after it was a standby."""
+def test_a_server_that_became_a_second_primary_is_never_eligible() -> None:
+    """It lacks the other primary's commits, and is eligible only after it has been a standby."""
     promoted, line = PRIMARY._replace(timeline=2), B_WRITES
     validator = make_validator(
         *[promoted] * FORK_POLLS, line=line, facts=cluster_view(coordinator="b", b=line)
@@ -186,7 +186,7 @@ def test_a_moment_with_two_primaries_is_no_fork() -> None:
 # --- a server that does not answer
 
 
-def test_a_primary_that_recovers_keeps_its_place_for_a_while() -> None:
+def test_a_primary_in_crash_recovery_stays_eligible_for_a_while() -> None:
     """PostgreSQL starts again by itself after the crash of one backend."""
     validator = make_validator(PRIMARY, STARTING)
     assert validator.decide().ineligible_text == ""
@@ -196,8 +196,8 @@ def test_a_primary_that_recovers_keeps_its_place_for_a_while() -> None:
     assert validator.decide().ineligible_text == "PostgreSQL: the database system is starting up"
 
 
-def test_a_recovering_server_gets_no_new_consent() -> None:
-    """The VIP would lead to a server that refuses connections."""
+def test_a_recovering_server_is_not_ready_in_a_new_epoch() -> None:
+    """The VIPs would point to a server that refuses connections."""
     validator = make_validator(
         PRIMARY, STARTING, line=A_WRITES, facts=cluster_view(epoch=9, b=A_CLAIMS)
     )
@@ -214,12 +214,12 @@ def test_a_primary_that_does_not_let_the_keeper_in_only_alarms() -> None:
     assert found.warning == "PostgreSQL does not let the keeper in: too many clients"
 
 
-def test_a_dead_primary_gives_up_its_place_at_once() -> None:
+def test_a_dead_primary_is_ineligible_immediately() -> None:
     """Another node may take over."""
     assert make_validator(PRIMARY, ABSENT).decide().ineligible_text == "PostgreSQL: it does not run"
 
 
-def test_a_witness_remembers_and_never_leads() -> None:
+def test_a_witness_stores_the_record_and_is_never_eligible() -> None:
     """It has no server."""
     validator = PrimaryValidator("a", KeeperRecord(), has_server=False)
     validator.on_cluster_view(cluster_view(coordinator="b", b=B_WROTE))

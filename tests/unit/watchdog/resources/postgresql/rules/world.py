@@ -50,10 +50,10 @@ class World:
         self.synchronous = synchronous
         self.chooser = chooser
         self.line = PrimaryRecord(1, SYSTEM, 1, "a")
-        """The newest line, which the witnesses remember."""
+        """The newest primary record, which the witnesses store."""
         self.servers = {name: Server(name) for name in NAMES}
         self.primary: str | None = "a"
-        """To which node the VIP leads."""
+        """The node that holds the VIP."""
         self.apart: str | None = None
         """A node that no other one can reach."""
         self.confirmed: list[Row] = []
@@ -86,7 +86,7 @@ class World:
             self.confirmed.append(row)
 
     def crash(self) -> None:
-        """One server ends, or comes back with what it has on its disk."""
+        """One server stops, or restarts with the data on its disk."""
         server = self.servers[self.rng.choice(NAMES)]
         server.is_up = not server.is_up
         if server.name == self.primary:
@@ -123,7 +123,7 @@ class World:
         return self.promote(self.servers[choice.node], group)
 
     def promote(self, server: Server, group: list[Server]) -> str | None:
-        """It takes writes from now on; all that are reachable remember it."""
+        """Make the server the primary, and let all reachable nodes record that."""
         is_new = server.name != self.line.node
         if is_new:
             server.timeline = self.line.timeline + 1
@@ -143,7 +143,7 @@ class World:
 
 
 class Story(NamedTuple):
-    """How it ended."""
+    """The outcome of a scenario."""
 
     broken: str
     """The first broken promise; "" if all were kept."""
@@ -152,7 +152,7 @@ class Story(NamedTuple):
 
 
 def play(seed: int, synchronous: SynchronousStandbys, chooser: Chooser = product) -> Story:
-    """Run one story."""
+    """Run one random scenario."""
     world = World(seed, synchronous, chooser)
     moves = [world.write] * 6 + [world.crash, world.cut, world.rejoin]
     for _ in range(STEPS):
