@@ -34,9 +34,9 @@ BEFORE_REWIND = (
     ("standby.block_starts", "True"),
 )
 AFTER_REWIND = (
-    ("source.Source.transfer", "'--dry-run' not in args"),
+    ("source.SourceServer.transfer", "'--dry-run' not in args"),
     ("node_files._put_back", "True"),
-    ("source.Source.transfer", "'pg_basebackup' in args"),
+    ("source.SourceServer.transfer", "'pg_basebackup' in args"),
     ("durable.rename", "str(args[1]).endswith('old/global')"),
     ("durable.rename", "str(args[0]).endswith('new/base')"),
     ("clone.install", "True"),
