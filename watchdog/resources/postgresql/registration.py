@@ -60,7 +60,7 @@ class PostmasterRegistration:
             return
         why = await self._guard.ask(found)
         if why and found.is_primary:
-            raise OSError(0, f"the guardian cannot end it with the lease: {why}")
+            raise OSError(0, f"the guardian cannot bind the server to the lease: {why}")
         self._known = found
 
     async def leave(self, pid: int) -> None:

@@ -64,7 +64,7 @@ async def shut_down(
         await _stop(running, data, senders, on_progress)
     found = files.control_of(data)
     if found.state != SHUT_DOWN:
-        raise OSError("the server has ended without its shutdown checkpoint")
+        raise OSError("the server exited without writing its shutdown checkpoint")
     return found
 
 

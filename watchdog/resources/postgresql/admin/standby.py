@@ -37,7 +37,7 @@ def mark(data: Path) -> None:
     while postmaster.find(data) is not None and time.monotonic() < end:
         if files.control_of(data).state == IN_PRODUCTION:
             (data / SIGNAL).unlink()
-            raise AdminError("it was started in this moment, as a primary")
+            raise AdminError("the server was started as a primary concurrently")
         time.sleep(POLL_S)
 
 

@@ -73,7 +73,7 @@ class AdoptionFile:
             except BlockingIOError:
                 if time.monotonic() >= end:
                     os.close(descriptor)
-                    raise AdminError("an earlier order is still being carried out") from None
+                    raise AdminError("an earlier job on the server is still running") from None
                 time.sleep(POLL_S)
             else:
                 return cls(path, descriptor)

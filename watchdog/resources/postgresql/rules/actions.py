@@ -164,7 +164,7 @@ def describe_action(action: Action) -> str:
         case SetApplyDelay(value):
             return f"set recovery_min_apply_delay to {value}"
         case RegisterPromotion():
-            return "tell the guardian about the promotion"
+            return "register the promotion with the guardian"
         case AwaitLease():
             return "wait until the guardian allows the promotion"
         case StopServer():
@@ -176,7 +176,7 @@ def describe_action(action: Action) -> str:
         case ShutDown():
             return "shut the server down"
         case ReleaseServer():
-            return "let the server run on"
+            return "leave the server running"
         case RestartPrimary():
             return "start the server again as the primary"
         case StartStandby(node):

@@ -149,7 +149,7 @@ def choose(
         )
     if not last.is_synchronous and not any(answer.was_there for answer in on_timeline):
         return CandidateChoice(
-            None, f"waits for {record.node}: after an outage of all nodes rows may be missing"
+            None, f"waits for {record.node}: after an outage of all nodes commits may be missing"
         )
     on_timeline = _without_unreachable_wal(on_timeline, last)
     reached, end = max(last.position, end), max(answer.position for answer in on_timeline)

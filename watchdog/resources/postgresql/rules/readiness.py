@@ -72,7 +72,7 @@ NOT_STREAMING: Final = ReadinessProblem(
 )
 SECOND_PRIMARY: Final = ReadinessProblem(
     "not_a_standby",
-    "the server runs as a primary although another node leads",
+    "the server runs as a primary although another node is coordinator",
     "save any data that only it has, then stop it so that it rejoins",
 )
 ONLY_DELAYED: Final = ReadinessProblem(

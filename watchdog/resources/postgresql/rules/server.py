@@ -94,7 +94,7 @@ def position_of(text: str) -> int:
     """Convert an LSN such as `16/B374D848` to a byte position. Raises ValueError."""
     high, slash, low = text.partition("/")
     if not slash:
-        raise ValueError(f"no position in the WAL: {text!r}")
+        raise ValueError(f"invalid WAL position: {text!r}")
     return (int(high, 16) << HALF) + int(low, 16)
 
 

@@ -169,7 +169,7 @@ def advice(
     needed = hard_needed(memory, limits)
     if needed > limits.hard:
         yield (
-            f"hard is {limits.hard} ms, and to end this server with {memory / GIB:.1f} GiB of "
+            f"hard is {limits.hard} ms, but stopping this server with {memory / GIB:.1f} GiB of "
             f'shared memory takes longer: set hard = "{needed}ms" in [timing]'
         )
     if not can_rewind:
@@ -188,8 +188,8 @@ def advice(
     names -= {row["application_name"].lower() for row in found["standbys"]}
     if ANY_NAME in names:
         yield (
-            "synchronous_standby_names has `*`: a COMMIT may wait for a program that is no server, "
-            "so name the nodes"
+            "synchronous_standby_names has `*`: a COMMIT may wait for a client that is not a member, "
+            "so list the node names instead"
         )
     if strangers := names - {ANY_NAME} - {name.lower() for name in members}:
         yield f"synchronous_standby_names has {', '.join(sorted(strangers))}: no node has that name"

@@ -256,16 +256,16 @@ class Takeover:
         view = self._view
         record, server, leader = view.last_record, view.server, view.cluster.coordinator
         if server.role is not ServerRole.STANDBY:
-            return False, f"the server here is no standby: {server.why or server.role.value}"
+            return False, f"the local server is not a standby: {server.why or server.role.value}"
         if record is None:
-            return False, "no node has led to a primary yet: `select pg_promote()` makes one"
+            return False, "the cluster has had no primary yet; run `select pg_promote()` once"
         if leader is not None or view.has_primary(record):
             leader = leader or record.node
-            return False, f"{leader} leads: `quorumdog switchover` moves the lead without a loss"
+            return False, f"{leader} leads: use `quorumdog switchover`, which loses no data"
         if not self.ineligibility_reason():
-            return False, "this node may lead already, so nothing has to be accepted"
+            return False, "this node is already eligible, so no takeover is needed"
         lag = self.selection.lag
-        known = f"at least {lag} bytes of WAL" if lag else "an unknown number of rows"
+        known = f"at least {lag} bytes of WAL" if lag else "an unknown number of commits"
         if is_accepted:
             self.selection.accept_loss(record)
         return True, f"what {record.node} has written last may be lost: {known}"
@@ -275,14 +275,14 @@ class Takeover:
         view, selection = self._view, self.selection
         record, leader = view.last_record, view.cluster.coordinator
         if record is None:
-            return "a standby, and no node has led to its primary yet"
+            return "a standby, and the cluster has had no primary yet"
         if selection.is_successor or self.promotion.chosen is not None:
             return ""
         is_complete = record == self._complete and not selection.detached_in
         if is_complete and leader in (None, view.node, record.node):
             return ""
         if 0 < view.cluster.epoch == record.epoch:
-            return "a standby again, though it took writes in this epoch"
+            return "a standby again, although it was the primary in this epoch"
         if leader not in (None, view.node) and not selection.asked:
             return f"a standby of {leader}"
         if view.has_primary(record):

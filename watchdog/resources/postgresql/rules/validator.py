@@ -35,7 +35,7 @@ START_MS: Final = 30_000
 FORK_POLLS: Final = 3
 """Consecutive polls that must show a second primary. After a coordinator fails, an operator may
 promote a standby just before the election notices the failure."""
-NOT_POLLED: Final = ServerState(ServerRole.STARTING, "not looked at yet")
+NOT_POLLED: Final = ServerState(ServerRole.STARTING, "not polled yet")
 
 
 class PrimaryValidator:
@@ -433,7 +433,7 @@ class PrimaryValidator:
                 node, leader = self._node, self._stored.line.node
                 return (
                     f"PostgreSQL: two primaries run, on {node} and on {leader}, which leads. Stop "
-                    f"the server of {node} if its rows are not needed"
+                    f"the server of {node} if its data is not needed"
                 )
         is_odd = self._last_poll.role is ServerRole.REFUSING and self._server.is_known
         return f"PostgreSQL does not let the keeper in: {self._last_poll.why}" if is_odd else ""

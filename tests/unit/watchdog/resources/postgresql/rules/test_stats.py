@@ -61,7 +61,7 @@ def test_a_large_server_needs_a_longer_hard() -> None:
     found = answer(("beta", 0, 0))
     assert advice_for(found, 2 * GIB) == []
     (text,) = advice_for(found, 16 * GIB)
-    assert text.startswith("hard is 1200 ms, and to end this server with 16.0 GiB")
+    assert text.startswith("hard is 1200 ms, but stopping this server with 16.0 GiB")
     assert text.endswith('set hard = "2300ms" in [timing]')
 
 

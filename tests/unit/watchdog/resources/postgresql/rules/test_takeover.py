@@ -35,7 +35,7 @@ def test_without_a_known_primary_nothing_is_promoted() -> None:
     cluster = Cluster()
     cluster.lose("a")
     assert cluster.settle() is None
-    assert "no node has led to its primary yet" in cluster.why("b")
+    assert "the cluster has had no primary yet" in cluster.why("b")
 
 
 @pytest.mark.parametrize("is_machine_lost", [True, False])

@@ -84,7 +84,7 @@ def test_only_a_primary_is_eligible(server: ServerState, why: str) -> None:
 
 def test_a_node_is_ineligible_before_the_first_poll() -> None:
     """The server may be a standby."""
-    assert make_validator().decide().ineligible_text == "PostgreSQL: not looked at yet"
+    assert make_validator().decide().ineligible_text == "PostgreSQL: not polled yet"
 
 
 # --- the line
