@@ -188,7 +188,7 @@ def advice(
     names -= {row["application_name"].lower() for row in found["standbys"]}
     if ANY_NAME in names:
         yield (
-            "synchronous_standby_names has `*`: a COMMIT may wait for a client that is not a member, "
+            "synchronous_standby_names has `*`: a COMMIT may wait for a non-member, "
             "so list the node names instead"
         )
     if strangers := names - {ANY_NAME} - {name.lower() for name in members}:

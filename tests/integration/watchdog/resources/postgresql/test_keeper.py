@@ -89,7 +89,7 @@ def play(descriptor: int, story: Callable[[Stage], Awaitable[None]]) -> None:
         log = LogWriter("a", "keeper", fd=os.open(os.devnull, os.O_WRONLY))
         stage = Stage(descriptor, log)
         async with asyncio.TaskGroup() as group:
-            work = group.create_task(stage.keeper._remember())
+            work = group.create_task(stage.keeper._save_loop())
             await story(stage)
             work.cancel()
         log.close()
@@ -197,7 +197,7 @@ def test_nothing_is_reported_before_the_first_poll(descriptor: int) -> None:
         node = stage.connect(keeper)
         node.pushed(COUNCIL)
         node.registered()
-        watching = asyncio.get_running_loop().create_task(keeper._watch(monitor))
+        watching = asyncio.get_running_loop().create_task(keeper._poll_loop(monitor))
         await monitor.has_looked.wait()
         watching.cancel()
         assert [one["elsewhere"] for one in stage.link.sent] == ["PostgreSQL: a standby"]
@@ -215,7 +215,7 @@ def test_a_successor_polls_immediately_when_its_position_is_requested(descriptor
         )
         stage.keeper._validator = stage.validator
         monitor = SleepingEyes()
-        watching = asyncio.get_running_loop().create_task(stage.keeper._watch(monitor))
+        watching = asyncio.get_running_loop().create_task(stage.keeper._poll_loop(monitor))
         await monitor.has_looked.wait()
         monitor.has_looked.clear()
         await asyncio.sleep(0)
@@ -260,7 +260,7 @@ def test_a_long_action_reports_its_progress_and_its_failure(
         controller = FakeHand()
         monkeypatch.setattr(stage.validator, "next_action", lambda: Rejoin("b"))
         async with asyncio.TaskGroup() as group:
-            work = group.create_task(stage.keeper._obey(controller))
+            work = group.create_task(stage.keeper._action_loop(controller))
             stage.keeper._may_act.set()
             await asyncio.sleep(0)
             stage.node.repeat()
@@ -284,7 +284,7 @@ def test_the_backoff_of_a_failing_action_does_not_delay_another_one(descriptor, 
         controller.may_fail.set()
         monkeypatch.setattr(stage.validator, "begun", begun.append)
         async with asyncio.TaskGroup() as group:
-            work = group.create_task(stage.keeper._obey(controller))
+            work = group.create_task(stage.keeper._action_loop(controller))
             for action in (Rejoin("b"), Rejoin("b"), StartStandby("b")):
                 monkeypatch.setattr(stage.validator, "next_action", lambda action=action: action)
                 stage.keeper._may_act.set()

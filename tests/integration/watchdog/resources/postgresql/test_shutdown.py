@@ -49,7 +49,7 @@ def test_a_server_that_was_killed_was_not_shut_down(tmp_path: Path) -> None:
     """The successor could lack commits."""
     (tmp_path / "global").mkdir()
     (tmp_path / "global/pg_control").write_bytes(pg_control(state=6))
-    with pytest.raises(OSError, match="without its shutdown checkpoint"):
+    with pytest.raises(OSError, match="without writing its shutdown checkpoint"):
         asyncio.run(shut_down(tmp_path, "postgres", 0, print, lambda: True))
 
 

@@ -69,7 +69,11 @@ def test_unsuitable_settings_are_reported() -> None:
     """Each with what to do."""
     found = answer(("beta", 0, 0), synchronous="ANY 1 (*, delta, beta)")
     texts = "; ".join(advice_for(found, can_rewind=False))
-    for words in ("name the nodes", "has delta: no node has that name", "pg_rewind cannot work"):
+    for words in (
+        "list the node names",
+        "has delta: no node has that name",
+        "pg_rewind cannot work",
+    ):
         assert words in texts
 
 
