@@ -35,7 +35,6 @@ class Admission:
     """Tracks open connections, oldest first, and enforces the connection limits."""
 
     def __init__(self, quota: Quota, own_uid: int) -> None:
-        """`own_uid` is the user ID of the node process."""
         self._quota = quota
         self._own_uid = own_uid
         self._entries: dict[Entry, None] = {}
@@ -64,7 +63,6 @@ class Admission:
         return True
 
     def leave(self, entry: Entry) -> None:
-        """Remove a connection, if `make_room` has not removed it already."""
         self._entries.pop(entry, None)
 
     def _full_group(self, entry: Entry) -> list[Entry] | None:

@@ -130,7 +130,6 @@ class Subscription:
         self._timeout_s = timeout_s
         self._pushes: deque[Push] = deque(maxlen=PUSHES_MAX)
         self.nodes: dict[str, object] = {}
-        """The latest node list."""
 
     def __enter__(self) -> Self:
         return self

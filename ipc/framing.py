@@ -40,7 +40,6 @@ class FrameReader:
 
     @property
     def has_begun(self) -> bool:
-        """True if the buffer holds a partial frame."""
         return bool(self._buffer)
 
     def feed(self, data: bytes = b"") -> Frame | None:
@@ -100,7 +99,6 @@ def parse_body(data: bytes) -> dict[str, object]:
 
 
 def _is_deep(body: object) -> bool:
-    """Return whether `body` nests deeper than DEPTH_MAX, without using recursion."""
     layer: list[object] = [body]
     for _ in range(DEPTH_MAX):
         layer = [

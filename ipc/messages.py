@@ -356,7 +356,6 @@ class Handler(Protocol):
 
 
 def ok(body: dict[str, object] | None = None) -> Reply:
-    """Return the reply for a request that succeeded."""
     return Reply(OK, body)
 
 

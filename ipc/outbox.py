@@ -22,7 +22,6 @@ class Outbox:
     """The send queue of one registered connection; implements `ipc.messages.Channel`."""
 
     def __init__(self, number: int, connection: socket.socket) -> None:
-        """`number` is the connection ID."""
         self._number = number
         self._connection = connection
         self._frames: deque[bytes] = deque()
@@ -46,7 +45,6 @@ class Outbox:
         self._put(reply, first=True)
 
     async def answer(self, reply: Reply) -> None:
-        """Queue the reply to a request, and wait until the queue is empty."""
         self._put(reply, first=False)
         await self._is_flushed.wait()
 

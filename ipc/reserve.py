@@ -26,11 +26,9 @@ class Reserve:
 
     @property
     def kept(self) -> int:
-        """The number of spare descriptors currently held."""
         return len(self._kept)
 
     def fill(self) -> None:
-        """Open descriptors until there are `count` again, if possible."""
         with suppress(OSError):  # no descriptor is free yet: the next call retries
             while len(self._kept) < self._count:
                 self._kept.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))

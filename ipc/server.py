@@ -88,7 +88,6 @@ class Server:
         key: bytes | None = None,
         limits: Limits | None = None,
     ) -> None:
-        """`key` is the IPCAuthKey that every request must contain, or None if none is required."""
         self._listener = listener
         self._handler = handler
         self.key = key
@@ -198,7 +197,6 @@ class Server:
             await asyncio.get_running_loop().sock_sendall(session.connection, data)
 
     async def _serve_registered(self, session: _Session, request: Register) -> None:
-        """Serve a registered connection until it closes."""
         if not self._admission.register(session.entry):
             self.counts.turned_away["too_many_registered"] += 1
             _send_now(session.connection, bad("too many registered clients, try again"))

@@ -46,5 +46,4 @@ def find(body: Mapping[str, object], field: str) -> object:
 
 
 def bare(key: str) -> str:
-    """Return a key in lower case, without hyphens and underscores."""
     return key.lower().replace("-", "").replace("_", "")

@@ -38,7 +38,6 @@ class LifecheckPlanError(Exception):
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run lifecheck and return its exit code."""
     options = read_options(arguments)
     die_with_the_guardian(NAME)
     make_undumpable()

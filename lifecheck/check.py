@@ -30,7 +30,6 @@ class CheckImpact(NamedTuple):
 
 
 def thresholds_of(plan: ProbePlan) -> Thresholds:
-    """Return the thresholds that a `Detector` needs from a probe's plan."""
     return Thresholds(plan.fails, plan.rises, plan.window_ms, plan.start_delay_ms)
 
 
@@ -146,7 +145,6 @@ class CheckState:
             self.change(probes)
 
     def restore(self) -> None:
-        """Drop all `check set` overrides, keeping the counters."""
         self.overrides = CheckOverrides()
         self.change(list(self.plan.probes))
 
@@ -193,7 +191,6 @@ class CheckState:
             detector.reset()
 
     def impact(self) -> CheckImpact:
-        """Return the effect of the check's current verdict on the node."""
         kind = self.plan.on_fail.kind
         if not self.is_armed or self.overrides.is_muted:
             return CheckImpact()

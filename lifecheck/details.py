@@ -39,7 +39,6 @@ def details(
 
 
 def row(check: CheckState, now_ms: int) -> dict[str, object]:
-    """Return the status row of one check, including its probes."""
     pairs = zip(check.probes, check.detectors, strict=True)
     last_runs = [_last_run_ms(probe.kind, detector, now_ms) for probe, detector in pairs]
     last_ms = [each for each in last_runs if each is not None]

@@ -44,7 +44,6 @@ class Detector:
         self.thresholds = thresholds
         self.verdict = CheckVerdict.UNKNOWN
         self.detail = ""
-        """Text of the latest outcome."""
         self.last_ms: int | None = None
         self.runs = 0
         self.failures = 0
@@ -72,7 +71,6 @@ class Detector:
         self._is_next_final = True
 
     def change(self, thresholds: Thresholds) -> None:
-        """Use new thresholds, and restart counting successes and failures."""
         self.thresholds = thresholds
         self._failed_at_ms.clear()
         self._passed = 0

@@ -23,7 +23,6 @@ class ProcessCountRule:
         self._absent_since_ms: int | None = None
 
     def evaluate(self, now_ms: int, alive: int, exiting: int) -> ProcessCountOutcome:
-        """Evaluate a count of `alive` processes, of which `exiting` have begun to exit."""
         if alive - exiting >= self._min_count:
             self._absent_since_ms = None
             return ProcessCountOutcome(ok=True, due_ms=None)

@@ -71,7 +71,6 @@ class ProcessProber:
             self._evaluate_later(result.due_ms - now_ms)
 
     def hold(self) -> None:
-        """Cancel the pending re-evaluation, if any."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

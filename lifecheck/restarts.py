@@ -40,7 +40,6 @@ class CheckRestarts:
         return not self.has_given_up
 
     def started(self, now_ms: int, ticket: int) -> None:
-        """Record that restart `ticket` has begun."""
         self.ticket = ticket
         self.budget.spend(now_ms)
 
@@ -58,7 +57,6 @@ class CheckRestarts:
         self.note = ""
 
     def forget(self) -> None:
-        """Clear the restart history, and ignore the result of a restart in progress."""
         self.budget.spent.clear()
         self.ticket = None
         self.service_is_up()

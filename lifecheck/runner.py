@@ -107,7 +107,6 @@ class CheckRunner:
         self.repeat()
 
     def repeat(self) -> None:
-        """Resend the report before it expires."""
         self._report(is_repeat=True)
 
     def pushed(self, push: dict[str, object]) -> None:
@@ -223,7 +222,6 @@ class CheckRunner:
         return {"changed": str(check.overrides), "changed_left_s": left_s}
 
     def _schedule_expiry(self, check: CheckState, now_ms: int) -> None:
-        """Set or cancel the timer that expires a check's `check set` overrides."""
         if (timer := self._expiry_timers.pop(check.plan.name, None)) is not None:
             timer.cancel()
         left_ms = check.overrides.left_ms(now_ms)
@@ -325,7 +323,6 @@ class CheckRunner:
     # --- creation of the components
 
     def _make_probers(self, running: dict[Detector, Prober]) -> None:
-        """Assign each probe its prober, reusing the one in `running` for its detector if any."""
         self._schedules, self._process_probers, self._rules = {}, {}, []
         for check in self._checks:
             for index, detector in enumerate(check.detectors):
@@ -376,7 +373,6 @@ class CheckRunner:
         )
 
     def _start_tasks(self, group: asyncio.TaskGroup) -> None:
-        """Start tasks for the process watch and new schedules; cancel those of removed ones."""
         old, self._tasks = self._tasks, {}
         if (watch := self._watch) is not None:
             self._tasks[watch] = old.pop(watch) if watch in old else group.create_task(watch.run())

@@ -75,7 +75,6 @@ def valid_ms(on_loss_ms: int) -> int:
 
 
 def report_body(health: HealthSummary, valid_ms: int) -> dict[str, object]:
-    """Return the control socket request that carries `health`."""
     own = health._asdict()
     if health.elsewhere is None:
         del own["elsewhere"]

@@ -42,7 +42,6 @@ class CommandProbe:
         return messages.clean(f"{self._doing}; its last output: {last}" if last else self._doing)
 
     async def run(self) -> ProbeOutcome:
-        """Run the command once and wait for it to exit."""
         if self._child is not None and (hanging := self._child.hanging()):
             self._doing = f"waiting for {self._name} to end: {hanging}"
             await self._child.wait()
@@ -73,7 +72,6 @@ class CommandProbe:
         return f"{cause}; it " if cause else ""
 
     def close(self) -> None:
-        """Stop waiting for a killed command that has not exited."""
         if self._child is not None:
             self._child.forget()
 
@@ -115,7 +113,6 @@ def find(name: str) -> str:
 
 
 def _diagnose(path: str) -> str:
-    """Return a description of what is wrong with the executable at `path`, or ""."""
     flaw = executables.flaw(path, through_shell=False)
     return flaw.what if flaw else ""
 
@@ -144,7 +141,6 @@ def _touch(path: str) -> None:
 
 
 def make(options: Mapping[str, Any]) -> CommandProbe:
-    """Create the probe from the options argv, style and output (a pattern or null)."""
     argv, style, output = options["argv"], options["style"], options.get("output")
     if not argv or not argv[0] or any("\0" in word for word in argv):
         raise ValueError("command: needs a program, and no argument may contain a NUL")

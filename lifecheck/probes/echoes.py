@@ -35,14 +35,12 @@ class EchoSocket:
                 _keep_replies_only(version, sock)
 
     def expect(self, nonce: bytes, answered: Callable[[], None]) -> None:
-        """Call `answered` for each echo reply that carries `nonce`."""
         if not self._waiting:
             self._drain(BACKLOG_MAX)  # discard packets from while no probe was waiting
             asyncio.get_running_loop().add_reader(self._socket, self._drain, PACKETS_AT_ONCE)
         self._waiting[nonce] = answered
 
     def forget(self, nonce: bytes) -> None:
-        """Stop waiting for replies that carry `nonce`."""
         if self._waiting.pop(nonce, None) and not self._waiting:
             asyncio.get_running_loop().remove_reader(self._socket)
 

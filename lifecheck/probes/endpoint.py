@@ -71,5 +71,4 @@ async def _connect(family: socket.AddressFamily, address: SocketAddress) -> sock
 
 
 def join(host: str, port: int) -> str:
-    """Return `host:port`, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -47,5 +47,4 @@ def evaluate(path: str, age_s: float, age_max_ms: int | None) -> ProbeOutcome:
 
 
 def make(options: Mapping[str, Any]) -> FileProbe:
-    """Create the probe from the options path and age_max_ms (or null)."""
     return FileProbe(options["path"], options.get("age_max_ms"))

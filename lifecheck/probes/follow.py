@@ -44,7 +44,6 @@ class LogFollower:
             self.untaken = self._read()
 
     def take(self) -> LogBatch:
-        """Return and clear the pending batch."""
         batch, self.untaken = self.untaken, None
         return batch or LogBatch([], "", False)
 

@@ -51,7 +51,6 @@ class Url(NamedTuple):
 
     @property
     def host_header(self) -> str:
-        """The value of the Host header, which omits the default port."""
         full = join(self.host, self.port)
         return full.rpartition(":")[0] if self.port == (443 if self.tls else 80) else full
 
@@ -160,7 +159,6 @@ class HttpProbe:
 
 
 def _status_hint(status: int) -> str:
-    """Return a hint for an unexpected status code whose cause is not obvious."""
     if 200 <= status < 300:
         return ": not listed in `status`"
     if 300 <= status < 400:
@@ -169,7 +167,6 @@ def _status_hint(status: int) -> str:
 
 
 def request(url: Url) -> bytes:
-    """Return the encoded GET request for `url`."""
     lines = (
         f"GET {url.target} HTTP/1.0",
         f"Host: {url.host_header}",
@@ -231,7 +228,6 @@ def _context() -> ssl.SSLContext:
 
 
 def make(options: Mapping[str, Any]) -> HttpProbe:
-    """Create the probe from the options url, status (a list) and body (a pattern or null)."""
     body = options.get("body")
     pattern = None if body is None else BoundedPattern(body)
     return HttpProbe(parse_url(options["url"]), frozenset(options["status"]), pattern)

@@ -86,5 +86,4 @@ def read_state(path: str) -> FileState | None:
 
 
 def make(options: Mapping[str, Any]) -> LogGrowthProbe:
-    """Create the probe from the options path and within_ms."""
     return LogGrowthProbe(options["path"], options["within_ms"])

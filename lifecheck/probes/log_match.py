@@ -30,7 +30,6 @@ class LogMatchProbe:
         self._line = ""
 
     async def run(self) -> ProbeOutcome:
-        """Read the new lines, and fail if one matched within the last `hold_ms`."""
         try:
             count, note = await self._read()
         except TooSlowError:
@@ -89,5 +88,4 @@ def _now_ms() -> float:
 
 
 def make(options: Mapping[str, Any]) -> LogMatchProbe:
-    """Create the probe from the options path, pattern and hold_ms."""
     return LogMatchProbe(options["path"], BoundedPattern(options["pattern"]), options["hold_ms"])

@@ -28,22 +28,18 @@ def clean(text: str, limit: int = DETAIL_MAX) -> str:
 
 
 def decoded(data: bytes) -> str:
-    """Return received bytes as text; invalid bytes are replaced."""
     return data.decode("utf-8", "replace")
 
 
 def quoted(data: bytes) -> str:
-    """Return the beginning of received bytes, in quotes."""
     return f"'{clean(decoded(data[:256]), 60)}'" if data else "nothing"
 
 
 def first_line(text: str) -> str:
-    """Return the first line that is not blank."""
     return next((line.strip() for line in text.splitlines() if line.strip()), "")
 
 
 def last_line(text: str) -> str:
-    """Return the last line that is not blank."""
     return next((line.strip() for line in reversed(text.splitlines()) if line.strip()), "")
 
 

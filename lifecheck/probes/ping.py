@@ -34,7 +34,6 @@ class PingProbe:
         self.doing = f"waiting for an answer of {messages.clean(', '.join(addresses), 120)}"
 
     async def run(self) -> ProbeOutcome:
-        """Send echo requests until one address replies."""
         loop = asyncio.get_running_loop()
         start_s = loop.time()
         first: asyncio.Future[str] = loop.create_future()
@@ -117,7 +116,6 @@ def _version(address: str) -> int:
 
 
 def make(options: Mapping[str, Any], ping_sockets: PingSockets) -> PingProbe:
-    """Create the probe from the option addresses (IP literals; IPv6 may have a %interface)."""
     addresses = tuple(options["addresses"])
     if not 0 < len(addresses) <= ADDRESSES_MAX:
         raise ValueError(f"ping: between 1 and {ADDRESSES_MAX} addresses")

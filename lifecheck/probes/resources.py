@@ -22,7 +22,6 @@ class UsageLimit:
         self._failed = False
 
     def evaluate(self, value: float, text: str) -> ProbeOutcome:
-        """Compare a new reading with the limit and return the outcome; `text` describes it."""
         bound = self._clear if self._failed else self._maximum
         label = "recovers at" if self._failed else "at most"
         self._failed = value > bound

@@ -35,7 +35,6 @@ class TlsStream:
         self._connection, self._tls, self._in, self._out = connection, tls, inward, outward
 
     async def do_handshake(self) -> None:
-        """Do the TLS handshake."""
         while True:  # OpenSSL limits the length of a handshake
             try:
                 self._tls.do_handshake()

@@ -67,7 +67,6 @@ class TcpProbe:
 
 
 def make(options: Mapping[str, Any]) -> TcpProbe:
-    """Create the probe from the options host, port, send (or null) and expect (or null)."""
     expect = options.get("expect")
     return TcpProbe(
         Endpoint(options["host"], options["port"]),

@@ -10,7 +10,6 @@ from typing import Final
 from watchdog.system import procfs
 
 CGROUPS_MAX: Final = 20_000
-"""Maximum number of cgroups visited in one search."""
 SUFFIXES: Final = (".service", ".scope", ".slice")
 
 

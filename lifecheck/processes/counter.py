@@ -135,7 +135,6 @@ class ProcessCounter:
         return ScanResult(new, changed, (time.thread_time_ns() - started_ns) / 1e9)
 
     def take(self, result: ScanResult) -> set[int]:
-        """Apply the result of `inspect` to the table; return the affected targets."""
         touched: set[int] = set()
         for found in result.new:
             process = self.table.by_pid.get(found.pid)
@@ -182,7 +181,6 @@ class ProcessCounter:
         return set(found.targets)
 
     def rules_of(self, targets: Iterable[int]) -> set[int]:
-        """Return the indexes of the rules to which `targets` belong."""
         return {self.matcher.targets[target].rule for target in targets}
 
     def short(self, targets: Iterable[int] | None = None) -> list[int]:
@@ -193,7 +191,6 @@ class ProcessCounter:
         ]
 
     def counts(self, index: int) -> MatchCounts:
-        """Return the process counts of the rule at `index`."""
         own = [n for n, target in enumerate(self.matcher.targets) if target.rule == index]
         target = min(own, key=self._living)
         pids = tuple(itertools.islice(self.table.members[target], PIDS_MAX))

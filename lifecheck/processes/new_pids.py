@@ -47,7 +47,6 @@ class NewPidTracker:
         return [pid for table in newest for pid in table]
 
     def add(self, pid: int, now_ms: int) -> None:
-        """Schedule a newly seen process for re-examination during the next YOUNG_MS."""
         _put(self._young, pid, now_ms + YOUNG_MS, YOUNG_MAX)
 
     def expect(self, pid: int, now_ms: int) -> None:

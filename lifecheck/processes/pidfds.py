@@ -21,7 +21,6 @@ NO_PIDFD: Final = -1
 NO_SUCH_PROCESS: Final = (errno.ESRCH, errno.EINVAL, errno.ENOENT)
 """pidfd_open errors for an exited process or a thread ID; they vary by kernel version."""
 ENDED_MAX: Final = 512
-"""Maximum number of process exits handled per call."""
 _GET_INFO: Final = 3 << 30 | 64 << 16 | 0xFF << 8 | 11
 """PIDFD_GET_INFO with a struct pidfd_info of 64 bytes (linux/pidfd.h)."""
 _WITH_EXIT: Final = 1 << 3
@@ -43,7 +42,6 @@ class TrackedProcess:
         self.exiting = False
 
     def has_exited(self) -> bool:
-        """Return whether the pidfd reports that the process has exited."""
         return self.fd != NO_PIDFD and _is_readable(self.fd)
 
     def close(self) -> None:
@@ -120,7 +118,6 @@ class TrackedProcesses:
             self.members[target][process.pid] = process
 
     def drop(self, process: TrackedProcess) -> None:
-        """Remove a process and close its pidfd."""
         del self.by_pid[process.pid]
         self._remove_from_targets(process, process.targets)
         if process.fd == NO_PIDFD:
@@ -131,7 +128,6 @@ class TrackedProcesses:
         os.close(process.fd)
 
     def move(self, process: TrackedProcess, targets: frozenset[int]) -> None:
-        """Move a process to other targets, because its command line has changed."""
         self._remove_from_targets(process, process.targets)
         process.targets = targets
         for target in targets:
@@ -139,7 +135,6 @@ class TrackedProcesses:
             self.exiting[target] += process.exiting
 
     def mark_exiting(self, process: TrackedProcess) -> None:
-        """Record that a process has begun to exit."""
         if not process.exiting:
             process.exiting = True
             for target in process.targets:
@@ -150,7 +145,6 @@ class TrackedProcesses:
         return [self._by_fd[fd] for fd, _ in self.epoll.poll(0, ENDED_MAX)]
 
     def close(self) -> None:
-        """Remove all processes."""
         for process in list(self.by_pid.values()):
             self.drop(process)
         self.epoll.close()

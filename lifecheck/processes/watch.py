@@ -92,11 +92,9 @@ class ProcessWatch:
         return self._counter.counts(index) if self._has_scanned else None
 
     def accelerators(self) -> list[str]:
-        """Return the names of the accelerators in use."""
         return list(self._sources.accelerators.in_use)
 
     def set_interval(self, index: int, every_ms: int) -> None:
-        """Set the interval at which to poll for new processes matching a rule."""
         rules = self._counter.rules
         rules[index] = rules[index]._replace(every_ms=every_ms)
         self._poll_fast()
@@ -107,7 +105,6 @@ class ProcessWatch:
         self._scan_wanted.set()
 
     async def run(self) -> None:
-        """Watch until cancelled."""
         loop = asyncio.get_running_loop()
         table = self._counter.table
         try:
@@ -167,7 +164,6 @@ class ProcessWatch:
             self._lost(lost)
 
     def _renamed(self, pids: Iterable[int]) -> None:
-        """Handle processes that called exec or changed their name."""
         now_ms = clock.now_ms()
         touched: set[int] = set()
         if self._counter.matcher.has_lists:
@@ -284,7 +280,6 @@ class ProcessWatch:
         return await future
 
     async def _poll_without_pidfd(self) -> None:
-        """Poll the processes without a pidfd, as soon as there are any."""
         await self._limited.wait()
         while True:
             await asyncio.sleep(POLLED_EVERY_S)

@@ -71,7 +71,6 @@ class NodeLink(asyncio.Protocol):
         self._retry: asyncio.TimerHandle | None = None
 
     async def run(self) -> None:
-        """Connect, register and reconnect with backoff, until cancelled."""
         wait_s = BACK_OFF_MIN_S
         while True:
             was_registered = await self._connect_once()
@@ -80,7 +79,6 @@ class NodeLink(asyncio.Protocol):
             await asyncio.sleep(wait_s)
 
     def change(self, key_file: str | None, repeat_s: float) -> None:
-        """Set a new repeat interval, and the key file to use for the next connection."""
         self._key_file, self._repeat_s = key_file, repeat_s
         self._woken.set()
 
@@ -179,7 +177,6 @@ class NodeLink(asyncio.Protocol):
         self._answered_or_closed.set()
 
     def _log_once(self, why: str) -> None:
-        """Log a connection problem, unless it is the same as the previous one."""
         if why != self._last_reason:
             self._last_reason = why
             self._log.warning("node_not_reached", why=why, socket=self._path)
@@ -192,7 +189,6 @@ class NodeLink(asyncio.Protocol):
 
 
 async def _wait(event: asyncio.Event, seconds: float) -> None:
-    """Wait up to `seconds` for `event` to be set."""
     try:
         async with asyncio.timeout(seconds):
             await event.wait()

@@ -49,5 +49,4 @@ def read(descriptor: int, size_max: int) -> bytes:
 
 
 def refuse(name: str, why: str) -> NoReturn:
-    """Exit with the message "`name`: `why`", because this process cannot run."""
     raise SystemExit(f"{name}: {why}")

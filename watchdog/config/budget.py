@@ -13,7 +13,6 @@ from watchdog.timing.duration import format_ms
 
 
 def budget(config: Config) -> list[str]:
-    """Return the lines that `quorumdog check` prints."""
     timing = timing_of(config.cluster, config.hooks, config.timing)
     ms = in_ms(timing)
     best, median, worst = (f"{(value + 5) // 10 / 100:.2f} s" for value in outage_ms(timing))
@@ -67,7 +66,6 @@ def _watchdog(cluster: ClusterConfig) -> str:
 
 
 def _check(name: str, check: CheckConfig) -> str:
-    """Describe each probe's worst-case detection time, and the check's failure action."""
     kind, by = check.failure_action()
     times = ", ".join(f"{probe.kind} {_detection_time(probe)}" for probe in check.probes)
     return f"check {name}: DOWN by {times}; then {kind}{f':-{by}' if by else ''}"

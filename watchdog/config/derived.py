@@ -55,7 +55,6 @@ def watchdog_ms(cluster: ClusterConfig) -> int:
 
 
 def timing_of(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -> Timing:
-    """Return all timing numbers of the election. They do not depend on the machine."""
     return timing_for(
         cluster.timing,
         hook=hooks.de_escalation is not None,

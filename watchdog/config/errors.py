@@ -25,7 +25,6 @@ class ConfigDiagnostic:
     hint: str = ""
 
     def __str__(self) -> str:
-        """Format for a terminal; the first line is meaningful on its own."""
         lines = [f"{self.where}: {self.what}"]
         lines += [f"    why: {self.why}"] if self.why else []
         lines += [f"    do:  {self.hint}"] if self.hint else []

@@ -31,7 +31,6 @@ class LoadedConfig:
         return self.source.file
 
     def locate(self, problem: OptionProblem) -> ConfigDiagnostic:
-        """Attach the file and line, or the flag or variable, that caused `problem`."""
         return _locate(self.source, problem)
 
 

@@ -69,7 +69,6 @@ def kind_of(field: FieldInfo) -> str:
 
 
 def _word(item: object) -> str | None:
-    """Return the word for one part of a type annotation, also inside unions and Annotated."""
     if isinstance(item, ValueKind):
         return item.word
     if get_origin(item) is Literal:
@@ -106,7 +105,6 @@ def _all() -> Iterator[Option]:
 
 
 OPTIONS: Final = {option.path: option for option in _all()}
-"""All options of the file, by path."""
 KEY_HINTS: Final = {
     "deesc": "it is `de_escalation_timeout` in [hooks]",
     "sitout": "it always equals `promise`",
@@ -210,7 +208,6 @@ def lookup(path: Path) -> Option | None:
 
 
 def siblings(path: Path) -> list[str]:
-    """Return the keys that are allowed beside `path`."""
     if len(path) == 1:
         return [*TABLES, *NAMED]
     if path[0] == "check":

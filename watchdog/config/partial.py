@@ -95,7 +95,6 @@ def validate_tables(data: Mapping[str, Any]) -> PartialConfig:
 
 
 def _empty_file() -> OptionProblem:
-    """Report an empty file, as an editor leaves behind when the disk is full."""
     return OptionProblem(
         (), "contains no options", "", "`quorumdog init` writes a file to start from"
     )

@@ -82,7 +82,6 @@ def resolve(
 
 
 def timing_ms(config: Config) -> dict[str, Any]:
-    """Return the timing numbers for the plan: ms by name, `retry` as a pair."""
     numbers: dict[str, Any] = dict(in_ms(timing_of(config.cluster, config.hooks, config.timing)))
     numbers["retry"] = [numbers.pop("retry_min"), numbers.pop("retry_max")]
     return numbers

@@ -53,7 +53,6 @@ def owner_of(data: str) -> int | None:
 
 
 def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
-    """Warn of a missing data directory, and of a server that is unfit for automatic failover."""
     table = postgresql_plan(config, node)
     if table is None or not table.data:
         return
@@ -129,7 +128,6 @@ def _with_includes(file: FilePath, seen: set[FilePath]) -> dict[str, str]:
 
 
 def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[OptionProblem]:
-    """Warn of the side effects of `failover = "auto"`, and of obstacles to a rejoin."""
     if data.stat().st_uid == 0:
         yield OptionProblem(
             _WHERE,
@@ -168,7 +166,6 @@ def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Op
 
 
 def _starts_itself(file: FilePath, data: FilePath) -> bool:
-    """Return True if Debian's `start.conf` starts this server at boot."""
     try:
         place = settings.read(file.with_name("postgresql.conf").read_text()).get("data_directory")
         lines = file.read_text().splitlines()

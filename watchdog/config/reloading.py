@@ -40,7 +40,6 @@ class ReloadResult(NamedTuple):
 
 
 def options_of(config: Config) -> Options:
-    """Return the options that a later reload compares with its file."""
     found: Options = {}
     for table in ("cluster", "hooks", "timing", "ipc", "lifecheck"):
         values = getattr(config, table).model_dump()

@@ -43,7 +43,6 @@ _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 
 
 def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
-    """Find contradictions between valid tables; each prevents the start."""
     yield from _addresses(partial)
     yield from check_errors(partial.check)
     yield from service_errors(partial.service, partial.service_names)
@@ -92,7 +91,6 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
 def _address_families(
     cluster: ClusterConfig, nodes: dict[str, NodeConfig]
 ) -> Iterator[OptionProblem]:
-    """Find nodes with another address family: nodes connect from their own address."""
     first, *others = nodes
     family = _family(nodes[first].address)
     for name in others:
@@ -202,7 +200,6 @@ def _vip_addresses(partial: PartialConfig, seen: dict[str, Path]) -> Iterator[Op
 def _interfaces(
     nodes: dict[str, NodeConfig], vips: dict[str, VipConfig]
 ) -> Iterator[OptionProblem]:
-    """Check that a per-node `interface` table lists all non-witness nodes, and no unknown one."""
     for name, vip in vips.items():
         if isinstance(vip.interface, str):
             continue
@@ -343,7 +340,6 @@ def _profile_hint(cluster: ClusterConfig) -> str:
 
 
 def _option_to_change(text: str, hooks: HooksConfig, table: TimingConfig) -> Path:
-    """Return the configured option to blame for the timing violation `text`."""
     words = set(text.replace("*", " ").replace("+", " ").replace("(", " ").split())
     for name in table.model_fields_set & words:
         return ("timing", name)

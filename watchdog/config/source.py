@@ -63,7 +63,6 @@ def read_source(file: str, env: Mapping[str, str], flags: Mapping[str, str]) -> 
 
 
 def _ignored_variables(env: Mapping[str, str]) -> Iterator[ConfigDiagnostic]:
-    """Find ignored variables such as `QUORUMDOG_CLUSTER_PORT`, with one underscore too few."""
     for name in sorted(env):
         right = "" if name.startswith(PREFIX) else variable_for(name.upper())
         if right:
@@ -135,7 +134,6 @@ def _override(source: RawConfig, path: Path, raw: str, origin: str) -> None:
 
 
 def _is_text(raw: str) -> bool:
-    """Return False for an environment value that is not valid UTF-8."""
     try:
         raw.encode()
     except UnicodeEncodeError:

@@ -82,7 +82,6 @@ PROFILES: Final[Mapping[str, TimingProfile]] = {
     ),
     "watchdog": replace(_DEFAULT, ticket=1400, watchdog=2000),
 }  # fmt: skip
-"""All profiles by name."""
 
 DERIVED: Final = ("ticket", "hard", "promise", "reserve")
 FIELDS: Final = tuple(name.removesuffix("_ns") for name in Timing.__slots__ if name.endswith("_ns"))

@@ -46,14 +46,12 @@ def type_word(value: object) -> str:
 
 
 def shown(value: object) -> str:
-    """Return a value as shown in messages: short, and with its type."""
     text = str(value).lower() if isinstance(value, bool) else repr(value)
     text = text if len(text) <= 60 else text[:57] + "..."
     return f"the {type_word(value)} {text}"
 
 
 def need_text(value: object) -> str:
-    """Read a TOML string without control characters."""
     if not isinstance(value, str):
         refuse(f"needs a string, found {shown(value)}")
     if any(ord(char) < 0x20 or ord(char) == 0x7F for char in value):
@@ -62,7 +60,6 @@ def need_text(value: object) -> str:
 
 
 def read_duration(value: object) -> int:
-    """Read `200ms`, `2s`, `1.5s`, `1m` or `1h` as whole milliseconds."""
     why = "a number alone does not say whether it means seconds or milliseconds"
     if isinstance(value, int | float) and not isinstance(value, bool):
         refuse(f"has no unit: {value}", why, 'write for example "200ms" or "2s"')
@@ -81,7 +78,6 @@ def read_duration(value: object) -> int:
 
 
 def read_pair(value: object) -> tuple[int, int]:
-    """Read `["50ms", "150ms"]`: the shortest and the longest duration."""
     if not isinstance(value, list) or len(value) != 2:
         refuse(
             f"needs a pair of durations, found {shown(value)}",
@@ -103,7 +99,6 @@ def check_name(value: str) -> str:
 
 
 def read_address(value: object) -> str:
-    """Read an IPv4 or IPv6 address, and return its short form."""
     text = need_text(value)
     try:
         address = ipaddress.ip_address(text)
@@ -134,7 +129,6 @@ def _why_no_address(text: str) -> str:
 
 
 def read_target(value: object) -> str:
-    """Read an address to which packets can be sent."""
     text = read_address(value)
     if ipaddress.ip_address(text).is_unspecified:
         refuse(
@@ -146,7 +140,6 @@ def read_target(value: object) -> str:
 
 
 def read_node_address(value: object) -> str:
-    """Read an address to which other machines can connect."""
     text = read_target(value)
     address = ipaddress.ip_address(text)
     if address.version == 6 and address.is_link_local:
@@ -160,7 +153,6 @@ def read_node_address(value: object) -> str:
 
 
 def _refuse_mapped(text: str, prefix: int) -> None:
-    """Refuse an IPv4 address in IPv6 form: no interface has such an address."""
     mapped = getattr(ipaddress.ip_address(text), "ipv4_mapped", None)
     if mapped:
         length = f"/{max(prefix - 96, 0)}" if prefix else ""
@@ -172,7 +164,6 @@ def _refuse_mapped(text: str, prefix: int) -> None:
 
 
 def read_vip(value: object) -> str:
-    """Read `10.0.0.100/24`: an address with the prefix length of its network."""
     several = value if isinstance(value, list) else str(value).replace(",", " ").split()
     if sum("/" in str(word).strip("/") for word in several) > 1:
         hint = "write a table for each of them, such as [vip.db] and [vip.web]"
@@ -206,7 +197,6 @@ def read_vip(value: object) -> str:
 
 
 def read_interface(value: object) -> str:
-    """Read the name of a network interface: 1 to 15 characters, as the kernel requires."""
     text = need_text(value)
     if not _is_interface(text) or text in {".", ".."}:
         refuse(
@@ -218,7 +208,6 @@ def read_interface(value: object) -> str:
 
 
 def read_interfaces(value: object) -> str | dict[str, str]:
-    """Read one interface name for all nodes, or a table with one for each node."""
     if not isinstance(value, dict):
         return read_interface(value)
     if not value:
@@ -252,7 +241,6 @@ def read_path(value: object) -> str:
 
 
 def read_key_path(value: object) -> str:
-    """Read an absolute path, or `credential:NAME` for a credential of systemd."""
     text = need_text(value)
     if text.startswith("credential:"):
         check_name(text.removeprefix("credential:"))

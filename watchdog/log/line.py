@@ -45,7 +45,6 @@ def render(fields: Mapping[str, Value]) -> str:
 
 
 def render_json(fields: Mapping[str, Value]) -> str:
-    """Format fields as a JSON object, truncating long values."""
     return json.dumps(
         {key: _truncate(value) for key, value in fields.items()}, separators=(",", ":")
     )

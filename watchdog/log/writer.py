@@ -57,7 +57,6 @@ class LogWriter:
         threading.stack_size(before)
 
     def use_json(self, *, is_json: bool) -> None:
-        """Switch subsequent log lines between the JSON and key=value formats."""
         self._style = self._style._replace(as_json=is_json)
 
     def info(self, event: str, /, **fields: Value) -> None:
@@ -72,7 +71,6 @@ class LogWriter:
         self.put("error", event, fields)
 
     def put(self, level: Level, event: str, fields: Mapping[str, Value]) -> None:
-        """Queue a log line, or count it as dropped if the queue is full."""
         if not self._is_open or (held_back := self._limiter.admit(event, self._now_s())) is None:
             return
         if self._also is not None:

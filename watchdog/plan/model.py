@@ -18,7 +18,6 @@ from watchdog.timing.intervals import Timing
 
 SCHEMA: Final = 1
 PLAN_SIZE_MAX: Final = 1 << 20
-"""Maximum size of the JSON document in bytes."""
 WAL_MAX_MIB: Final = 1 << 20
 
 HANDOVER_MS: Final = 60_000
@@ -287,7 +286,6 @@ class NodePlan:
 
     @property
     def has_runner(self) -> bool:
-        """True if the service runner runs here: for services, or only for fencing."""
         is_fencing = self.fence is not None and (self.is_witness or self.postgresql is not None)
         return bool(self.services) or is_fencing
 
@@ -320,7 +318,6 @@ class Plan:
 
     @property
     def held_vips(self) -> tuple[VipPlan, ...]:
-        """The VIPs that this node may hold: none on a witness."""
         return () if self.node.is_witness else self.vips
 
 

@@ -31,7 +31,6 @@ EXIT_REFUSED: Final = 2
 
 
 def main() -> int:
-    """Run the node process and return its exit code."""
     if sys.flags.optimize:
         why = "python -O disables the assertions that guard against split brain: run without it"
         refuse(NAME, why)

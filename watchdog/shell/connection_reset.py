@@ -74,14 +74,12 @@ class ConnectionResetter:
         self._may_serve = asyncio.Event()
 
     async def run(self) -> None:
-        """Offer and serve batches until cancelled. No timer runs unless the VIPs have moved."""
         if self._is_enabled:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._serve_requests())
                 tasks.create_task(self._hand_over())
 
     def observe(self, event: Event) -> None:
-        """Start a scan, or serve pending requests, after the core has handled `event`."""
         # Welcome: a daemon that was killed may have left connections.
         if self._is_enabled and isinstance(event, (packets.Off, packets.Welcome)):
             self._delivered.clear()
@@ -90,7 +88,6 @@ class ConnectionResetter:
             self._may_serve.set()
 
     def received(self, node: str, message: TickleRequest | TickleReply) -> None:
-        """Handle a tickle message from a peer, or from this node if it regained the VIPs."""
         if isinstance(message, TickleRequest):
             self._requests[node] = message
             self._may_serve.set()

@@ -275,7 +275,6 @@ class NodeDaemon:
         return code
 
     def _open(self) -> None:
-        """Open all sockets, then report to the guardian that the node process is up."""
         asyncio.get_running_loop().set_exception_handler(self._callback_failed)
         self._peers.open()
         self._datagrams.open()
@@ -288,7 +287,6 @@ class NodeDaemon:
         self._guard.send(packets.NodeUp(self._inc))
 
     def _apply_plan(self, control: ipc_server.Server, update: PlanUpdate) -> None:
-        """Pass the plan from a configuration reload to every component."""
         plan = self._plan = with_members(update.plan, self._election.node.membership)
         control.key = None if update.ipc_key is None else update.ipc_key.encode()
         self._log.use_json(is_json=plan.node.log_json)
@@ -299,7 +297,6 @@ class NodeDaemon:
         self._hook_digests.change(hooks_of(plan), dict(plan.node.hook_marks))
 
     def status(self) -> dict[str, object]:
-        """Return the body of a `status` reply."""
         self._detect_move()
         vips, uplink = self._plan.vips, self._uplink
         key = self._keys.status(self._plan.node.name)
@@ -441,7 +438,6 @@ class NodeDaemon:
         self._inbox.put_local(CommandReceived(STOP_RID, Command.STOP, None, "SIGTERM"))
 
     def _use_members(self, membership: Membership) -> None:
-        """Pass a stored member list to every component."""
         if not membership.is_stored:
             return
         plan = self._plan = with_members(self._plan, membership)
@@ -500,7 +496,6 @@ class NodeDaemon:
 
 
 def scheduling_class() -> str:
-    """Return this process's effective scheduling class, by its name in the configuration."""
     policy = os.sched_getscheduler(0) & ~os.SCHED_RESET_ON_FORK
     if policy in (os.SCHED_RR, os.SCHED_FIFO):
         return "rt"

@@ -39,7 +39,6 @@ class ElectionLoop:
         recorder: Recorder | None,
         after_step: Callable[[Event, tuple[Effect, ...]], None],
     ) -> None:
-        """Attach the effect executor, the recorder and the callback to run after each step."""
         self._executor, self._recorder, self._after_step = executor, recorder, after_step
 
     def turn(self) -> int | None:

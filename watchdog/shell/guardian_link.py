@@ -35,7 +35,6 @@ class GuardianLink:
 
     @property
     def waiting(self) -> int:
-        """The number of packets queued because the socket is full."""
         return len(self._queue)
 
     def open(self) -> None:

@@ -31,11 +31,9 @@ class Inbox:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether so many local events are queued that client requests must be rejected."""
         return len(self._events) - self._waiting.total() >= CROWDED
 
     def put_local(self, event: Event) -> None:
-        """Add an event that must not be lost."""
         assert len(self._events) - self._waiting.total() < LOCAL_MAX, "too many local events"
         self._events.append(event)
         self._wake()
@@ -57,7 +55,6 @@ class Inbox:
         del self._waiting[peer]
 
     def take(self) -> Event | None:
-        """Remove and return the oldest event, or None if the queue is empty."""
         if not self._events:
             return None
         event = self._events.popleft()

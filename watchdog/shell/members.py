@@ -16,12 +16,10 @@ PRIORITY: Final = 1
 
 
 def seats_of(members: Iterable[MemberPlan]) -> Seats:
-    """Convert a plan's members to the core's member entries."""
     return tuple(MemberEntry(m.name, m.address, m.port, m.weight, m.is_witness) for m in members)
 
 
 def in_file(plan: Plan) -> tuple[MemberPlan, ...]:
-    """Return the members in the configuration file as of start-up or the last reload."""
     return plan.node.file_members or plan.node.members
 
 

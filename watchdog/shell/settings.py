@@ -105,7 +105,6 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
 
 
 def reconfigured(plan: Plan) -> Reconfigured:
-    """Return the event that passes a reloaded plan's settings to the election."""
     settings = _settings(plan, plan.node.members)
     return Reconfigured(
         priorities=tuple((member.name, member.priority) for member in plan.node.file_members),

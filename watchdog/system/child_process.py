@@ -61,7 +61,6 @@ class ChildProcess:
         return self.exit_code
 
     def output(self) -> str:
-        """Return the program's output so far."""
         return (self._head + self._tail).decode("utf-8", "replace")
 
     def release(self, hand_over: Callable[[int], None] | None = None) -> bytes:
@@ -87,7 +86,6 @@ class ChildProcess:
         return f"pid {self._pid}, killed {since_s:.0f} s ago, is still there"
 
     def forget(self) -> None:
-        """Stop watching for the program's exit."""
         if not self._exited.is_set():
             _UNREAPED.discard(self._pid)
             self._loop.remove_reader(self._pidfd)

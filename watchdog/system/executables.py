@@ -104,7 +104,6 @@ def mark(argv: tuple[str, ...]) -> bytes:
 
 
 def _check_start(head: bytes, path: str) -> ExecutableProblem | None:
-    """Diagnose a file that does not start with `#!` but was probably meant to."""
     if b"\0" in head:
         return ExecutableProblem(
             "is not a valid binary, or is a script in UTF-16", "save it as UTF-8"
@@ -121,7 +120,6 @@ def _check_start(head: bytes, path: str) -> ExecutableProblem | None:
 
 
 def _check_interpreter(head: bytes, path: str) -> ExecutableProblem | None:
-    """Diagnose a `#!` line whose interpreter is missing or cannot be run."""
     line = os.fsdecode(head.partition(b"\n")[0])
     name, _, rest = line[2:].strip(" \t").partition(" ")
     program = os.path.join("/", name)  # hooks run in /
@@ -153,7 +151,6 @@ def _check_interpreter(head: bytes, path: str) -> ExecutableProblem | None:
 
 
 def _check_shell_script(head: bytes, path: str) -> ExecutableProblem | None:
-    """Diagnose a shell script with Windows line endings, or with bash's `[[` under dash."""
     first = head.partition(b"\n")[0] if head.startswith(b"#!") else b"#!sh"
     names = [os.path.basename(word) for word in os.fsdecode(first[2:]).split()]
     shell = next(filter(_is_shell, names), "")

@@ -44,7 +44,6 @@ def mlockall() -> None:
 
 
 def become_subreaper() -> None:
-    """Make this process the parent of its orphaned descendants, instead of init."""
     _checked(_LIBC.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0), "prctl")
 
 

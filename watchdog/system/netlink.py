@@ -53,12 +53,10 @@ class NetlinkMessage(NamedTuple):
 
 
 def request(kind: int, flags: int, seq: int, body: bytes) -> bytes:
-    """Encode a netlink request."""
     return HEADER.pack(HEADER.size + len(body), kind, flags | NLM_F_REQUEST, seq, 0) + body
 
 
 def attribute(kind: int, value: bytes) -> bytes:
-    """Encode a netlink attribute, padded to a multiple of four bytes."""
     padding = b"\0" * (-len(value) % 4)
     return ATTRIBUTE.pack(ATTRIBUTE.size + len(value), kind) + value + padding
 

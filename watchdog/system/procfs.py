@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 COMMAND_SIZE_MAX: Final = 4096
 ALL_SIZE_MAX: Final = 1 << 20
 TASKS_MAX: Final = 256
-"""Maximum number of threads of one process that are examined."""
 FIRST_NS: Final = (("pid", 0xEFFFFFFC), ("user", 0xEFFFFFFD))
 """Inode numbers of the kernel's initial namespaces."""
 PF_EXITING: Final = 0x4
@@ -87,7 +86,6 @@ def _command_of_threads(pid: int) -> bytes:
 
 
 def tasks(pid: int) -> list[int]:
-    """Return the thread IDs of a process, at most TASKS_MAX."""
     try:
         return [int(name) for name in os.listdir(f"/proc/{pid}/task")[:TASKS_MAX]]
     except OSError:
@@ -137,12 +135,10 @@ def is_exiting(pid: int) -> bool:
 
 
 def exists(pid: int) -> bool:
-    """True if a process or a thread has this ID."""
     return os.access(f"/proc/{pid}", os.F_OK)
 
 
 def pids() -> list[int]:
-    """Return the pids of all visible processes."""
     return [int(name) for name in os.listdir("/proc") if name[0] in "123456789"]
 
 

@@ -57,7 +57,6 @@ class Disk:
         os.fdatasync(descriptor)
 
     def sync_directory(self, path: str) -> None:
-        """Make the names of new files in the directory `path` durable."""
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(descriptor)
@@ -88,7 +87,6 @@ class SlotFile:
         self._needs_repair = True
 
     def descriptor(self) -> int:
-        """Return the file's descriptor, opening the file if necessary."""
         if self._fd < 0 and self._open:
             self._fd = self._open()
         return self._fd

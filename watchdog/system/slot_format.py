@@ -52,7 +52,6 @@ class SlotContents:
     next_slot: int
     fault: SlotDamage | None
     detail: str = ""
-    """A description of `fault` for operators."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +66,6 @@ class _Slot:
 
 
 def offset(slot: int) -> int:
-    """Return the byte offset of slot 0 or 1 in the file."""
     return slot * SLOT_SIZE
 
 

@@ -10,7 +10,6 @@ from watchdog.timing.instant import MS, SECOND, Instant
 
 
 def now() -> Instant:
-    """Read CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW, in nanoseconds."""
     return Instant(
         time.clock_gettime_ns(time.CLOCK_BOOTTIME),
         time.clock_gettime_ns(time.CLOCK_MONOTONIC_RAW),

@@ -22,7 +22,6 @@ class Timing:
     deesc_ns: int
     """Timeout of the de-escalation hook; 0 if there is no such hook."""
     drop_ns: int
-    """Time allowed for removing the VIPs."""
     slack_ns: int
     """The longest scheduling delay of the guardian that the timing allows for."""
     ticket_ns: int
@@ -42,9 +41,7 @@ class Timing:
     vote_wait_ns: int
     """Timeout for a candidate to win a quorum, and for a new leader to escalate."""
     retry_min_ns: int
-    """Lower bound of the random backoff after a failed candidacy."""
     retry_max_ns: int
-    """Upper bound of the random backoff after a failed candidacy."""
     min_left_ns: int
     """Minimum remaining lease time needed to start an escalation."""
     rtt_max_ns: int
@@ -58,7 +55,6 @@ class Timing:
     failback_delay_ns: int
     """How long a preferred node must be eligible before the leadership returns to it."""
     escalation_timeout_ns: int
-    """Timeout of the escalation hook."""
 
     @property
     def hard_ms(self) -> int:

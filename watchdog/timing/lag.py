@@ -20,7 +20,6 @@ class LagAccumulator:
         self._late_ms = self._stolen_ms = 0
 
     def record(self, late_ms: int, stolen_ms: int, now: Instant) -> None:
-        """Record a scheduling delay of `late_ms`, with `stolen_ms` of CPU steal time."""
         if not self._is_fresh(now):
             self._late_ms = self._stolen_ms = 0
         self._at = now
@@ -28,7 +27,6 @@ class LagAccumulator:
         self._stolen_ms += stolen_ms
 
     def explain(self, why: str, now: Instant) -> str:
-        """Return the reason `why`, with any recent scheduling delay appended."""
         if not self._is_fresh(now):
             return why
         stolen = f", {self._stolen_ms} ms taken by its hypervisor" if self._stolen_ms else ""

@@ -80,7 +80,6 @@ def fingerprint(key: bytes) -> str:
 
 
 def _from_text(text: str) -> ParsedKey:
-    """Parse a key written in hex, base64 or URL-safe base64."""
     words = text.split()
     joined = "".join(words)
     if _HEX.issuperset(joined):

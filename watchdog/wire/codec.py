@@ -46,7 +46,6 @@ class Packed(NamedTuple):
     body: bytes
 
     def numbered(self, seq: int) -> bytes:
-        """Return the complete payload with the sequence number `seq` inserted."""
         return self.head + _pack(seq) + self.body
 
 
@@ -58,7 +57,6 @@ class _CodecCache:
         self.hellos: dict[str, tuple[bytes, Message]] = {}
 
     def store_hello(self, peer: str, body: bytes, hello: Message) -> None:
-        """Cache a peer's latest HELLO, evicting the oldest entry if the cache is full."""
         if peer not in self.hellos and len(self.hellos) >= HELLOS_MAX:
             del self.hellos[next(iter(self.hellos))]
         self.hellos[peer] = body, hello
@@ -109,7 +107,6 @@ def decode_numbered(payload: bytes, peer: str) -> tuple[int, Message]:
 
 
 def _decode_hello(payload: bytes, peer: str) -> tuple[int, Message]:
-    """Decode a HELLO, returning the cached message if the peer's body is unchanged."""
     seq, body = _split_seq(payload, len(_HELLO_HEAD))
     known = _memory.hellos.get(peer)
     if known is not None and known[0] == body:
@@ -139,7 +136,6 @@ def _decode(payload: bytes, peer: str) -> tuple[int, Message]:
 
 
 def _raise_field_error(layout: MessageLayout, body: dict[object, object], peer: str) -> NoReturn:
-    """Raise ProtocolError for the first field of `body` that is missing or invalid."""
     for key, read, default in layout.readers:
         value = body.get(key, default)
         if value is REQUIRED:
@@ -152,7 +148,6 @@ def _raise_field_error(layout: MessageLayout, body: dict[object, object], peer: 
 
 
 def _decode_envelope(payload: bytes, peer: str) -> tuple[MessageLayout, int, dict[object, object]]:
-    """Decode and validate the envelope; return (layout, seq, body)."""
     try:
         if len(payload) > SHORT_SIZE:
             check_limits(payload)

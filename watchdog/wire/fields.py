@@ -99,7 +99,6 @@ def read_mark(value: object) -> bytes:
 
 
 def read_piece(value: object) -> bytes:
-    """Validate one chunk of a longer opaque byte string."""
     if type(value) is bytes and 0 < len(value) <= PIECE_SIZE_MAX:
         return value
     raise ValueError(f"1 to {PIECE_SIZE_MAX} bytes")
@@ -191,7 +190,6 @@ def read_instant(value: object) -> Instant:
 
 
 def maybe(kind: FieldKind) -> FieldKind:
-    """Return a field type that accepts `kind` or nil."""
     read = kind.read
     return kind._replace(
         word=f"{kind.word}, nil", read=lambda value: None if value is None else read(value)
@@ -207,7 +205,6 @@ def added(kind: FieldKind) -> FieldKind:
 
 
 def many(kind: FieldKind) -> FieldKind:
-    """Return a field type for an array of at most ITEMS_MAX values of `kind`."""
     read = kind.read
 
     def read_many(value: object) -> tuple[object, ...]:
@@ -219,8 +216,6 @@ def many(kind: FieldKind) -> FieldKind:
 
 
 def pair(first: FieldKind, second: FieldKind) -> FieldKind:
-    """Return a field type for a two-element array of `first` and `second`."""
-
     def read_pair(value: object) -> tuple[object, object]:
         if isinstance(value, tuple) and len(value) == PAIR_SIZE:
             return first.read(value[0]), second.read(value[1])
@@ -247,7 +242,6 @@ MEMBERSHIP: Final = FieldKind("membership", read_membership)
 
 
 def describe(value: object) -> str:
-    """Describe an unexpected value from a peer in a form short enough for a log line."""
     if isinstance(value, str | bytes | tuple | dict):
         return f"{type(value).__name__} of length {len(value)}"
     if isinstance(value, int | float | None):

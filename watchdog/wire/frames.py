@@ -15,7 +15,6 @@ FRAME_SIZE_MAX: Final = 65536
 
 
 def pack(payload: bytes) -> bytes:
-    """Return `payload` (1 to FRAME_SIZE_MAX bytes) with its length prefix."""
     assert 0 < len(payload) <= FRAME_SIZE_MAX, f"a frame of {len(payload)} bytes"
     return len(payload).to_bytes(LENGTH_SIZE, "big") + payload
 
@@ -26,14 +25,12 @@ class FrameSplitter:
     __slots__ = ("_buffer", "_failed", "_peer")
 
     def __init__(self, peer: str) -> None:
-        """`peer` is the name used in error messages."""
         self._peer = peer
         self._buffer = bytearray()
         self._failed = ""
 
     @property
     def pending(self) -> int:
-        """The number of buffered bytes of an incomplete frame, used to detect a stalled peer."""
         return len(self._buffer)
 
     def feed(self, data: bytes) -> list[bytes]:

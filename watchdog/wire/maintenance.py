@@ -38,7 +38,6 @@ class MaintenanceRecordError(ValueError):
 
 
 def pack_commands(entries: Entries, wall_ms: int) -> bytes:
-    """Encode all entries in at most SIZE_MAX bytes."""
     return _fit(entries, wall_ms, zlib.compress)
 
 
@@ -75,7 +74,6 @@ def unpack_work(packed: bytes, wall_ms: int) -> Entries:
 
 
 def read_service_commands(rows: object) -> Entries:
-    """Return the valid service commands among the JSON rows of the service runner."""
     entries = []
     for row in rows if isinstance(rows, list) else ():
         with contextlib.suppress(ValueError, TypeError):

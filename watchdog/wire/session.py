@@ -103,6 +103,5 @@ def read_head(datagram: bytes) -> DatagramHeader:
 
 
 def _material(authkey: bytes, cluster_id: bytes, context: bytes, key_id: int) -> bytes:
-    """Derive the key and the session tag for one direction."""
     size = KEY_SIZE + SESSION_TAG_SIZE
     return derive(authkey, "udp", cluster_id, key_id=key_id, context=context, size=size)

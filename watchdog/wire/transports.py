@@ -105,7 +105,6 @@ class TransportSelector:
         return self._seq
 
     def choose(self, message: Message, now_ns: int) -> TransportChoice:
-        """Return the transports over which to send `message`."""
         kind = type(message)
         if kind in DECISIONS:
             return _BOTH
@@ -155,7 +154,6 @@ class TransportSelector:
     # --- state of UDP
 
     def works(self, now_ns: int) -> bool:
-        """Return whether our latest datagram has been acknowledged recently."""
         answered_ns = self._acknowledged_ns
         return (
             answered_ns is not None
@@ -171,11 +169,9 @@ class TransportSelector:
         return answered_ns is not None and now_ns - answered_ns < self._reach_ns
 
     def is_blocked(self, now_ns: int) -> bool:
-        """Return whether datagrams have been sent but not acknowledged for BLOCKED_NS."""
         if self._waiting_ns is None or not self._is_tried(now_ns):
             return False
         return now_ns - self._waiting_ns > BLOCKED_NS
 
     def _is_tried(self, now_ns: int) -> bool:
-        """Return whether a datagram was sent within the last TRIED_NS."""
         return self._sent_ns is not None and now_ns - self._sent_ns <= TRIED_NS

@@ -22,7 +22,6 @@ class ReplayWindow:
         self.newest = 0
 
     def is_new(self, number: int) -> bool:
-        """Return whether `number` has not been received yet and is not older than the window."""
         age = self.newest - number
         if age < 0:
             return True

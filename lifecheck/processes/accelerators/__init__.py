@@ -42,11 +42,9 @@ class Accelerators:
             self.close_perf()
 
     def use(self, name: str) -> None:
-        """Record that the accelerator `name` is in use."""
         self.in_use = (*self.in_use, name)
 
     def refuse(self, name: str, why: str) -> None:
-        """Record why a configured accelerator is not in use."""
         self.refused[name] = why
         self.in_use = tuple(used for used in self.in_use if used != name)
 

@@ -28,22 +28,18 @@ class ExitingPoll:
 
     @property
     def pids(self) -> list[int]:
-        """The processes that are polled."""
         return list(self._big)
 
     def measure(self, pid: int) -> None:
-        """Start or stop polling `pid`, depending on its resident size. Thread-safe."""
         if self._size(pid) < BIG:
             self._big.pop(pid, None)
         elif len(self._big) < POLLED_MAX:
             self._big[pid] = None
 
     def forget(self, pid: int) -> None:
-        """Stop polling a process that has exited."""
         self._big.pop(pid, None)
 
     def exiting(self) -> Iterator[int]:
-        """Yield the processes that have begun to exit."""
         for pid in self.pids:
             if procfs.is_exiting(pid):
                 yield pid

@@ -90,7 +90,6 @@ class AcceleratorSet:
         self.accelerators.use(EXIT_TRACEPOINT)
 
     def listen(self) -> None:
-        """Start forwarding events to the callbacks."""
         if self._connector is not None:
             self._listen(self._connector.fileno(), self._drain_connector)
         for ring in self._rings:
@@ -134,23 +133,19 @@ class AcceleratorSet:
             self._lost()
 
     async def poll(self) -> None:
-        """Poll large processes for the start of their exit, until cancelled."""
         while self._exiting is not None:
             await asyncio.sleep(EVERY_S if self._exiting.pids else QUIET_S)
             self._begun(self._exiting.exiting())
 
     def measure(self, pid: int) -> None:
-        """Check whether `pid` is large enough to be polled. Thread-safe."""
         if self._exiting is not None:
             self._exiting.measure(pid)
 
     def forget(self, pid: int) -> None:
-        """Stop polling a process that has exited."""
         if self._exiting is not None:
             self._exiting.forget(pid)
 
     def close(self) -> None:
-        """Close all sources."""
         for handle in self._paused.values():
             handle.cancel()
         self._paused.clear()

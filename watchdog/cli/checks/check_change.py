@@ -47,7 +47,6 @@ def _describe(settings: Mapping[str, str], answer: Mapping[str, Any]) -> str:
 
 
 def reset_check(daemon: DaemonSocket, name: str, *, is_all: bool) -> None:
-    """Restore a check's configured settings."""
     if is_all:
         _change_on_all_nodes(daemon, name, {})
         return

@@ -124,7 +124,6 @@ def _switch_user(wanted: str | None) -> str:
 
 
 async def _run(probes: Mapping[int, tuple[Probe, int]]) -> dict[int, ProbeOutcome]:
-    """Run all probes at the same time, each with its own timeout."""
     async with asyncio.TaskGroup() as group:
         runs = {p: group.create_task(_run_with_timeout(group, *probes[p])) for p in probes}
     return {index: run.result() for index, run in runs.items()}
@@ -168,7 +167,6 @@ def _processes(probe: ProbePlan) -> ProbeResult:
 
 
 def _similar_processes(prefix: str) -> list[str]:
-    """Return output lines that suggest similar processes for a prefix that matched none."""
     name, found = matching.alike(prefix)
     if not found:
         return []

@@ -97,7 +97,6 @@ def _parsed(plan: Mapping[str, Any]) -> Plan:
 
 
 def event_of(plan: Mapping[str, Any], kind: str) -> dict[str, str | int]:
-    """Return the sample event that the hook receives as JSON on stdin."""
     old, new = ("STANDBY", "COORDINATOR") if kind == "state_change" else ("", "")
     data = hook_start.HookData(
         event=kind,
@@ -112,7 +111,6 @@ def event_of(plan: Mapping[str, Any], kind: str) -> dict[str, str | int]:
 
 
 def environment_of(event: Mapping[str, str | int]) -> dict[str, str]:
-    """Return the hook's complete environment, derived from `event`."""
     return hook_start.environment(event)
 
 
@@ -160,7 +158,6 @@ def _with_env_and_timeout(command_line: Sequence[str], environment: Mapping[str,
 
 
 def _set_stdin(event: str) -> None:
-    """Replace this process's standard input with `event`."""
     stdin = os.memfd_create("event", 0)
     os.write(stdin, event.encode() + b"\n")
     os.lseek(stdin, 0, os.SEEK_SET)

@@ -137,7 +137,6 @@ def free_resources(name: str, target: Path, found: Iterable[LocalCluster]) -> Cl
 
 
 def _files_below(directory: Path) -> list[Path]:
-    """Return the configuration files in the immediate subdirectories of `directory`."""
     try:
         with os.scandir(directory) as entries:
             names = sorted(entry.name for entry, _ in zip(entries, range(LISTED_MAX), strict=False))

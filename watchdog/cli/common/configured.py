@@ -21,7 +21,6 @@ SET_HELP: Final = "Override a configuration option, such as cluster.port=9001; m
 
 
 def flags_of(settings: Iterable[str]) -> dict[str, str]:
-    """Parse `--set KEY=VALUE` options into a dict. Raise UsageError if one is malformed."""
     found = {}
     for setting in settings:
         key, equals, value = setting.partition("=")
@@ -42,7 +41,6 @@ def loaded_or_exit(file: str, settings: Iterable[str] = ()) -> LoadedConfig:
 
 
 def refuse(error: ConfigError) -> NoReturn:
-    """Print all configuration errors and exit with `error.exit_code`."""
     for fault in error.errors:
         click.echo(str(fault), err=True)
     count = len(error.errors)

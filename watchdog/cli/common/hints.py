@@ -53,7 +53,6 @@ class HintingCommand(click.Command):
 
 
 def is_file(word: str) -> bool:
-    """Return whether a command-line argument looks like a file name."""
     return "/" in word or word.endswith((".conf", ".toml")) or Path(word).is_file()
 
 

@@ -105,7 +105,6 @@ class DaemonSocket:
         return body
 
     def subscribe(self, name: str) -> client.Subscription:
-        """Open a connection on which the daemon reports every change of the node list."""
         line = self._call_or_exit(name, lambda: client.subscribe(self.socket, name, key=self.key))
         local = _local_name(line.nodes)
         if self.node not in (None, local):
@@ -126,7 +125,6 @@ class DaemonSocket:
             fail(REFUSED_CODE, f"{what} refused: {printable(error.message)}")
 
     def fail_unreachable(self, error: UnreachableError) -> NoReturn:
-        """Report that the daemon is unreachable and exit with code 3."""
         fail(UNREACHABLE_CODE, str(error), *_advice(error, self.config))
 
     def _verify_node(self, local: object) -> None:
@@ -145,7 +143,6 @@ class DaemonSocket:
 
 
 def _local_name(nodes: Mapping[str, Any]) -> object:
-    """Return the name of the local node, which is first in a node list reply."""
     return nodes["WatchdogNodes"][0]["NodeName"]
 
 
@@ -181,7 +178,6 @@ def socket_in(tables: dict[str, Any], config: str, settings: tuple[str, ...]) ->
 
 
 def _parse_setting(setting: str) -> tuple[str, str]:
-    """Split one `--set` option into key and value. Raise UsageError if it is malformed."""
     key, equals, value = (part.strip() for part in setting.partition("="))
     if not equals or "." not in key:
         raise click.UsageError(f"--set {setting}: write TABLE.KEY=VALUE, such as cluster.port=9001")
@@ -189,7 +185,6 @@ def _parse_setting(setting: str) -> tuple[str, str]:
 
 
 def _is_unreadable(config: str) -> bool:
-    """Return whether this user lacks permission to read the configuration file."""
     try:
         Path(config).stat()
     except OSError as error:
@@ -206,7 +201,6 @@ def _choose(
 
 
 def fail(code: int, what: str, *advice: str) -> NoReturn:
-    """Print an error and lines of advice to stderr, and exit with `code`."""
     click.echo(f"quorumdog: {what}", err=True)
     for line in advice:
         click.echo(f"  {line}", err=True)

@@ -20,7 +20,6 @@ class RepeatedOptionsCommand(click.Command):
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Rewrite `--option a b` as `--option a --option b`, then parse."""
         return super().parse_args(ctx, list(_spread(args)))
 
 

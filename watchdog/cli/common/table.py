@@ -10,7 +10,6 @@ NARROWEST: Final = 40
 def table(
     headings: Sequence[str], rows: Sequence[Sequence[str]], indent: str = "  "
 ) -> Iterator[str]:
-    """Yield the headings and the rows, one line each."""
     everything = [tuple(headings), *map(tuple, rows)]
     widths = [max(map(len, column)) for column in zip(*everything, strict=True)]
     for row in everything:
@@ -47,7 +46,6 @@ def fitted(
 
 
 def cut(line: str, width: int) -> str:
-    """Truncate `line` to `width`, ending it with "..." if it was too long."""
     return line if len(line) <= width else line[: width - 3] + "..."
 
 

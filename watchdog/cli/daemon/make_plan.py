@@ -75,7 +75,6 @@ def plan_or_exit(
 
 
 def source_of(loaded: LoadedConfig, settings: Iterable[str]) -> dict[str, Any]:
-    """Return what a reload needs to read the file again, and to report the differences."""
     options = options_of(loaded.config)
     if (key := socket_key(loaded.config, os.environ)) is not None:
         options["ipc.authkey_file (contents)"] = {"digest": digest_of(key.hex())}

@@ -61,7 +61,6 @@ def command(
 
 
 def _reexec_in_namespace() -> None:
-    """Re-execute this program in its own network namespace, if the system allows it."""
     wrapper, _ = loopback.enclosure()
     if wrapper:
         argv = [sys.executable, "-I", "-m", "watchdog", *sys.argv[1:], "--enclosed"]
@@ -94,7 +93,6 @@ def _copy(folder: Path, keep: Path) -> None:
 def _run(
     folder: Path, interrupt: Interrupt, *, stay: bool, plant: bool, local: bool, enclosed: bool
 ) -> int:
-    """Run the demo and print the result; return the exit code."""
     failure: str | None = None
     try:
         with _context(folder, interrupt, local=local, enclosed=enclosed) as context:

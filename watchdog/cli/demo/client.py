@@ -30,7 +30,6 @@ class EchoService:
         return self._socket.fileno()
 
     def answer(self) -> None:
-        """Reply to all pending probes."""
         for data, sender in _receive(self._socket):
             try:
                 self._socket.sendto(data[: _SEQ.size] + self.node.encode(), sender)

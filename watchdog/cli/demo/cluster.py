@@ -46,7 +46,6 @@ class ClusterLayout:
     """Add a check that monitors the node's demo service (see `services`)."""
 
     def text(self, key: Path, home: Path) -> str:
-        """Return the configuration file text for the node whose directory is `home`."""
         lines = [
             "[cluster]",
             'name = "demo"',
@@ -93,23 +92,18 @@ class DemoCluster:
             self.config(name).write_text(self.layout.text(key, home), encoding="utf-8")
 
     def config(self, name: str) -> Path:
-        """Return the configuration file of a node."""
         return self.folder / name / "quorumdog.conf"
 
     def pidfile(self, name: str) -> Path:
-        """Return the pid file of a node's demo service."""
         return self.folder / name / PIDFILE
 
     def log(self, name: str) -> Path:
-        """Return the log file that captures a node's output."""
         return self.folder / name / "log"
 
     def socket(self, name: str) -> Path:
-        """Return the control socket of a node."""
         return self.folder / name / "run" / f".s.PGPOOLWD_CMD.{self.layout.port}"
 
     def command(self, name: str, *arguments: str) -> list[str]:
-        """Return the command line that runs a quorumdog command in the namespace of a node."""
         argv = [sys.executable, "-I", "-m", "watchdog", *arguments]
         return argv if self.lab is None else self.lab.command(name, argv)
 
@@ -151,7 +145,6 @@ class DemoCluster:
         return found[0] if len(found) == 1 else None
 
     def is_healthy(self) -> bool:
-        """Return whether every node has finished starting and reports a healthy cluster."""
         bodies = [self.status(name) for name in self.names]
         return all(
             body is not None

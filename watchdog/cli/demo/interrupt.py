@@ -33,17 +33,14 @@ class Interrupt:
         self.requested = True
 
     def release(self) -> None:
-        """Restore the previous signal handlers."""
         for number, handler in self._previous.items():
             signal.signal(number, handler)
 
     def check(self) -> None:
-        """Raise InterruptedDemoError if a signal has arrived."""
         if self.requested:
             raise InterruptedDemoError
 
     def pause(self, seconds: float) -> None:
-        """Sleep for `seconds`, raising InterruptedDemoError as soon as a signal arrives."""
         deadline = time.monotonic() + seconds
         while (left := deadline - time.monotonic()) > 0:
             self.check()

@@ -27,11 +27,9 @@ class Journal:
         self._fd = os.open(path, flags, 0o644)
 
     def write(self, kind: str, t: int | None = None, **fields: object) -> None:
-        """Append one observation; `t` is its time, by default now."""
         self.write_all([{"t": now_ns() if t is None else t, "kind": kind, **fields}])
 
     def write_all(self, observations: Iterable[Mapping[str, object]]) -> None:
-        """Append several observations with one write."""
         lines = [json.dumps(one, separators=(",", ":")) + "\n" for one in observations]
         if lines:
             os.write(self._fd, "".join(lines).encode())

@@ -145,7 +145,6 @@ class Lab:
         return errors
 
     def command(self, name: str, argv: Sequence[str]) -> list[str]:
-        """Return the command that runs `argv` in the namespace of a node."""
         namespace = self.places[name].namespace
         if self.keeps_cgroups:
             return ["nsenter", f"--net={NETNS_FOLDER / namespace}", "--", *argv]
@@ -156,7 +155,6 @@ class Lab:
         self._in_network(f"link set {_port(name)} nomaster")
 
     def heal(self, name: str) -> None:
-        """Reconnect a node that `cut` disconnected."""
         self._in_network(f"link set {_port(name)} master br0")
 
     def block(self, source: str, target: str) -> None:
@@ -180,15 +178,12 @@ class Lab:
         self._in_network(f"link set {_port(name)} {'up' if up else 'down'}")
 
     def add_address(self, name: str, address: str) -> None:
-        """Add an address to a node's interface, bypassing quorumdog."""
         run(["ip", "-n", self.places[name].namespace, "addr", "add", address, "dev", INTERFACE])
 
     def remove_address(self, name: str, address: str) -> None:
-        """Remove an address from a node's interface, bypassing quorumdog."""
         run(["ip", "-n", self.places[name].namespace, "addr", "del", address, "dev", INTERFACE])
 
     def addresses(self, name: str) -> str:
-        """Return the output of `ip addr show` in a node's namespace."""
         return run(["ip", "-n", self.places[name].namespace, "-o", "addr", "show"])
 
 
@@ -197,5 +192,4 @@ def _port(name: str) -> str:
 
 
 def pids(namespace: str) -> list[int]:
-    """Return all processes in a namespace."""
     return [int(word) for word in run(["ip", "netns", "pids", namespace]).split()]

@@ -98,7 +98,6 @@ def scene(
     *,
     enclosed: bool,
 ) -> Iterator[DemoContext]:
-    """Set up the loopback cluster, yield its context, and tear it down afterwards."""
     journal = Journal(folder / "observations.jsonl")
     hook = _write_hook(folder, journal.path)
     if enclosed:

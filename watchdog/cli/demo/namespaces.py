@@ -47,7 +47,6 @@ class ObserverProcess:
 
 @contextmanager
 def laboratory(prefix: str, names: tuple[str, ...]) -> Iterator[Lab]:
-    """Create a `Lab`, and destroy it on exit together with all processes in it."""
     lab = Lab(prefix, names)
     try:
         lab.build()
@@ -79,7 +78,6 @@ def scene(
     say: Callable[[str], None],
     prefix: str,
 ) -> Iterator[DemoContext]:
-    """Set up the cluster in namespaces, yield its context, and tear it down afterwards."""
     journal = Journal(folder / "observations.jsonl")
     addresses = (VIP, VIP6)
     with laboratory(prefix, names) as lab:

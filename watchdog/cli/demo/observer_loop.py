@@ -41,7 +41,6 @@ class ObserverSpec:
     """Answer on the VIP from this process; False if the nodes have their own service."""
 
     def to_json(self) -> str:
-        """Serialize the spec for the observer's command line."""
         return json.dumps(
             [
                 self.journal,
@@ -101,7 +100,6 @@ class ObserverLoop:
         return inside(space, lambda: EchoService(self._spec.vips[0], name))
 
     def run(self) -> None:
-        """Observe until standard input is closed."""
         poll = select.poll()
         handlers: dict[int, Callable[[], None]] = {self._kernel.fileno(): self._changes}
         if self._client is not None:
@@ -156,7 +154,6 @@ class ObserverLoop:
 
 
 def main() -> None:
-    """Raise the scheduling priority if permitted, then run the observer loop."""
     with suppress(OSError):  # unprivileged, so timestamps may be slightly late
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
         os.sched_setscheduler(

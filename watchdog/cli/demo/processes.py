@@ -62,7 +62,6 @@ class RunningNode:
         return found
 
     def signal(self, number: int) -> None:
-        """Send a signal to the guardian, if it is running."""
         if self._process.poll() is None:
             self._process.send_signal(number)
 
@@ -74,7 +73,6 @@ class RunningNode:
             return None
 
     def kill(self) -> None:
-        """Kill the guardian and all its descendants."""
         pids = self.family()
         if self._process.poll() is None:
             self._process.kill()
@@ -96,17 +94,14 @@ def stop_all(nodes: Sequence[RunningNode], seconds: float) -> list[RunningNode]:
 
 
 def children(pid: int) -> list[int]:
-    """Return the children of a process."""
     return [child for child in procfs.pids() if (stat := procfs.stat(child)) and stat.parent == pid]
 
 
 def is_node(pid: int) -> bool:
-    """Return whether `pid` is a quorumdog node process."""
     return runs(pid, NODE_MODULE)
 
 
 def runs(pid: int, *modules: str) -> bool:
-    """Return whether the command line of `pid` names one of the Python `modules`."""
     try:
         argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:

@@ -38,7 +38,6 @@ class DemoContext:
 
 
 def begin(scene: DemoContext) -> str:
-    """Start all nodes and wait for the first coordinator."""
     scene.say("starting three nodes, each with a monitored service")
     scene.services.start_all()
     scene.cluster.start_all()
@@ -49,7 +48,6 @@ def begin(scene: DemoContext) -> str:
 
 
 def play(scene: DemoContext, coordinator: str) -> None:
-    """Inject all faults in turn, starting with the current `coordinator`."""
     coordinator = kill_service(scene, coordinator)
     coordinator = kill_node_process(scene, coordinator)
     if scene.cut is not None:
@@ -59,7 +57,6 @@ def play(scene: DemoContext, coordinator: str) -> None:
 
 
 def kill_service(scene: DemoContext, coordinator: str) -> str:
-    """Kill the coordinator's service so that its check fails; return the new coordinator."""
     _record_fault(scene, f"{coordinator}: the watched service killed (SIGKILL)")
     scene.services.kill(coordinator)
     successor = scene.cluster.wait_coordinator(other_than=coordinator)
@@ -69,7 +66,6 @@ def kill_service(scene: DemoContext, coordinator: str) -> str:
 
 
 def kill_node_process(scene: DemoContext, coordinator: str) -> str:
-    """Kill the coordinator's node process, so that its guardian releases the VIP."""
     node: RunningNode = scene.cluster.running[coordinator]
     pid = node.node_pid()
     assert pid is not None, "a healthy node has a node process"
@@ -79,7 +75,6 @@ def kill_node_process(scene: DemoContext, coordinator: str) -> str:
 
 
 def cut_off(scene: DemoContext, coordinator: str) -> str:
-    """Partition the coordinator from the network; return the new coordinator."""
     assert scene.cut is not None
     _record_fault(scene, f"{coordinator}: network partition (packets dropped)")
     scene.cut(coordinator)

@@ -17,7 +17,6 @@ class DemoServices:
         self._running: dict[str, RunningNode] = {}
 
     def start(self, name: str) -> None:
-        """Start the service of a node; it must not be running."""
         assert name not in self._running, f"the service of {name} runs already"
         module = [sys.executable, "-I", "-m", "watchdog.cli.demo.service"]
         argv = [*module, name, str(self._cluster.pidfile(name)), *self._vips]
@@ -26,7 +25,6 @@ class DemoServices:
         self._running[name] = RunningNode(command, log, {})
 
     def start_all(self) -> None:
-        """Start all services, and wait until each has written its pid file."""
         for name in self._cluster.names:
             self.start(name)
         self._cluster.interrupt.wait("the services", self._all_started, 10.0)
@@ -35,10 +33,8 @@ class DemoServices:
         return all(self._cluster.pidfile(name).exists() for name in self._cluster.names)
 
     def kill(self, name: str) -> None:
-        """Kill the service of a node with SIGKILL."""
         self._running.pop(name).kill()
 
     def end(self) -> None:
-        """Kill all services."""
         for name in list(self._running):
             self.kill(name)

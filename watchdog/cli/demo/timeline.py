@@ -49,7 +49,6 @@ class Outage:
 
 
 def changes(observations: Sequence[Observation]) -> Iterator[HolderChange]:
-    """Yield every acquisition and release of the service, in time order."""
     vips = {vip for one in observations if one["kind"] == "start" for vip in one["vips"]}
     for one in observations:
         if one["kind"] == "address" and one["address"] in vips:
@@ -123,7 +122,6 @@ def _outage(fault: Observation, end: int, service: Sequence[tuple[int, int, str]
 
 
 def unanswered(observations: Sequence[Observation]) -> int:
-    """Return the number of unanswered client probes since the first reply."""
     answers = {one["seq"] for one in observations if one["kind"] == "answer"}
     first, end = min(answers, default=0), _end(observations)
     asked = [one["seq"] for one in observations if one["kind"] == "asked" and one["t"] <= end]
@@ -131,7 +129,6 @@ def unanswered(observations: Sequence[Observation]) -> int:
 
 
 def problems(observations: Sequence[Observation]) -> list[str]:
-    """Return a message for each problem in the observations; empty if the run succeeded."""
     found = [str(one["text"]) for one in observations if one["kind"] == "problem"]
     worst = holders(observations)
     if worst.most > 1:
@@ -146,7 +143,6 @@ def problems(observations: Sequence[Observation]) -> list[str]:
 
 
 def render(observations: Sequence[Observation]) -> str:
-    """Format the timeline and the results for printing."""
     lines = ["", "Timeline, as observed externally (seconds since the start):", ""]
     lines += [f"{_clock(observations, t):>10}  {text}" for t, text in _timeline(observations)]
     lines += ["", *_table(observations), ""]

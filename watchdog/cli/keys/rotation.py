@@ -119,7 +119,6 @@ def retire(
 
 
 def _require_rotation_support(daemon: DaemonSocket) -> DaemonSocket:
-    """Return `daemon`, or exit if its version does not support key rotation."""
     if daemon.status()["key"] is None:
         advice = "upgrade and restart the nodes one at a time, standbys first"
         fail(REFUSED_CODE, "the daemon is an earlier version without key rotation", advice)

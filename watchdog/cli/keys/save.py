@@ -60,7 +60,6 @@ def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
 
 
 def _verify_daemon_key(daemon: DaemonSocket, fingerprint: str) -> None:
-    """Exit if a running daemon uses a different key from the one found in the files."""
     try:
         key = normalize(client.call(daemon.socket, "status", key=daemon.key))["key"]
     except (client.UnreachableError, client.RefusedError):

@@ -33,7 +33,6 @@ TIMEOUT_HELP: Final = "How long to wait for upgrades of other nodes, and for a n
 
 
 def _shared_options() -> list[click.Parameter]:
-    """Return the options shared by all `node` subcommands."""
     return [
         click.Option(["--dry-run"], is_flag=True, help="Only print what would change."),
         click.Option(
@@ -129,7 +128,6 @@ def _execute(
 
 
 def _machines(words: Iterable[str]) -> dict[str, str]:
-    """Parse NAME=ADDRESS arguments into a dict, rejecting duplicates and broadcast addresses."""
     pairs = [word.partition("=") for word in words]
     for name, equals, address in pairs:
         if not (name and address):

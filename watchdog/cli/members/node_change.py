@@ -42,7 +42,6 @@ class MemberOperation:
         self._new: dict[str, str] = {**fields.get("add", {}), **fields.get("replace", {})}
 
     def preview(self) -> None:
-        """Print what the change would do."""
         planned = self._ask(dry_run=True)
         if old := ", ".join(planned["earlier_version"]):
             _print(f"the change would wait for the upgrade of {old}")
@@ -154,7 +153,6 @@ class MemberOperation:
 
 
 def _membership(status: StatusReply) -> MembershipStatus:
-    """Return the member list, or exit if the daemon is too old to report one."""
     if status["membership"] is None:
         advice = "upgrade and restart the nodes one at a time, standbys first"
         fail(REFUSED_CODE, "the daemon is an earlier version without `quorumdog node`", advice)

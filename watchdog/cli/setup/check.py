@@ -144,6 +144,5 @@ def _daemon(ctx: click.Context, file: str | None, socket: str | None) -> DaemonS
 
 
 def _above(ctx: click.Context) -> dict[str, Any]:
-    """Return the options that were given before the subcommand."""
     assert ctx.parent is not None
     return ctx.parent.params

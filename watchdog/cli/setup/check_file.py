@@ -71,7 +71,6 @@ class ConfigReport:
 
     loaded: LoadedConfig
     name: str | None
-    """The name of the local node, if it is known."""
     is_here: bool
     """Whether this machine has that node's address, so the start-up checks of `run` apply."""
     accepts: bool = False
@@ -89,7 +88,6 @@ class ConfigReport:
 
     @property
     def may_lead_here(self) -> bool:
-        """True if this machine belongs to a node that may hold the VIPs."""
         return (
             self.is_here
             and self.name is not None
@@ -117,7 +115,6 @@ def check_file(
     strict: bool,
     accepts: bool = False,
 ) -> NoReturn:
-    """Print all errors, or the warnings and the time budget; then exit with the code."""
     report = _load(file, node, settings, accepts=accepts)
     for validator in VALIDATORS:
         validator(report)
@@ -136,7 +133,6 @@ def check_file(
 
 
 def _load(file: str, node: str | None, settings: tuple[str, ...], *, accepts: bool) -> ConfigReport:
-    """Load the configuration and identify the local node; exit if the file has errors."""
     try:
         validated = validate(file, env=os.environ, flags=flags_of(settings))
     except ConfigError as error:
@@ -274,7 +270,6 @@ def _socket_group(report: ConfigReport) -> None:
 
 
 def _measured(report: ConfigReport) -> None:
-    """Add the running daemon's warnings about round-trip times and PostgreSQL."""
     if not report.is_here:
         return
     try:

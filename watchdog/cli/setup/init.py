@@ -180,7 +180,6 @@ def render(
 
 
 def _check(command: str) -> tuple[str, ...]:
-    """Return a check for the process with this command line, named after its program."""
     program = command.strip().partition(" ")[0].rpartition("/")[2].rstrip(":").lower()
     name = program if is_name(program) else "service"
     return f"[check.{_key(name)}]", f"process = {json.dumps(command, ensure_ascii=False)}"
@@ -192,7 +191,6 @@ def _key(name: str) -> str:
 
 
 def _split(values: Iterable[str]) -> list[str]:
-    """Split values at commas; surrounding spaces and leading or trailing commas are ignored."""
     found = []
     for value in values:
         parts = [part.strip() for part in value.split(",")]
@@ -267,7 +265,6 @@ def _is_in(address: str, network: Network) -> bool:
 
 
 def _networks() -> list[tuple[str, Network]]:
-    """Return (interface, network) for every address of this machine, without duplicates."""
     found: dict[tuple[str, Network], None] = {}
     for held in interface_addresses():
         with contextlib.suppress(OSError):  # the interface may have been removed
@@ -317,7 +314,6 @@ def _refuse_taken(vips: Iterable[tuple[str, str]], resources: clusters.ClusterDe
 
 
 def _validated_text(text: str) -> LoadedConfig:
-    """Validate the generated configuration before it is written; exit with code 2 on errors."""
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory, clusters.FILE_NAME)
         file.write_text(text, encoding="utf-8")

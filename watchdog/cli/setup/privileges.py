@@ -87,7 +87,6 @@ def best_scheduling() -> str:
 
 
 def scheduling_problem(config: Config) -> OptionProblem | None:
-    """Return a problem if the configured scheduling class is not allowed here."""
     kind = config.cluster.scheduling
     refusal = scheduling_refusal(kind)
     if refusal is None:
@@ -102,7 +101,6 @@ def scheduling_problem(config: Config) -> OptionProblem | None:
 
 
 def vip_problem(config: Config, node: str | None) -> OptionProblem | None:
-    """Return a problem if there are VIPs and this process may not add addresses."""
     if not config.vip or (node is not None and config.nodes[node].role == "witness"):
         return None
     if has_capability(CAP_NET_ADMIN) and has_capability(CAP_NET_RAW):
@@ -117,7 +115,6 @@ def vip_problem(config: Config, node: str | None) -> OptionProblem | None:
 
 
 def reset_problems(config: Config, trigger: str = SYSRQ_TRIGGER) -> Iterator[OptionProblem]:
-    """Find a configured hardware watchdog or sysrq trigger that is unusable on this machine."""
     device = config.cluster.watchdog_device
     error = _device_error(device) if device else ""
     if error:

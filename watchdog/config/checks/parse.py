@@ -86,7 +86,6 @@ def _inline(parser: _CheckParser, path: Path, raw: Mapping[str, Any]) -> ProbeCo
 def _report_without_kind(
     parser: _CheckParser, path: Path, raw: Mapping[str, Any], *, is_reported: bool
 ) -> None:
-    """Report the errors that can be found although the kind of the probe is unknown."""
     parser.validated(
         ProbeTimingOptions, path, {key: value for key, value in raw.items() if key in _TIMING_KEYS}
     )
@@ -172,7 +171,6 @@ def _kinds_with(key: str) -> list[str]:
 
 
 def _refuse_mixture(parser: _CheckParser, path: Path, rest: Mapping[str, Any]) -> None:
-    """Report keys of a probe in [check.NAME] itself if there is a [[check.NAME.probe]] too."""
     name = dotted(path)
     for key in rest:
         if key in _TIMING_KEYS or _kinds_with(key):

@@ -41,7 +41,6 @@ def lifecheck_part(config: Config, node: str) -> dict[str, Any] | None:
 
 
 def expectation(config: Config, node: str) -> dict[str, Any]:
-    """Return the lifecheck settings that the node process needs."""
     table = config.lifecheck
     checks = () if config.nodes[node].role == "witness" else config.check.values()
     follows = any(check.failure_action()[0] == "elsewhere" for check in checks)

@@ -130,7 +130,6 @@ def threshold(probe: ProbeConfig) -> float | None:
 
 
 def default_clear(most: float) -> float:
-    """Return the default `clear` threshold: 90 % of the limit."""
     return round(most * 0.9, 2)
 
 
@@ -178,7 +177,6 @@ def lifecheck_warnings(
 def lifecheck_notices(
     lifecheck: LifecheckConfig, checks: Mapping[str, CheckConfig], *, is_watched: bool
 ) -> Iterator[OptionProblem]:
-    """Report obsolete [lifecheck] options, and a cluster that monitors no service."""
     idle = set(RETIRED)
     if lifecheck.on_loss == "ignore":
         idle.add("deadtime")
@@ -224,7 +222,6 @@ def http_warnings(http: HttpConfig | None) -> Iterator[OptionProblem]:
 def check_warnings(
     checks: Mapping[str, CheckConfig], hooks: HooksConfig, nodes: Mapping[str, NodeConfig]
 ) -> Iterator[OptionProblem]:
-    """Find checks that will not do what the user expects, in a configuration without errors."""
     for name, check in checks.items():
         yield from _escalated(("check", name), check, hooks)
         yield from _priority_penalty(("check", name), check, nodes)

@@ -214,7 +214,6 @@ class ProbeConfig:
     path: Path
 
     def timing(self) -> ProbeTiming:
-        """Return the configured timing, completed with the defaults of the kind."""
         default, explicit = DEFAULT_TIMINGS[self.kind], self.timing_options
         every = default.every if explicit.every is None else explicit.every
         return ProbeTiming(

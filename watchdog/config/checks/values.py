@@ -112,7 +112,6 @@ def read_agent(value: object) -> HostPort:
 
 
 def read_url(value: object) -> str:
-    """Read an http or https URL without a password."""
     text = need_text(value)
     hint = "write for example http://127.0.0.1:8008/health"
     if len(text) > TEXT_SIZE_MAX or not text.isascii() or " " in text or "\\" in text:
@@ -199,7 +198,6 @@ def _read_ping_target(value: object) -> str:
 
 
 def is_ipv6_link_local(address: str) -> bool:
-    """Return True if an address is usable only together with an interface."""
     return ":" in address and ipaddress.ip_address(address).is_link_local
 
 
@@ -229,7 +227,6 @@ def _items(value: object, what: str) -> list[object]:
 
 
 def read_percent(value: object) -> float:
-    """Read a percentage such as `90%`: above 0, at most 100."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         share = value * 100 if 0 < value < 1 else value
         refuse(f"has no percent sign: {value}", "0.9 could mean 90 %", f'write "{share:g}%"')
@@ -259,7 +256,6 @@ def read_unit(value: object) -> str:
 
 
 def read_failure_action(value: object) -> FailureAction:
-    """Read `release`, `elsewhere`, `veto`, `priority:-N`, `restart` or `report`."""
     text = need_text(value)
     if text in _ACTIONS:
         return FailureAction(text)

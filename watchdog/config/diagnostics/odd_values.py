@@ -19,7 +19,6 @@ TRIMMED: Final = ("path", "device", "string", "command")
 
 
 def odd_values(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
-    """Find values with an invisible or look-alike character, or with surrounding whitespace."""
     yield from _shell_words(data)
     for path, text, is_first in _texts(data, ()):
         if {"params", "fence_params"}.intersection(path[1:-1]):

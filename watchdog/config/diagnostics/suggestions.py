@@ -109,7 +109,6 @@ def _is_accepted(model: type[BaseModel], raw: Mapping[str, Any], key: str, guess
 
 
 def written(value: object) -> str:
-    """Return a value as it is written in TOML."""
     if isinstance(value, list | tuple):
         return f"[{', '.join(map(written, value))}]"
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
@@ -156,7 +155,6 @@ def _of_one(kind: str, value: object) -> Iterator[object]:
 
 
 def _with_units(kind: str, value: object) -> tuple[str, ...]:
-    """Return both interpretations of a number without a unit: milliseconds and seconds."""
     text = "" if isinstance(value, bool) else str(value).strip()
     is_number = re.fullmatch(r"\d+(\.\d+)?", text) is not None
     return (f"{text}ms", f"{text}s") if kind == "duration" and is_number else ()
@@ -209,7 +207,6 @@ def _address(text: str) -> Iterator[str]:
 
 
 def _vip(text: str) -> Iterator[str]:
-    """Yield an address with its prefix length; understands `ip`, ifconfig and keepalived."""
     text = re.sub(r"\s*/\s*", "/", text.replace("[", "").replace("]", ""))
     words = [_without_zeros(word) for word in re.split(r"[\s@,]+|netmask", text) if word]
     if sum("/" in word for word in words) > 1:
@@ -259,7 +256,6 @@ def _url(text: str) -> Iterator[str]:
 
 
 def _command(text: str) -> Iterator[list[str]]:
-    """Yield an argument list: a shell for shell syntax, single words otherwise."""
     if text.startswith("/") and FilePath(text).is_file():
         yield [text]
     if SHELL_SIGNS.difference("'\"\\~").intersection(text):

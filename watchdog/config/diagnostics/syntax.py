@@ -99,7 +99,6 @@ def _position(text: str, message: str) -> TextPosition:
 
 
 def _twice(text: str, position: TextPosition, message: str) -> SyntaxDiagnosis:
-    """Report a key or table that exists twice, and the line of the first one."""
     until = text.split("\n")[: position.line]
     walked = positions("\n".join(until) + "\n")
     for size in range(len(walked.last), 0, -1):
@@ -156,7 +155,6 @@ def _odd_characters(line: str) -> list[SyntaxFix]:
 
 
 def _line(pattern: str, instead: str) -> Callable[[list[str], int], list[str]]:
-    """Return a function that replaces `pattern` in one line."""
     found = re.compile(pattern)
 
     def change(lines: list[str], at: int) -> list[str]:
@@ -166,7 +164,6 @@ def _line(pattern: str, instead: str) -> Callable[[list[str], int], list[str]]:
 
 
 def _joined(lines: list[str], at: int) -> list[str]:
-    """Join the lines of an inline table into one line, without their comments."""
     first = _without_comment(lines[at])
     for end in range(at + 1, min(at + INLINE_LINES_MAX, len(lines))):
         last = _without_comment(lines[end])

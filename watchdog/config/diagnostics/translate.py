@@ -39,7 +39,6 @@ def unknown(path: Path) -> OptionProblem:
 
 
 def wrong_type(path: Path, wanted: str, value: object) -> OptionProblem:
-    """Return the problem for a value of the wrong type; the content of a table is not shown."""
     found = f"a {type_word(value)}" if isinstance(value, dict | list) else shown(value)
     found = found.replace("a array", "an array")
     return OptionProblem(path, f"`{dotted(path)}` needs {wanted}, found {found}")

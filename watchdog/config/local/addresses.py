@@ -43,7 +43,6 @@ class InterfaceAddress(NamedTuple):
 
     @property
     def network(self) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
-        """The directly connected network of this address."""
         return ipaddress.ip_interface(f"{self.peer}/{self.prefix}").network
 
 

@@ -43,7 +43,6 @@ def key_file(value: str, env: Mapping[str, str]) -> str:
 
 
 def key_problems(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
-    """Find errors that make the cluster key or the control socket key unusable."""
     path: Path = ("cluster", "authkey_file")
     value = config.cluster.authkey_file
     if value.startswith(CREDENTIAL) and not env.get(CREDENTIALS_ENV):
@@ -126,7 +125,6 @@ def key_fingerprint(config: Config, env: Mapping[str, str]) -> str:
 
 
 def _socket_key_problems(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
-    """Report a missing key of the control socket: the daemon could not start."""
     if config.ipc.authkey_file is None:
         return
     file = key_file(config.ipc.authkey_file, env)
@@ -177,7 +175,6 @@ def _key_bytes(file: str) -> bytes:
 
 
 def pki_problems(config: Config) -> Iterator[OptionProblem]:
-    """Find missing certificate files, and a private key that others can read."""
     pki = config.cluster.pki
     if pki is None:
         return
@@ -268,7 +265,6 @@ def program_problems(
 
 
 def _missing_files(probe: ProbeConfig) -> Iterator[OptionProblem]:
-    """Find files that must exist for a probe to succeed, except those of a `file` probe."""
     match probe.options:
         case DiskOptions(disk=place) | LogGrowthOptions(log_growth=place):
             pass
@@ -293,7 +289,6 @@ def _missing_files(probe: ProbeConfig) -> Iterator[OptionProblem]:
 def _run_by_guardian(
     path: Path, what: str, argv: tuple[str, ...], user: str | None, *, only_fatal: bool = False
 ) -> Iterator[OptionProblem]:
-    """Find reasons why the guardian would refuse the program or fail to start it."""
     found = list(_program(path, what, argv[0], as_root=True))
     yield from found
     if found:
@@ -330,7 +325,6 @@ def _run_by_lifecheck(
 def _program_flaws(
     path: Path, what: str, argv: tuple[str, ...], *, through_shell: bool, only_fatal: bool
 ) -> Iterator[OptionProblem]:
-    """Find programs and scripts that cannot run, or run with another interpreter than expected."""
     flaw = executables.flaw(argv[0], through_shell=through_shell, size=executables.WHOLE_SIZE)
     if flaw and (flaw.is_fatal or not only_fatal):
         yield OptionProblem(path, f"{what} {flaw.what}", "", flaw.hint)

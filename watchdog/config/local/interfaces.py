@@ -24,7 +24,6 @@ ROUTES: Final = Path("/proc/thread-self/net")
 def interface_problems(
     config: Config, node: str, held: Sequence[InterfaceAddress]
 ) -> Iterator[OptionProblem]:
-    """Find VIPs that this machine, as `node` with the addresses `held`, could not serve."""
     vips = {options.address.partition("/")[0] for options in config.vip.values()}
     routers = gateways()
     for vip, options in config.vip.items():
@@ -97,7 +96,6 @@ def _without_ipv6(vip: str, name: str, address: str, error: str) -> OptionProble
 
 
 def _port(vip: str, name: str) -> Iterator[OptionProblem]:
-    """Warn if the VIP's interface is a bridge or bond port, whose traffic goes to the master."""
     for link in (LINKS / name).glob("upper_*"):
         upper = link.name.removeprefix("upper_")
         if any((LINKS / upper / kind).is_dir() for kind in ("bridge", "bonding")):
@@ -115,7 +113,6 @@ def _network(
     wanted: ipaddress.IPv4Interface | ipaddress.IPv6Interface,
     own: Sequence[InterfaceAddress],
 ) -> Iterator[OptionProblem]:
-    """Compare the network of the VIP with the other networks of the interface."""
     networks = {held.network for held in own if held.network.version == wanted.version}
     networks = {network for network in networks if not network.is_link_local}
     is_alone = wanted.network.num_addresses == 1 or wanted.ip.is_link_local
@@ -146,7 +143,6 @@ def _static_address(
     wanted: ipaddress.IPv4Interface | ipaddress.IPv6Interface,
     held: Sequence[InterfaceAddress],
 ) -> Iterator[OptionProblem]:
-    """Warn if the VIP is already assigned to this machine, but not by quorumdog."""
     if wanted.ip.is_link_local:
         return  # the same link-local address may exist on other interfaces
     for at in held:

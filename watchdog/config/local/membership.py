@@ -157,7 +157,6 @@ def reconcile(
 
 
 def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -> str | None:
-    """Return a warning if the file differs from the stored list, which the node will use."""
     part, file = plan["node_process"], str(plan["config_file"])
     difference = compare_list(part["members"], listed)
     if not difference:
@@ -238,7 +237,6 @@ def is_accepted(
 
 
 def _change(plan: Mapping[str, Any], stored: Stored, listed: Membership | None) -> dict[str, Any]:
-    """Describe a change: the old list, the new list, and the addresses of its members."""
     part = plan["node_process"]
     return {
         **({} if listed is None else {"list": version_of(listed)}),

@@ -92,7 +92,6 @@ def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
 
 
 def service_problems(config: Config, node: str | None) -> Iterator[OptionProblem]:
-    """Find agents that cannot run here, and parameters that do not fit their agent."""
     if not _is_witness(config, node):
         for name, service in config.service.items():
             yield from agent_problems(name, service)
@@ -100,7 +99,6 @@ def service_problems(config: Config, node: str | None) -> Iterator[OptionProblem
 
 
 def cgroup_problem(config: Config, node: str | None) -> OptionProblem | None:
-    """Return an error if the cgroups needed to kill the services of `node` are unavailable."""
     error = service_groups.problem() if config.service and not _is_witness(config, node) else ""
     what, _, hint = error.partition("; ")
     return OptionProblem(("service",), what, "", hint) if error else None
@@ -129,7 +127,6 @@ def agent_problems(name: str, service: ServiceConfig) -> Iterator[OptionProblem]
 
 
 def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
-    """Find a fence without a target, enabled units, and agents that need fencing or Pacemaker."""
     file, *arguments = config.cluster.fence or ("",)
     names_target = any("{node}" in word or "{address}" in word for word in arguments)
     if file.startswith(FENCE_AGENTS) and arguments and not names_target:

@@ -33,7 +33,6 @@ ONLY_FOR: Final = {
 def service_errors(
     services: Mapping[str, ServiceConfig], names: Collection[str]
 ) -> Iterator[OptionProblem]:
-    """Find contradictions among the valid `services`; `names` also has the invalid ones."""
     for name, service in services.items():
         yield from _options(name, service)
         yield from _after(name, services, names)
@@ -52,7 +51,6 @@ def service_errors(
 def postgresql_conflicts(
     data: str, services: Mapping[str, ServiceConfig]
 ) -> Iterator[OptionProblem]:
-    """Find services that would run, or provide the storage of, the server in `data`."""
     path = PurePosixPath(data)
     units = (
         "postgresql",
@@ -85,7 +83,6 @@ def postgresql_conflicts(
 def fence_errors(
     cluster: ClusterConfig, nodes: Collection[str], services: Mapping[str, ServiceConfig]
 ) -> Iterator[OptionProblem]:
-    """Find shared storage without fencing, and parameters that no fence agent would get."""
     path = ("cluster", "fence_params")
     if cluster.fence is None and cluster.fence_params is not None:
         hint = 'add for example fence = ["/usr/sbin/fence_ipmilan"] to [cluster]'

@@ -77,7 +77,6 @@ class CheckHandler:
         return ok({"nodes": {name: _row(reply) for name, reply in replies.items()}})
 
     def received(self, peer: str, message: CheckRequest | CheckReply) -> None:
-        """Queue a peer's change request, or deliver its reply to the waiting command."""
         if isinstance(message, CheckReply):
             waiting = self._asked.get(message.rid, {}).get(peer)
             if waiting is not None and not waiting.done():
@@ -88,7 +87,6 @@ class CheckHandler:
             self._requests.put_nowait((peer, message))
 
     async def run(self) -> None:
-        """Answer the requests of peers in their order, until cancelled."""
         while True:
             peer, request = await self._requests.get()
             reply = await self._apply(peer, request)

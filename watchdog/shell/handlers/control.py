@@ -110,7 +110,6 @@ class ControlHandler:
         self._refused_s = -REFUSAL_GAP_S
 
     def apply_plan(self, plan: Plan) -> None:
-        """Use `plan` for subsequent requests."""
         self._plan = plan
 
     # --- called by the server
@@ -131,7 +130,6 @@ class ControlHandler:
                 assert_never(request)
 
     def registered(self, client: Client, request: Register, channel: Channel) -> Reply:
-        """Subscribe a client to changes and, if it may report, register it as a health source."""
         name = ""
         if self._may_report(client):
             name = self._lifecheck.register(client, request, channel)
@@ -139,20 +137,17 @@ class ControlHandler:
         return ok(listing)
 
     def gone(self, channel: Channel) -> None:
-        """Remove the subscription and health source of a closed connection."""
         self._subscribers.remove(channel)
         self._lifecheck.gone(channel)
 
     # --- called by the core and the subscribers
 
     def answer(self, rid: int, ok: bool, text: str) -> None:
-        """Deliver the core's reply to command `rid`, if its client is still waiting."""
         waiting = self._waiting.get(rid)
         if waiting is not None and not waiting.done():
             waiting.set_result(Reply(OK if ok else BAD, {"MESSAGE": text}))
 
     def nodes(self, node_id: int = ALL) -> dict[str, object]:
-        """Return the node list in the format that pgpool's clients expect."""
         is_checked = self._lifecheck.was_started
         return pgpool.node_list(self._plan, self._core(), is_checked=is_checked, node_id=node_id)
 
@@ -249,7 +244,6 @@ class ControlHandler:
                 assert_never(verb)
 
     def _unknown_node_error(self, node: str | None) -> str:
-        """Return an error message if `node` is given but is not a member, otherwise ""."""
         names = [member.name for member in self._plan.node.members]
         if node is None or node in names:
             return ""
@@ -351,13 +345,11 @@ class ControlHandler:
 
 
 def _log_name(work: MaintenanceEntry) -> str:
-    """Return the name under which a maintenance command is logged."""
     name = f"planned {work.kind}" if work.kind == "switchover" else work.kind
     return name if work.for_ms else f"end of {name}"
 
 
 def predict_switchover(status: Mapping[str, object], target: str | None) -> Reply:
-    """Predict the outcome of a switchover from the status alone, for a dry run."""
     coordinator = status["coordinator"]
     if coordinator is None:
         return bad("there is no coordinator now; see `quorumdog status`")

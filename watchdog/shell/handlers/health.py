@@ -149,7 +149,6 @@ class HealthRegistry:
         return name
 
     def gone(self, channel: Channel) -> None:
-        """Remove a disconnected client and withdraw its verdicts."""
         source = self._sources.pop(channel.id, None)
         if source is None:
             return
@@ -161,7 +160,6 @@ class HealthRegistry:
             self._cancel_requests()
 
     def _is_replaced(self, source: HealthClient) -> bool:
-        """Return whether a newer client has registered under the same source name."""
         if source.id in self._managers:
             return source is not self._managers[source.id]
         return source.id == LIFECHECK and source is not self._builtin
@@ -236,7 +234,6 @@ class HealthRegistry:
         return reply
 
     def _log_non_members(self, source: HealthClient, names: Iterable[str]) -> None:
-        """Log verdicts on non-members when they first appear, not on every report."""
         non_members = frozenset(names)
         if non_members - source.non_members:
             why = self._not_counted(non_members)
@@ -325,7 +322,6 @@ class HealthRegistry:
         self.is_answering = pending.done()
 
     async def change(self, verb: str, fields: dict[str, object]) -> Reply:
-        """Forward a request to the built-in lifecheck, and return its answer."""
         if self._builtin is None:
             is_missing = self._plan.node.lifecheck.is_expected
             return bad(f"{NOT_RUNNING}, so no check can be changed" if is_missing else NO_CHECK)
@@ -348,7 +344,6 @@ class HealthRegistry:
         return await self._ask_manager(keeper, "takeover", {"accept_loss": accept_loss})
 
     async def order_service(self, client: Client, order: ServiceOrder) -> Reply:
-        """Pass an operator's command on to the service runner."""
         if not self._plan.node.has_runner:
             return bad("this node runs no services: it has no [service.NAME], or is a witness")
         runner = self._current(self.resources.runner)
@@ -411,7 +406,6 @@ class HealthRegistry:
 
     @property
     def _is_starting(self) -> bool:
-        """Whether the lifecheck may still be starting, so that its absence is normal."""
         is_recent = clock.now().boot_ns - self._began_ns < START_S * SECOND
         return (
             self._plan.node.lifecheck.is_expected and is_recent and not self._has_builtin_reported
@@ -443,7 +437,6 @@ class HealthRegistry:
         )
 
     def warnings(self) -> list[str]:
-        """Return `status` warnings about missing or silent health sources."""
         lifecheck = self._plan.node.lifecheck
         found = []
         if self._is_starting:

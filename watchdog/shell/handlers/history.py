@@ -53,7 +53,6 @@ class HistoryHandler:
         """Peers with a request in progress. Each peer may have only one."""
 
     async def ask(self, wanted: History) -> Reply:
-        """Return a page of history from every node, or only from `wanted.node`."""
         known = (self._node, *self.peers)
         if wanted.node is not None and wanted.node not in known:
             return bad(f"no node is called {wanted.node}; the nodes are: {', '.join(known)}")
@@ -66,7 +65,6 @@ class HistoryHandler:
         return ok({"schema": 1, "local": self._node, "nodes": answers})
 
     def received(self, peer: str, message: HistoryRequest | HistoryReply) -> None:
-        """Serve a peer's history request, or deliver its reply to the waiting client."""
         if isinstance(message, HistoryReply):
             future = self._waiting.pop((peer, message.rid), None)
             if future is not None and not future.done():

@@ -34,7 +34,6 @@ class HistoryLink:
         """Why the last history entry could not be written, or "" if it was written."""
 
     def open(self) -> None:
-        """Start receiving on the running event loop."""
         if self._connection is None:
             self.state = NOT_THERE
             return

@@ -78,7 +78,6 @@ class KeyHandler:
     # --- for the daemon
 
     def apply(self) -> None:
-        """Use and accept the stored keys from now on."""
         before, self._applied = self._applied, self._store.ring.accepted
         if before == self._applied:
             return
@@ -91,7 +90,6 @@ class KeyHandler:
             self._close_unproven()
 
     async def run(self) -> None:
-        """Advance the rotation as peers report progress, until cancelled."""
         await self._begin()
         while True:
             self._wake.clear()

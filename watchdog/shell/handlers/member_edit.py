@@ -35,7 +35,6 @@ class MemberTable:
 
     @property
     def seats(self) -> Seats:
-        """The member entries with their effective weights."""
         return tuple(row._replace(weight=self._weight(row)) for row in self.rows.values())
 
     def _weight(self, row: MemberEntry) -> int:
@@ -106,7 +105,6 @@ def lines(table: MemberTable, plan: Plan) -> list[str]:
 
 
 def remarks(table: MemberTable) -> Iterator[str]:
-    """Yield warnings about a member list that is safe but probably unintended."""
     voters = [entry for entry in table.seats if entry.weight]
     total = sum(entry.weight for entry in voters)
     leading = [entry.name for entry in voters if not entry.witness]
@@ -159,7 +157,6 @@ def _require_new_name(name: str, rows: Mapping[str, MemberEntry]) -> None:
 
 
 def _address(name: str, text: str, rows: Mapping[str, MemberEntry], plan: Plan) -> str:
-    """Validate a member's address by the configuration's rules and return its canonical form."""
     own = ipaddress.ip_address(plan.node.address)
     try:
         address = ipaddress.ip_address(text)

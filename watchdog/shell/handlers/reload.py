@@ -79,13 +79,11 @@ class ReloadHandler:
         )
 
     async def run(self) -> None:
-        """Log when a peer's configuration starts or stops differing, until cancelled."""
         while True:
             await asyncio.sleep(POLL_S)
             self._log_differences()
 
     def warnings(self) -> Iterator[str]:
-        """Yield `status` warnings about a failed reload or changes that need a restart."""
         if self.last is None:
             return
         if not self.last["ok"]:

@@ -92,7 +92,6 @@ class ResourceRegistry:
             self._inbox.put_local(ResourceReported("", 0, manager=manager))
 
     def expect_keeper(self, within_s: float) -> None:
-        """Report a problem unless the keeper reports within this time."""
         if self.keeper and self._keeper_timer is None:
             loop = asyncio.get_running_loop()
             self._keeper_timer = loop.call_later(within_s, self._publish_missing_keeper)

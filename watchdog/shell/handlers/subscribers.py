@@ -43,7 +43,6 @@ class Subscribers:
         return len(self._channels)
 
     def add(self, channel: Channel, *, native: bool, source: str = "") -> dict[str, object]:
-        """Add a client and return the node list. A native client is also sent the armed epoch."""
         if not self._channels:
             self._last = self._summary()
         self._channels[channel.id] = channel
@@ -63,7 +62,6 @@ class Subscribers:
             self._last = None
 
     def use_members(self, members: Iterable[MemberPlan]) -> None:
-        """Send the current members to the resource managers."""
         self._servers = tuple((m.name, m.address) for m in members if not m.is_witness)
         self._managers = {number: (name, None) for number, (name, _) in self._managers.items()}
         self._update_managers()

@@ -45,13 +45,11 @@ class HookDigests:
         self._changed = asyncio.Event()
 
     def change(self, hooks: Mapping[str, tuple[str, ...]], initial: Mapping[str, bytes]) -> None:
-        """Switch to the hooks of a reloaded configuration, with their freshly computed digests."""
         self._hooks, self._initial = hooks, initial
         self._publish(HooksSeen(tuple((HOOK + n, initial[n]) for n in hooks if initial.get(n))))
         self._changed.set()
 
     async def run(self) -> None:
-        """Hash the hook files every POLL_S seconds until cancelled."""
         loop = asyncio.get_running_loop()
         thread: threading.Thread | None = None
         while True:

@@ -49,7 +49,6 @@ class RtnetlinkType(IntEnum):
 
 
 def dump_request(kind: RtnetlinkType, seq: int) -> bytes:
-    """Return a netlink request that dumps all links or all addresses."""
     return request(kind, NLM_F_DUMP, seq, bytes(LINK.size))
 
 
@@ -87,7 +86,6 @@ class Interfaces:
         self._addresses: dict[_AddressEntry, bool] = {}
         """Maps each address to whether it failed duplicate address detection."""
         self.done = 0
-        """The number of completed netlink dumps."""
         self.has_failed = False
         """Whether a dump failed or was interrupted, which leaves the state incomplete."""
 
@@ -106,7 +104,6 @@ class Interfaces:
         return self.done + 1
 
     def feed(self, data: bytes) -> None:
-        """Process one datagram of netlink messages."""
         try:
             for message in messages(data):
                 self._handle(message)
@@ -133,7 +130,6 @@ class Interfaces:
                 pass
 
     def _track_dump(self, kind: int, flags: int, body: bytes) -> None:
-        """Track the completion or failure of the current dump from one of its messages."""
         is_end = kind in {RtnetlinkType.DONE, RtnetlinkType.ERROR}
         has_code = is_end and len(body) >= ERROR.size and ERROR.unpack_from(body)[0] != 0
         if has_code or flags & NLM_F_DUMP_INTR:
@@ -142,7 +138,6 @@ class Interfaces:
             self.done += 1
 
     def has(self, index: int, address: str) -> bool:
-        """Return whether the interface with this index has `address`."""
         return any(entry[:2] == (index, address) for entry in self._addresses)
 
     def check_address(self, address: str) -> tuple[bool, str]:

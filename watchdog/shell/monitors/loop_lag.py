@@ -33,7 +33,6 @@ class LoopLagMonitor:
         return Stalled(late_ms, stolen_ms)
 
     def stats(self) -> dict[str, int]:
-        """Return the number of stalls, the longest one and the CPU steal time since start-up."""
         return {
             "count": self._stalls,
             "worst_ms": self._worst_ms,

@@ -30,13 +30,11 @@ class RttMonitor:
         """The warning for `status`, or "" while all round-trip times are within the limit."""
 
     async def run(self) -> None:
-        """Poll every POLL_S seconds until cancelled."""
         while True:
             await asyncio.sleep(POLL_S)
             self.poll()
 
     def poll(self) -> None:
-        """Update `warning` from the current round-trip times, and log it when it first appears."""
         now = {name: link["rtt_ms"] for name, link in self._links().items()}
         steady = {name: _least(now[name], self._last_ms.get(name)) for name in now}
         self._last_ms = now

@@ -83,7 +83,6 @@ class InterfaceWatch:
             self._close()
 
     def change(self, vips: Mapping[str, str]) -> None:
-        """Replace the set of VIP interfaces to monitor."""
         self._vips = _by_interface(vips)
         if vips:
             self._has_vips.set()
@@ -91,7 +90,6 @@ class InterfaceWatch:
             self._evaluate_vips()
 
     def _open(self) -> None:
-        """Open a new netlink socket, reset the state and request the first dump."""
         loop = asyncio.get_running_loop()
         self._interfaces = Interfaces()
         try:
@@ -201,7 +199,6 @@ def _error_text(error: OSError) -> str:
 
 
 def _kernel() -> socket.socket:
-    """Open a netlink socket subscribed to all link and address changes."""
     kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
     kernel = socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE)
     try:

@@ -43,7 +43,6 @@ class KeyStore:
         self._add_fingerprints(self.ring)
 
     def fingerprint(self, key: Key | None) -> str | None:
-        """Return the cached fingerprint of an accepted key."""
         return None if key is None else self._fingerprints[key.mark]
 
     async def save(self, ring: KeyRing) -> bool:

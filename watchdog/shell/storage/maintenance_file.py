@@ -77,7 +77,6 @@ class MaintenanceFile:
                 return
 
     def stop(self, timeout_s: float) -> None:
-        """Wait at most `timeout_s` seconds for the queued writes."""
         if self._worker is not None:
             with contextlib.suppress(queue.Full):
                 self._queue.put_nowait(None)
@@ -88,7 +87,6 @@ class MaintenanceFile:
             self.write(entries)
 
     def write(self, entries: Entries) -> None:
-        """Write the entries durably, and set `error`."""
         self._may_create, failure = True, ""
         for name, (pack, _) in reversed(FORMATS.items()):
             try:

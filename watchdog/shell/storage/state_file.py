@@ -176,7 +176,6 @@ class Storage:
         self._queue.put_nowait((ticket, record))
 
     def stop(self, timeout_s: float) -> None:
-        """Wait at most `timeout_s` seconds for the queued writes."""
         if self._worker is not None:
             self._queue.put_nowait(None)
             self._worker.join(timeout_s)
@@ -204,7 +203,6 @@ class Storage:
 
 
 def kind_of(mode: int) -> str:
-    """Describe the file type of `mode` for an error message."""
     kinds = {
         stat.S_IFDIR: "a directory",
         stat.S_IFIFO: "a fifo",

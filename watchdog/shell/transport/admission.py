@@ -22,7 +22,6 @@ class HandshakeLimiter:
         self.reserve_for(members)
 
     def reserve_for(self, members: Collection[str]) -> None:
-        """Reserve handshake slots for the addresses in `members`, replacing the previous set."""
         self._members = frozenset(members)
         reserved = PER_ADDRESS_MAX * len(self._members)
         self._strangers_max = max(STRANGERS_MIN, TOTAL_MAX - reserved)
@@ -30,7 +29,6 @@ class HandshakeLimiter:
 
     @property
     def total(self) -> int:
-        """The number of connections that have been admitted and not yet released."""
         return self._by_address.total()
 
     def admit(self, address: str) -> bool:

@@ -107,7 +107,6 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def outbox_size(self) -> int:
-        """The number of bytes in the send queue."""
         return self._outbox.size
 
     def send(self, payload: bytes, slot: CoalescedFrame | None = None) -> bool:
@@ -124,7 +123,6 @@ class Connection(asyncio.BufferedProtocol):
         return True
 
     def hello_received(self, inc: bytes, now_ns: int) -> None:
-        """Record the peer's first HELLO and cancel the HELLO timeout."""
         self.inc, self.up_ns = inc, now_ns
         self._set_timer(0, CloseReason(""))
 
@@ -149,7 +147,6 @@ class Connection(asyncio.BufferedProtocol):
         self._owner.ended(self, end)
 
     def round_trip_us(self) -> int | None:
-        """Return the kernel's minimum recent round-trip time (tcpi_min_rtt) in microseconds."""
         sock = None if self._transport is None else self._transport.get_extra_info("socket")
         if sock is None or self._end is not None:
             return None
@@ -159,7 +156,6 @@ class Connection(asyncio.BufferedProtocol):
     # -- called by asyncio ---------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start the TLS handshake and its timeout."""
         self._transport = cast("asyncio.Transport", transport)
         # With a limit of 0, asyncio pauses us as soon as the kernel's buffer is full. Later frames
         # then wait in our send queue instead of asyncio's buffer.
@@ -200,7 +196,6 @@ class Connection(asyncio.BufferedProtocol):
         self._is_paused = True
 
     def resume_writing(self) -> None:
-        """Send all queued frames in one write, now that the kernel's buffer has room."""
         self._is_paused = False
         waiting = self._outbox.take()
         if waiting and self._end is None:

@@ -59,7 +59,6 @@ class DatagramPath:
         self._copies = 0
 
     def begin(self, inc: bytes) -> None:
-        """Reset the per-process state for the peer's new incarnation `inc`."""
         self._received += self.selector.received
         self._copies += self.selector.copies
         self.inc = inc
@@ -103,7 +102,6 @@ class DatagramPaths:
         return peer in self._paths
 
     def add(self, peer: MemberPlan) -> None:
-        """Add the path to a new member."""
         path = self._paths[peer.name] = DatagramPath(peer, self._timing, self._sent_to_former)
         self.addresses |= {path.endpoint[0]}
 
@@ -120,7 +118,6 @@ class DatagramPaths:
         return self._paths[peer]
 
     def by_tag(self, tag: bytes) -> DatagramPath | None:
-        """Return the path that owns the session tag `tag`, or None."""
         return self._tags.get(tag)
 
     def start_session(self, peer: str, inc: bytes) -> None:

@@ -68,7 +68,6 @@ class Datagrams:
         self._socket = bound_socket(self._plan.node.listen, self._plan.node.port, socket.SOCK_DGRAM)
 
     async def run(self) -> None:
-        """Receive until cancelled."""
         if self._socket is None:
             self.open()
         assert self._socket is not None
@@ -82,7 +81,6 @@ class Datagrams:
             self._socket = None
 
     def rekey(self, authkeys: tuple[Secret, ...]) -> None:
-        """Encrypt with the first of `authkeys` from now on, and accept all of them."""
         self._authkeys = authkeys
         self._paths.rekey(authkeys)
 
@@ -135,7 +133,6 @@ class Datagrams:
             asyncio.get_running_loop().add_reader(sock, self._read)
 
     def receive(self, datagram: bytes, address: str) -> None:
-        """Process one datagram from `address`."""
         if session.is_round(datagram):
             self._receive_round(datagram, address)
         else:
@@ -165,7 +162,6 @@ class Datagrams:
         self._deliver(path, path.inc, opened.payload, address)
 
     def _deliver(self, path: DatagramPath, inc: bytes, payload: bytes, address: str) -> None:
-        """Decode an authenticated datagram and put its message into the inbox."""
         try:
             seq, message = codec.decode_numbered(payload, path.name)
             _check_kind(path.name, message)

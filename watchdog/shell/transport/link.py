@@ -78,11 +78,8 @@ class PeerLink:
         self.last_inc: bytes | None = None
         self.error = NEVER_TRIED
         self.sets_checks = False
-        """The peer supports CheckRequest, according to its HELLO."""
         self.tickles = False
-        """The peer supports TickleRequest, according to its HELLO."""
         self.has_history = False
-        """The peer supports HistoryRequest, according to its HELLO."""
         self.delay_ns = 0
         self.dropped = 0
         self.idle = asyncio.Event()
@@ -99,13 +96,11 @@ class PeerLink:
             self.idle.clear()
 
     def contender(self, connection: Connection) -> Contender:
-        """Return the arbitration facts of a connection whose HELLO has arrived."""
         opener, other = (self.us, self.name) if connection.is_dialled else (self.name, self.us)
         assert connection.inc is not None
         return Contender(connection.inc, opener < other, connection.opened_ns, connection.up_ns)
 
     def add_pending(self, connection: Connection) -> None:
-        """Add a connection that awaits HELLO, closing an older one in the same direction."""
         for other in list(self.pending):
             if other.is_dialled == connection.is_dialled:
                 other.close(CloseReason("it opened another connection"))

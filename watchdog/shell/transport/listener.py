@@ -97,7 +97,6 @@ class PeerListener:
             self._reserve.close()
 
     async def run(self) -> None:
-        """Accept until cancelled."""
         self.open()
         assert self._socket is not None
         loop = asyncio.get_running_loop()

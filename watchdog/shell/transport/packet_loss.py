@@ -49,11 +49,9 @@ class PacketLoss:
         self._arrived: deque[bool] = deque(maxlen=WINDOW)
 
     def sent(self, number: int, now_ns: int) -> None:
-        """Record an outgoing datagram."""
         self._sent.append((number, now_ns))
 
     def received(self, number: int, acknowledged: int, now_ns: int) -> None:
-        """Record an incoming datagram and the acknowledgement that it carries."""
         self._heard_ns, self._overdue = now_ns, 0
         gap = number - self._newest if self._tracked else 1
         if gap <= 0:  # reordered: a later datagram arrived first

@@ -92,7 +92,6 @@ class Peers:
         self._admission = HandshakeLimiter([link.address for link in self._links.values()])
         self._unauthenticated: set[Connection] = set()
         self.on_checks: Callable[[str, CheckRequest | CheckReply], None] = lambda *_: None
-        """Callback for the messages of `check set --all`."""
         self.on_history: Callable[[str, HistoryRequest | HistoryReply], None] = lambda *_: None
         """Callback for history requests and replies, which bypass the core."""
         self.on_tickles: Callable[[str, TickleRequest | TickleReply], None] = lambda *_: None
@@ -115,7 +114,6 @@ class Peers:
         self._listener.open()
 
     async def run(self) -> None:
-        """Accept and dial until cancelled, then close all connections."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._listener.run(), name="accept")
@@ -192,7 +190,6 @@ class Peers:
         return {link.name: _no_checks_of(link) for link in self.links()}
 
     def for_tickles(self) -> list[str]:
-        """Return the connected peers that support TickleRequest."""
         return [link.name for link in self.links() if link.current and link.tickles]
 
     def links(self) -> list[PeerLink]:
@@ -210,7 +207,6 @@ class Peers:
     # -- ConnectionOwner callbacks -------------------------------------------------------------
 
     def authenticated(self, connection: Connection, name: str) -> None:
-        """Verify that the name in the peer's certificate matches the connection's address."""
         self._unauthenticated.discard(connection)
         link = self._links.get(name)
         if self._hello is not None and (link is None or link.address != connection.address):
@@ -229,7 +225,6 @@ class Peers:
         self._inbox.put_local(LinkOpened(name))
 
     def frame_received(self, connection: Connection, payload: bytes) -> None:
-        """Decode a frame, require HELLO to be first, and dispatch the message."""
         assert connection.peer is not None
         link = self._links[connection.peer]
         seq, message = codec.decode_numbered(payload, link.name)
@@ -264,7 +259,6 @@ class Peers:
         self._inbox.put_peer(MessageReceived(link.name, connection.inc, message))
 
     def ended(self, connection: Connection, end: CloseReason) -> None:
-        """Clean up after a closed connection, and notify the core if it was the current one."""
         if connection in self._dismissed:
             if self._dismissed.pop(connection):
                 self._admission.release(connection.address)
@@ -297,7 +291,6 @@ class Peers:
         return connection
 
     async def _dial_members(self, tasks: asyncio.TaskGroup) -> None:
-        """Run one dial task per peer, starting and cancelling tasks as the membership changes."""
         dialling: dict[PeerLink, asyncio.Task[None]] = {}
         while True:
             self._changed.clear()
@@ -312,7 +305,6 @@ class Peers:
             await self._changed.wait()
 
     async def _keep_dialling(self, link: PeerLink) -> None:
-        """Dial the peer whenever it has neither a current nor a pending connection."""
         while True:
             await link.idle.wait()
             delay_s = link.delay_ns / SECOND or DIAL_OFFSET_S * (self._plan.node.name > link.name)
@@ -399,7 +391,6 @@ class Peers:
         connection.dismiss(CloseReason("it is not a member"))
 
     def _first_hello(self, link: PeerLink, connection: Connection, inc: bytes) -> None:
-        """Arbitrate a connection after its first HELLO: make it the current one or close it."""
         connection.hello_received(inc, self._now_ns())
         current = link.current
         incumbent = None if current is None else link.contender(current)

@@ -83,7 +83,6 @@ class RefusalCounter:
         return 0 if tally is None else tally.count
 
     def snapshot(self) -> dict[str, RefusalCount]:
-        """Return the statistics of every kind of refusal that has occurred, for `status`."""
         now_ns = self._now_ns()
         return {
             kind.value: RefusalCount(

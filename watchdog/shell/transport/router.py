@@ -38,12 +38,10 @@ class MessageRouter:
             self._peers.send(peer, message, payload)
 
     def close(self, peer: str, why: str) -> None:
-        """Close the TCP connection to `peer`; it is redialled after a delay."""
         if peer in self._paths:
             self._peers.close(peer, why)
 
     def _packed(self, message: Message) -> Packed:
-        """Encode `message`, reusing the result when it is sent to several peers."""
         last, packed = self._last
         if last is not message:
             packed = pack(message)

@@ -65,7 +65,6 @@ class SendQueue:
         return True
 
     def take(self) -> list[bytes]:
-        """Remove and return all queued frames."""
         frames = list(self._frames.values())
         self._frames.clear()
         self._positions.clear()

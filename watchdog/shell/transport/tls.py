@@ -101,16 +101,13 @@ class TlsChannel:
 
     @property
     def tls(self) -> ssl.SSLObject:
-        """The SSL object, from which `Identity.name_of` reads the peer's certificate."""
         return self._tls
 
     @property
     def has_heard(self) -> bool:
-        """True if the peer has sent anything."""
         return self._first_byte is not None
 
     def start(self) -> None:
-        """Generate the ClientHello."""
         self._advance()
 
     def feed(self, data: bytes | memoryview) -> bytes:
@@ -139,7 +136,6 @@ class TlsChannel:
             return  # the peer's close_notify is not awaited, or the handshake has failed
 
     def outgoing(self) -> bytes:
-        """Return and consume the bytes that must be sent to the peer."""
         return self._outgoing.read()
 
     def _advance(self) -> None:
