@@ -64,7 +64,7 @@ AGENT_OUTPUTS = (
 )
 
 
-def payloads():
+def notes():
     """Whatever a peer sends, the runner can decide, store its record and report to the node."""
     mutate = JsonMutator(NOTE)
 

@@ -166,7 +166,7 @@ def test_without_namespaces_the_demo_says_that_the_cut_is_left_out(folder: Path)
     around = [*AS_A_USER, "--keep-caps", "--net", "sh", "-c", WITHOUT_NAMESPACES, "sh"]
     code, printed = play(folder, PLANTED, around=around)
     assert code == 1, printed
-    assert "the network partition was skipped: this system does not allow unprivileged" in printed
+    assert "the partition was skipped: this system does not allow unprivileged" in printed
     assert "2 SIMULTANEOUS HOLDERS: " in printed
 
 

@@ -15,10 +15,9 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import running
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
-from watchdog.resources.services import escaped
 from watchdog.resources.services.rules.state import AgentJob
 from watchdog.resources.services.units import UnitDropIns
-from watchdog.resources.services.worker import ServiceWorker
+from watchdog.resources.services.worker import ServiceWorker, cgroup_of
 from watchdog.timing import clock
 
 pytestmark = pytest.mark.root
@@ -174,7 +173,7 @@ def test_a_new_main_process_in_another_cgroup_is_moved_back_or_owed(
     file = bench.directory / "pid"
 
     def is_handled(pid: int) -> bool:
-        return bool(bench.groups.owed()) or "/held-1/" in escaped.cgroup_of(pid)
+        return bool(bench.groups.owed()) or "/held-1/" in cgroup_of(pid)
 
     async def work() -> None:
         async with asyncio.TaskGroup() as tasks, asyncio.timeout(60):

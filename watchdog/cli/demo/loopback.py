@@ -124,9 +124,7 @@ def scene(
     journal.write("start", mode="loopback", vips=[], nodes=list(names))
     if not enclosed:
         _, why = enclosure()
-        journal.write(
-            "left_out", text=f"the network partition was skipped: {why or 'not requested'}"
-        )
+        journal.write("left_out", text=f"the partition was skipped: {why or 'not requested'}")
     cut = (lambda name: change("add", name)) if enclosed else None
     try:
         heal = partial(change, "delete")

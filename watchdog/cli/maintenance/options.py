@@ -48,9 +48,7 @@ def one_line(value: str) -> str:
     """Check a reason: one line of text, which every node stores. Raises click.BadParameter."""
     value = value.strip()
     if len(value) > REASON_MAX:
-        raise click.BadParameter(
-            f"the reason has {len(value)} characters; the limit is {REASON_MAX}"
-        )
+        raise click.BadParameter(f"the reason has {len(value)} characters; limit: {REASON_MAX}")
     if not value.isprintable():
         raise click.BadParameter("the reason must be one line of printable text")
     return value

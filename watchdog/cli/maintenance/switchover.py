@@ -89,9 +89,7 @@ def command(
     if node_to is not None and to not in {None, node_to}:
         raise click.UsageError(f"two targets were given, {node_to} and {to}; name one node")
     if cancel and (node_to or to or at or dry_run or wait):
-        raise click.UsageError(
-            "--cancel cannot be combined with a target, --at, --dry-run or --wait"
-        )
+        raise click.UsageError("--cancel takes no target, --at, --dry-run or --wait")
     if at is not None and wait:
         raise click.UsageError("--at and --wait cannot be combined")
     at_ms = None if at is None else _parse_at(at)

@@ -130,9 +130,7 @@ def fenced(name: str, **where: Any) -> None:
 
 
 @command.command(params=[click.Argument(["name"]), *DAEMON_PARAMS])
-@click.option(
-    "--force", is_flag=True, help="Run even if the service may be running on another node."
-)
+@click.option("--force", is_flag=True, help="Run even if the service may run on another node.")
 def test(name: str, *, force: bool, **where: Any) -> None:
     """Test the agent of a service on this node.
 
@@ -146,7 +144,6 @@ def test(name: str, *, force: bool, **where: Any) -> None:
 
 
 def _services_or_exit(body: StatusReply) -> list[ServiceStatus]:
-    """Return the services in a status; exit if there are none."""
     found = services.services(body)
     if not found:
         fail(

@@ -72,9 +72,7 @@ def try_agent(
     click.echo("the agent follows the conventions")
     if not trial.pid:
         every = format_ms(service.monitors[0].every_ms)
-        click.echo(
-            f"no main process is known (`pid_file`), so a failure is detected within {every}"
-        )
+        click.echo(f"no main process is known (`pid_file`), so failures are found within {every}")
     return 0
 
 

@@ -32,9 +32,7 @@ GOALS: Final[dict[str, State]] = {"stop": "stopped", "promote": "promoted"}
 NO_OP_CODES: Final = {("start", 8), ("stop", 7), ("demote", 7), ("promote", 8)}
 """Exit codes with which OCF agents report that the action had nothing to do."""
 HARD_CODES: Final = range(2, 7)
-"""Hard errors in OCF and LSB: bad arguments, unimplemented, no permission, not installed, and not
-configured.
-"""
+"""OCF and LSB hard errors: bad arguments; not implemented, permitted, installed or configured."""
 HIDDEN: Final = "***"
 is_secret: Final = re.compile(r"pass|pwd|secret|token|credential|key$", re.IGNORECASE).search
 """Matches the name of a parameter whose value must be masked."""

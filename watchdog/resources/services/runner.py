@@ -62,10 +62,10 @@ class ServiceRunner:
             has_database=node.postgresql is not None,
         )
         self._addresses = {one.name: one.address for one in node.members if not one.is_witness}
-        self._agent_context = AgentContext(node.name, self._addresses, f"/run/{groups.name}")
+        self._context = AgentContext(node.name, self._addresses, f"/run/{groups.name}")
         self._units = UnitDropIns(groups)
         self._tasks = asyncio.TaskGroup()
-        shared = self._agent_context, groups, self._units, log, self._tasks
+        shared = self._context, groups, self._units, log, self._tasks
         self._workers = {
             name: ServiceWorker(service.plan, *shared, partial(self._on_died, service))
             for name, service in self._planner.services.items()
@@ -100,11 +100,8 @@ class ServiceRunner:
         if view.servers:
             self._addresses.clear()
             self._addresses.update(x for x in view.servers if payload.is_machine("@".join(x)))
-        self._view, self._election, self._report = (
-            view,
-            payload.election_state_of(self._node.name, view),
-            None,
-        )
+        self._view, self._report = view, None
+        self._election = payload.election_state_of(self._node.name, view)
         self._changed.set()
 
     def report(self) -> ResourceReport | None:
@@ -128,9 +125,7 @@ class ServiceRunner:
 
     def _observe(self) -> None:
         """Update the planner. The guardian's permit overrides a view that may be out of date."""
-        configured = {
-            one.name: one.address for one in self._node.file_members if not one.is_witness
-        }
+        configured = {x.name: x.address for x in self._node.file_members if not x.is_witness}
         election = self._election._replace(servers=self._addresses, configured=configured)
         if not self._groups.is_permitted(election.epoch):
             election = election._replace(epoch=0, has_vips=False)
@@ -213,7 +208,7 @@ class ServiceRunner:
         name, _, address = target[0].partition("@")
         self._log.warning("fencing", target=name)
         result = await fence(
-            self._node.fence, name, self._agent_context._replace(addresses={name: address})
+            self._node.fence, name, self._context._replace(addresses={name: address})
         )
         if result.ok:
             self._log.warning("fenced", target=name, took_ms=result.took_ms)

@@ -55,7 +55,6 @@ class UnitDropIns:
 
 
 async def is_main_process(pid: int, unit: str) -> bool:
-    """Return True if `pid` is the main process of `unit`. Raises OSError."""
     if not unit.endswith(".service") or not UNIT_DIRECTORY.is_dir():
         return False
     return await _systemctl("show", "--value", "--property=MainPID", "--", unit) == str(pid)

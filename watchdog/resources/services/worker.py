@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from watchdog.guardian.hooks.hook_group import own_path
 from watchdog.guardian.programs import processes
 from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.database import TICKS
@@ -21,7 +22,6 @@ from watchdog.resources.agents import running
 from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentCall, AgentContext
 from watchdog.resources.agents.results import AgentResult, CallExit
-from watchdog.resources.services import escaped
 from watchdog.resources.services.rules.state import AgentJob, State
 from watchdog.resources.services.units import UnitDropIns, is_main_process
 from watchdog.timing import clock
@@ -61,7 +61,6 @@ class ServiceWorker:
         self._call_cgroup = ""
         """The cgroup for the next agent call. Monitors use none: entering takes milliseconds."""
         self._start_cgroup = ""
-        """The cgroup in which this worker has started the service."""
         self._began_ticks = 0
         self._had_processes = False
         self._is_demoted = False
@@ -164,7 +163,7 @@ class ServiceWorker:
         if not result.ok:
             self._start_failed_harmlessly = is_harmless
             return "failed", f"{job.verb}: {result.text}"
-        result = await self._monitor_until(lambda found: found.state == goal, began_ms + timeout_ms)
+        result = await self._poll(lambda found: found.state == goal, began_ms + timeout_ms)
         if result.state != goal:
             self._start_failed_harmlessly = is_harmless
             return "failed", f"after {job.verb}, monitor reports {result.state}: {result.text}"
@@ -207,7 +206,7 @@ class ServiceWorker:
             if is_up and pid:
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(_wait_for_exit(pid), (until_ms - clock.now_ms()) / 1000)
-            found = await self._monitor_until(lambda one: not one.ok, until_ms)
+            found = await self._poll(lambda one: not one.ok, until_ms)
             if is_up:
                 await _wait_until(lambda: not any(map(is_populated, cgroups)))
         if found is None or found.ok:
@@ -218,7 +217,7 @@ class ServiceWorker:
         is_empty = await _wait_until(lambda: not sum(map(service_groups.kill, cgroups)))
         needs_proof = self._needs_proof() or (plan.shared_storage and is_up)
         if found is None or found.ok or (needs_proof and found.state != "stopped"):
-            found = await self._monitor_until(lambda one: one.state == "stopped", 0)
+            found = await self._poll(lambda one: one.state == "stopped", 0)
         if is_empty and _has_stopped(stop, found, needs_proof=needs_proof):
             groups.release(plan.name)
             self._start_cgroup, self._start_failed_harmlessly = "", False
@@ -229,9 +228,7 @@ class ServiceWorker:
         left = f"monitor reports {reported}" if is_empty else "processes remain"
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
 
-    async def _monitor_until(
-        self, is_reached: Callable[[AgentResult], bool], until_ms: int
-    ) -> AgentResult:
+    async def _poll(self, is_reached: Callable[[AgentResult], bool], until_ms: int) -> AgentResult:
         """Monitor until `is_reached` or `until_ms`; give up early if no process is running."""
         soon_ms, pause_s = clock.now_ms() + SETTLE_MS, PAUSE_MIN_S
         while not is_reached(result := await self._monitor()):
@@ -261,7 +258,7 @@ class ServiceWorker:
             self._groups.owe(self._plan.name)
 
     def _cgroup_of(self, pid: int) -> str:
-        return f"{self._groups.mount}/{escaped.cgroup_of(pid)}"
+        return f"{self._groups.mount}/{cgroup_of(pid)}"
 
     async def _find_main_process(self, *, watches: bool = True) -> None:
         """Find the main process, ensure that it is killed with the service, and watch it."""
@@ -289,13 +286,10 @@ class ServiceWorker:
             self._groups.link(self._plan.name, path)
             await self._units.bind(unit, self._plan)
         elif self._plan.where != "everywhere":
-            escaped.move_tree(pid, self._start_cgroup)
+            _move_tree(pid, self._start_cgroup)
 
     async def _watch(self, pid: int) -> None:
-        """Report the exit of the main process, unless the pid file names a replacement.
-
-        For example, nginx replaces its main process during a binary upgrade.
-        """
+        """Report the main process's exit, unless the pid file has a new pid (nginx upgrades)."""
         while True:
             await _wait_for_exit(pid)
             new_pid, cgroup = await self.agent.processes() if self._plan.pid_file else (0, "")
@@ -315,15 +309,36 @@ class ServiceWorker:
         self.pid, self._watching, self._had_processes = 0, None, False
 
 
+def cgroup_of(pid: int) -> str:
+    """Return a process's cgroup, relative to the mount; "" for the root or an exited process."""
+    try:
+        return own_path(Path(f"/proc/{pid}/cgroup").read_text())
+    except OSError:
+        return ""
+
+
+def _move_tree(pid: int, cgroup: str) -> None:
+    """Move a process that left its cgroup (through `su`, for example) back, with its descendants.
+
+    Each is moved before its children are listed, so that no new child is missed. Raises OSError.
+    """
+    generation = {pid}
+    while generation:
+        for one in generation:
+            with contextlib.suppress(ProcessLookupError):
+                Path(cgroup, "cgroup.procs").write_text(str(one))
+        pids = [int(path.name) for path in Path("/proc").iterdir() if path.name.isdigit()]
+        generation = {
+            one for one in pids if (stat := processes.stat_of(one)) and stat.parent in generation
+        }
+
+
 def _is_inside(path: str, cgroups: list[str]) -> bool:
     return any(map(Path(path).is_relative_to, cgroups))
 
 
 def _has_stopped(stop: AgentResult, found: AgentResult, *, needs_proof: bool) -> bool:
-    """Decide whether a stop succeeded. A failed monitor is no proof of that.
-
-    Neither is the result "not installed" after a failed stop.
-    """
+    """Check a stop. A failed monitor proves nothing, nor does "not installed" after a bad stop."""
     if needs_proof:
         return found.state == "stopped" and (stop.ok or not found.is_hard)
     return found.state == "stopped" or (stop.ok and not found.ok)

@@ -17,10 +17,8 @@ def execute(
     if not planner.services:
         return False, "a witness has no services; use this command on another node"
     if name not in planner.services and (name or action != RESET):
-        return (
-            False,
-            f"there is no service {name}; the services are: {', '.join(planner.services)}",
-        )
+        known = ", ".join(planner.services)
+        return False, f"there is no service {name}; the services are: {known}"
     entry = MaintenanceEntry(action, name, wall_ms, "", 0, 0, "", "")
     if action == RESTART:
         return _restart(planner, name, entry)
@@ -64,7 +62,7 @@ def _restart(planner: ServicePlanner, name: str, entry: MaintenanceEntry) -> tup
     states = {
         x.name: x.payload.rows.get(name, ServiceRow()).state for x in election.peers if x.payload
     }
-    states[planner.me] = service.reported_state
+    states[planner.me] = service.status
     if node is None or states.get(node, "unknown") in ("stopped", "unknown"):
         return False, (
             f"{name} is not running, and `quorumdog service` shows why; "

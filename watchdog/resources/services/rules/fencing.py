@@ -151,11 +151,7 @@ class Fencing:
 
     def _start_blocker(self, election: ElectionState, silent: Collection[str], now: int) -> str:
         payloads = {peer.name: peer.payload for peer in election.peers}
-        agreed = {
-            name
-            for name, payload in payloads.items()
-            if payload and payload.stored == election.epoch
-        }
+        agreed = {name for name, x in payloads.items() if x and x.stored == election.epoch}
         if self.stored != election.epoch or not election.is_quorum(agreed):
             return "waiting until a quorum has stored that this node runs the services"
         self._informed = election.epoch

@@ -1,8 +1,7 @@
 """Service commands in the format of version 0.2.0, whose node process does not store them.
 
-In that version the runners exchange commands in their payloads and store them in
-`guardian.services`. This runner does so too, to support old peers, an old node process and a
-downgrade.
+Runners of that version exchange commands in their payloads and store them in `guardian.services`.
+This runner does so too, to support old peers, an old node process and a downgrade.
 """
 
 from collections.abc import Iterable

@@ -59,7 +59,7 @@ class OperatorCommands:
             if entry.kind == RESET:
                 service.reset()
             elif entry.kind == RESTART and entry.author == self._me:
-                service.must_restart = service.reported_state not in ("stopped", "unknown")
+                service.must_restart = service.status not in ("stopped", "unknown")
 
     def missing_from(self, store: Iterable[MaintenanceEntry]) -> list[MaintenanceEntry]:
         """Return the commands that the node process has yet to add to its store."""

@@ -60,8 +60,7 @@ class ServicesPayload(NamedTuple):
     machine: str = ""
     """The sender, as NAME@ADDRESS."""
     is_stuck: bool = False
-    """The sender's lease has expired, and its guardian has not confirmed that PostgreSQL stopped.
-    """
+    """The sender's lease has expired, but PostgreSQL is not confirmed to have stopped there."""
 
     @property
     def text(self) -> str:
@@ -152,17 +151,14 @@ def read(text: str) -> ServicesPayload | None:
         if not all(map(is_machine, found["holders"])):
             return None
         return ServicesPayload(
-            {
-                name: ServiceRow(*_checked_row(ServiceRow(), row))
-                for name, row in found["rows"].items()
-            },
+            {name: ServiceRow(*_typed(ServiceRow(), row)) for name, row in found["rows"].items()},
             {name: _command(row) for name, row in found["orders"].items()},
             {
-                name: StorageHolder(*_checked_row(StorageHolder(), row))
+                name: StorageHolder(*_typed(StorageHolder(), row))
                 for name, row in found["holders"].items()
             },
-            *_checked_row((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
-            *_checked_row(("", False), [found["machine"], found.get("is_stuck", False)]),
+            *_typed((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
+            *_typed(("", False), [found["machine"], found.get("is_stuck", False)]),
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None
@@ -170,11 +166,11 @@ def read(text: str) -> ServicesPayload | None:
 
 def _command(row: list[Any]) -> LegacyOrder:
     """Decode a command, and truncate its texts so that it fits into the state file."""
-    stamp, *texts = _checked_row(LegacyOrder(), row)
+    stamp, *texts = _typed(LegacyOrder(), row)
     return LegacyOrder(stamp, *map(cut, texts))
 
 
-def _checked_row(sample: tuple[object, ...], row: list[Any]) -> list[Any]:
+def _typed(sample: tuple[object, ...], row: list[Any]) -> list[Any]:
     known = row[: len(sample)]
     if [type(item) for item in known] != [type(item) for item in sample]:
         raise TypeError(row)

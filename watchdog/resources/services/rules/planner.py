@@ -70,10 +70,7 @@ class ServicePlanner:
                 self._needed.update(service.plan.after)
 
     def observe(self, election: ElectionState, now: int) -> None:
-        """Apply the election state. Call this before recording a job's result, too.
-
-        Otherwise a kill at lease expiry would count as a failure of the service.
-        """
+        """Apply the election state. Call before recording a result: lease expiry is no failure."""
         self.election, self.now = election, now
         is_stopping = not election.epoch and not election.is_off
         self._stopping_since_ms = (self._stopping_since_ms or now) if is_stopping else None
@@ -95,7 +92,6 @@ class ServicePlanner:
             service.is_unmanaged &= election.is_paused
 
     def decide(self) -> None:
-        """Assign the next job to each service."""
         services = self.services.values()
         silent = [name for name, since in self._silent_ms.items() if self.now - since >= SILENT_MS]
         self.fencing.decide(
@@ -200,7 +196,7 @@ class ServicePlanner:
         is_ours = service.epoch == self.election.epoch or not service.is_exclusive
         return (service.is_complete and is_ours) or self.is_disabled(service)
 
-    def _dependencies(self, service: ServiceState) -> list[ServiceState]:
+    def _needs(self, service: ServiceState) -> list[ServiceState]:
         return [self.services[name] for name in service.plan.after]
 
     def _coordinator_row(self, service: ServiceState) -> ServiceRow:
@@ -211,11 +207,8 @@ class ServicePlanner:
 
     def _promoted_on(self, service: ServiceState) -> str:
         """Return the peer on which the service is promoted, or ""."""
-        return (
-            (self.election.coordinator or "")
-            if self._coordinator_row(service).state == "promoted"
-            else ""
-        )
+        is_promoted = self._coordinator_row(service).state == "promoted"
+        return (self.election.coordinator or "") if is_promoted else ""
 
     def _begin(self, service: ServiceState, verb: Verb) -> None:
         service.job = AgentJob(verb, service.epoch, probe_request=service.probe_request)
@@ -227,7 +220,7 @@ class ServicePlanner:
         if not self._is_coordinator:
             service.probe_request = self._coordinator_row(service).question
         elif (
-            (service.epoch and service.reported_state not in ("failed", "stopping"))
+            (service.epoch and service.status not in ("failed", "stopping"))
             or service.is_unmanaged
             or self.now < service.retry_ms
             or self.is_disabled(service)
@@ -241,27 +234,20 @@ class ServicePlanner:
         """Return the services that must be stopped or demoted, with the action for each."""
         found: dict[str, Verb] = {}
         for name, service in self.services.items():
-            if service.reported_state in ("stopped", "unknown"):
+            if service.status in ("stopped", "unknown"):
                 continue
             lost = [
-                x
-                for x in self._dependencies(service)
-                if x.plan.name in found or x.reported_state == "stopped"
+                x for x in self._needs(service) if x.plan.name in found or x.status == "stopped"
             ]
             is_broken = service.state in ("failed", "stop_failed") and not service.is_unmanaged
             must_stop = is_broken or service.must_restart or self.commands.stop_of(name) is not None
-            must_stop |= service.reported_state == "stopping" or any(
-                not x.is_exclusive for x in lost
-            )
-            may_stay_active = (
-                self._is_coordinator
-                and service.epoch
-                and not lost
-                and service.reported_state != "demoting"
+            must_stop |= service.status == "stopping" or any(not x.is_exclusive for x in lost)
+            may_stay = (
+                self._is_coordinator and service.epoch and not lost and service.status != "demoting"
             )
             if service.is_unmanaged and not service.epoch and not service.probe_request:
-                may_stay_active = True  # it was not promoted when it failed
-            if must_stop or (service.is_active and not may_stay_active):
+                may_stay = True  # it was not promoted when it failed
+            if must_stop or (service.is_active and not may_stay):
                 found[name] = "demote" if service.state == "promoted" else "stop"
         return found
 
@@ -275,14 +261,13 @@ class ServicePlanner:
                 in_use.update(service.plan.after)
         for name, verb in reversed(self._surplus().items()):
             service = self.services[name]
-            if service.reported_state in ("starting", "promoting"):
+            if service.status in ("starting", "promoting"):
                 service.job, service.state = None, "failed"
             is_stuck = service.state == "stop_failed"
             needs = set(service.plan.after)
             if (is_stuck or name in stuck) and not service.is_exclusive:
-                needs -= {
-                    x.plan.name for x in self._dependencies(service) if x.is_active
-                }  # they must move
+                # Active dependencies must still stop, so that they can move.
+                needs -= {x.plan.name for x in self._needs(service) if x.is_active}
             in_use.update(needs)
             is_due = (
                 self.now >= service.repeat_ms if is_stuck else not (waiting and service.is_active)
@@ -309,25 +294,22 @@ class ServicePlanner:
             if service.is_unmanaged:
                 skipped = skipped or f"{name} has failed; it is restarted after the pause"
             elif self.now < service.retry_ms:
-                why = (
-                    "the cluster is paused"
-                    if self.election.is_paused
-                    else "no other node can run it"
-                )
+                is_paused = self.election.is_paused
+                why = "the cluster is paused" if is_paused else "no other node can run it"
                 skipped = skipped or (
                     f"{name} has failed, and {why}; it is retried later, "
                     f"or immediately after `quorumdog service reset {name}`"
                 )
             elif not service.is_exclusive:
                 skipped = skipped or f"waiting until {name} has started"
-            elif all(other.is_complete for other in self._dependencies(service)):
+            elif all(other.is_complete for other in self._needs(service)):
                 why = self._start_service(service, silent)
                 return skipped or why
         return skipped
 
     def _start_service(self, service: ServiceState, silent: Sequence[str]) -> str:
         name, is_promotable = service.plan.name, service.plan.where == "promoted"
-        if service.reported_state == ("running" if is_promotable else "stopped"):
+        if service.status == ("running" if is_promotable else "stopped"):
             if why := self._start_blocker(service, silent):
                 return why
             service.epoch, service.probe_request = self.election.epoch, ""
@@ -346,11 +328,8 @@ class ServicePlanner:
                 return f"{name} is not started, because it could not be stopped on {peer.name}"
             if row and row.answer != service.probe_request:
                 return f"waiting until {peer.name} confirms that {name} is not active there"
-        return (
-            ""
-            if service.confirmed_probe == service.probe_request
-            else f"waiting for the monitor of {name}"
-        )
+        is_confirmed = service.confirmed_probe == service.probe_request
+        return "" if is_confirmed else f"waiting for the monitor of {name}"
 
     def _schedule_local_job(self, service: ServiceState) -> None:
         """Schedule a job that needs no lease: a monitor, a notification or a clone's start."""
@@ -368,7 +347,7 @@ class ServicePlanner:
         elif service.state == "stopped" and service.plan.where != "coordinator":
             is_ready = all(
                 other.is_complete and not other.must_restart and not self.is_disabled(other)
-                for other in self._dependencies(service)
+                for other in self._needs(service)
                 if not other.is_exclusive
             )
             due_ms = max(service.retry_ms, self._informed_ms or 0)

@@ -77,28 +77,26 @@ class ServiceState:
 
     @property
     def is_up(self) -> bool:
-        """True if the service is running, whether or not it is promoted."""
         return self.state in ("running", "promoted")
 
     @property
     def is_complete(self) -> bool:
         """True if the service is in its target state on a coordinator: running or promoted."""
-        return self.reported_state == ("promoted" if self.plan.where == "promoted" else "running")
+        return self.status == ("promoted" if self.plan.where == "promoted" else "running")
 
     @property
     def is_active(self) -> bool:
         """True unless it is certain that another node may start or promote the service."""
         if self.plan.where == "promoted":
-            return self.reported_state not in ("stopped", "starting", "running")
-        return self.is_exclusive and self.reported_state != "stopped"
+            return self.status not in ("stopped", "starting", "running")
+        return self.is_exclusive and self.status != "stopped"
 
     @property
     def is_changing(self) -> bool:
-        """True during a start, stop, promotion or demotion."""
         return self.job is not None and self.job.verb in TRANSITIONS
 
     @property
-    def reported_state(self) -> str:
+    def status(self) -> str:
         """The state shown to peers and operators, including transitions such as `starting`."""
         if self.job is None or self.state == "stop_failed":
             return self.state

@@ -18,7 +18,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     """Return this node's payload. `boot_ms` is the wall-clock time at which BOOTTIME was 0."""
     rows = {
         name: ServiceRow(
-            service.reported_state,
+            service.status,
             service.fail_count,
             service.starts,
             cut(service.why),
@@ -60,11 +60,8 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) 
 
 def _banned_until(planner: ServicePlanner, service: ServiceState) -> int:
     """Return the end of the ban or, if the service should run here, the time of the next retry."""
-    return (
-        service.retry_ms
-        if planner.election.epoch or not service.is_exclusive
-        else service.banned_until_ms
-    )
+    should_run = planner.election.epoch or not service.is_exclusive
+    return service.retry_ms if should_run else service.banned_until_ms
 
 
 def alarms_of(planner: ServicePlanner) -> dict[str, str]:
@@ -101,11 +98,7 @@ def status_of(
     leader = planner.election.coordinator or ""
     listed = []
     for name, service in planner.services.items():
-        rows = {
-            node: payloads[node].rows[name]
-            for node in sorted(payloads)
-            if name in payloads[node].rows
-        }
+        rows = {node: x.rows[name] for node, x in sorted(payloads.items()) if name in x.rows}
         row = rows.get(leader if service.is_exclusive else planner.me)
         state = row.state if row else "unknown"
         is_placed = service.is_exclusive and state not in ("stopped", "unknown")
