@@ -21,7 +21,6 @@ class ExitReleaseSender:
                 self._sockets[family] = channel
 
     def send(self, exit_release: ArmExitRelease) -> None:
-        """Send one copy of the datagram to every peer."""
         for address, port in exit_release.addresses:
             family = socket.AF_INET6 if ":" in address else socket.AF_INET
             channel = self._sockets.get(family)

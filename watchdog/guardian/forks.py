@@ -23,7 +23,6 @@ def separate(name: str, kept: set[int]) -> None:
 
 
 def _close_all_but(kept: set[int]) -> None:
-    """Close all descriptors except stderr and `kept`; redirect stdin and stdout to /dev/null."""
     with contextlib.suppress(OSError):
         nothing = os.open(os.devnull, os.O_RDWR)
         for standard in (0, 1):

@@ -50,7 +50,6 @@ class HistoryProcess:
         """The log format flag, shared with the forked process."""
 
     def use_json(self, is_json: bool) -> None:
-        """Select the format of the history process's own log lines."""
         self._is_json[0] = is_json
 
     def start(self, plan: Plan, account: Account | None) -> None:
@@ -69,7 +68,6 @@ class HistoryProcess:
         self._asked.close()
 
     def end(self) -> None:
-        """Wait up to END_WITHIN_MS for the last entries to be written."""
         self.entries.close()
         self.questions.close()
         if self._pidfd >= 0:
@@ -111,7 +109,6 @@ class HistoryProcess:
 
 
 def _drop_privileges(account: Account | None) -> None:
-    """Drop root privileges and OOM protection, and switch to the node's user."""
     processes.set_oom_score("self", OOM_SCORE)
     if account:
         os.setgroups(account.groups)

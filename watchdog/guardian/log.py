@@ -58,7 +58,6 @@ class GuardianLog:
             self._dropped += 1
 
     def flush(self) -> None:
-        """Write as many queued lines as possible without blocking."""
         while self._queue and self._write(self._queue[0]):
             self._queue.popleft()
         if self._dropped and not self._queue:

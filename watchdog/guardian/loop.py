@@ -72,12 +72,10 @@ class EventLoop:
         self._poll.register(fd, events)
 
     def forget(self, fd: int) -> None:
-        """Stop watching `fd`."""
         if self._callbacks.pop(fd, None):
             self._poll.unregister(fd)
 
     def call_in(self, delay_ns: int, callback: Callback) -> None:
-        """Call `callback` once, after `delay_ns`."""
         assert len(self._calls) < CALLS_MAX, "too many timers"
         at_ns = clock.now().boot_ns + delay_ns
         heapq.heappush(self._calls, (at_ns, next(self._order), callback))

@@ -196,7 +196,6 @@ class Machine:
         self._admin.begin()
 
     def reap(self) -> None:
-        """Reap exited children and run their callbacks."""
         self._reaper.reap()
         self._hooks.poll()
 
@@ -225,7 +224,6 @@ class Machine:
         self._log.alarm("abandoned", left=problem or "nothing")
 
     def perform(self, action: act.Action) -> None:
-        """Execute one action. Its result is queued as an input."""
         match action:
             case act.SendToNode(packet):
                 self._send(packet)
@@ -416,7 +414,6 @@ class Machine:
             libc.become_subreaper()
 
     def replace_helper(self, name: str, why: str) -> None:
-        """Kill the named helper process so that it is restarted."""
         self._helpers.replace(name, why)
 
     # --- the node process
@@ -501,7 +498,6 @@ class Machine:
     # --- VIPs
 
     def _watch_changes(self) -> None:
-        """Monitor the VIPs and their interfaces for changes made by other programs."""
         if self._changes:
             self._changes.set_vips(self._plan.held_vips)
         if self._changes or not self._plan.held_vips:

@@ -74,7 +74,6 @@ class Guardian:
         self._log = log
 
     def run(self, deadline: Deadline, prepared: StartupState) -> act.ExitGuardian:
-        """Run the event loop until `Deadline` returns ExitGuardian."""
         self._deadline = deadline
         self.machine.begin(prepared, deadline)
         prepared.supervisor.arm(self._loop, lambda: deadline.status_text)
@@ -266,7 +265,6 @@ def _write_run_record(
 
 
 def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
-    """Create the kernel gate in the closed state, if it is configured and supported."""
     if not plan.held_vips or plan.node.gate == "none":
         return None
     created, why = gate.attempt(plan.held_vips, tag, plan.node.scheduling)
@@ -331,7 +329,6 @@ def _check_capabilities(plan: Plan) -> None:
 
 
 def _keep_descriptors() -> None:
-    """Set close-on-exec on all inherited descriptors above stderr."""
     for name in os.listdir("/proc/self/fd"):
         if int(name) > sys.stderr.fileno():
             with contextlib.suppress(OSError):  # the descriptor that listdir itself used

@@ -41,7 +41,6 @@ class SystemdNotifier:
         return self._ping_ns > 0
 
     def send(self, state: str) -> None:
-        """Send `state`, such as READY=1."""
         if not self._address:
             return
         with contextlib.suppress(OSError):
@@ -79,5 +78,4 @@ def _ping_ns(environ: dict[str, str]) -> int:
 
 
 def from_environment() -> SystemdNotifier:
-    """Return a notifier for the service manager that started this process."""
     return SystemdNotifier(dict(os.environ))

@@ -28,7 +28,6 @@ _LEGACY: Final = (10, 130)
 """Device numbers of /dev/watchdog, an alias of /dev/watchdog0."""
 
 Control = Callable[[int, int, bytes], bytes]
-"""The signature of `fcntl.ioctl` with a bytes argument."""
 
 
 def _ioctl(fd: int, request: int, argument: bytes) -> bytes:
@@ -50,7 +49,6 @@ class HardwareWatchdog:
 
     @property
     def is_armed(self) -> bool:
-        """True if the machine will be reset unless the device is petted."""
         return self._fd >= 0
 
     def pet(self) -> str:
@@ -65,7 +63,6 @@ class HardwareWatchdog:
         return ""
 
     def close(self) -> str:
-        """Disarm and close the device, if it is armed."""
         if not self.is_armed:
             return ""
         fd, self._fd = self._fd, -1
@@ -110,7 +107,6 @@ def trial(path: str, timeout_s: int, classes: str = CLASSES) -> str:
 
 
 def _file_problem(path: str) -> str:
-    """Check the device file without opening it. Return an error message, or ""."""
     try:
         mode = os.stat(path).st_mode
     except OSError as error:
@@ -126,7 +122,6 @@ def _file_problem(path: str) -> str:
 
 
 def _sysfs_problem(path: str, timeout_s: int, classes: str) -> str:
-    """Check the device's sysfs attributes. Return an error message, or ""."""
     if _attribute(path, "nowayout", classes) == "1":
         return (
             "has nowayout: once armed it cannot be disarmed, so every clean de-escalation would "

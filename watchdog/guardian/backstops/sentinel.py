@@ -38,7 +38,6 @@ class SentinelError(Exception):
 
 
 def is_needed(plan: Plan) -> bool:
-    """Return True if the plan has VIPs, hooks, a server or services for a sentinel to stop."""
     policy = policy_of(plan)
     return policy.has_vips or policy.has_hooks or policy.has_server or policy.has_services
 
@@ -114,7 +113,7 @@ class Sentinel:
         self._last = (Instant(0, 0), 0)
 
     def watch(self, s: Instant, hard_ns: int) -> None:
-        """Set the teardown deadline to `s` + `hard_ns`. Call before escalating and on renewal."""
+        """Make the sentinel enforce a lease renewed at `s`. Call before escalating or renewing."""
         self._last = (s, hard_ns)
         self._page.write_watched(WatchedClaim(is_on=True, s=s, hard_ns=hard_ns))
         if not self._watched:

@@ -48,10 +48,7 @@ PRIORITY: Final = 11
 """Real-time priority; above the guardian's, so that a spinning guardian cannot starve it."""
 FAST_RETRIES: Final = 50
 FAST_RETRY_NS: Final = MS
-"""Interval of the first retries.
-
-Killed processes exit quickly, and the service manager may soon kill the sentinel.
-"""
+"""Interval of the first retries; short, because systemd may soon kill the sentinel too."""
 RETRY_NS: Final = 50 * MS
 LOG_GAP_NS: Final = SECOND
 RELEASE_COPIES: Final = 3
@@ -74,7 +71,6 @@ class SentinelContext(NamedTuple):
     mark: int
     ready: int
     entries: socket.socket | None
-    """Socket for history entries."""
 
 
 def run_sentinel(context: SentinelContext) -> Never:
@@ -163,7 +159,6 @@ class SentinelLoop:
             self._poll.register(fd, select.POLLIN)
 
     def run(self) -> None:
-        """Monitor the guardian until it dies, then clean up after it."""
         while self._guardian not in self._wait():
             self._check()
         self._clean_up_after_death()

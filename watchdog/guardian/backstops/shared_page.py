@@ -35,7 +35,7 @@ TARGETS_SIZE: Final = 16384
 
 
 class WatchedClaim(NamedTuple):
-    """The lease that the sentinel enforces. It began at `s`; after teardown, the last lease."""
+    """The lease that the sentinel enforces while `is_on`. `s` is when its renewal was sent."""
 
     is_on: bool
     s: Instant
@@ -50,7 +50,6 @@ class NodeRecord(NamedTuple):
     """0 if no node process is running."""
     start: int
     exit_release: bytes
-    """Empty if no exit release is stored."""
 
 
 class CleanupTargets(NamedTuple):
@@ -78,7 +77,6 @@ class SharedRecord:
         self._number = 0
 
     def write(self, payload: bytes) -> None:
-        """Write `payload` over the older of the two slots."""
         assert len(payload) <= self._size_max, "the payload is too large"
         self._number += 1
         slot = self._slots[self._number % SLOTS]

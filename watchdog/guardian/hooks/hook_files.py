@@ -15,10 +15,7 @@ from watchdog.system import executables
 
 
 class HookRefusal(NamedTuple):
-    """Why a hook cannot run.
-
-    `what` completes "the hook FILE ..."; the other fields are remedies.
-    """
+    """Why a hook cannot run: `what` completes "the hook FILE ...", the rest is the remedy."""
 
     what: str
     advice: str = ""

@@ -87,16 +87,12 @@ class HookGroup:
 
     @property
     def is_empty(self) -> bool:
-        """True if no process of the group is alive."""
         if self.path:
             return b"populated 0" in os.pread(self._events, 4096, 0)
         return not processes.descendants(self._is_spared)
 
     def kill_the_rest(self) -> bool:
-        """Without a cgroup, scan /proc once and SIGKILL the members.
-
-        Return True if there were none.
-        """
+        """Without a cgroup, scan /proc and SIGKILL the members. Return True if there were none."""
         found = processes.descendants(self._is_spared)
         for pid, start in found.items():
             processes.kill(pid, start)
@@ -134,7 +130,6 @@ class HookGroup:
         watch(self._events, on_event, select.POLLPRI)
 
     def remove(self) -> None:
-        """Remove the empty cgroup."""
         if self.path:
             with contextlib.suppress(OSError):
                 os.rmdir(self.path)

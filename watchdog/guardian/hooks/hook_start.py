@@ -93,7 +93,6 @@ def command(
 
 
 def stdin_payload(plan: Plan, data: HookData) -> dict[str, str | int]:
-    """Return the JSON object for a hook's stdin."""
     return {
         "schema": 1,
         **data._asdict(),
@@ -105,7 +104,6 @@ def stdin_payload(plan: Plan, data: HookData) -> dict[str, str | int]:
 
 
 def environment(payload: Mapping[str, str | int]) -> dict[str, str]:
-    """Return the complete environment of a hook, with the same data as its stdin."""
     values = {f"QUORUMDOG_{name.upper()}": str(value) for name, value in payload.items()}
     del values["QUORUMDOG_SCHEMA"]
     return {"PATH": PATH, "LC_ALL": "C.UTF-8", **values}
@@ -126,12 +124,10 @@ class HookStarter:
         self._plan, self._account = plan, account
 
     def problem(self, argv: tuple[str, ...]) -> str:
-        """Return why the hook cannot be started, with the remedy, or ""."""
         return problem(self._plan, argv, self._account)
 
     @property
     def is_crowded(self) -> bool:
-        """True if processes left by earlier hooks keep too many output pipes open."""
         return sum(output.is_open for output in self._outputs) >= OUTPUTS_MAX
 
     def start(

@@ -38,7 +38,6 @@ class HookRepeater:
         )
 
     def follow(self, argv: tuple[str, ...]) -> None:
-        """Replace the escalation hook's command; empty for none."""
         self._argv = argv
         if not argv:
             self._next = None

@@ -27,8 +27,6 @@ EVENT: Final = "restart"
 
 
 class _Running(NamedTuple):
-    """A running restart action."""
-
     check: CheckPlan
     ticket: int
     pid: int
@@ -69,10 +67,7 @@ class RestartRunner:
         self.apply_plan(plan)
 
     def apply_plan(self, plan: Plan) -> None:
-        """Switch to the restart actions of `plan`.
-
-        Earlier restarts still count towards the limits.
-        """
+        """Switch to the restart actions of `plan`. Earlier restarts still count towards limits."""
         checks = plan.node.lifecheck.checks
         self._checks = {check.name: check for check in checks if check.on_fail.kind == "restart"}
         for name, check in self._checks.items():
@@ -112,14 +107,12 @@ class RestartRunner:
         self._running = {name: r._replace(ticket=0) for name, r in self._running.items()}
 
     def warn(self) -> None:
-        """Log a warning for each restart action that cannot be run."""
         for check in self._checks.values():
             problem = self._starter.problem(check.on_fail.argv)
             if problem:
                 self._log.warning("hook_unusable", check=check.name, why=problem)
 
     def stop(self) -> None:
-        """Refuse further restart actions, because the daemon is stopping."""
         self._is_stopping = True
 
     def close(self) -> None:

@@ -84,7 +84,6 @@ class HookRunner:
         return bool(self._group.path)
 
     def follow(self, plan: Plan) -> None:
-        """Use the hooks of a new plan from now on. Running hooks continue."""
         self._plan = plan
         if policy_of(plan).has_hooks:
             self._group.use()
@@ -135,7 +134,6 @@ class HookRunner:
         self.poll()
 
     def warn(self) -> None:
-        """Log a warning for each hook that cannot be run."""
         plan = self._plan.hooks
         for argv in (plan.escalation, plan.de_escalation, plan.state_change):
             text = self._starter.problem(argv) if argv else ""
@@ -148,10 +146,7 @@ class HookRunner:
         self._kill_notify()
 
     def poll(self) -> None:
-        """Send HooksKilled if a requested kill is complete.
-
-        Call when a child or the cgroup changes.
-        """
+        """Send HooksKilled if a requested kill is complete. Call on SIGCHLD and cgroup events."""
         if self._kill_ticket is None or self._running or self._guests:
             return
         if self._group.is_empty if self._group.path else self._is_rest_killed():
@@ -183,10 +178,7 @@ class HookRunner:
         return pid
 
     def notify(self, packet: Notify, event: str) -> None:
-        """Queue a run of the state_change hook.
-
-        If the queue is full, the oldest entry is dropped.
-        """
+        """Queue a run of the state_change hook. A full queue drops its oldest entry."""
         if not self._plan.hooks.state_change:
             return
         if len(self._notifies) == NOTIFIES_MAX:
@@ -195,10 +187,7 @@ class HookRunner:
         self._next_notify()
 
     def close(self) -> None:
-        """Kill the remaining hooks and remove the cgroups.
-
-        Call after the node process has exited.
-        """
+        """Kill the remaining hooks and remove the cgroups. The node process must have exited."""
         self._notifies.clear()
         self._kill_notify()
         if not self._notify_group.path:
@@ -304,7 +293,6 @@ def kill_session(pid: int) -> None:
 
 
 def explain(code: int) -> str:
-    """Describe an exit code or fatal signal."""
     if code >= 0:
         return f"exit code {code}"
     try:

@@ -14,17 +14,11 @@ from watchdog.timing.instant import MS, SECOND
 
 PROBES: Final = 3
 PROBE_MIN_NS: Final = 50 * MS
-"""Minimum wait for answers.
-
-No client waits for this probe, so it can outlast a failover's probe.
-"""
+"""Minimum wait for answers; longer than in a failover, because no client is waiting."""
 
 
 def problem(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
-    """Return why the `added` VIPs cannot be used here, or "".
-
-    `fresh` are those with new addresses.
-    """
+    """Return why `added` VIPs cannot be used here, or "". The `fresh` ones have new addresses."""
     missing = missing_capabilities() if added else []
     if missing:
         return f"a VIP needs {' and '.join(missing)}: grant that, and restart the daemon"

@@ -82,7 +82,6 @@ class AddressRank(NamedTuple):
     is_first: bool
     """True for the primary address of its subnet."""
     valid_s: int
-    """The remaining lifetime."""
 
 
 class AddressDump(NamedTuple):
@@ -185,10 +184,7 @@ class AddressSocket:
         self._change(RTM_NEWADDR, NLM_F_CREATE | NLM_F_EXCL, body)
 
     def refresh(self, address: Address, lifetime_s: int) -> bool:
-        """Renew the lifetime. True if the address was missing, and was added again.
-
-        Raises OSError.
-        """
+        """Renew the lifetime. Return True if the address had to be re-added. Raises OSError."""
         try:
             self.add(address, lifetime_s)
         except OSError as error:
@@ -212,10 +208,7 @@ class AddressSocket:
         self._change(RTM_SETLINK, 0, secondaries_body(interface))
 
     def addresses(self, wanted: Collection[bytes] = ()) -> list[Address]:
-        """List the `wanted` addresses, or all if that is empty, on all interfaces.
-
-        Raises OSError.
-        """
+        """List the `wanted` addresses (all if empty) on all interfaces. Raises OSError."""
         for _ in range(DUMPS_MAX):
             found: list[Address] = []
             if not self._dump(found, wanted):

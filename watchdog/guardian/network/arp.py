@@ -27,11 +27,8 @@ _ETHERNET: Final = struct.Struct(">6s6sH")
 _ARP: Final = struct.Struct(">HHBBH6s4s6s4s")
 _IPV6: Final = struct.Struct(">IHBB16s16s")
 _ND_FLAGS: Final = 58
-"""Offset of the flags of a neighbour message in its frame."""
 _ND_TARGET: Final = 62
-"""Offset of the target address of a neighbour message in its frame."""
 _ARP_SENDER: Final = 28
-"""Offset of the sender's IPv4 address in an ARP frame."""
 
 
 class VipClaim(NamedTuple):

@@ -22,7 +22,6 @@ SIOCGIFFLAGS: Final = 0x8913
 IFF_UP: Final = 0x1
 IFF_RUNNING: Final = 0x40
 READS_MAX: Final = 16
-"""Maximum number of messages read per loop iteration."""
 _REMOVAL, _NEWS = socket.htons(RTM_DELADDR), socket.htons(RTM_NEWLINK)
 FILTER: Final = b"".join(
     struct.pack("=HBBI", *step)
@@ -75,11 +74,9 @@ class AddressMonitor:
 
     @property
     def fd(self) -> int:
-        """The socket's descriptor, readable when notifications are waiting."""
         return self._socket.fileno()
 
     def set_vips(self, vips: tuple[VipPlan, ...]) -> None:
-        """Replace the set of monitored VIPs."""
         self._packed = {packed_of(vip) for vip in vips}
         known, names = self._states, [vip.interface for vip in vips]
         self._states = {name: known[name] if name in known else self._query(name) for name in names}

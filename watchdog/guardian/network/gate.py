@@ -28,7 +28,7 @@ COUNT_SIZE: Final = 8
 TRIAL_MS: Final = 1000
 _TRIAL: Final = "_trial"
 _TRIAL_VIPS: Final = {4: ("192.0.2.1", 32), 6: ("2001:db8::1", 128)}
-"""Documentation addresses, so that the self-test drops no real traffic, even beside a live node."""
+"""Documentation addresses (RFC 5737, 3849), so that the self-test drops no real traffic."""
 _ABSENT: Final = (errno.EPROTONOSUPPORT, errno.EOPNOTSUPP, errno.EAFNOSUPPORT, errno.EINVAL)
 """Errors of a kernel without nf_tables."""
 REQUIRED: Final = (
@@ -141,7 +141,6 @@ class Gate:
         self._ask(UpdateTables(vips))
 
     def read_replies(self, feed: Callable[[act.Input], None]) -> None:
-        """Pass the worker thread's replies to `feed`."""
         if not self._is_ended:
             with contextlib.suppress(BlockingIOError):
                 os.read(self.fd, COUNT_SIZE)
@@ -223,7 +222,6 @@ class Gate:
         self._reply(job, outcome.why)
 
     def _reply(self, job: act.OpenTicket | act.ArmGate, why: str) -> None:
-        """Reply to a ticket or arm request. `why` is the error; empty on success."""
         answer = act.TicketOpened if isinstance(job, act.OpenTicket) else act.GateArmed
         self._answer(answer(job.no, job.round, not why, why))
 

@@ -49,7 +49,6 @@ class PacketSocket:
 
     @property
     def fd(self) -> int:
-        """The socket's descriptor, readable when another host claims one of the VIPs."""
         return self._socket.fileno()
 
     @property
@@ -59,7 +58,6 @@ class PacketSocket:
         return mac
 
     def set_vips(self, addresses: list[bytes]) -> None:
-        """Replace the VIPs with others of the same family. Raises OSError."""
         if addresses != self._addresses:
             attach_filter(self._socket, arp.claim_filter(addresses))
             self._addresses = addresses

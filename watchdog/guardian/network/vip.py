@@ -25,10 +25,7 @@ _NEEDED: Final = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
 
 
 class VipDiff(NamedTuple):
-    """The difference between two VIP lists.
-
-    A changed prefix or interface is a removal and an add.
-    """
+    """The difference between two VIP lists. A modified VIP is both removed and added."""
 
     added: tuple[VipPlan, ...]
     removed: tuple[VipPlan, ...]
@@ -138,10 +135,7 @@ class VipSet:
             self._vips = whole
 
     def close_retired(self) -> str:
-        """Close the sockets that `set_vips` has retired.
-
-        This blocks, so run it as a background job.
-        """
+        """Close the sockets that `set_vips` has retired. Blocks, so run it as a background job."""
         while self._retired:
             self._retired.pop().close()
         return ""
@@ -293,10 +287,7 @@ class VipSet:
         return self._each_link(lambda link: link.announce())
 
     def probe(self) -> str:
-        """Ask which hosts have the VIPs; answers go to `claimed`.
-
-        Return an error message, or "".
-        """
+        """Ask which hosts have the VIPs; answers go to `claimed`. Return an error, or ""."""
         return self._each_link(lambda link: link.probe())
 
     @property
@@ -314,7 +305,6 @@ class VipSet:
         return [address for address in found if not _link_of(address) or _place(address) in ours]
 
     def _configured(self) -> list[Address]:
-        """Return each VIP as an address on its interface, skipping missing interfaces."""
         found: list[Address] = []
         for vip in self._vips:
             with contextlib.suppress(OSError):
@@ -356,10 +346,7 @@ class VipSet:
         return "; ".join(errors)
 
     def _use_socket(self, vip: VipPlan, act: Callable[[PacketSocket], None]) -> None:
-        """Call `act` on the VIP's socket.
-
-        On error retry with a new one, for a recreated interface.
-        """
+        """Call `act` on the VIP's socket; on error reopen it, as the interface may be new."""
         try:
             act(self._link(vip))
         except OSError:
@@ -395,7 +382,6 @@ class VipSet:
 
 
 def missing_capabilities() -> list[str]:
-    """Return the capabilities that VIPs need and this process lacks."""
     with open("/proc/self/status") as file:
         line = next(line for line in file if line.startswith("CapEff:"))
     held = int(line.split()[1], 16)
@@ -403,7 +389,6 @@ def missing_capabilities() -> list[str]:
 
 
 def _keeps_secondaries(interface: int) -> bool:
-    """Return True if `promote_secondaries` is known to be enabled on the interface."""
     try:
         name = socket.if_indextoname(interface)
         with open(f"/proc/sys/net/ipv4/conf/{name}/promote_secondaries") as file:
@@ -455,7 +440,6 @@ def identity_of(vip: VipPlan) -> str:
 
 
 def packed_of(vip: VipPlan) -> bytes:
-    """Return the VIP's address in binary form, 4 or 16 bytes."""
     return socket.inet_pton(_family(vip), vip.address)
 
 

@@ -42,9 +42,7 @@ class InheritedDescriptors(NamedTuple):
     key: int
     lock: int
     questions: int
-    """Socket for queries to the history process."""
     history: int
-    """Socket for history entries."""
     feed: int | None = None
     """Socket for reloaded plans; each process gets a new one."""
 
@@ -83,7 +81,6 @@ class NodeProcess:
 
     @property
     def fd(self) -> int:
-        """Readable when the node process has written a packet, or has closed its end."""
         return self._socket.fileno()
 
     def read(self) -> bytes | None:
@@ -106,7 +103,6 @@ class NodeProcess:
         return True
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal to the node process, unless it has already exited."""
         self.apply_class()  # so that it exits promptly on a busy host, even during start-up
         try:
             signal.pidfd_send_signal(self.pidfd, number)
@@ -114,7 +110,6 @@ class NodeProcess:
             return
 
     def close(self) -> None:
-        """Close the descriptors after the process has been reaped."""
         self._socket.close()
         os.close(self.pidfd)
 

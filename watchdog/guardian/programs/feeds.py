@@ -43,7 +43,6 @@ class PlanFeeds:
             yield theirs.fileno()
 
     def close(self, name: str) -> None:
-        """Close the plan socket of a child, if it has one."""
         self.taken.pop(name, None)
         if end := self.ends.pop(name, None):
             self._loop.forget(end.fileno())

@@ -77,7 +77,6 @@ CLOSE_PAUSE_S: Final = 0.005
 
 
 def helpers_of(plan: Plan) -> tuple[str, ...]:
-    """Return the names of the helper processes that this node runs."""
     wanted = {
         LIFECHECK: plan.node.lifecheck.is_expected,
         WEB: plan.node.http is not None,
@@ -95,7 +94,6 @@ class HelperSetup(NamedTuple):
     account: users.Account | None
     scheduling: str
     history: int
-    """Socket to which helpers write history entries."""
     keeper: users.Account | None
     """The account that owns the PostgreSQL data directory."""
     data_dir: str
@@ -141,7 +139,6 @@ class Helper:
         return pid == self.pid or processes.oom_score_of(pid) == self._oom_score
 
     def poll(self, setup: HelperSetup) -> None:
-        """Start or signal the helper process, as its supervisor decides."""
         for action in self.supervisor.poll(clock.now()):
             match action:
                 case HelperAction.START:
@@ -165,7 +162,6 @@ class Helper:
             processes.kill(pid, start)
 
     def close(self) -> None:
-        """Kill the helper and remove its cgroup."""
         self._signal(signal.SIGKILL)
         self.clean()
         self._group.remove()
@@ -367,7 +363,6 @@ class Helpers:
         return any(not helper.has_cgroup for helper in self._helpers)
 
     def owns(self, pid: int) -> bool:
-        """Return True if child `pid` is a helper or was started by one."""
         return any(helper.owns(pid) for helper in self._helpers)
 
     def clean(self) -> None:
@@ -376,7 +371,6 @@ class Helpers:
             helper.clean()
 
     def begin(self, setup: HelperSetup) -> None:
-        """Store the setup that is needed to start helpers."""
         self._setup = setup
 
     def apply_plan(self, names: tuple[str, ...], plan: SealedPlan) -> None:
@@ -394,7 +388,6 @@ class Helpers:
         self._wakeups.arm()
 
     def replace(self, name: str, why: str) -> None:
-        """Kill the named helper process so that it is restarted."""
         for helper in self._helpers:
             if helper.name == name:
                 helper.kill_for(why)

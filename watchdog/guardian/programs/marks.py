@@ -34,7 +34,6 @@ def set_new() -> int:
 
 
 def own() -> int:
-    """Return the mark of this process, whether set here or inherited."""
     return max(0, resource.getrlimit(RLIMIT_LOCKS)[1])
 
 

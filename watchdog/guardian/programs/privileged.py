@@ -70,10 +70,7 @@ def _without_key(argv: list[str]) -> list[str]:
 
 
 def open_all(lifecheck: LifecheckPlan, log: GuardianLog) -> list[tuple[str, list[int]]]:
-    """Open what the checks need.
-
-    Return the descriptors for each command-line option of lifecheck.
-    """
+    """Open the descriptors that the checks need, grouped by lifecheck's command-line option."""
     kinds = {probe.kind for check in lifecheck.checks for probe in check.probes}
     wanted = set(lifecheck.accelerators) if "process" in kinds else set[str]()
     opened: list[tuple[str, list[int]]] = []
@@ -91,7 +88,6 @@ def open_all(lifecheck: LifecheckPlan, log: GuardianLog) -> list[tuple[str, list
 
 
 def _arguments(lifecheck: LifecheckPlan, log: GuardianLog) -> list[str]:
-    """Open the descriptors, and return the arguments that pass them to lifecheck."""
     opened = open_all(lifecheck, log)
     for fd in (fd for _, fds in opened for fd in fds):
         os.set_inheritable(fd, True)

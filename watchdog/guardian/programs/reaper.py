@@ -23,15 +23,12 @@ class Reaper:
         self._waiting: dict[int, Ended] = {}
 
     def expect(self, pid: int, ended: Ended) -> None:
-        """Register a callback for the exit of child `pid`."""
         self._waiting[pid] = ended
 
     def knows(self, pid: int) -> bool:
-        """Return True if child `pid` has a callback and has not been reaped."""
         return pid in self._waiting
 
     def reap(self) -> None:
-        """Reap all children that have exited, without blocking."""
         for _ in range(REAPED_MAX):
             try:
                 with scheduling.lowest_priority():

@@ -13,10 +13,7 @@ from watchdog.guardian.programs import marks, processes
 from watchdog.guardian.storage.directories import tag_of
 
 LEGACY: Final = "sentinel"
-"""Name of the run record in release 0.1.0.
-
-It holds the sentinel's pid and start time, and the mark.
-"""
+"""Name of the run record in release 0.1.0: the sentinel's pid and start time, and the mark."""
 SIZE_MAX: Final = 4096
 
 
@@ -31,7 +28,6 @@ class RunRecord(NamedTuple):
 
 
 def file_of(run_dir: str, data_dir: str) -> str:
-    """Return the path of the run record for a data directory."""
     return os.path.join(run_dir, f"guardian.{tag_of(data_dir)}")
 
 

@@ -59,8 +59,6 @@ class ReloadTarget(Protocol):
 
 @dataclass(slots=True)
 class _Run:
-    """The state of one reload."""
-
     by: str
     is_dry: bool
     began_ns: int
@@ -110,11 +108,9 @@ class ReloadCoordinator:
             self._start_next()
 
     def owns(self, pid: int) -> bool:
-        """Return True if child `pid` is a reload reader or worker."""
         return pid in self._pids
 
     def send_last_result(self) -> None:
-        """Send the result of the last reload to a newly started node process."""
         if self._last:
             self._send(self._last)
 
@@ -318,7 +314,6 @@ class ReloadCoordinator:
 
 
 def _read_and_close(results: Mapping[int, int]) -> list[bytes]:
-    """Read and close the memfds."""
     found = [os.pread(fd, PLAN_SIZE_MAX, 0) for fd in results.values()]
     for fd in results.values():
         os.close(fd)

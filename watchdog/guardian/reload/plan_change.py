@@ -44,7 +44,6 @@ class PlanChange:
         self._difference = difference(old.held_vips, new.held_vips)
 
     def begin(self) -> None:
-        """Submit the change to `Deadline`."""
         added, removed = _describe(self._difference.added), _describe(self._difference.removed)
         new = self._new
         self._context.feed(act.PlanChangeRequested(policy_of(new), added, removed, new.takeover))

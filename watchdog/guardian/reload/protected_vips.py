@@ -67,7 +67,6 @@ class ProtectedVips:
             self.gate.check()
 
     def follow(self, plan: Plan) -> None:
-        """Pass the hooks and the log format of a new plan to the sentinel."""
         has_hooks = self._targets.has_hooks or policy_of(plan).has_hooks
         self._update_sentinel(
             self._targets._replace(has_hooks=has_hooks, log_json=plan.node.log_json)

@@ -26,9 +26,7 @@ from watchdog.timing.instant import MS, SECOND
 TICKS: Final = os.sysconf("SC_CLK_TCK")
 TEXT_SIZE_MAX: Final = 1024
 MEMBERS_CHECKED_MAX: Final = 1000
-"""Maximum number of cgroup members whose owner is checked."""
 SEARCH_GAP_NS: Final = 50 * MS
-"""Minimum interval between scans of all processes."""
 SEPARATOR: Final = "\t"
 
 
@@ -36,9 +34,7 @@ class ServerIdentity(NamedTuple):
     """Identifies one running PostgreSQL server, safely against pid reuse and reboots."""
 
     boot: str
-    """The kernel's boot ID."""
     pid: int
-    """The postmaster's pid."""
     start: int
     """The postmaster's start time, in clock ticks since boot."""
     uid: int
@@ -175,10 +171,7 @@ class ProcessKiller:
         return -1
 
     def _kill_tree(self, *, is_alive: bool) -> None:
-        """Kill the server without a cgroup.
-
-        Each backend leads a process group with its programs.
-        """
+        """Kill a server that has no cgroup, using the process group that each backend leads."""
         if is_alive:
             with contextlib.suppress(ProcessLookupError):  # it may exit at any moment
                 signal.pidfd_send_signal(self._pidfd, signal.SIGSTOP)

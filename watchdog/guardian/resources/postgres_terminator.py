@@ -35,7 +35,6 @@ class PostgresTerminator:
 
     @property
     def is_killing(self) -> bool:
-        """True while a process of a killed server is still alive."""
         return bool(self._killing)
 
     def name(self, found: ServerFound) -> str:

@@ -138,7 +138,6 @@ class ServiceGroups:
     # --- for the runner
 
     def is_permitted(self, epoch: int) -> bool:
-        """True while services may run in this epoch."""
         return os.path.isdir(f"{self.root}/{PERMIT}{epoch}")
 
     def held(self, name: str, epoch: int) -> str:
@@ -146,10 +145,7 @@ class ServiceGroups:
         return f"{self.root}/{HELD}{epoch}/{_entry(name)}"
 
     def hold(self, name: str, epoch: int) -> str:
-        """Create and return an exclusive service's cgroup.
-
-        Raises OSError if the lease has expired.
-        """
+        """Create and return an exclusive service's cgroup. Raises OSError without a lease."""
         path = self.held(name, epoch)
         with contextlib.suppress(FileExistsError):
             os.mkdir(path, 0o755)
@@ -206,10 +202,7 @@ class ServiceGroups:
 
 
 def make(path: str) -> None:
-    """Create a cgroup and its parents, readable so that services see their limits.
-
-    Raises OSError.
-    """
+    """Create a cgroup and its parents, readable so services see their limits. Raises OSError."""
     if not os.path.isdir(path):
         make(os.path.dirname(path))
         with contextlib.suppress(FileExistsError):
@@ -226,7 +219,6 @@ def remove(path: str) -> None:
 
 
 def is_populated(path: str) -> bool:
-    """Return True if the cgroup or one of its descendants has a process."""
     return "populated 1" in _read(f"{path}/cgroup.events")
 
 

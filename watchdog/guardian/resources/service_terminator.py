@@ -23,7 +23,6 @@ class ServiceTerminator:
     ) -> None:
         self._tree = PREFIX + tag
         self.is_killing = False
-        """True while a killed service process is still alive."""
         self._names = {service.name for service in plan.node.services}
         self._groups = ServiceGroups(self._tree) if policy_of(plan).has_services else None
         self._loop = loop
@@ -58,7 +57,6 @@ class ServiceTerminator:
             self._feed(ServicesKilled())
 
     def close(self) -> None:
-        """Remove the empty service cgroups."""
         if self._groups:
             self._groups.tidy()
 

@@ -259,10 +259,7 @@ class PlanChangeRequested(NamedTuple):
 
 
 class VipsProtected(NamedTuple):
-    """Reply to ProtectVips.
-
-    `why` is the error, if any. Adding the first VIP may create the gate.
-    """
+    """Reply to ProtectVips. `why` is the error, if any. The first VIP may create the gate."""
 
     why: str
     has_gate: bool
@@ -363,10 +360,7 @@ class ArmGate(NamedTuple):
 
 
 class CloseGate(NamedTuple):
-    """Block VIP traffic and delete all gate tickets.
-
-    If this fails, the gate times out by itself.
-    """
+    """Block VIP traffic and delete all gate tickets. On failure, the gate times out by itself."""
 
 
 class CheckMachine(NamedTuple):
@@ -374,7 +368,7 @@ class CheckMachine(NamedTuple):
 
 
 class WatchClaim(NamedTuple):
-    """Have the sentinel tear the node down at `s` + hard - slack, unless the lease is renewed."""
+    """Have the sentinel tear the node down shortly before `s` + `hard_ns`, unless renewed."""
 
     s: Instant
     hard_ns: int

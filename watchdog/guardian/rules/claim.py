@@ -76,7 +76,6 @@ class ClaimState:
         self.gating = GateState(policy)
         self.backstops = Backstops(policy)
         self.out: list[act.Action] = []
-        """The actions of the current step."""
         self.n = 0
         """Sequence number of the last command from the node process."""
         self.epochs = Epochs(ledger)
@@ -112,7 +111,7 @@ class ClaimState:
 
     @property
     def _is_lease_extended(self) -> bool:
-        """True once Escalated was sent. With services, that can be minutes before the VIPs."""
+        """True once the lease is being renewed. With services, that may be minutes before ON."""
         is_early = self.phase is ClaimPhase.ADDING and self.policy.has_services
         return is_early or self.phase is ClaimPhase.ON
 
@@ -123,7 +122,6 @@ class ClaimState:
 
     @property
     def dues(self) -> list[Due]:
-        """The times at which `poll` or `expire` has work to do."""
         dues = [self._claim.soft] if self._claim else []
         if self._teardown:
             dues += [*self._teardown.dues, self._teardown.hard]
@@ -148,7 +146,6 @@ class ClaimState:
             self.relinquish("gate_shut")
 
     def poll(self) -> None:
-        """Handle expired timers."""
         if self._hook_by and self._hook_by.is_past(self._now):
             self._hook_by = None
             self._kill_ticket += 1
@@ -261,20 +258,14 @@ class ClaimState:
         return self._claim.lifetime_s if self._claim else 0
 
     def follow(self, policy: Policy) -> None:
-        """Switch to a policy with the same lease times.
-
-        A teardown in progress keeps the old one.
-        """
+        """Switch to a policy with the same lease times. A running teardown keeps the old one."""
         self.policy = policy
         self.gating.follow(policy)
         self._reconciler.follow(policy, self._now)
         self._is_hook_stale &= policy.has_escalation
 
     def on_vips_changed(self, how: str, *, is_any_added: bool) -> None:
-        """Run the hooks after a reload changed the held VIPs.
-
-        An added VIP is like a restored one.
-        """
+        """Run the hooks after a reload changed the held VIPs; an added VIP counts as restored."""
         if self.phase is not ClaimPhase.ON:
             return
         if is_any_added:
@@ -312,14 +303,12 @@ class ClaimState:
         )
 
     def on_server_killed(self, server: str) -> None:
-        """Record that no process of `server` is alive."""
         if self._server == server:
             self._server = ""
         if self._teardown:
             self._teardown.on_server_killed(server)
 
     def on_services_killed(self) -> None:
-        """Record that no service process is alive and no stop is pending."""
         if self._teardown:
             self._teardown.are_services_left = False
 
@@ -331,7 +320,6 @@ class ClaimState:
     # --- the gate
 
     def on_ticket_opened(self, answer: act.TicketOpened) -> None:
-        """Handle a new gate ticket: allow its round to be sent, or reopen the gate with it."""
         self.out += self.gating.on_ticket_opened(answer, self._now, self._claim)
 
     def on_gate_recreated(self) -> None:
@@ -374,12 +362,10 @@ class ClaimState:
             self.out += self._reconciler.remove_strays(present)
 
     def on_address_removed(self) -> None:
-        """While escalated, check immediately whether a VIP was removed."""
         if self.phase is ClaimPhase.ON:
             self._reconciler.check_soon(self._now)
 
     def on_interface_changed(self, how: str, *, was_down: bool) -> None:
-        """While escalated, announce the VIPs again after an interface has changed."""
         if self.phase is ClaimPhase.ON:
             self.out += [
                 act.WriteLog("interface_changed", how),
@@ -390,7 +376,6 @@ class ClaimState:
                 self._lose_routes()
 
     def reannounce(self) -> None:
-        """Announce the VIPs again, because part of the network has become reachable."""
         if self.phase is ClaimPhase.ON:
             self.out += self._reconciler.reannounce(self._now)
 
@@ -437,13 +422,11 @@ class ClaimState:
             self._add_vips()
 
     def on_vips_allowed(self, epoch: int) -> None:
-        """Release the keeper's hold on the VIPs."""
         if epoch == self._promotion_epoch:
             self._promotion_epoch = 0
         self._release(VipHold.PROMOTION, epoch)
 
     def on_services_ready(self, epoch: int) -> None:
-        """Release the service runner's hold on the VIPs."""
         self._release(VipHold.SERVICES, epoch)
 
     def _release(self, hold: VipHold, epoch: int) -> None:
@@ -495,12 +478,10 @@ class ClaimState:
         self.out.append(act.StartHook(act.HookKind.ESCALATION, epoch, bound_ns, "elected"))
 
     def on_vip_claimed(self, detail: str) -> None:
-        """Defend a VIP that another host has announced."""
         if self.phase is ClaimPhase.ON:
             self.out += self._reconciler.on_claimed(self._now, detail, self.epochs.last)
 
     def on_hook_exited(self, kind: act.HookKind, *, ok: bool, detail: str) -> None:
-        """Handle the exit of a hook's main process."""
         match kind:
             case act.HookKind.ESCALATION:
                 if self._hook_by:
@@ -522,7 +503,7 @@ class ClaimState:
         self._repeat_hook()
 
     def _repeat_hook(self) -> None:
-        """Rerun the escalation hook if needed, but only after its first run has succeeded."""
+        """Rerun the escalation hook if its routes are gone, once its first run has succeeded."""
         if self._is_hook_stale and self._is_hook_ok:
             self._is_hook_stale = False
             bound_ns = self.policy.escalation_timeout_ns
@@ -599,12 +580,10 @@ class ClaimState:
         self.out += self._teardown.begin(self.epochs.server, has_services=self.epochs.has_services)
 
     def on_vips_removed(self, *, ok: bool, why: str) -> None:
-        """Handle the reply to RemoveVips."""
         if self._teardown:
             self._teardown.on_vips_removed(ok=ok, why=why)
 
     def on_hooks_killed(self, ticket: int) -> None:
-        """Record that no hook process is alive."""
         self._is_hook_killed = False
         if self._teardown:
             self.out += self._teardown.on_hooks_killed(ticket, self._now)

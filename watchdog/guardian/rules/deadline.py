@@ -71,7 +71,6 @@ class Deadline:
 
     @property
     def last_epoch(self) -> int:
-        """The highest epoch that has been claimed on this node."""
         return self._claims.epochs.last
 
     @property

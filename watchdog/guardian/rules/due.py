@@ -17,7 +17,6 @@ class Due(NamedTuple):
     after_ns: int
 
     def left_ns(self, now: Instant) -> int:
-        """Return the remaining nanoseconds; zero or negative once the deadline has passed."""
         return self.after_ns - elapsed_hi(now, self.since)
 
     def is_past(self, now: Instant) -> bool:

@@ -33,7 +33,6 @@ class Epochs:
         return ""
 
     def claim(self, epoch: int, no: int, *, owes_hook: bool) -> None:
-        """Record that tenure number `no` has claimed `epoch`."""
         self.last, self.last_no = epoch, no
         self.is_dirty = self.is_dirty or owes_hook
 
@@ -43,7 +42,6 @@ class Epochs:
 
     @property
     def is_durable(self) -> bool:
-        """True if the current state is on disk and no write is in progress."""
         return self.saving is None and self.durable == self._wanted
 
     def save(self) -> list[act.Action]:

@@ -32,7 +32,6 @@ class Rounds:
         self._opened: dict[tuple[int, int], Instant] = {}
 
     def open(self, no: int, number: int, now: Instant) -> None:
-        """Record that round `number` of tenure `no` opens now, evicting the oldest if full."""
         self._opened.pop((no, number), None)
         self._opened[no, number] = now
         if len(self._opened) > ROUNDS_MAX:
@@ -48,7 +47,6 @@ class Rounds:
         return ""
 
     def forget(self) -> None:
-        """Forget all rounds, so that none that was already sent can renew a lease."""
         self._opened.clear()
 
     def __len__(self) -> int:
@@ -93,14 +91,10 @@ class GateState:
 
     @property
     def dues(self) -> list[Due]:
-        """The time at which the open gate closes, if any."""
         return [self._open_until] if self._open_until else []
 
     def follow(self, policy: Policy) -> None:
-        """Switch to a new policy.
-
-        If it adds a gate, `arm_again` gets a ticket for the current round.
-        """
+        """Switch policy. If that adds a gate, `arm_again` gets a ticket for the current round."""
         self._policy = policy
 
     # --- rounds
@@ -154,7 +148,6 @@ class GateState:
     # --- the lease
 
     def arm(self, claim: Claim) -> list[act.Action]:
-        """Arm the gate for a new or renewed claim."""
         return [self._arm(claim, claim.soft_ns)] if self._policy.has_gate else []
 
     def _arm(self, claim: Claim, timeout_ns: int) -> act.ArmGate:
@@ -187,11 +180,9 @@ class GateState:
         self._open_until = self._again.until if self._again and is_again else Due(now, soft_ns)
 
     def close(self) -> None:
-        """Record that the gate is being closed and all its tickets deleted."""
         self._open_until = self._ahead = None
 
     def on_recreated(self) -> None:
-        """Record that the gate's tables were recreated, without their tickets."""
         self._ahead = None
 
     def is_low(self, now: Instant, soft_ns: int) -> bool:
@@ -199,5 +190,4 @@ class GateState:
         return self._open_until is not None and self._open_until.left_ns(now) < soft_ns // 2
 
     def has_shut(self, now: Instant) -> bool:
-        """Return True if the gate's timeout has expired."""
         return self._open_until is not None and self._open_until.is_past(now)

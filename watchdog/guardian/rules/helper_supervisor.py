@@ -15,7 +15,6 @@ RESTART_MIN_NS: Final = 50 * MS
 RESTART_MAX_NS: Final = 5 * SECOND
 STEADY_NS: Final = 10 * SECOND
 REFUSED_NS: Final = 60 * SECOND
-"""Delay before restarting a helper that rejected its configuration."""
 STOP_NS: Final = SECOND
 EXIT_REFUSED: Final = 2
 
@@ -43,12 +42,10 @@ class HelperSupervisor:
 
     @property
     def is_over(self) -> bool:
-        """True if the helper was asked to stop and has exited."""
         return self._is_stopping and not self.is_alive
 
     @property
     def dues(self) -> list[Due]:
-        """The times at which `poll` has work to do."""
         return [due for due in (self._start_at, self._kill_at) if due]
 
     def allow(self, now: Instant) -> None:
@@ -87,7 +84,6 @@ class HelperSupervisor:
             self._kill_at = Due(now, grace_ns)
 
     def stop(self, now: Instant) -> None:
-        """Stop the running helper process and do not restart it."""
         if self._is_stopping:
             return
         self._is_stopping = True
@@ -96,7 +92,6 @@ class HelperSupervisor:
             self._kill_at = self._kill_at or Due(now, STOP_NS)
 
     def poll(self, now: Instant) -> list[HelperAction]:
-        """Return the actions that are due."""
         actions: list[HelperAction] = []
         if self._start_at and self._start_at.is_past(now):
             self._start_at = None

@@ -40,7 +40,6 @@ class NodeSupervisor:
         self.is_up = False
         """True once the process has sent its first packet, NodeUp."""
         self.is_ignored = False
-        """True if the process's packets are ignored."""
         self._is_killed = False
         self._policy = policy
         self._is_starting = False
@@ -58,12 +57,10 @@ class NodeSupervisor:
 
     @property
     def is_stopping(self) -> bool:
-        """True if the daemon is stopping, so the node process will not be restarted."""
         return self._exit is not None
 
     @property
     def dues(self) -> list[Due]:
-        """The times at which `poll` has work to do."""
         dues = [due for due, _ in self._releases_due] if self._releases_due else []
         if self._start_at:
             dues.append(self._start_at)
@@ -74,18 +71,15 @@ class NodeSupervisor:
         return dues
 
     def begin(self, now: Instant) -> None:
-        """Schedule the first node process, to start after the initial clean-up."""
         self._start_at = Due(now, 0)
 
     def on_started(self, now: Instant) -> None:
-        """Record that the node process was spawned."""
         assert self._is_starting, "a node process that was not started"
         self._is_starting, self.is_alive, self.is_up = False, True, False
         self.is_ignored = self._is_killed = False
         self._started_at = now
 
     def arm(self, exit_release: ArmExitRelease) -> None:
-        """Store the exit release of the running node process."""
         self._exit_release = exit_release
 
     def force_kill(self, why: str) -> list[Action]:
@@ -97,7 +91,6 @@ class NodeSupervisor:
         return [KillNode(why)]
 
     def close(self) -> None:
-        """Stop exchanging packets with the node process."""
         self.is_ignored, self.is_up = True, False
 
     def on_exited(self, now: Instant, code: int) -> None:
@@ -117,10 +110,7 @@ class NodeSupervisor:
         self._start_at = None if self._exit else Due(now, delay)
 
     def stop(self, now: Instant, end: ExitGuardian = STOPPED) -> None:
-        """Begin a time-limited shutdown, with the exit code and reason in `end`.
-
-        Does nothing if a shutdown has already begun.
-        """
+        """Begin a time-limited shutdown that exits with `end`, unless one has already begun."""
         if self._exit:
             return
         self._exit = end
@@ -150,10 +140,7 @@ class NodeSupervisor:
     def poll(
         self, now: Instant, *, is_off: bool, hard: Due | None, is_saving: bool
     ) -> list[Action]:
-        """Return the due actions.
-
-        After `hard`, restart the node process even without a teardown.
-        """
+        """Return the due actions. After `hard`, restart the node process even without teardown."""
         actions: list[Action] = []
         while self._releases_due and self._releases_due[0][0].is_past(now):
             actions.append(SendExitRelease(self._releases_due.popleft()[1]))

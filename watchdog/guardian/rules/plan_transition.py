@@ -49,16 +49,13 @@ class PlanTransition:
 
     @property
     def is_done(self) -> bool:
-        """True when this change is finished and the next one may begin."""
         return self._step is PlanTransitionStep.DONE
 
     @property
     def dues(self) -> list[Due]:
-        """The times at which `poll` has work to do."""
         return [self._answer_by] if self._answer_by else []
 
     def take(self, event: act.ChangeAnswer) -> None:
-        """Handle the reply to the previous action."""
         match event:
             case act.VipsProtected(why, has_gate):
                 self._has_gate, self._is_armed = has_gate, False
@@ -74,7 +71,6 @@ class PlanTransition:
                 assert_never(event)
 
     def on_gate_armed(self) -> None:
-        """Record that all tables of the gate are open."""
         self._is_armed = True
 
     def poll(self, now: Instant, *, is_stopping: bool) -> None:

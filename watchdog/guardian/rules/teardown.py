@@ -85,7 +85,6 @@ class Teardown:
 
     @property
     def is_leftover(self) -> bool:
-        """True for the clean-up at guardian start-up."""
         return self.why == AT_START
 
     def has_failed(self, now: Instant) -> bool:
@@ -104,7 +103,6 @@ class Teardown:
 
     @property
     def remaining(self) -> str:
-        """A description of what teardown is still waiting for."""
         parts = [self.vip_error and f"vip: {self.vip_error}"]
         if self.are_services_left:
             parts.append("services: not all have stopped")
@@ -115,7 +113,6 @@ class Teardown:
 
     @property
     def dues(self) -> list[Due]:
-        """The times at which `poll` has work to do."""
         dues = [self._retry]
         if not self.has_reported_failure:
             dues += [self.off_by, self._report_from]
@@ -138,7 +135,6 @@ class Teardown:
         return actions + self._start_hook(self._now)
 
     def on_vips_removed(self, *, ok: bool, why: str) -> None:
-        """Handle the reply to RemoveVips."""
         self.vip_error = "" if ok else why or "still there"
 
     def on_server_registered(self, server: str) -> list[Action]:
@@ -147,7 +143,6 @@ class Teardown:
         return [KillServer(server)]
 
     def on_server_killed(self, server: str) -> None:
-        """Record that no process of `server` is alive."""
         if server == self.server:
             self.server = ""
 
@@ -162,7 +157,6 @@ class Teardown:
         return []
 
     def on_hook_exited(self, *, ok: bool, detail: str) -> list[Action]:
-        """Continue after the de-escalation hook has exited."""
         if not self._is_hook_running:
             return []
         if not ok:

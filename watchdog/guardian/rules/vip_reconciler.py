@@ -42,7 +42,6 @@ class VipReconciler:
         self._is_checking = False
         self._left_out = ""
         self._extra_check: Due | None = None
-        """The time of the next check outside the regular schedule."""
         self._next_extra_check: Due | None = None
         """The earliest time for another unscheduled check."""
         self._next_correction: Due | None = None
@@ -50,28 +49,23 @@ class VipReconciler:
 
     @property
     def is_announcing(self) -> bool:
-        """True while announcements are repeated."""
         return self._announce is not None
 
     @property
     def dues(self) -> list[Due]:
-        """The times at which `poll` has work to do."""
         check = Due(self._check.since, CHECK_BY_NS) if self._check else None
         return [due for due in (self._announce, check, self._extra_check) if due]
 
     def follow(self, policy: Policy, now: Instant) -> None:
-        """Switch to a new policy, and start the periodic checks if it has the first VIP."""
         self._policy = policy
         if policy.has_vips and not self._check:
             self._check = Due(now, CHECK_GAP_NS)
 
     def begin(self, now: Instant) -> list[act.Action]:
-        """Start announcing the VIPs, which have just been added."""
         self._refresh = Due(now, REFRESH_GAP_NS)
         return self.reannounce(now)
 
     def reannounce(self, now: Instant) -> list[act.Action]:
-        """Announce the VIPs now, and restart the schedule of repetitions."""
         self._announced = 0
         return self._announce_now(now)
 
@@ -88,7 +82,6 @@ class VipReconciler:
         self._extra_check = self._next_extra_check if is_early else Due(now, 0)
 
     def end(self) -> list[act.Action]:
-        """Stop announcing the VIPs, which are being removed."""
         self._announce = self._refresh = None
         return self.leave_out("")
 
@@ -148,11 +141,9 @@ class VipReconciler:
         ]
 
     def checked(self) -> None:
-        """Record that the reply to CheckMachine has arrived."""
         self._is_checking = False
 
     def put_back(self, now: Instant, which: str, epoch: int) -> list[act.Action]:
-        """Announce VIPs that were found missing and restored, and raise an alarm."""
         if self._left_out:
             return self.reannounce(now)  # no alarm: the VIP was unusable until now, not removed
         text = f"{which} was gone: removed by another program, or its interface was down; put back"
@@ -162,6 +153,5 @@ class VipReconciler:
 
     @staticmethod
     def remove_strays(present: int) -> list[act.Action]:
-        """Remove VIPs that were found on a node without the lease, and raise an alarm."""
         text = f"{present} of the VIPs were present without a lease, and were removed"
         return [act.RaiseAlarm("vip_was_left", text), act.RemoveVips()]

@@ -100,10 +100,7 @@ def take_over(node: NodePlan, account: Account | None) -> None:
 
 
 def take_back(node: NodePlan, account: Account | None) -> None:
-    """Like `take_over`, plus the running node's control socket.
-
-    Raises DirectoryError or OSError.
-    """
+    """Like `take_over`, and also chown the control socket. Raises DirectoryError or OSError."""
     take_over(node, account)
     directory, found = os.stat(node.run_dir), os.lstat(node.ipc.path)
     if stat.S_ISSOCK(found.st_mode) and found.st_nlink == 1:

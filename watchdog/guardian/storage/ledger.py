@@ -105,12 +105,10 @@ class LedgerWriter:
         _thread.start_new_thread(self._serve, ())
 
     def save(self, ledger: LedgerRecord) -> None:
-        """Start writing the record. `fd` becomes readable when the write has finished."""
         record = _REQUEST.pack(ledger.last_epoch, ledger.dirty, ledger.has_services)
         os.write(self._ask, record + ledger.server.encode())
 
     def read_reply(self, feed: Callable[[LedgerSaved], None]) -> None:
-        """Read the result of a write from `fd` and pass it to `feed`."""
         why = os.read(self.fd, ANSWER_SIZE).decode(errors="replace").rstrip("\0")
         feed(LedgerSaved(not why, why))
 

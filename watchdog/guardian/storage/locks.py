@@ -27,7 +27,7 @@ RUN_LOCK: Final = "guardian.run.lock"
 WAIT_S: Final = 0.01
 WAITS_MAX: Final = 500
 SENTINEL_WAITS: Final = 100
-"""Waits before the old sentinel is killed. This guardian has already removed the VIPs itself."""
+"""Polls before the old sentinel is killed. This guardian has already removed the VIPs."""
 OWNER_SIZE_MAX: Final = 4096
 DRAINED_MAX: Final = 16
 """Maximum number of connections dropped per call. The listen backlog holds 128."""
@@ -134,7 +134,6 @@ def reserve_vips(vips: Iterable[VipPlan]) -> list[socket.socket]:
 
 
 def vip_taken(vip: VipPlan) -> LockedError:
-    """Return the error for a VIP that another guardian has reserved."""
     return LockedError(
         f"another quorumdog on this machine has the VIP {vip.address} "
         f"([vip.{vip.name}]): stop it first, or give this cluster a VIP of its own"
@@ -142,7 +141,6 @@ def vip_taken(vip: VipPlan) -> LockedError:
 
 
 def name_of(vip: VipPlan) -> str:
-    """Return the abstract socket name that reserves a VIP."""
     return f"\0quorumdog-vip-{identity_of(vip)}"
 
 
@@ -166,7 +164,6 @@ def drain_connections(reserved: Iterable[socket.socket]) -> None:
 
 
 def _owner_of(name: str) -> int | None:
-    """Return the uid of the process that listens on socket `name`, or None."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
         client.setblocking(False)
         try:

@@ -17,7 +17,6 @@ _HEADER: Final = struct.Struct("=HH")
 
 
 def raw(kind: int, value: bytes) -> bytes:
-    """Encode a netlink attribute, padded to four bytes."""
     return netlink.attribute(kind, value)
 
 
@@ -34,12 +33,10 @@ def u64(kind: int, value: int) -> bytes:
 
 
 def text(kind: int, value: str) -> bytes:
-    """Encode a NUL-terminated string attribute."""
     return raw(kind, value.encode("ascii") + b"\0")
 
 
 def nest(kind: int, *inner: bytes) -> bytes:
-    """Encode a nested attribute."""
     return raw(kind | NLA_F_NESTED, b"".join(inner))
 
 

@@ -63,7 +63,6 @@ class GateJobQueue:
                 self._drop("the guardian ends")
 
     def take(self) -> Job | None:
-        """Remove and return the most urgent job, or None."""
         if self._ends:
             return DeleteTables()
         if self._closes:

@@ -22,7 +22,6 @@ META_L4PROTO: Final = 16
 LOCAL: Final = 2
 """RTN_LOCAL: an address of this machine."""
 ZERO: Final = b"\0" * 4
-"""The key that `unless_in` looks up."""
 
 _META_MARK: Final = 3
 _FIB_DESTINATION: Final = 2
@@ -65,7 +64,6 @@ def unless_in(name: str) -> bytes:
 
 
 def drop() -> bytes:
-    """Drop the packet."""
     verdict = nest(2, nest(2, u32(1, DROP)))
     return _expression("immediate", u32(1, VERDICT), verdict)
 

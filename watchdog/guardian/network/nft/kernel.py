@@ -69,7 +69,6 @@ class NftSocket:
         raise OSError(errno.EAGAIN, "nf_tables: the rules change all the time")
 
     def close(self) -> None:
-        """Close the socket. The next use opens another one."""
         if self._socket:
             self._socket.close()
             self._socket = None

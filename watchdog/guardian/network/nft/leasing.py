@@ -106,7 +106,6 @@ def closing(table: str, families: Sequence[int]) -> list[NftRequest]:
 
 
 def question(table: str, family: int) -> NftRequest:
-    """Return the query for the lease element."""
     return NftRequest(GETSETELEM, 0, family, elements(table, LEASE, element(ZERO)))
 
 
@@ -116,7 +115,6 @@ def elements(table: str, name: str, *found: bytes) -> bytes:
 
 
 def element(key: bytes, timeout_ms: int = 0) -> bytes:
-    """Encode a set element with an optional timeout."""
     timeout = u64(4, timeout_ms) if timeout_ms else b""
     return nest(ELEMENT, timeout, nest(1, value(key)))
 

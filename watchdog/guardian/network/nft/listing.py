@@ -70,7 +70,6 @@ def questions(table: str, families: Sequence[int], interfaces: Sequence[str]) ->
 
 
 def table_question(table: str, family: int) -> NftRequest:
-    """Return the query for one table."""
     return NftRequest(GETTABLE, 0, family, attribute.text(_TABLE, table))
 
 
@@ -109,7 +108,6 @@ def difference(created: Sequence[NftObject], found: Sequence[NftObject]) -> str:
 
 
 def describe(request: NftRequest) -> str:
-    """Describe the object of a request, for an error message."""
     if request.kind not in _SHAPES:
         return f"{FAMILIES[request.family]}, request {request.kind}"
     return _text(request.kind, request.family, attribute.parse(request.attributes))

@@ -80,17 +80,14 @@ class GateSetup(NamedTuple):
 
 
 def chains(family: int) -> tuple[str, ...]:
-    """Return the chain names in the gate's table for `family`."""
     return tuple(_CHAINS[family])
 
 
 def table_name(tag: str) -> str:
-    """Return the name of the gate's tables for a data directory's tag."""
     return f"quorumdog_{tag}"
 
 
 def removal(table: str, families: Iterable[int]) -> list[NftRequest]:
-    """Return the requests that delete existing tables."""
     return [NftRequest(DELTABLE, 0, family, text(1, table)) for family in families]
 
 

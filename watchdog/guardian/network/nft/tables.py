@@ -48,7 +48,6 @@ class GateTables:
         """False after a possible no-op transaction, which does not increment the generation."""
         self._is_proven = False
         self._unanswered = 0
-        """Consecutive checks that the kernel did not answer."""
 
     def _prepare(self, vips: tuple[VipPlan, ...]) -> None:
         table, self._vips = self._table, vips
