@@ -1,5 +1,5 @@
-# The commands of this repository: one word each. `make` lists them.
-# `make demo` and `make test` do all of their own set-up; the second run starts at once.
+# Run `make` to list the targets.
+# `make demo` and `make test` set up their prerequisites on the first run.
 
 PYTHON ?= $(firstword $(foreach p,python3 python3.13 python3.12 python3.11,$(shell $p -c \
 	'import sys; print(sys.executable if sys.version_info >= (3, 11) else "")' 2>/dev/null)) python3)
@@ -42,24 +42,24 @@ demo: $(STAMP) ## three real nodes, faults, measured outages (ARGS=--stay keeps 
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network)
 	@$(VENV)/bin/quorumdog demo $(ARGS)
 
-test: check ## whether it works here, in minutes: `check`, a simulation, a cluster for each promise
+test: check ## smoke test in minutes: `check`, a simulation, a real cluster for each guarantee
 	$(PY) -m tests.simulation --hours 2 --jobs $(JOBS)
 ifneq ($(ROOT),)
 	@sh packaging/prerequisites.sh $(PYTHON) network
 	$(PY) -m tests.system --serial -m promise
 else
-	@echo "left out, because it needs root: a cluster of real nodes for each promise of the README"
+	@echo "skipped because they need root: the real clusters that test each guarantee in the README"
 endif
 
-all: test long ## `test`, and everything else that does not need hours
+all: test long ## `test`, then `long`
 
-# The simulation takes only what the processors have left, from the first moment on: the tests beside
-# it mostly wait. Its session has to be told so, too, where the kernel groups by session (sched(7)).
+# The simulation runs at idle priority, in parallel with the tests, which mostly wait. With
+# autogrouping, its session needs a low priority too (see sched(7)).
 # The first failure of either side stops the other. `set -m` gives the tests a process group for that.
 IDLY := setsid sh -c 'echo 19 >/proc/self/autogroup; exec chrt --idle 0 "$$@"' idly
 
 long: SHELL := /bin/bash
-long: $(STAMP) ## what `test` leaves out: slow tests, planted bugs, all system tests, fuzzing, 100 hours
+long: $(STAMP) ## what `test` omits: slow tests, planted bugs, all system tests, fuzzing, 100 hours
 	@log=$$(mktemp); $(IDLY) $(MAKE) --no-print-directory sim ARGS="--minutes 30" >$$log 2>&1 & \
 		sim=$$!; set -m; \
 		$(MAKE) --no-print-directory slow planted system fuzz </dev/null & tests=$$!; set +m; \
@@ -78,7 +78,7 @@ check: $(STAMP) ## formatter, linters, types, shell scripts, fast tests
 	shellcheck $(SHELL_FILES)
 	$(PY) -m pytest -q -n $(WORKERS) --dist loadgroup -m "not slow" $(FAST) $(HUNG) $(ARGS)
 
-slow: $(STAMP) ## the tests that take more than a second of processor time
+slow: $(STAMP) ## the tests that take more than a second of CPU time
 	$(PY) -m pytest -q -m slow $(FAST) $(HUNG) $(ARGS)
 
 fix: $(STAMP) ## format, apply safe fixes, regenerate docs/states.md
@@ -129,19 +129,19 @@ kernels: $(STAMP) ## one node on the kernels of Debian 12 and 13, in virtual mac
 	@sh packaging/prerequisites.sh $(PYTHON) network kernels
 	$(PY) -m tests.kernels $(ARGS)
 
-nemesis: $(STAMP) ## break clusters of real daemons, every fault in turn (as root; ARGS="--faults 100")
+nemesis: $(STAMP) ## inject every fault into clusters of real daemons (as root; ARGS="--faults 100")
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system)
 	$(PY) -m tests.nemesis $(ARGS)
 
-bench: $(STAMP) ## outages, idle cost, scale on this machine, beside goals and peers (as root)
+bench: $(STAMP) ## measure outages, idle cost and scaling; compare with goals and other products (as root)
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system peers)
 	$(PY) -m bench $(ARGS)
 
-install: ## install or upgrade (as root); DESTDIR=/stage only writes below it
+install: ## install or upgrade (as root); DESTDIR=/stage stages the files there
 	@sh packaging/prerequisites.sh $(PYTHON) venv
 	@DESTDIR=$(DESTDIR) sh packaging/install.sh $(PYTHON)
 
-uninstall: ## remove what install wrote, keep configuration and data (PURGE=1: those too)
+uninstall: ## uninstall, but keep configuration and data (PURGE=1 deletes them)
 	@DESTDIR=$(DESTDIR) PURGE=$(PURGE) sh packaging/uninstall.sh
 
 deb: ## build ./quorumdog_*.deb for Debian 12 and 13
