@@ -8,7 +8,7 @@ import pytest
 
 from watchdog.cli.common.times import read_moment
 from watchdog.cli.keys import rotation
-from watchdog.cli.maintenance.options import lasting
+from watchdog.cli.maintenance.options import duration_fields
 from watchdog.cli.members import node
 from watchdog.cli.monitoring import wait
 
@@ -25,7 +25,7 @@ SECONDS = {
     "wait": timeout(wait.command.params),
     "node": timeout(node._shared_options()),
     "key": timeout(rotation.OPTIONS),
-    "drain": lambda text: lasting(text, forever=False)["for_ms"] / 1000,
+    "drain": lambda text: duration_fields(text, forever=False)["for_ms"] / 1000,
     "history": lambda text: (NOW_MS - read_moment(text, NOW)) / 1000,
 }
 ALL = " ".join(SECONDS)
