@@ -64,7 +64,7 @@ def _peers(chosen: argparse.Namespace) -> dict[str, Any]:
     few = peers.REPS_QUICK if chosen.quick else peers.REPS
     idle_s = min(chosen.idle, peers.IDLE_S)
     wanted = frozenset(chosen.peer or ())
-    return peers.measure(peers.Wanted(chosen.reps or few, idle_s, wanted, tuple(FAULTS)))
+    return peers.measure(peers.Selection(chosen.reps or few, idle_s, wanted, tuple(FAULTS)))
 
 
 def _ha(chosen: argparse.Namespace) -> dict[str, Any]:

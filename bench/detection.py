@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from bench import machine
 from harness.process_lab import (
-    Watching,
+    RunningWatch,
     nursery,
     prefix,
     read_line,
@@ -120,7 +120,7 @@ async def settled(pids: Sequence[int]) -> None:
     await asyncio.sleep(OLD_S)
 
 
-async def one(watched: Watching, assassin: asyncio.subprocess.Process, victim: int) -> int:
+async def one(watched: RunningWatch, assassin: asyncio.subprocess.Process, victim: int) -> int:
     """Nanoseconds from the kill until the watch says that a process is gone."""
     heard_ns: list[int] = []
     before = watched.alive()
@@ -212,7 +212,7 @@ async def big(names: Sequence[str]) -> dict[str, Any]:
     }
 
 
-def stamped(watched: Watching) -> dict[str, int]:
+def stamped(watched: RunningWatch) -> dict[str, int]:
     """When the watch first says that the process is dying, and that it has ended."""
     stamps: dict[str, int] = {}
 

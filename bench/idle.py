@@ -23,7 +23,7 @@ Costs = dict[str, dict[str, float]]
 """Figure by its name, by process."""
 
 
-class Spent(NamedTuple):
+class Usage(NamedTuple):
     """What a process has used until now."""
 
     cpu_s: float
@@ -77,12 +77,12 @@ def _watch(cluster: SystemCluster, coordinator: str, seconds: float) -> Costs:
     }
 
 
-def spent(pid: int) -> Spent:
+def spent(pid: int) -> Usage:
     """CPU time and voluntary waits of all threads of a process."""
     tasks = list(Path(f"/proc/{pid}/task").iterdir())
     cpu_ns = sum(int((task / "schedstat").read_text().split()[0]) for task in tasks)
     waits = sum(field((task / "status").read_text(), "voluntary_ctxt_switches") for task in tasks)
-    return Spent(cpu_ns / NS_PER_S, waits)
+    return Usage(cpu_ns / NS_PER_S, waits)
 
 
 def field(status: str, name: str) -> int:

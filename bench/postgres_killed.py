@@ -9,9 +9,9 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, Final
 
-from bench.asking import Asker, Found, Wanted
 from bench.cluster import running
 from bench.idle import memory
+from bench.query_client import QueryClient, Request, Timestamps
 from harness.cluster import SystemCluster
 from harness.databases import Databases
 from harness.postgresql import postgresql
@@ -33,7 +33,7 @@ NS_PER_MS: Final = 1_000_000
 def measure(reps: int) -> dict[str, Any]:
     """Kill it so often."""
     check = f'[check.postgres]\nprocess = "{postgresql("postgres")} -D {{home}}/pg"\n'
-    with running(tables=check, start=False) as cluster, closing(Asker(cluster)) as asker:
+    with running(tables=check, start=False) as cluster, closing(QueryClient(cluster)) as asker:
         servers = Databases(cluster, settings=SETTINGS)
         servers.create_independent()
         with ExitStack() as stack:
@@ -44,14 +44,16 @@ def measure(reps: int) -> dict[str, Any]:
             return _kills(cluster, servers, asker, reps)
 
 
-def _kills(cluster: SystemCluster, servers: Databases, asker: Asker, reps: int) -> dict[str, Any]:
-    found: list[tuple[str, Found]] = []
+def _kills(
+    cluster: SystemCluster, servers: Databases, asker: QueryClient, reps: int
+) -> dict[str, Any]:
+    found: list[tuple[str, Timestamps]] = []
     coordinator = cluster.wait_healthy(WAIT_S)
     sizes = _sizes(servers.instance(coordinator).pids())
     for _ in range(reps):
         coordinator = _calm(cluster)
         cluster.mark("postgres killed")
-        wanted = Wanted(VIP, servers.fleet.pid(coordinator), coordinator, ASK_EVERY_MS, WITHIN_S)
+        wanted = Request(VIP, servers.fleet.pid(coordinator), coordinator, ASK_EVERY_MS, WITHIN_S)
         found.append((coordinator, asker.ask(wanted)))
         cluster.wait_coordinator(other_than=coordinator)
         _revive(cluster, servers, coordinator)
@@ -100,7 +102,7 @@ def rss_mib(status: str) -> float:
     return round(int(line.split()[1]) / 1024, 1)
 
 
-def kill(old: str, found: Found, changes: Sequence[HolderChange]) -> dict[str, Any]:
+def kill(old: str, found: Timestamps, changes: Sequence[HolderChange]) -> dict[str, Any]:
     """One kill: when the VIP had come to the next node, and when its first answer came."""
     up_ns = (
         change.t

@@ -16,9 +16,9 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from bench.asking import Asker, Wanted
 from bench.cluster import running
 from bench.postgres_killed import kill
+from bench.query_client import QueryClient, Request
 from harness.cluster import SystemCluster
 from harness.hosts import NODES
 from harness.postgresql import AS_OWNER, PORT, USER, Instance, postgresql, psql
@@ -40,22 +40,22 @@ SHARED: Final = "shared/data"
 WITNESS: Final = {NODES[-1]: 'role = "witness"'}
 
 
-class Way(NamedTuple):
+class DetectionMethod(NamedTuple):
     """How the death is noticed; `every_s` is 0 when it is told at once."""
 
     every_s: float
     check: str
 
 
-def ways() -> dict[str, Way]:
+def ways() -> dict[str, DetectionMethod]:
     """The three; `{data}` stands for the data."""
     ready = [postgresql("pg_isready"), "-q", "-t", "10", "-h", "127.0.0.1", "-p", str(PORT)]
     look = ["/usr/bin/pgrep", "-f", f"^{postgresql('postgres')} -D {{data}}"]
     pace = "fails = 1\nrises = 1\ntimeout = "
     return {
-        "30 s monitor": Way(30.0, f'command = {ready}\nevery = "30s"\n{pace}"20s"'),
-        "1 s polling": Way(1.0, f'command = {look}\nevery = "1s"\n{pace}"1s"'),
-        "process check": Way(0.0, f'process = "{postgresql("postgres")} -D {{data}}"'),
+        "30 s monitor": DetectionMethod(30.0, f'command = {ready}\nevery = "30s"\n{pace}"20s"'),
+        "1 s polling": DetectionMethod(1.0, f'command = {look}\nevery = "1s"\n{pace}"1s"'),
+        "process check": DetectionMethod(0.0, f'process = "{postgresql("postgres")} -D {{data}}"'),
     }
 
 
@@ -65,7 +65,7 @@ def measure(kills: int) -> dict[str, Any]:
     for name, way in ways().items():
         with (
             running(tables=_tables(way), nodes=WITNESS, start=False) as cluster,
-            closing(Asker(cluster)) as asker,
+            closing(QueryClient(cluster)) as asker,
         ):
             _prepare(cluster.folder)
             cluster.cluster.start_all()
@@ -84,7 +84,7 @@ def measure(kills: int) -> dict[str, Any]:
     }
 
 
-def _tables(way: Way) -> str:
+def _tables(way: DetectionMethod) -> str:
     check = way.check.replace("{data}", f"{{shared}}/{SHARED}")
     return f"""
 [hooks]
@@ -194,7 +194,7 @@ def _load(cluster: SystemCluster, rate: int) -> Iterator[None]:
 
 
 def _kills(
-    cluster: SystemCluster, asker: Asker, way: Way, kills: int, rate: int
+    cluster: SystemCluster, asker: QueryClient, way: DetectionMethod, kills: int, rate: int
 ) -> list[dict[str, Any]]:
     data = cluster.cluster.folder / SHARED
     found = []
@@ -203,14 +203,16 @@ def _kills(
             coordinator, busy = _calm(cluster, way, number, kills)
             cluster.mark("postgres killed")
             pid = Instance(data).postmaster_pid()
-            wanted = Wanted(VIP, pid, coordinator, ASK_EVERY_MS, WITHIN_S)
+            wanted = Request(VIP, pid, coordinator, ASK_EVERY_MS, WITHIN_S)
             found.append((coordinator, busy, asker.ask(wanted)))
             cluster.wait_coordinator(other_than=coordinator, seconds=WAIT_S)
         cluster.journal.write("end")
     return [{"busy_percent": busy, **kill(old, one, cluster.changes())} for old, busy, one in found]
 
 
-def _calm(cluster: SystemCluster, way: Way, number: int, kills: int) -> tuple[str, float]:
+def _calm(
+    cluster: SystemCluster, way: DetectionMethod, number: int, kills: int
+) -> tuple[str, float]:
     """Wait for the moment of the n-th kill; who leads then, and how busy everything was."""
     for _ in range(TRIES):
         coordinator = cluster.wait_healthy(WAIT_S)

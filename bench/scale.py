@@ -11,7 +11,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from bench.idle import Spent, spent
+from bench.idle import Usage, spent
 from harness.cluster import SystemCluster, run_cluster
 from watchdog.cli.demo.lab import INTERFACE, run
 
@@ -82,7 +82,7 @@ def _quiet(cluster: SystemCluster, coordinator: str) -> dict[str, float]:
 
 
 def _now(cluster: SystemCluster, name: str, pids: set[int]) -> tuple[float, int]:
-    used: list[Spent] = [spent(pid) for pid in pids]
+    used: list[Usage] = [spent(pid) for pid in pids]
     namespace = cluster.lab.places[name].namespace
     (link,) = json.loads(run(["ip", "-n", namespace, "-s", "-j", "link", "show", INTERFACE]))
     return sum(one.cpu_s for one in used), int(link["stats64"]["tx"]["packets"])

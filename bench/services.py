@@ -16,8 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 from bench.peers import pacemaker
-from bench.peers.judge import judge
-from bench.peers.stage import Stage, stage
+from bench.peers.analysis import judge
+from bench.peers.testbed import PeerTestbed, open_testbed
 from harness.hosts import NODES
 from ipc.client import call
 from watchdog.cli.demo.interrupt import Interrupt
@@ -38,10 +38,10 @@ restarts = 1
 """
 
 
-class Ours:
+class QuorumdogCluster:
     """Three nodes of quorumdog with default timing, and the agent's own interval."""
 
-    def __init__(self, where: Stage) -> None:
+    def __init__(self, where: PeerTestbed) -> None:
         self._stage = where
         self._cluster = where.install(vips=(f"{VIP}/24",), tables=SERVICE)
 
@@ -91,8 +91,12 @@ def _row(settings: pacemaker.Settings | None, reps: int, interrupt: Interrupt) -
     spread_s = monitor_s if settings else 0.1  # quorumdog does not wait for its monitor
     outages: dict[str, list[float]] = {case: [] for case in CASES}
     two_holders_s = 0.0
-    with stage(interrupt) as where:
-        cluster = pacemaker.Pacemaker(where, settings, is_group=True) if settings else Ours(where)
+    with open_testbed(interrupt) as where:
+        cluster = (
+            pacemaker.Pacemaker(where, settings, is_group=True)
+            if settings
+            else QuorumdogCluster(where)
+        )
         try:
             where.ask(ASK_MS)
             cluster.start_all()
@@ -124,7 +128,7 @@ def _row(settings: pacemaker.Settings | None, reps: int, interrupt: Interrupt) -
     return {**row, "outage_ms": outages}
 
 
-def _settled(where: Stage, old: int = 0) -> float:
+def _settled(where: PeerTestbed, old: int = 0) -> float:
     """Wait until another process than `old` answers and stays. Return when it was first seen.
 
     Pacemaker may restart a service before it has counted the failure, and move it a moment later.

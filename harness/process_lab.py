@@ -117,7 +117,7 @@ async def until(condition: Callable[[], bool]) -> None:
     pytest.fail("it did not come true")
 
 
-class Nursery:
+class SleeperPool:
     """The parent of very many sleepers. It waits for each one that dies."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
@@ -132,7 +132,7 @@ class Nursery:
 
 
 @contextlib.contextmanager
-def nursery() -> Iterator[Nursery]:
+def nursery() -> Iterator[SleeperPool]:
     """Sleepers that are killed as a group, with their parent."""
     words = [sys.executable, "-I", "-S", "-c", NURSERY, SLEEP_S]
     pipe = subprocess.PIPE
@@ -140,7 +140,7 @@ def nursery() -> Iterator[Nursery]:
         words, stdin=pipe, stdout=pipe, text=True, start_new_session=True
     ) as parent:
         try:
-            yield Nursery(parent)
+            yield SleeperPool(parent)
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(parent.pid, signal.SIGKILL)
@@ -174,7 +174,7 @@ class Log:
         self.events.append(event)
 
 
-class Watching:
+class RunningWatch:
     """A running watch, and everything that it has reported."""
 
     def __init__(self, rules: Sequence[ProcessRule], given: Accelerators) -> None:
@@ -222,9 +222,9 @@ class Watching:
 @contextlib.asynccontextmanager
 async def watching(
     *rules: ProcessRule, names: Sequence[str] = (), given: Accelerators | None = None
-) -> AsyncIterator[Watching]:
+) -> AsyncIterator[RunningWatch]:
     """Watch these rules. The `with` block begins after the first look."""
-    watched = Watching(rules, given or accelerators(names))
+    watched = RunningWatch(rules, given or accelerators(names))
     async with asyncio.TaskGroup() as group:
         task = group.create_task(watched.watch.run())
         await watched.until(lambda: len(watched.history) >= len(rules))

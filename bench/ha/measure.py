@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from bench.ha import patroni, quorumdog
 from bench.ha.outage import Outage, after_loss, after_switchover
-from bench.ha.site import EVERY_MS, FOLDER, LOAD_SAYS, Site, make_template, opened
+from bench.ha.testbed import EVERY_MS, FOLDER, LOAD_SAYS, DatabaseTestbed, make_template, opened
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError
@@ -63,7 +63,7 @@ class Variant(NamedTuple):
 
     peer: str
     name: str
-    make: Callable[[Site], Peer]
+    make: Callable[[DatabaseTestbed], Peer]
     packages: Sequence[str]
     says: str
     copies: int = 1
@@ -192,7 +192,7 @@ def _clusters(work: Work, template: Path, alone: threading.Lock, interrupt: Inte
     work.row["seconds"] = round(time.monotonic() - began, 1)
 
 
-def _faults(work: Work, site: Site, peer: Peer, alone: threading.Lock) -> None:
+def _faults(work: Work, site: DatabaseTestbed, peer: Peer, alone: threading.Lock) -> None:
     """Break one cluster, for as long as there are faults."""
     peer.start()
     site.write_to(peer.hosts)
@@ -205,7 +205,7 @@ def _faults(work: Work, site: Site, peer: Peer, alone: threading.Lock) -> None:
             raise
 
 
-def _fault(site: Site, peer: Peer, fault: str, alone: threading.Lock) -> dict[str, Any]:
+def _fault(site: DatabaseTestbed, peer: Peer, fault: str, alone: threading.Lock) -> dict[str, Any]:
     """Wait until all is well, break it once, and undo it."""
     waited = time.monotonic()
     site.wait("whole cluster", lambda: site.has_followers() and peer.is_ready(), READY_S)
@@ -231,7 +231,7 @@ def _fault(site: Site, peer: Peer, fault: str, alone: threading.Lock) -> dict[st
     }
 
 
-def _break(site: Site, peer: Peer, fault: str, old: str) -> int:
+def _break(site: DatabaseTestbed, peer: Peer, fault: str, old: str) -> int:
     """Do it. Returns when the primary was lost, or asked to move."""
     if fault == "server killed":
         return site.kill_server(old)
@@ -243,7 +243,9 @@ def _break(site: Site, peer: Peer, fault: str, old: str) -> int:
     return at_ns
 
 
-def _outage(site: Site, fault: str, old: str, at_ns: int, within_s: float) -> Outage | None:
+def _outage(
+    site: DatabaseTestbed, fault: str, old: str, at_ns: int, within_s: float
+) -> Outage | None:
     """Wait for the next committed INSERT."""
     found: list[Outage] = []
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from bench.ha.writing import Commit
+from bench.ha.insert_client import Commit
 
 NS_PER_S = 1_000_000_000
 

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from bench.ha.site import Site
+from bench.ha.testbed import DatabaseTestbed
 from harness.hosts import NODES
 from harness.postgresql import AS_OWNER, PORT, USER, postgresql
 from watchdog.cli.demo.lab import LabError
@@ -56,7 +56,7 @@ class Patroni:
 
     packages: Sequence[str] = ("etcd-server",)
 
-    def __init__(self, site: Site, settings: Settings) -> None:
+    def __init__(self, site: DatabaseTestbed, settings: Settings) -> None:
         self._site = site
         self._settings = settings
         self._running: list[RunningNode] = []

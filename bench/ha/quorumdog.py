@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from bench.ha.site import Site
+from bench.ha.testbed import DatabaseTestbed
 from harness.hosts import NODES
 from watchdog.cli.demo.lab import VIP, run
 
@@ -16,7 +16,7 @@ class Quorumdog:
     packages: Sequence[str] = ()
     hosts: Sequence[str] = (VIP,)
 
-    def __init__(self, site: Site, timing: str, release: str = "") -> None:
+    def __init__(self, site: DatabaseTestbed, timing: str, release: str = "") -> None:
         self._site = site
         self._cluster = site.install(release, vips=(f"{VIP}/24",), timing=timing, tables=TABLE)
 

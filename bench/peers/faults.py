@@ -8,7 +8,7 @@ import signal
 from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
-from bench.peers.stage import Stage
+from bench.peers.testbed import PeerTestbed
 
 FREEZE_S: Final = 15.0
 LASTS_S: Final = 10.0
@@ -42,30 +42,30 @@ class Peer(Protocol):
 class Fault(NamedTuple):
     """`lasts_s` is 0 where the fault is over as soon as another node holds."""
 
-    begin: Callable[[Stage, Peer, str], None]
-    end: Callable[[Stage, Peer, str], None]
+    begin: Callable[[PeerTestbed, Peer, str], None]
+    end: Callable[[PeerTestbed, Peer, str], None]
     lasts_s: float = 0.0
     linger_s: float = 0.0
     is_fixed: bool = False
     """It ends after `lasts_s`, whoever holds."""
 
 
-def _kill_daemons(stage: Stage, _peer: Peer, node: str) -> None:
-    stage.signal(node, signal.SIGKILL)
+def _kill_daemons(testbed: PeerTestbed, _peer: Peer, node: str) -> None:
+    testbed.signal(node, signal.SIGKILL)
 
 
-def _freeze(stage: Stage, _peer: Peer, node: str) -> None:
-    stage.signal(node, signal.SIGSTOP)
+def _freeze(testbed: PeerTestbed, _peer: Peer, node: str) -> None:
+    testbed.signal(node, signal.SIGSTOP)
 
 
-def _thaw(stage: Stage, _peer: Peer, node: str) -> None:
-    stage.signal(node, signal.SIGCONT)
+def _thaw(testbed: PeerTestbed, _peer: Peer, node: str) -> None:
+    testbed.signal(node, signal.SIGCONT)
 
 
 def _cut(**ways: bool) -> Fault:
     return Fault(
-        lambda stage, _, node: stage.part(node, **ways),
-        lambda stage, _, node: stage.part(node, **ways, mend=True),
+        lambda testbed, _, node: testbed.part(node, **ways),
+        lambda testbed, _, node: testbed.part(node, **ways, mend=True),
         LASTS_S,
         LINGER_S,
     )
@@ -86,8 +86,8 @@ FAULTS: Final[dict[str, Fault]] = {
         _kill_daemons, lambda _, peer, node: peer.start(node), LASTS_S, LINGER_S
     ),
     "silent cut": Fault(
-        lambda stage, _, node: stage.lab.cut(node),
-        lambda stage, _, node: stage.lab.heal(node),
+        lambda testbed, _, node: testbed.lab.cut(node),
+        lambda testbed, _, node: testbed.lab.heal(node),
         LASTS_S,
         LINGER_S,
     ),

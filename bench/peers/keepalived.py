@@ -9,7 +9,7 @@ preempts. Nobody has a quorum: that is VRRP.
 
 from typing import Final, NamedTuple
 
-from bench.peers.stage import Stage
+from bench.peers.testbed import PeerTestbed
 from harness.hosts import NODES
 from watchdog.cli.demo.lab import INTERFACE, VIP
 from watchdog.cli.demo.processes import RunningNode
@@ -69,8 +69,8 @@ vrrp_instance VIP {{
 class Keepalived:
     """Three keepaliveds on a stage."""
 
-    def __init__(self, stage: Stage, settings: Settings) -> None:
-        self._stage = stage
+    def __init__(self, testbed: PeerTestbed, settings: Settings) -> None:
+        self._stage = testbed
         self._settings = settings
         self._running: dict[str, RunningNode] = {}
 

@@ -15,9 +15,9 @@ from typing import Any, Final, NamedTuple
 
 from bench import machine
 from bench.peers import cost
+from bench.peers.analysis import judge
 from bench.peers.faults import FAULTS, Fault
-from bench.peers.judge import judge
-from bench.peers.stage import Stage, stage
+from bench.peers.testbed import PeerTestbed, open_testbed
 from bench.peers.variants import WAVES, Cluster, Variant
 from harness.hosts import NODES
 from watchdog import __version__
@@ -42,7 +42,7 @@ BEGINS_S: Final = 360.0
 Task = tuple[str, int]
 
 
-class Wanted(NamedTuple):
+class Selection(NamedTuple):
     """What of the whole is to be done."""
 
     reps: int
@@ -54,7 +54,7 @@ class Wanted(NamedTuple):
 class Work:
     """One variant: its tasks, taken by its copies, and what was found."""
 
-    def __init__(self, variant: Variant, wanted: Wanted, interrupt: Interrupt) -> None:
+    def __init__(self, variant: Variant, wanted: Selection, interrupt: Interrupt) -> None:
         self.variant = variant
         self.interrupt = interrupt
         self.idle_s = wanted.idle_s
@@ -94,7 +94,7 @@ class Work:
             self.row["problems"].append(text)
 
 
-def measure(wanted: Wanted) -> dict[str, Any]:
+def measure(wanted: Selection) -> dict[str, Any]:
     """Everything, one wave after the other; the rows of the table."""
     interrupt = Interrupt()
     rows: list[dict[str, Any]] = []
@@ -160,9 +160,11 @@ def _clusters(work: Work, *, measures_idle: bool) -> None:
 
 
 @contextmanager
-def _cluster(work: Work, make: Callable[[Stage], Cluster]) -> Iterator[tuple[Stage, Cluster]]:
+def _cluster(
+    work: Work, make: Callable[[PeerTestbed], Cluster]
+) -> Iterator[tuple[PeerTestbed, Cluster]]:
     """A well cluster on a stage of its own."""
-    with stage(work.interrupt) as where:
+    with open_testbed(work.interrupt) as where:
         cluster = make(where)
         try:
             where.ask(WATCH_MS)
@@ -174,7 +176,7 @@ def _cluster(work: Work, make: Callable[[Stage], Cluster]) -> Iterator[tuple[Sta
 
 
 def _settled(
-    work: Work, where: Stage, cluster: Cluster, within_s: float, *, asks: bool = True
+    work: Work, where: PeerTestbed, cluster: Cluster, within_s: float, *, asks: bool = True
 ) -> str:
     """Wait until one node, and always the same, holds and answers; its name.
 
@@ -202,7 +204,7 @@ def _settled(
     return next(iter(since))
 
 
-def _tasks(work: Work, where: Stage, cluster: Cluster) -> None:
+def _tasks(work: Work, where: PeerTestbed, cluster: Cluster) -> None:
     """Take tasks until none is left, or the cluster needs to be made anew."""
     while work.is_on():
         holder = _settled(work, where, cluster, work.variant.recovers_s)
@@ -216,7 +218,9 @@ def _tasks(work: Work, where: Stage, cluster: Cluster) -> None:
             return
 
 
-def _fault(work: Work, where: Stage, cluster: Cluster, what: tuple[str, str]) -> dict[str, Any]:
+def _fault(
+    work: Work, where: PeerTestbed, cluster: Cluster, what: tuple[str, str]
+) -> dict[str, Any]:
     """Do one fault to the holder, end it, wait until all is well again; what it did."""
     name, holder = what
     fault = FAULTS[name]
@@ -241,7 +245,7 @@ def _fault(work: Work, where: Stage, cluster: Cluster, what: tuple[str, str]) ->
     return {**verdict._asdict(), "moved": has_moved, "lasted_s": lasted_s, "recovered": recovered}
 
 
-def _lasts(work: Work, where: Stage, fault: Fault, holder: str) -> bool:
+def _lasts(work: Work, where: PeerTestbed, fault: Fault, holder: str) -> bool:
     """Wait as long as the fault lasts; whether another node has held the VIP meanwhile."""
     started = time.monotonic()
     moved_at = 0.0
@@ -256,7 +260,7 @@ def _lasts(work: Work, where: Stage, fault: Fault, holder: str) -> bool:
         work.interrupt.pause(POLL_S)
 
 
-def _idle(work: Work, where: Stage) -> dict[str, Any]:
+def _idle(work: Work, where: PeerTestbed) -> dict[str, Any]:
     """What the holder's node and another one cost while nothing happens."""
     holder = next(iter(where.holders()))
     nodes = {"holder": holder, "other": next(name for name in NODES if name != holder)}

@@ -11,7 +11,7 @@ import time
 from typing import Final, NamedTuple
 from xml.etree import ElementTree as ET
 
-from bench.peers.stage import Stage
+from bench.peers.testbed import PeerTestbed
 from harness.hosts import NODES
 from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.processes import RunningNode
@@ -130,9 +130,9 @@ def is_well(monitor: str, services: int = len(NODES)) -> bool:
 class Pacemaker:
     """Three nodes of corosync and Pacemaker on a stage."""
 
-    def __init__(self, stage: Stage, settings: Settings, *, is_group: bool = False) -> None:
+    def __init__(self, testbed: PeerTestbed, settings: Settings, *, is_group: bool = False) -> None:
         self._is_group = is_group
-        self._stage = stage
+        self._stage = testbed
         self._settings = settings
         self._running: dict[str, RunningNode] = {}
         self._looked_at = 0.0

@@ -13,7 +13,7 @@ import signal
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from bench.peers.stage import Stage
+from bench.peers.testbed import PeerTestbed
 from harness.hosts import NODES
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, INTERFACE, VIP, LabError
 from watchdog.cli.demo.processes import RunningNode
@@ -76,8 +76,8 @@ def text(addresses: dict[str, str], home: str, settings: Settings) -> str:
 class Pgpool:
     """Three pgpools on a stage."""
 
-    def __init__(self, stage: Stage, settings: Settings, *, is_lean: bool) -> None:
-        self._stage = stage
+    def __init__(self, testbed: PeerTestbed, settings: Settings, *, is_lean: bool) -> None:
+        self._stage = testbed
         self._settings = settings
         self._more = LEAN if is_lean else ()
         self._checking: set[str] = set()

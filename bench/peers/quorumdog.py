@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from bench.peers.stage import PIDFILE, Stage
+from bench.peers.testbed import PIDFILE, PeerTestbed
 from harness.hosts import NODES
 from watchdog.cli.demo.cluster import PIDFILE as WATCHED
 from watchdog.cli.demo.lab import VIP, run
@@ -14,9 +14,9 @@ assert PIDFILE == WATCHED
 class Quorumdog:
     """Three quorumdogs on a stage."""
 
-    def __init__(self, stage: Stage, timing: str) -> None:
-        self._stage = stage
-        self._cluster = stage.install(vips=(f"{VIP}/24",), timing=timing, has_service=True)
+    def __init__(self, testbed: PeerTestbed, timing: str) -> None:
+        self._stage = testbed
+        self._cluster = testbed.install(vips=(f"{VIP}/24",), timing=timing, has_service=True)
 
     def start_all(self) -> None:
         """Everything, from nothing."""

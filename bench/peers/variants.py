@@ -6,7 +6,7 @@ from typing import Final, NamedTuple, Protocol
 
 from bench.peers import keepalived, pacemaker, pgpool, quorumdog
 from bench.peers.faults import Peer
-from bench.peers.stage import Stage
+from bench.peers.testbed import PeerTestbed
 
 
 class Cluster(Peer, Protocol):
@@ -24,7 +24,7 @@ class Variant(NamedTuple):
 
     peer: str
     name: str
-    make: Callable[[Stage], Cluster]
+    make: Callable[[PeerTestbed], Cluster]
     packages: tuple[str, ...]
     says: str
     """Its settings in a few words."""
@@ -34,7 +34,7 @@ class Variant(NamedTuple):
     recovers_s: float = 30.0
     copies: int = 1
     """Clusters that share the work, at the same time."""
-    make_more: Callable[[Stage], Cluster] | None = None
+    make_more: Callable[[PeerTestbed], Cluster] | None = None
     """Makes those whose cost is not measured."""
     reps_max: int = 100
     is_fresh_each: bool = False

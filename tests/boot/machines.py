@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.system.manager import UNIT, Manager, booted
+from tests.system.manager import UNIT, Systemd, booted
 
 ADDRESSES = {"alpha": "10.79.0.1", "beta": "10.79.0.2", "gamma": "10.79.0.3"}
 VIP = "10.79.0.100"
@@ -28,10 +28,10 @@ interface = "{LINK}"
 
 
 @contextmanager
-def connected(folder: Path, stage: Path) -> Iterator[dict[str, Manager]]:
+def connected(folder: Path, stage: Path) -> Iterator[dict[str, Systemd]]:
     """The machines by name. Each has the key; quorumdog does not run yet."""
     with ExitStack() as stack:
-        found: dict[str, Manager] = {}
+        found: dict[str, Systemd] = {}
         for name in ADDRESSES:
             (folder / name).mkdir()
             found[name] = stack.enter_context(booted(folder / name, stage))
@@ -42,13 +42,13 @@ def connected(folder: Path, stage: Path) -> Iterator[dict[str, Manager]]:
         yield found
 
 
-def configure(machine: Manager, text: str, verb: str = "start") -> None:
+def configure(machine: Systemd, text: str, verb: str = "start") -> None:
     """Write the file, and start, restart or reload the service."""
     (machine.root / "etc/quorumdog/quorumdog.conf").write_text(text, encoding="utf-8")
     machine.run("systemctl", verb, UNIT)
 
 
-def _connect(machines: dict[str, Manager]) -> None:
+def _connect(machines: dict[str, Systemd]) -> None:
     """Give all machines a common network. The last one has the bridge."""
     *others, last = machines
     machines[last].run("ip", "link", "add", LINK, "type", "bridge")

@@ -9,38 +9,38 @@ import pytest
 
 from tests.boot.machines import ADDRESSES, CONFIGURATION, LINK, VIP, configure, connected
 from tests.integration.watchdog.shell.transport.test_identity import Files, authority
-from tests.system.manager import ADDRESS, UNIT, Manager, booted
+from tests.system.manager import ADDRESS, UNIT, Systemd, booted
 
 pytestmark = pytest.mark.root
 PKI = "".join(f'pki.{part} = "/etc/quorumdog/{part}"\n' for part in ("ca", "cert", "key"))
 
 
-def install(machine: Manager, files: Files) -> None:
+def install(machine: Systemd, files: Files) -> None:
     """Give a machine its certificate."""
     for part in ("ca", "cert", "key"):
         shutil.copy(getattr(files, part), machine.root / "etc/quorumdog" / part)
     machine.run("chown", "quorumdog", "/etc/quorumdog/key")
 
 
-def status(machine: Manager) -> dict:
+def status(machine: Systemd) -> dict:
     """The status of its node."""
     return json.loads(machine.run("quorumdog", "status", "--json", check=False))
 
 
-def wait_healthy(*machines: Manager) -> None:
+def wait_healthy(*machines: Systemd) -> None:
     """Until `status` exits with 0 on each."""
     asking = "sh", "-c", "quorumdog status >/dev/null; echo $?"
     machines[0].wait("all is well", lambda: all(one.run(*asking) == "0\n" for one in machines))
 
 
-def wait_outside(machine: Manager) -> None:
+def wait_outside(machine: Systemd) -> None:
     """Until it knows that it is no member."""
     machine.wait(
         "no member", lambda: "is no member" in machine.run("quorumdog", "status", check=False)
     )
 
 
-def has_vip(machine: Manager) -> bool:
+def has_vip(machine: Systemd) -> bool:
     """Whether the VIP is on its interface."""
     return f" {VIP}/" in machine.run("ip", "-o", "address", "show", "dev", LINK)
 
@@ -53,7 +53,7 @@ def test_nodes_are_added_removed_and_replaced(tmp_path: Path, stage: Path, pki: 
         lines = "".join(re.findall(r"\w+ = \{.*\n", said))
         return re.sub(r"\[nodes\][^\[]*", f"{pki}[nodes]\n{lines}", CONFIGURATION)
 
-    def correct(said: str, *members: Manager) -> None:
+    def correct(said: str, *members: Systemd) -> None:
         for member in members:
             configure(member, file_for(said), "reload-or-restart")
         wait_healthy(*members)

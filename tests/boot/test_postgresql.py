@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.boot.machines import ADDRESSES, CONFIGURATION, VIP, configure, connected
-from tests.system.manager import UNIT, Manager
+from tests.system.manager import UNIT, Systemd
 
 pytestmark = pytest.mark.root
 DATA = "/var/lib/postgresql/15/main"
@@ -28,19 +28,19 @@ failover = "auto"
 SERVER = "postgresql@15-main.service"
 
 
-def as_owner(machine: Manager, *words: str, check: bool = True) -> str:
+def as_owner(machine: Systemd, *words: str, check: bool = True) -> str:
     """Run a command as the owner of the data."""
     user = "setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups"
     return machine.run(*user, *words, check=check).strip()
 
 
-def ask(machine: Manager, question: str, host: str = "/var/run/postgresql") -> str:
+def ask(machine: Systemd, question: str, host: str = "/var/run/postgresql") -> str:
     """The answer of a server; "" if there is none."""
     place = f"host={host} dbname=postgres connect_timeout=2"
     return as_owner(machine, "psql", "-XAtqw", "-c", question, place, check=False)
 
 
-def install_server(machines: dict[str, Manager], name: str) -> None:
+def install_server(machines: dict[str, Systemd], name: str) -> None:
     """A new primary on alpha, and its standby on beta."""
     machine = machines[name]
     machine.run("pg_dropcluster", "--stop", "15", "main", check=False)
@@ -58,7 +58,7 @@ def install_server(machines: dict[str, Manager], name: str) -> None:
 
 
 @pytest.fixture
-def machines(tmp_path: Path, stage: Path) -> Iterator[dict[str, Manager]]:
+def machines(tmp_path: Path, stage: Path) -> Iterator[dict[str, Systemd]]:
     """Two machines with a server, and a witness."""
     with connected(tmp_path, stage) as found:
         install_server(found, "alpha")
@@ -68,12 +68,12 @@ def machines(tmp_path: Path, stage: Path) -> Iterator[dict[str, Manager]]:
         yield found
 
 
-def postmaster(machine: Manager) -> str:
+def postmaster(machine: Systemd) -> str:
     """The main process of the server's unit, as systemd knows it."""
     return machine.run("systemctl", "show", "-P", "MainPID", SERVER).strip()
 
 
-def test_a_server_changes_its_role_under_its_own_unit(machines: dict[str, Manager]) -> None:
+def test_a_server_changes_its_role_under_its_own_unit(machines: dict[str, Systemd]) -> None:
     """Adopted without a restart, killed, started as a standby, and switched back."""
     alpha, beta, _ = machines.values()
     before = postmaster(alpha)
@@ -105,7 +105,7 @@ def test_a_server_changes_its_role_under_its_own_unit(machines: dict[str, Manage
     beta.wait("a standby", lambda: ask(beta, "select max(n) from rows") == "3")
 
 
-def test_a_primary_ends_when_all_of_the_daemon_is_killed(machines: dict[str, Manager]) -> None:
+def test_a_primary_ends_when_all_of_the_daemon_is_killed(machines: dict[str, Systemd]) -> None:
     """Nothing of quorumdog is left, except what the service manager runs after its end."""
     alpha, beta, _ = machines.values()
     alpha.wait("the VIP", lambda: ask(beta, "select 1", VIP) == "1")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.boot.machines import CONFIGURATION, configure, connected
-from tests.system.manager import Manager
+from tests.system.manager import Systemd
 from tests.system.services.test_agents import disk
 
 __all__ = ["disk"]
@@ -55,7 +55,7 @@ FENCE = 'fence = ["/usr/bin/touch", "/run/fenced-{node}"]\n[nodes]'
 
 
 @pytest.fixture
-def machines(tmp_path: Path, stage: Path, disk: str) -> Iterator[list[Manager]]:
+def machines(tmp_path: Path, stage: Path, disk: str) -> Iterator[list[Systemd]]:
     """The coordinator and the standby, which share a disk. A third machine is the witness."""
     text = CONFIGURATION.replace("[nodes]", FENCE)
     with connected(tmp_path, stage) as found:
@@ -70,18 +70,18 @@ def machines(tmp_path: Path, stage: Path, disk: str) -> Iterator[list[Manager]]:
         yield sorted((found["alpha"], found["beta"]), key=lambda one: main_pid(one, "app") == "0")
 
 
-def main_pid(machine: Manager, unit: str) -> str:
+def main_pid(machine: Systemd, unit: str) -> str:
     """The main process of a unit, as systemd knows it."""
     return machine.run("systemctl", "show", "-P", "MainPID", unit).strip()
 
 
-def held(machine: Manager) -> list[bool]:
+def held(machine: Systemd) -> list[bool]:
     """Whether systemd sees the mount, the unit and nginx."""
     is_mounted = " /srv/app " in machine.run("cat", "/proc/1/mounts")
     return [is_mounted, *(main_pid(machine, unit) != "0" for unit in ("app", "nginx"))]
 
 
-def test_units_and_a_mount_restart_and_move(machines: list[Manager]) -> None:
+def test_units_and_a_mount_restart_and_move(machines: list[Systemd]) -> None:
     """The mount is one of the whole machine, and the init script passes its work on to a unit."""
     first, second = machines
     assert (held(first), held(second)) == ([True] * 3, [False] * 3)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import REPOSITORY
-from tests.system.manager import ADDRESS, INTERFACE, UNIT, VIP, Manager, booted
+from tests.system.manager import ADDRESS, INTERFACE, UNIT, VIP, Systemd, booted
 from watchdog.cli.setup.privileges import has_capability
 
 pytestmark = pytest.mark.root
@@ -69,7 +69,7 @@ interface = "{INTERFACE}"
 """
 
 
-def configure(machine: Manager, text: str) -> None:
+def configure(machine: Systemd, text: str) -> None:
     """The files of a node."""
     folder = machine.root / "etc/quorumdog"
     (folder / "quorumdog.conf").write_text(text, encoding="utf-8")
@@ -78,12 +78,12 @@ def configure(machine: Manager, text: str) -> None:
     machine.run("quorumdog", "key", "gen", "/etc/quorumdog/authkey")
 
 
-def start(machine: Manager) -> None:
+def start(machine: Systemd) -> None:
     """Start the service; systemctl returns when it is ready."""
     machine.run("systemctl", "start", UNIT)
 
 
-def prepare_template(machine: Manager, more: str = "") -> None:
+def prepare_template(machine: Systemd, more: str = "") -> None:
     """Give quorumdog@.service the settings for tests, and `more` in [Service]."""
     folder = machine.root / "run/systemd/system"
     (folder / "quorumdog@.service.d").mkdir(exist_ok=True)
@@ -92,14 +92,14 @@ def prepare_template(machine: Manager, more: str = "") -> None:
     machine.run("systemctl", "daemon-reload")
 
 
-def wait_on(machine: Manager) -> None:
+def wait_on(machine: Systemd) -> None:
     """Until it holds the VIP, and has told systemd so."""
     machine.wait("on", lambda: machine.property("StatusText").startswith("on"))
     assert machine.has_vip()
 
 
 @pytest.fixture(scope="module")
-def machine(tmp_path_factory: pytest.TempPathFactory, stage: Path) -> Iterator[Manager]:
+def machine(tmp_path_factory: pytest.TempPathFactory, stage: Path) -> Iterator[Systemd]:
     """A machine with a cluster of one member, running."""
     with booted(tmp_path_factory.mktemp("member"), stage) as manager:
         configure(manager, MEMBER)
@@ -108,7 +108,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory, stage: Path) -> Iterator[M
         yield manager
 
 
-def test_a_member_misses_nothing_under_the_unit(machine: Manager) -> None:
+def test_a_member_misses_nothing_under_the_unit(machine: Systemd) -> None:
     """Gate, real time, locked memory, own user, sockets: no line says that it could not be had."""
     machine.wait("checks", lambda: "event=check_up" in machine.log())
     log = machine.log()
@@ -128,7 +128,7 @@ def test_a_member_misses_nothing_under_the_unit(machine: Manager) -> None:
     assert "Seccomp:\t2" in status
 
 
-def test_a_check_works_under_the_unit(machine: Manager) -> None:
+def test_a_check_works_under_the_unit(machine: Systemd) -> None:
     """Each kind that needs a right: pidfds and accelerators, a raw socket, a program."""
     machine.wait(
         "all checks up",
@@ -138,7 +138,7 @@ def test_a_check_works_under_the_unit(machine: Manager) -> None:
     assert socket.stat().st_gid == 4  # adm: the group of [ipc]
 
 
-def test_a_hook_is_root_in_a_system_that_it_cannot_change(machine: Manager) -> None:
+def test_a_hook_is_root_in_a_system_that_it_cannot_change(machine: Systemd) -> None:
     """services.conf lifts that."""
     machine.wait("the hook's output", lambda: "text=run-is-writable" in machine.log())
     assert "hook=escalation text=0" in machine.log()
@@ -146,7 +146,7 @@ def test_a_hook_is_root_in_a_system_that_it_cannot_change(machine: Manager) -> N
     assert not (machine.root / "usr/was-here").exists()
 
 
-def test_a_hook_is_tried_under_the_restrictions_that_it_will_have(machine: Manager) -> None:
+def test_a_hook_is_tried_under_the_restrictions_that_it_will_have(machine: Systemd) -> None:
     """A hook that works in root's shell and not in the unit fails in the night of the failover."""
     folder = machine.root / "etc/quorumdog/tried"
     folder.mkdir()
@@ -161,7 +161,7 @@ def test_a_hook_is_tried_under_the_restrictions_that_it_will_have(machine: Manag
     assert "usr-is-writable" in machine.run("sh", "-c", trying.format("--here"), check=False)
 
 
-def test_systemctl_reloads_and_reports_a_fault(machine: Manager) -> None:
+def test_systemctl_reloads_and_reports_a_fault(machine: Systemd) -> None:
     """Reader and courier work under the restrictions, and the run directory keeps its owner."""
     file, run = machine.root / "etc/quorumdog/quorumdog.conf", machine.root / "run/quorumdog"
     guardian, owner = machine.guardian(), run.stat().st_uid
@@ -184,7 +184,7 @@ def test_systemctl_reloads_and_reports_a_fault(machine: Manager) -> None:
     assert machine.has_vip()
 
 
-def test_a_second_cluster_runs_beside_the_first(machine: Manager) -> None:
+def test_a_second_cluster_runs_beside_the_first(machine: Systemd) -> None:
     """As `init` writes it; when all of it is killed, its own VIP is cleared and no other."""
     prepare_template(machine)
     first = machine.guardian()
@@ -215,7 +215,7 @@ def test_a_second_cluster_runs_beside_the_first(machine: Manager) -> None:
     assert (machine.root / "run/quorumdog/.s.PGPOOLWD_CMD.9000").exists()
 
 
-def test_a_guardian_whose_loop_turns_is_left_alone(machine: Manager) -> None:
+def test_a_guardian_whose_loop_turns_is_left_alone(machine: Systemd) -> None:
     """Twice the time that systemd waits for a ping."""
     before = machine.guardian()
     time.sleep(2 * WATCHDOG_S)
@@ -224,7 +224,7 @@ def test_a_guardian_whose_loop_turns_is_left_alone(machine: Manager) -> None:
     assert machine.property("WatchdogUSec") == "3s"
 
 
-def test_a_guardian_that_stands_still_is_killed_and_started_again(machine: Manager) -> None:
+def test_a_guardian_that_stands_still_is_killed_and_started_again(machine: Systemd) -> None:
     """Its pings stop; the VIP is long gone by then, because the sentinel has taken it."""
     guardian = machine.guardian()
     os.kill(guardian, signal.SIGSTOP)
@@ -236,7 +236,7 @@ def test_a_guardian_that_stands_still_is_killed_and_started_again(machine: Manag
     assert machine.guardian() != guardian
 
 
-def test_what_is_killed_as_a_whole_is_cleared(machine: Manager) -> None:
+def test_what_is_killed_as_a_whole_is_cleared(machine: Systemd) -> None:
     """Guardian, sentinel and node at once: ExecStopPost is the last that can act."""
     # systemd signals them one by one, so the sentinel could act before its turn.
     machine.run("systemctl", "kill", "--signal=STOP", "--kill-whom=all", UNIT)
@@ -246,7 +246,7 @@ def test_what_is_killed_as_a_whole_is_cleared(machine: Manager) -> None:
     wait_on(machine)
 
 
-def test_a_stopped_service_leaves_nothing(machine: Manager) -> None:
+def test_a_stopped_service_leaves_nothing(machine: Systemd) -> None:
     """No VIP, no gate, no process of a hook."""
     machine.run("systemctl", "stop", UNIT)
     assert not machine.has_vip()
@@ -256,7 +256,7 @@ def test_a_stopped_service_leaves_nothing(machine: Manager) -> None:
     assert machine.property("Result") == "success"
 
 
-def test_a_hook_may_change_the_system_with_the_drop_in_for_services(machine: Manager) -> None:
+def test_a_hook_may_change_the_system_with_the_drop_in_for_services(machine: Systemd) -> None:
     """For those that run a service themselves."""
     machine.drop_in("services.conf")
     machine.run("systemctl", "restart", UNIT)  # it may still run, without the drop-in

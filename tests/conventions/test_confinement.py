@@ -26,7 +26,7 @@ CLOCK_READERS = {
     "watchdog/shell/transport/identity.py": "dates of a certificate, never used for decisions",
     "watchdog/shell/transport/refusals.py": "time of the last refusal, only shown",
 }
-CLOCK_ROOMS = (
+CLOCK_PACKAGES = (
     "watchdog.core",
     "watchdog.wire",
     "watchdog.shell",
@@ -103,7 +103,7 @@ def _allowed(path: str, table: dict[str, str]) -> bool:
 
 def clock_faults(module: Module) -> Iterator[str]:
     """Yield calls that read a clock in a file without permission."""
-    inside = any(below(module.name, room) for room in CLOCK_ROOMS)
+    inside = any(below(module.name, package) for package in CLOCK_PACKAGES)
     if not inside or _allowed(module.path, CLOCK_READERS):
         return
     for line, name, _ in calls(module):

@@ -15,7 +15,7 @@ from watchdog.core import resources
 from watchdog.core.states import Trigger
 from watchdog.shell.transport.refusals import RefusalKind
 
-ROOMS: Final = (
+LOGGING_PATHS: Final = (
     "watchdog/core/",
     "watchdog/shell/",
     "watchdog/guardian/",
@@ -90,12 +90,12 @@ def names_of(module: Module, known: dict[str, set[str]]) -> set[str]:
 
 
 def _names() -> set[str]:
-    rooms = [module for module in product() if module.path.startswith(ROOMS)]
+    scanned = [module for module in product() if module.path.startswith(LOGGING_PATHS)]
     known: dict[str, set[str]] = {}
-    for module in rooms:
+    for module in scanned:
         for name, texts in _assigned(module.tree.body).items():
             known.setdefault(name, set()).update(texts)
-    return set[str]().union(*(names_of(module, known) for module in rooms))
+    return set[str]().union(*(names_of(module, known) for module in scanned))
 
 
 def _explained() -> list[str]:

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from tests.system.network.gated import VIP, VIP6, Ears
+from tests.system.network.gated import VIP, VIP6, FrameRecorder
 
 RESULT: Final = "RESULT"
 STEP: Final = "STEP"
@@ -120,13 +120,13 @@ def until(is_so: Callable[[], bool], seconds: float = PATIENCE_S) -> bool:
     return is_now
 
 
-def try_vips(ears: Ears) -> None:
+def try_vips(recorder: FrameRecorder) -> None:
     """Clients hear of the VIPs without asking, and get answers from them."""
     heard: set[str] = set()
     for family, (vip, kind, _) in FAMILIES.items():
 
         def is_heard(kind: str = kind) -> bool:
-            heard.update(frame.kind for frame in ears.heard())
+            heard.update(frame.kind for frame in recorder.heard())
             return kind in heard
 
         tell(ANNOUNCED.format(family), works=until(is_heard))
@@ -159,12 +159,12 @@ def main() -> None:
     """Everything in turn."""
     step(f"Linux {platform.release()} runs; the node starts")
     make_network()
-    ears = Ears(CLIENT, "eth1")
+    recorder = FrameRecorder(CLIENT, "eth1")
     node = start_node()
     until(lambda: node.poll() is not None or has(VIP, VIP6), START_S)
     if has(VIP, VIP6):
         step("the node has the VIPs")
-        try_vips(ears)
+        try_vips(recorder)
         try_accelerators()
         step("now every process of the node is frozen")
         try_gate()

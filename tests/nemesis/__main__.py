@@ -22,7 +22,7 @@ from tests.nemesis.faults import FAULTS
 from tests.nemesis.pooler_faults import WITH_POOLER
 from tests.nemesis.production_faults import IN_PRODUCTION
 from tests.nemesis.server_faults import WITH_SERVERS
-from tests.nemesis.stage import Shape
+from tests.nemesis.testbed import Topology
 from watchdog.config.timing import PROFILES
 
 BOTH: Final = {fault.name: None for fault in (*FAULTS, *WITH_SERVERS, *IN_PRODUCTION, *WITH_POOLER)}
@@ -49,7 +49,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         parser.error(str(error))
     command = repeat(options)
     print(f"seed {options.seed}, {len(steps)} faults; to repeat: {command}", flush=True)
-    shape = Shape(
+    shape = Topology(
         options.nodes,
         "plain",
         options.gate,

@@ -16,9 +16,9 @@ from harness.safety import expect_safe, is_broken
 from tests.nemesis import order, verdict
 from tests.nemesis.faults import Fault, Injection
 from tests.nemesis.plan import Step
-from tests.nemesis.stage import SETTLE_S, START_S, Shape, Stage, opened
+from tests.nemesis.testbed import SETTLE_S, START_S, NemesisTestbed, Topology, opened
 from tests.nemesis.victims import NotInjectedError
-from tests.system.stolen import Sampler
+from tests.system.stall_sampler import Sampler
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError
 
@@ -74,7 +74,7 @@ class Result:
 class Run:
     """All results of a run."""
 
-    shape: Shape
+    shape: Topology
     results: list[Result] = field(default_factory=list)
 
     def play(self, steps: Sequence[Step], say: Callable[[Result], None]) -> None:
@@ -85,8 +85,8 @@ class Run:
                 return
             shape = replace(self.shape, kind=waiting[0].kind)
             try:
-                with opened(shape) as stage:
-                    self._on(stage, waiting, say)
+                with opened(shape) as testbed:
+                    self._on(testbed, waiting, say)
             except (*TIMEOUTS, LabError, OSError) as error:
                 if is_broken(error) or not waiting:
                     raise
@@ -96,10 +96,12 @@ class Run:
                 self.results.append(result)
                 say(result)
 
-    def _on(self, stage: Stage, waiting: list[Step], say: Callable[[Result], None]) -> None:
+    def _on(
+        self, testbed: NemesisTestbed, waiting: list[Step], say: Callable[[Result], None]
+    ) -> None:
         """Inject as many as possible into this cluster."""
-        while waiting and waiting[0].kind == stage.shape.kind:
-            result = inject(stage, waiting[0])
+        while waiting and waiting[0].kind == testbed.shape.kind:
+            result = inject(testbed, waiting[0])
             del waiting[0]
             self.results.append(result)
             say(result)
@@ -108,39 +110,39 @@ class Run:
                 return
 
 
-def inject(stage: Stage, step: Step) -> Result:
+def inject(testbed: NemesisTestbed, step: Step) -> Result:
     """Inject one fault into a healthy cluster, and wait until it is healthy again."""
-    result = Result(step.name, stage.shape.nodes, step.seed, moves_allowed=step.moves)
-    leader = stage.wait_healthy(START_S)
-    result.leader, result.gates = leader, stage.gates()
-    stage.look().forget(now_ns() - int(BEFORE_S * 1e9))
-    sizes = {name: stage.cluster.cluster.log(name).stat().st_size for name in stage.names}
+    result = Result(step.name, testbed.shape.nodes, step.seed, moves_allowed=step.moves)
+    leader = testbed.wait_healthy(START_S)
+    result.leader, result.gates = leader, testbed.gates()
+    testbed.look().forget(now_ns() - int(BEFORE_S * 1e9))
+    sizes = {name: testbed.cluster.cluster.log(name).stat().st_size for name in testbed.names}
     with Sampler() as sampler:
-        stage.pause(BEFORE_S)
+        testbed.pause(BEFORE_S)
         result.begin_ns = now_ns()
-        _strike(stage, step, result)
+        _strike(testbed, step, result)
         result.end_ns = now_ns()
         result.stolen_ms = sampler.worst_ms()
-    result.alarms = stage.alarms()
-    stage.pause(SETTLE_S)
-    judge(stage, step, result)
+    result.alarms = testbed.alarms()
+    testbed.pause(SETTLE_S)
+    judge(testbed, step, result)
     if result.failures:
-        result.log = "\n".join(stage.logs(sizes))
+        result.log = "\n".join(testbed.logs(sizes))
     return result
 
 
-def _strike(stage: Stage, step: Step, result: Result) -> None:
+def _strike(testbed: NemesisTestbed, step: Step, result: Result) -> None:
     """Inject it, undo it, and wait until all is well."""
     try:
-        with _struck(stage, step, result.leader, result):
-            stage.pause(step.hold_s)
+        with _struck(testbed, step, result.leader, result):
+            testbed.pause(step.hold_s)
         result.injected = True
         result.healed_ns = now_ns()
-        stage.wait_healthy(step.recovery_s)
-        if stage.site is not None:
-            stage.site.wait_following()
-        if stage.pooler is not None:
-            stage.site.wait_commit(step.recovery_s)
+        testbed.wait_healthy(step.recovery_s)
+        if testbed.site is not None:
+            testbed.site.wait_following()
+        if testbed.pooler is not None:
+            testbed.site.wait_commit(step.recovery_s)
         result.recovery_s = (now_ns() - result.healed_ns) / 1e9
     except NotInjectedError as error:
         result.failures.append(f"not injected: {error}")
@@ -163,38 +165,38 @@ def _is_late(result: Result, *texts: str) -> None:
 
 
 @contextmanager
-def _struck(stage: Stage, step: Step, leader: str, result: Result) -> Iterator[None]:
+def _struck(testbed: NemesisTestbed, step: Step, leader: str, result: Result) -> Iterator[None]:
     """Inject all faults of a step at the same time, on different nodes."""
     dice = random.Random(step.seed)
     taken: list[str] = []
     with ExitStack() as stack:
         if step.faults[0].has_backlog:
-            stack.enter_context(stage.site.backlog(leader, dice))
+            stack.enter_context(testbed.site.backlog(leader, dice))
         for fault in step.faults:
-            picked = _untaken(fault, stage, leader, dice, taken)
+            picked = _untaken(fault, testbed, leader, dice, taken)
             taken += picked[:1]
             result.victims += picked
-            stack.enter_context(fault.does(Injection(stage, leader, picked, fault.hold_s, dice)))
+            stack.enter_context(fault.does(Injection(testbed, leader, picked, fault.hold_s, dice)))
         yield
 
 
 def _untaken(
-    fault: Fault, stage: Stage, leader: str, dice: random.Random, taken: Sequence[str]
+    fault: Fault, testbed: NemesisTestbed, leader: str, dice: random.Random, taken: Sequence[str]
 ) -> tuple[str, ...]:
     """Victims of which the first has no other fault yet."""
     for _ in range(PICKS_MAX):
-        picked = fault.pick(stage, leader, dice)
+        picked = fault.pick(testbed, leader, dice)
         if picked[0] not in taken:
             return picked
     raise NotInjectedError("there is no node left to strike")
 
 
-def judge(stage: Stage, step: Step, result: Result) -> None:
+def judge(testbed: NemesisTestbed, step: Step, result: Result) -> None:
     """Compute the figures, and what is wrong with them."""
-    record = stage.look()
-    window = stage.window(result.begin_ns, result.end_ns)
+    record = testbed.look()
+    window = testbed.window(result.begin_ns, result.end_ns)
     overlaps = verdict.overlaps(record, window)
-    stage.judged_ns = result.end_ns
+    testbed.judged_ns = result.end_ns
     result.two_answered_s = verdict.seconds(overlaps)
     result.two_present_s = verdict.seconds(verdict.overlaps(record, window, gates=False))
     result.outage_s = verdict.outage_s(record, window)
@@ -202,30 +204,30 @@ def judge(stage: Stage, step: Step, result: Result) -> None:
     result.disturbances = verdict.disturbances(record, window)
     result.blind_s = verdict.unwatched_s(record, window)
     violations = verdict.strays(record, window) + record.problems
-    if stage.site is not None:
-        if stage.pooler is not None:
-            violations += stage.misordered() + _judge_fencing(stage, step, result)
+    if testbed.site is not None:
+        if testbed.pooler is not None:
+            violations += testbed.misordered() + _judge_fencing(testbed, step, result)
         elif any(fault.two_without_gate for fault in step.faults):
-            stage.site.frozen.append(range(result.begin_ns, result.end_ns))
-        violations += stage.site.faults()
-        if not stage.site.is_compared:
+            testbed.site.frozen.append(range(result.begin_ns, result.end_ns))
+        violations += testbed.site.faults()
+        if not testbed.site.is_compared:
             _is_late(result, "no primary answered, so the rows could not be compared")
-    result.failures += proofs_missing(result, stage.shape, step)
+    result.failures += proofs_missing(result, testbed.shape, step)
     _is_late(result, *lateness(result, step))
     violations += [
         f"TWO ANSWERED for {one.vip}: {' and '.join(one.nodes)} for {one.seconds * 1000:.3f} ms, "
         f"{(one.begin.t - result.begin_ns) / 1e9:.3f} s after the fault"
         for one in overlaps[:4]
-        if not _must_be_two(stage.shape, step)
+        if not _must_be_two(testbed.shape, step)
     ]
     result.violations += violations
     result.failures += violations
 
 
-def _judge_fencing(stage: Stage, step: Step, result: Result) -> list[str]:
+def _judge_fencing(testbed: NemesisTestbed, step: Step, result: Result) -> list[str]:
     """Check what a single fault says about fencing and the handover. Returns safety violations."""
     fault, *others = step.faults
-    events = stage.pooler.events(stage.look(), result.begin_ns)
+    events = testbed.pooler.events(testbed.look(), result.begin_ns)
     result.fenced = [event.subject for event in events if event.action == "fenced"]
     if others:
         return []
@@ -238,11 +240,11 @@ def _judge_fencing(stage: Stage, step: Step, result: Result) -> list[str]:
     return list(order.unfenced_promotions(events, result.leader)) if fault.fenced else []
 
 
-def _must_be_two(shape: Shape, step: Step) -> bool:
+def _must_be_two(shape: Topology, step: Step) -> bool:
     return shape.gate == "none" and any(fault.two_without_gate for fault in step.faults)
 
 
-def proofs_missing(result: Result, shape: Shape, step: Step) -> Iterator[str]:
+def proofs_missing(result: Result, shape: Topology, step: Step) -> Iterator[str]:
     """What makes a result worthless, even on a steady machine."""
     if _must_be_two(shape, step) and not result.two_answered_s:
         yield "without a gate two nodes must answer here, and none were seen: is the judge blind?"

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tests.nemesis import victims
-from tests.nemesis.stage import CLIENT, Stage
+from tests.nemesis.network_faults import Pair, both_ways
+from tests.nemesis.testbed import CLIENT, NemesisTestbed
 from tests.nemesis.victims import NotInjectedError
-from tests.nemesis.wires import Pair, both_ways
 
 SERVERS: Final = "servers"
 """The kind of stage with PostgreSQL."""
@@ -30,7 +30,7 @@ STOP_S: Final = 10.0
 class Injection:
     """One fault with its victims."""
 
-    stage: Stage
+    testbed: NemesisTestbed
     leader: str
     victims: tuple[str, ...]
     hold_s: float
@@ -44,11 +44,11 @@ class Injection:
     @property
     def others(self) -> list[str]:
         """All nodes but the victim."""
-        return [name for name in self.stage.names if name != self.victim]
+        return [name for name in self.testbed.names if name != self.victim]
 
     def hold(self) -> None:
         """Wait for the duration of the fault."""
-        self.stage.pause(self.hold_s)
+        self.testbed.pause(self.hold_s)
 
 
 Does = Callable[[Injection], AbstractContextManager[None]]
@@ -81,11 +81,11 @@ class Fault:
     is_planned: bool = False
     """The coordinator hands over, and must stop its services before PostgreSQL."""
 
-    def pick(self, stage: Stage, leader: str, dice: random.Random) -> tuple[str, ...]:
+    def pick(self, testbed: NemesisTestbed, leader: str, dice: random.Random) -> tuple[str, ...]:
         """Choose the victims."""
         if self.strikes == "leader":
             return (leader,)
-        others = [name for name in stage.names if name != leader]
+        others = [name for name in testbed.names if name != leader]
         if self.strikes == "follower":
             return (dice.choices(others)[0],)
         return (leader, *others)
@@ -99,23 +99,23 @@ def killed(what: str) -> Does:
 
     @contextmanager
     def does(it: Injection) -> Iterator[None]:
-        victims.kill(it.stage, it.victim, what)
+        victims.kill(it.testbed, it.victim, what)
         yield
         if what not in {"node", "lifecheck"}:
-            it.stage.cluster.cluster.running[it.victim].wait(STOP_S)
-            it.stage.start(it.victim)
+            it.testbed.cluster.cluster.running[it.victim].wait(STOP_S)
+            it.testbed.start(it.victim)
 
     return does
 
 
 def stopped(what: str) -> Does:
     """SIGSTOP."""
-    return lambda it: victims.stopped(it.stage, it.victim, what)
+    return lambda it: victims.stopped(it.testbed, it.victim, what)
 
 
 def freezer(it: Injection) -> AbstractContextManager[None]:
     """Stop all processes with cgroup.freeze."""
-    return victims.frozen(it.stage, it.victim)
+    return victims.frozen(it.testbed, it.victim)
 
 
 def storm(_it: Injection) -> AbstractContextManager[None]:
@@ -126,34 +126,34 @@ def storm(_it: Injection) -> AbstractContextManager[None]:
 @contextmanager
 def killed_at_once(it: Injection) -> Iterator[None]:
     """SIGKILL guardian and node process on all nodes, and start them again."""
-    victims.kill_all(it.stage, it.victims, "both")
+    victims.kill_all(it.testbed, it.victims, "both")
     yield
     for name in it.victims:
-        it.stage.cluster.cluster.running[name].wait(STOP_S)
-        it.stage.start(name)
+        it.testbed.cluster.cluster.running[name].wait(STOP_S)
+        it.testbed.start(name)
 
 
 @contextmanager
 def stopped_at_once(it: Injection) -> Iterator[None]:
     """SIGTERM to all nodes at the same time, and start them again."""
-    running = it.stage.cluster.cluster.running
+    running = it.testbed.cluster.cluster.running
     for name in it.victims:
         running[name].signal(15)
     if late := [name for name in it.victims if running[name].wait(STOP_S) is None]:
         raise AssertionError(f"{late} did not stop within {STOP_S:g} s")
     yield
     for name in it.victims:
-        it.stage.start(name)
+        it.testbed.start(name)
 
 
 @contextmanager
 def rolling(it: Injection) -> Iterator[None]:
     """Restart one node after the other, the coordinator last. Wait for each."""
     for name in (*it.others, it.victim):
-        code = it.stage.cluster.stop(name, STOP_S)
+        code = it.testbed.cluster.stop(name, STOP_S)
         assert code == 0, f"{name} ended with {code}"
-        it.stage.start(name)
-        it.stage.wait_healthy(REBOOT_S)
+        it.testbed.start(name)
+        it.testbed.wait_healthy(REBOOT_S)
     yield
 
 
@@ -165,13 +165,13 @@ def cut(which: Callable[[Injection], list[Pair]]) -> Does:
 
     @contextmanager
     def does(it: Injection) -> Iterator[None]:
-        pairs, before = which(it), it.stage.wires.dropped()
-        it.stage.wires.cut(pairs)
+        pairs, before = which(it), it.testbed.network_faults.dropped()
+        it.testbed.network_faults.cut(pairs)
         try:
             yield
         finally:
-            it.stage.wires.mend(pairs)
-        if it.stage.wires.dropped() == before:
+            it.testbed.network_faults.mend(pairs)
+        if it.testbed.network_faults.dropped() == before:
             raise NotInjectedError("no frame was dropped")
 
     return does
@@ -195,14 +195,14 @@ def _out_of(it: Injection) -> list[Pair]:
 
 def _bridge(it: Injection) -> list[Pair]:
     """Two halves that only reach the node between them. The coordinator is in one half."""
-    half = (len(it.stage.names) - 1) // 2
+    half = (len(it.testbed.names) - 1) // 2
     first, last = [it.victim, *it.others[: half - 1]], it.others[-half:]
     return both_ways(first, last)
 
 
 def _ring(it: Injection) -> list[Pair]:
     """Each node only reaches its two neighbours."""
-    names = it.stage.names
+    names = it.testbed.names
     count = len(names)
     return [
         (one, other)
@@ -215,25 +215,28 @@ def _ring(it: Injection) -> list[Pair]:
 @contextmanager
 def loss(it: Injection) -> Iterator[None]:
     """Drop a part of all frames between the nodes, and between them and the client."""
-    pairs, before = both_ways(it.stage.names, it.stage.names), it.stage.wires.dropped()
-    pairs = sorted({*pairs, *both_ways(it.stage.names, [CLIENT])})
-    it.stage.wires.lose(pairs)
+    pairs, before = (
+        both_ways(it.testbed.names, it.testbed.names),
+        it.testbed.network_faults.dropped(),
+    )
+    pairs = sorted({*pairs, *both_ways(it.testbed.names, [CLIENT])})
+    it.testbed.network_faults.lose(pairs)
     try:
         yield
     finally:
-        it.stage.wires.lose_no_more(pairs)
-    if it.stage.wires.dropped() == before:
+        it.testbed.network_faults.lose_no_more(pairs)
+    if it.testbed.network_faults.dropped() == before:
         raise NotInjectedError("no frame was dropped")
 
 
 @contextmanager
 def unplugged(it: Injection) -> Iterator[None]:
     """Remove the carrier."""
-    it.stage.wires.carrier(it.victim, up=False)
+    it.testbed.network_faults.carrier(it.victim, up=False)
     try:
         yield
     finally:
-        it.stage.wires.carrier(it.victim, up=True)
+        it.testbed.network_faults.carrier(it.victim, up=True)
 
 
 @contextmanager
@@ -241,13 +244,13 @@ def flapping(it: Injection) -> Iterator[None]:
     """Switch the carrier off and on, again and again."""
     try:
         for _ in range(FLAPS):
-            it.stage.wires.carrier(it.victim, up=False)
-            it.stage.pause(FLAP_S)
-            it.stage.wires.carrier(it.victim, up=True)
-            it.stage.pause(FLAP_S)
+            it.testbed.network_faults.carrier(it.victim, up=False)
+            it.testbed.pause(FLAP_S)
+            it.testbed.network_faults.carrier(it.victim, up=True)
+            it.testbed.pause(FLAP_S)
         yield
     finally:
-        it.stage.wires.carrier(it.victim, up=True)
+        it.testbed.network_faults.carrier(it.victim, up=True)
 
 
 # --- disks, clocks, hooks
@@ -256,33 +259,33 @@ def flapping(it: Injection) -> Iterator[None]:
 @contextmanager
 def full_disk(it: Injection) -> Iterator[None]:
     """Use all blocks of the disk."""
-    if not it.stage.disks[it.victim].fill():
+    if not it.testbed.disks[it.victim].fill():
         raise NotInjectedError("nothing was free before")
     try:
         yield
     finally:
-        it.stage.disks[it.victim].empty()
+        it.testbed.disks[it.victim].empty()
 
 
 @contextmanager
 def read_only_disk(it: Injection) -> Iterator[None]:
     """A disk error: every write is refused until an operator repairs the disk."""
-    if not it.stage.disks[it.victim].fail():
+    if not it.testbed.disks[it.victim].fail():
         raise NotInjectedError("it can still be written")
     yield
-    it.stage.cluster.stop(it.victim, STOP_S)
-    it.stage.disks[it.victim].repair()
-    it.stage.start(it.victim)
+    it.testbed.cluster.stop(it.victim, STOP_S)
+    it.testbed.disks[it.victim].repair()
+    it.testbed.start(it.victim)
 
 
 @contextmanager
 def hung_disk(it: Injection) -> Iterator[None]:
     """Block every write."""
-    it.stage.disks[it.victim].freeze()
+    it.testbed.disks[it.victim].freeze()
     try:
         yield
     finally:
-        it.stage.disks[it.victim].thaw()
+        it.testbed.disks[it.victim].thaw()
 
 
 JUMPS: Final = ("+3600", "-86400", "+315360000", "-5", "+0.7")
@@ -294,14 +297,14 @@ def clock_jumps(it: Injection) -> Iterator[None]:
     for step in range(len(JUMPS)):
         for number, name in enumerate(it.victims):
             text = JUMPS[(step + number) % len(JUMPS)]
-            (it.stage.home(name) / "wall").write_text(text, encoding="ascii")
-        it.stage.pause(it.hold_s / len(JUMPS))
-    pids = victims.pids_of(it.stage, it.victim, "node")
+            (it.testbed.home(name) / "wall").write_text(text, encoding="ascii")
+        it.testbed.pause(it.hold_s / len(JUMPS))
+    pids = victims.pids_of(it.testbed, it.victim, "node")
     if not pids or "libfaketime" not in _maps(pids[0]):
         raise NotInjectedError("the node process does not run under libfaketime")
     yield
     for name in it.victims:
-        (it.stage.home(name) / "wall").write_text("+0", encoding="ascii")
+        (it.testbed.home(name) / "wall").write_text("+0", encoding="ascii")
 
 
 def _maps(pid: int) -> str:
@@ -316,17 +319,17 @@ def hanging(event: str) -> Does:
     def does(it: Injection) -> Iterator[None]:
         where = [it.victim] if event == "de_escalation" else it.others[:1]
         for name in where:
-            (it.stage.home(name) / "hangs").write_text(event, encoding="ascii")
-        victims.kill(it.stage, it.victim, "node")
+            (it.testbed.home(name) / "hangs").write_text(event, encoding="ascii")
+        victims.kill(it.testbed, it.victim, "node")
         try:
             yield
         finally:
             for name in where:
-                (it.stage.home(name) / "hangs").unlink()
+                (it.testbed.home(name) / "hangs").unlink()
         if event == "escalation":  # its alarm stays until an operator has looked
             for name in where:
-                it.stage.cluster.stop(name, STOP_S)
-                it.stage.start(name)
+                it.testbed.cluster.stop(name, STOP_S)
+                it.testbed.start(name)
 
     return does
 

@@ -30,7 +30,7 @@ PLANNED: Final = {"switchover@leader", "rolling-restart"}
 
 
 def _has_moved(it: Injection) -> bool:
-    return bool(verdict.holding(it.stage.look()) - {it.victim})
+    return bool(verdict.holding(it.testbed.look()) - {it.victim})
 
 
 def until_moved(does: Does) -> Does:
@@ -39,20 +39,20 @@ def until_moved(does: Does) -> Does:
     @contextmanager
     def longer(it: Injection) -> Iterator[None]:
         with does(it):
-            it.stage.wait("another node takes over", lambda: _has_moved(it), MOVE_S)
+            it.testbed.wait("another node takes over", lambda: _has_moved(it), MOVE_S)
             yield
 
     return longer
 
 
 def _reset_fail_counts(it: Injection) -> None:
-    call(it.stage.cluster.cluster.socket(it.victim), "service", {"action": "reset"})
+    call(it.testbed.cluster.cluster.socket(it.victim), "service", {"action": "reset"})
 
 
 @contextmanager
 def pgbouncer_killed(it: Injection) -> Iterator[None]:
     """SIGKILL once: it must be restarted on the same node."""
-    pooler = it.stage.pooler
+    pooler = it.testbed.pooler
     pid = pooler.pid(it.victim)
     os.kill(pid, signal.SIGKILL)
 
@@ -61,7 +61,7 @@ def pgbouncer_killed(it: Injection) -> Iterator[None]:
             return pooler.pid(it.victim) != pid and pooler.is_serving(it.victim)
         return False
 
-    it.stage.wait("PgBouncer is restarted", is_restarted, MOVE_S)
+    it.testbed.wait("PgBouncer is restarted", is_restarted, MOVE_S)
     yield
     _reset_fail_counts(it)
 
@@ -72,35 +72,35 @@ def pgbouncer_crashing(it: Injection) -> Iterator[None]:
 
     def kill_again() -> bool:
         with suppress(OSError, ValueError):
-            os.kill(it.stage.pooler.pid(it.victim), signal.SIGKILL)
+            os.kill(it.testbed.pooler.pid(it.victim), signal.SIGKILL)
         return _has_moved(it)
 
-    it.stage.wait("another node takes over", kill_again, MOVE_S)
+    it.testbed.wait("another node takes over", kill_again, MOVE_S)
     yield
     _reset_fail_counts(it)
 
 
 @contextmanager
 def runner_killed(it: Injection) -> Iterator[None]:
-    victims.kill(it.stage, it.victim, "runner")
+    victims.kill(it.testbed, it.victim, "runner")
     yield
 
 
 @contextmanager
 def fence_failing(it: Injection) -> Iterator[None]:
     """The coordinator freezes while the power switch is out of order."""
-    stage, since_ns = it.stage, now_ns()
+    testbed, since_ns = it.testbed, now_ns()
 
     def has_failed() -> bool:
-        actions = [event.action for event in stage.pooler.events(stage.look(), since_ns)]
+        actions = [event.action for event in testbed.pooler.events(testbed.look(), since_ns)]
         return actions.count("fence_failed") >= FENCE_FAILURES
 
-    stage.pooler.fence_fails.touch()
-    with victims.stopped(stage, it.victim, "everything"):
+    testbed.pooler.fence_fails.touch()
+    with victims.stopped(testbed, it.victim, "everything"):
         try:
-            stage.wait(f"{FENCE_FAILURES} failures of the fence agent", has_failed, MOVE_S)
+            testbed.wait(f"{FENCE_FAILURES} failures of the fence agent", has_failed, MOVE_S)
         finally:
-            stage.pooler.fence_fails.unlink()
+            testbed.pooler.fence_fails.unlink()
         yield
 
 

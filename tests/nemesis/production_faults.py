@@ -16,11 +16,11 @@ from typing import Final
 
 from tests.nemesis import victims
 from tests.nemesis.faults import NEVER, SERVERS, STOP_S, Does, Fault, Injection
+from tests.nemesis.network_faults import both_ways
 from tests.nemesis.production import SLOT_MIB, ProductionDatabases
 from tests.nemesis.server_faults import WITH_SERVERS, processes, signalled
-from tests.nemesis.stage import CLIENT
+from tests.nemesis.testbed import CLIENT
 from tests.nemesis.victims import NotInjectedError
-from tests.nemesis.wires import both_ways
 from watchdog.cli.demo.lab import VIP, run
 
 FAILOVER_S: Final = 25.0
@@ -37,23 +37,23 @@ Obstacle = Callable[[Injection, str], AbstractContextManager[None]]
 
 
 def _databases(it: Injection) -> ProductionDatabases:
-    return it.stage.site.databases
+    return it.testbed.site.databases
 
 
 @contextmanager
 def _isolated(it: Injection, *names: str) -> Iterator[None]:
-    pairs = both_ways(names, [*it.stage.names, CLIENT])
-    it.stage.wires.cut(pairs)
+    pairs = both_ways(names, [*it.testbed.names, CLIENT])
+    it.testbed.network_faults.cut(pairs)
     try:
         yield
     finally:
-        it.stage.wires.mend(pairs)
+        it.testbed.network_faults.mend(pairs)
 
 
 @contextmanager
 def _not_receiving(it: Injection, name: str) -> Iterator[None]:
     """Drop what other servers send to this one. The daemons still hear each other."""
-    nft = it.stage.cluster.lab.command(name, ["nft", "-f", "-"])
+    nft = it.testbed.cluster.lab.command(name, ["nft", "-f", "-"])
     run(nft, NO_REPLICATION)
     try:
         yield
@@ -67,10 +67,10 @@ def _powered_off(it: Injection, name: str) -> Iterator[None]:
     with _isolated(it, name):
         with suppress(NotInjectedError):
             while True:  # a process may fork while the others are killed
-                victims.kill(it.stage, name, "everything")
-        it.stage.cluster.cluster.running[name].wait(STOP_S)
+                victims.kill(it.testbed, name, "everything")
+        it.testbed.cluster.cluster.running[name].wait(STOP_S)
         yield
-    it.stage.start(name)
+    it.testbed.start(name)
 
 
 def _blocked(it: Injection, name: str) -> AbstractContextManager[None]:
@@ -108,9 +108,9 @@ def failover_despite(obstacle: Obstacle, it: Injection) -> Iterator[None]:
     with obstacle(it, it.dice.choice(it.others)), ExitStack() as stack:
         _databases(it).write_wal(2)
         with _not_receiving(it, it.dice.choice(it.others)):
-            it.stage.site.wait_commit(FAILOVER_S)
+            it.testbed.site.wait_commit(FAILOVER_S)
             stack.enter_context(_powered_off(it, it.leader))
-        it.stage.site.wait_commit(FAILOVER_S)
+        it.testbed.site.wait_commit(FAILOVER_S)
         yield
 
 
@@ -124,26 +124,26 @@ def restart_with_backlog(it: Injection) -> Iterator[None]:
     complete, behind = it.dice.sample(it.others, 2)
     with _blocked(it, complete), ExitStack() as stack:
         databases.write_wal(BACKLOG_SEGMENTS)
-        it.stage.pause(0.5)
+        it.testbed.pause(0.5)
         with _not_receiving(it, behind):
-            it.stage.site.wait_commit(FAILOVER_S)
+            it.testbed.site.wait_commit(FAILOVER_S)
             stack.enter_context(databases.flagged("slow-archive", complete))
             with _powered_off(it, complete):
                 stack.enter_context(_powered_off(it, it.leader))
-        it.stage.site.wait_commit(RECOVERY_S)
+        it.testbed.site.wait_commit(RECOVERY_S)
         yield
 
 
 @contextmanager
 def blocked_switchover(it: Injection) -> Iterator[None]:
     """A query blocks the target's replay. A refusal is fine; a promotion after it ends is not."""
-    cluster, target = it.stage.cluster.cluster, it.dice.choice(it.others)
+    cluster, target = it.testbed.cluster.cluster, it.dice.choice(it.others)
     words = ["switchover", "--to", target, "--wait", "--config", str(cluster.config(it.leader))]
     with _blocked(it, target):
         command = cluster.command(it.leader, *words)
         done = subprocess.run(command, capture_output=True, check=False, timeout=RECOVERY_S)
-        it.stage.site.wait_commit(RECOVERY_S)
-        assert done.returncode or it.stage.site.primary() == target, done.stdout
+        it.testbed.site.wait_commit(RECOVERY_S)
+        assert done.returncode or it.testbed.site.primary() == target, done.stdout
     yield
 
 
@@ -151,7 +151,7 @@ def blocked_switchover(it: Injection) -> Iterator[None]:
 def blocked_promotion(it: Injection) -> Iterator[None]:
     """The primary is lost while queries block replay on every standby."""
     with _databases(it).blocked_replay(*it.others), _powered_off(it, it.leader):
-        it.stage.site.wait_commit(FAILOVER_S)
+        it.testbed.site.wait_commit(FAILOVER_S)
         yield
 
 
@@ -161,13 +161,13 @@ def lease_lost_in_promotion(it: Injection) -> Iterator[None]:
     databases = _databases(it)
 
     def promoting() -> list[str]:
-        return [name for name in it.stage.names if databases.flag(name, "promoting").exists()]
+        return [name for name in it.testbed.names if databases.flag(name, "promoting").exists()]
 
     with ExitStack() as stack:
-        with databases.flagged("slow-promotion", *it.stage.names), signalled(signal.SIGKILL)(it):
-            it.stage.wait("a promotion", promoting, FAILOVER_S)
+        with databases.flagged("slow-promotion", *it.testbed.names), signalled(signal.SIGKILL)(it):
+            it.testbed.wait("a promotion", promoting, FAILOVER_S)
             stack.enter_context(_isolated(it, promoting()[0]))
-            it.stage.pause(it.dice.uniform(0, LEASE_OVER_S))
+            it.testbed.pause(it.dice.uniform(0, LEASE_OVER_S))
         yield
     for name in promoting():
         databases.flag(name, "promoting").unlink()
@@ -179,7 +179,9 @@ def hung_postmaster(it: Injection) -> Iterator[None]:
     pid = processes(it)[0]
     os.kill(pid, signal.SIGSTOP)
     try:
-        it.stage.wait("a primary that accepts connections", it.stage.site.primary, 30 + FAILOVER_S)
+        it.testbed.wait(
+            "a primary that accepts connections", it.testbed.site.primary, 30 + FAILOVER_S
+        )
         yield
     finally:
         with suppress(ProcessLookupError):
@@ -189,7 +191,7 @@ def hung_postmaster(it: Injection) -> Iterator[None]:
 @contextmanager
 def interrupted_rewind(it: Injection) -> Iterator[None]:
     """The primary diverges, and loses power again while pg_rewind copies over a slow link."""
-    tc = ["tc", "-n", it.stage.cluster.lab.network, "qdisc"]
+    tc = ["tc", "-n", it.testbed.cluster.lab.network, "qdisc"]
     port = ["dev", f"p-{it.leader}", "root"]
     _databases(it).write_wal(4)
     with ExitStack() as off:
@@ -198,11 +200,11 @@ def interrupted_rewind(it: Injection) -> Iterator[None]:
                 cut.enter_context(_not_receiving(it, name))
             _databases(it).query(VIP, "SET synchronous_commit = local; INSERT INTO bulk VALUES (0)")
             off.enter_context(_powered_off(it, it.leader))
-        it.stage.site.wait_commit(FAILOVER_S)
+        it.testbed.site.wait_commit(FAILOVER_S)
     run([*tc, "add", *port, "tbf", "rate", "20mbit", "burst", "64k", "latency", "50ms"])
     try:
-        it.stage.wait("pg_rewind", partial(_is_rewinding, it), RECOVERY_S)
-        it.stage.pause(it.dice.uniform(0, 1))
+        it.testbed.wait("pg_rewind", partial(_is_rewinding, it), RECOVERY_S)
+        it.testbed.pause(it.dice.uniform(0, 1))
         with _powered_off(it, it.leader):
             yield
     finally:
@@ -210,7 +212,7 @@ def interrupted_rewind(it: Injection) -> Iterator[None]:
 
 
 def _is_rewinding(it: Injection) -> bool:
-    for pid in it.stage.pids(it.leader):
+    for pid in it.testbed.pids(it.leader):
         with suppress(OSError):
             program, *options = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
             if program.endswith(b"pg_rewind") and b"--dry-run" not in options:
@@ -233,7 +235,7 @@ def recycled_wal(it: Injection) -> Iterator[None]:
             databases.query(VIP, "CHECKPOINT")
             return not (databases.data(it.leader) / "pg_wal" / needed).exists()
 
-        it.stage.wait(f"{needed} is recycled", is_recycled, FAILOVER_S)
+        it.testbed.wait(f"{needed} is recycled", is_recycled, FAILOVER_S)
         databases.expire_archive(keep=0)
         yield
 

@@ -30,7 +30,7 @@ class Outcome(StrEnum):
     """No row was sent: the server has only answered that it is a primary."""
 
 
-class Place(NamedTuple):
+class RowOrigin(NamedTuple):
     """Where a row was written."""
 
     server: str
@@ -45,14 +45,14 @@ class Write(NamedTuple):
     sent_ns: int
     done_ns: int
     outcome: Outcome
-    place: Place | None = None
+    place: RowOrigin | None = None
 
 
-Table = Mapping[int, Place]
+Table = Mapping[int, RowOrigin]
 """The rows of one server by their numbers."""
 
 
-class Promise(NamedTuple):
+class Durability(NamedTuple):
     """What a failover may lose."""
 
     loss_s: float = 0.0
@@ -60,7 +60,7 @@ class Promise(NamedTuple):
 
 
 def faults(
-    writes: Sequence[Write], tables: Mapping[str, Table], primary: str, promise: Promise
+    writes: Sequence[Write], tables: Mapping[str, Table], primary: str, promise: Durability
 ) -> list[str]:
     """Return a message for each broken promise. `tables`: by server, all read after `writes`."""
     found = [*_lost(writes, tables[primary], promise), *_refused(writes, tables[primary])]
@@ -79,7 +79,7 @@ def two_primaries(writes: Sequence[Write], tables: Iterable[Table]) -> list[str]
 
 def _overlapping(probes: Sequence[Write]) -> Iterator[str]:
     """A server was a primary while another one was, on one timeline, both before and after."""
-    spans: dict[Place, tuple[int, int]] = {}
+    spans: dict[RowOrigin, tuple[int, int]] = {}
     for one in probes:
         first_ns, _ = spans.get(one.place, (one.done_ns, 0))
         spans[one.place] = first_ns, one.sent_ns
@@ -91,10 +91,10 @@ def _overlapping(probes: Sequence[Write]) -> Iterator[str]:
             )
 
 
-def _lost(writes: Sequence[Write], table: Table, promise: Promise) -> Iterator[str]:
+def _lost(writes: Sequence[Write], table: Table, promise: Durability) -> Iterator[str]:
     """Acknowledged rows that the primary does not have, and may not have lost."""
     acknowledged = [one for one in writes if one.outcome is Outcome.ACKNOWLEDGED]
-    last_ns: dict[Place | None, int] = {}
+    last_ns: dict[RowOrigin | None, int] = {}
     for one in acknowledged:
         last_ns[one.place] = max(one.done_ns, last_ns.get(one.place, 0))
     lost = [one for one in acknowledged if one.number not in table]
@@ -102,7 +102,7 @@ def _lost(writes: Sequence[Write], table: Table, promise: Promise) -> Iterator[s
     wrong = [o for o in lost if not allowed_ns or last_ns[o.place] - o.done_ns > allowed_ns]
     if wrong:
         yield f"LOST {_list(one.number for one in wrong)}: acknowledged, but not there"
-    kept_ns: dict[Place | None, int] = {}
+    kept_ns: dict[RowOrigin | None, int] = {}
     for one in acknowledged:
         if one.number in table:
             kept_ns[one.place] = max(one.sent_ns, kept_ns.get(one.place, 0))
@@ -142,7 +142,7 @@ def _went_back(writes: Sequence[Write]) -> Iterator[str]:
     """
     taken = [one for one in writes if one.place is not None]
     confirmed = sorted((one.done_ns, one.place) for one in taken if one.place is not None)
-    newest: Place | None = None
+    newest: RowOrigin | None = None
     at = 0
     for one in sorted(taken, key=lambda one: one.sent_ns):
         while at < len(confirmed) and confirmed[at][0] < one.sent_ns:

@@ -24,7 +24,7 @@ STEPS: Final = 100
 
 def processes(it: Injection) -> list[int]:
     """All processes of the victim's server, the postmaster first."""
-    found = it.stage.site.databases.instance(it.victim).pids()
+    found = it.testbed.site.databases.instance(it.victim).pids()
     if not found:
         raise NotInjectedError(f"the server of {it.victim} does not run")
     return found
@@ -75,7 +75,7 @@ def backend_killed(it: Injection) -> Iterator[None]:
 @contextmanager
 def restarted(it: Injection) -> Iterator[None]:
     """`pg_ctl restart`, as after a change of the configuration."""
-    server = it.stage.site.databases.instance(it.victim)
+    server = it.testbed.site.databases.instance(it.victim)
     server.run("pg_ctl", "restart", "-w", "-l", str(server.data / "log"))
     yield
 
@@ -83,7 +83,7 @@ def restarted(it: Injection) -> Iterator[None]:
 @contextmanager
 def switched(it: Injection) -> Iterator[None]:
     """A planned switchover. The old primary must be a standby afterwards."""
-    cluster = it.stage.cluster.cluster
+    cluster = it.testbed.cluster.cluster
     words = ["switchover", "--wait", "--config", str(cluster.config(it.victim))]
     done = subprocess.run(
         cluster.command(it.victim, *words), capture_output=True, text=True, check=False
@@ -95,7 +95,7 @@ def switched(it: Injection) -> Iterator[None]:
 @contextmanager
 def full_disk(it: Injection) -> Iterator[None]:
     """Use all blocks of the disk with the data directory."""
-    filler = it.stage.site.databases.data(it.victim).parent / "filler"
+    filler = it.testbed.site.databases.data(it.victim).parent / "filler"
     with filler.open("wb", buffering=0) as file, suppress(OSError):
         while file.write(bytes(1 << 16)):
             pass
@@ -110,8 +110,8 @@ def full_disk(it: Injection) -> Iterator[None]:
 @contextmanager
 def no_connections(it: Injection) -> Iterator[None]:
     """Clients that never leave use all connections."""
-    address = it.stage.cluster.lab.places[it.victim].address
-    target = Target(it.stage.cluster.lab.network, address, 0.0)
+    address = it.testbed.cluster.lab.places[it.victim].address
+    target = Target(it.testbed.cluster.lab.network, address, 0.0)
     clients = [Client(target) for _ in range(STEPS)]
     try:
         taken = sum(client.open() for client in clients)
@@ -126,7 +126,7 @@ def no_connections(it: Injection) -> Iterator[None]:
 @contextmanager
 def wrong_rules(it: Injection) -> Iterator[None]:
     """A pg_hba.conf that refuses everyone, also the keeper."""
-    file = it.stage.site.databases.data(it.victim) / "pg_hba.conf"
+    file = it.testbed.site.databases.data(it.victim) / "pg_hba.conf"
     good = file.read_text(encoding="utf-8")
     file.write_text("local all all reject\nhost all all all reject\n", encoding="utf-8")
     os.kill(processes(it)[0], signal.SIGHUP)

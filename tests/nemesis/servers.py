@@ -1,7 +1,7 @@
 """PostgreSQL servers on the nodes of a stage, the clients that write rows, and their judge.
 
 The first node begins with the primary. Each data directory is on a small disk of its own, in
-memory, so that it can be full. `Site.faults` compares what the clients know with all
+memory, so that it can be full. `DatabaseWorkload.faults` compares what the clients know with all
 tables.
 """
 
@@ -48,7 +48,7 @@ FOLLOWERS: Final = (
 )
 
 
-class Site:
+class DatabaseWorkload:
     """The servers of one cluster."""
 
     def __init__(self, cluster: SystemCluster, witness: str, client: str, judge: str) -> None:
@@ -162,7 +162,7 @@ class Site:
         self.is_compared = primary in readable and primary == self.primary()
         if not self.is_compared:
             return rows.two_primaries(writes, readable.values())
-        promise = rows.Promise(0.0 if self.is_synchronous else LOSS_S)
+        promise = rows.Durability(0.0 if self.is_synchronous else LOSS_S)
         return rows.faults(writes, readable, primary, promise)
 
     def _table(self, name: str) -> rows.Table | None:

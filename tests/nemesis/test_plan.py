@@ -18,7 +18,7 @@ from tests.nemesis.engine import (
 )
 from tests.nemesis.faults import BY_NAME, FAULTS
 from tests.nemesis.plan import PlanError
-from tests.nemesis.stage import Shape
+from tests.nemesis.testbed import Topology
 
 GOOD = Result(
     "silent-cut@leader",
@@ -35,8 +35,8 @@ GOOD = Result(
 VIP = "10.77.0.100"
 STEP = plan.step("silent-cut@leader", 7)
 FROZEN = plan.step("cgroup-freeze@leader", 7)
-GATED = Shape()
-BARE = Shape(gate="none")
+GATED = Topology()
+BARE = Topology(gate="none")
 
 
 def names(nodes: str, seed: int, count: int | None = None) -> list[tuple[str, int]]:
@@ -100,7 +100,7 @@ def test_the_short_run_names_faults_that_exist() -> None:
     assert all("3" in BY_NAME[name].nodes for name in plan.SHORT)
 
 
-def wrong_with(result: Result, shape: Shape, step: plan.Step) -> list[str]:
+def wrong_with(result: Result, shape: Topology, step: plan.Step) -> list[str]:
     """All problems in the figures, except two nodes that answered."""
     return [*proofs_missing(result, shape, step), *lateness(result, step)]
 
@@ -202,7 +202,7 @@ def test_a_failure_gets_a_new_cluster_and_a_violation_stops_the_run(
     opened: list[int] = []
 
     @contextmanager
-    def cluster(shape: Shape) -> Iterator[SimpleNamespace]:
+    def cluster(shape: Topology) -> Iterator[SimpleNamespace]:
         opened.append(len(opened))
         yield SimpleNamespace(shape=shape)
 

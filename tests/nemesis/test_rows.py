@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.nemesis.rows import NS, Outcome, Place, Promise, Write, faults, two_primaries
+from tests.nemesis.rows import NS, Durability, Outcome, RowOrigin, Write, faults, two_primaries
 
-ALPHA = Place("alpha", 1, 7)
-BETA = Place("beta", 2, 7)
-SYNCHRONOUS = Promise()
+ALPHA = RowOrigin("alpha", 1, 7)
+BETA = RowOrigin("beta", 2, 7)
+SYNCHRONOUS = Durability()
 
 
 def write(number, place=ALPHA, outcome=Outcome.ACKNOWLEDGED):
@@ -42,15 +42,17 @@ def test_the_last_rows_of_an_asynchronous_primary_may_be_missing():
     """Those of the promised time before its last one."""
     writes = [*map(write, range(1, 8)), write(8, BETA)]
     table = {1: ALPHA, 2: ALPHA, 3: ALPHA, 4: ALPHA, 5: ALPHA, 8: BETA}
-    assert judged(writes, table, promise=Promise(loss_s=1.5)) == []
+    assert judged(writes, table, promise=Durability(loss_s=1.5)) == []
     del table[5], table[4]
-    (fault,) = judged(writes, table, promise=Promise(loss_s=1.5))
+    (fault,) = judged(writes, table, promise=Durability(loss_s=1.5))
     assert fault.startswith("LOST 2 rows (4, 5)")
 
 
 def test_a_hole_in_the_rows_is_never_allowed():
     """A later row of the same server is there, so replication had passed this one."""
-    faults_found = judged([write(1), write(2), write(3)], {1: ALPHA, 3: ALPHA}, None, Promise(9.0))
+    faults_found = judged(
+        [write(1), write(2), write(3)], {1: ALPHA, 3: ALPHA}, None, Durability(9.0)
+    )
     assert faults_found == ["LOST 1 rows (2): later rows of the same server are there"]
 
 
@@ -69,7 +71,7 @@ def test_a_standby_with_other_rows_than_the_primary_has_diverged():
 
 def test_two_servers_on_one_timeline_are_two_primaries():
     """Even if both have rows that no client saw confirmed."""
-    other = Place("beta", 1, 7)
+    other = RowOrigin("beta", 1, 7)
     found = judged([write(1)], {1: ALPHA, 3: other}, {1: ALPHA, 2: ALPHA})
     assert "TWO PRIMARIES: alpha and beta wrote on timeline 1" in found
 
@@ -94,6 +96,6 @@ def test_a_row_that_was_under_way_during_the_change_is_no_fault():
 @pytest.mark.parametrize(("order", "count"), [("aabb", 0), ("aba", 1), ("abab", 1), ("abA", 0)])
 def test_a_second_primary_is_found_although_it_commits_nothing(order: str, count: int) -> None:
     """A server may lead again, but only on a new timeline."""
-    places = {"a": Place("a", 1, 7), "b": Place("b", 2, 7), "A": Place("a", 3, 7)}
+    places = {"a": RowOrigin("a", 1, 7), "b": RowOrigin("b", 2, 7), "A": RowOrigin("a", 3, 7)}
     probes = [Write(0, 2 * n, 2 * n + 1, Outcome.PROBED, places[x]) for n, x in enumerate(order)]
     assert len(two_primaries(probes, [])) == count

@@ -2,7 +2,7 @@
 
 import struct
 
-from tests.nemesis.rows import Outcome, Place
+from tests.nemesis.rows import Outcome, RowOrigin
 from tests.nemesis.writer import result
 
 VALUE = b"2 77 /data/alpha"
@@ -14,7 +14,7 @@ WARNING = (b"N", b"SWARNING\0C01000\0Mcanceling wait for synchronous replication
 
 def test_a_row_is_acknowledged_when_the_statement_is_complete():
     """Before that it is not committed."""
-    assert result([ROW, DONE, READY]) == (Outcome.ACKNOWLEDGED, Place("/data/alpha", 2, 77))
+    assert result([ROW, DONE, READY]) == (Outcome.ACKNOWLEDGED, RowOrigin("/data/alpha", 2, 77))
     assert result([ROW]) == (Outcome.UNKNOWN, None)
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from harness.deadlines import expect_in_time
-from tests.nemesis.stage import Stage
+from tests.nemesis.testbed import NemesisTestbed
 from watchdog.cli.demo.processes import children, runs
 
 UNIFIED: Final = "/sys/fs/cgroup/unified"
@@ -30,11 +30,11 @@ class NotInjectedError(Exception):
     """A fault did not take effect, so it does not count."""
 
 
-def pids_of(stage: Stage, name: str, what: str) -> list[int]:
+def pids_of(testbed: NemesisTestbed, name: str, what: str) -> list[int]:
     """Processes by name. `both`: guardian and node process. `backstops`: guardian and sentinel."""
-    guardian = stage.cluster.guardian_pid(name)
+    guardian = testbed.cluster.guardian_pid(name)
     if what == "everything":
-        return sorted(stage.pids(name), key=lambda pid: pid != guardian)
+        return sorted(testbed.pids(name), key=lambda pid: pid != guardian)
     if what == "guardian":
         return [guardian]
     if what == "sentinel":
@@ -44,7 +44,7 @@ def pids_of(stage: Stage, name: str, what: str) -> list[int]:
     if what == "runner":
         return [pid for pid in children(guardian) if runs(pid, *RUNNER)]
     if what == "history":
-        family = stage.cluster.cluster.running[name].family()
+        family = testbed.cluster.cluster.running[name].family()
         return [pid for pid in family if _comm(pid) == HISTORY]
     module = {"node": "watchdog.shell", "both": "watchdog.shell", "lifecheck": "lifecheck"}[what]
     found = [pid for pid in children(guardian) if runs(pid, module)]
@@ -70,22 +70,22 @@ def state_of(pid: int) -> str:
     return "Z"
 
 
-def kill(stage: Stage, name: str, what: str) -> None:
+def kill(testbed: NemesisTestbed, name: str, what: str) -> None:
     """SIGKILL, and wait until they have ended."""
-    kill_all(stage, (name,), what)
+    kill_all(testbed, (name,), what)
 
 
-def kill_all(stage: Stage, names: Sequence[str], what: str) -> None:
+def kill_all(testbed: NemesisTestbed, names: Sequence[str], what: str) -> None:
     """SIGKILL on several nodes, as simultaneously as possible."""
-    pids = [pid for name in names for pid in pids_of(stage, name, what)]
+    pids = [pid for name in names for pid in pids_of(testbed, name, what)]
     _each(pids, signal.SIGKILL)
     _until(pids, "Z")
 
 
 @contextmanager
-def stopped(stage: Stage, name: str, what: str) -> Iterator[None]:
+def stopped(testbed: NemesisTestbed, name: str, what: str) -> Iterator[None]:
     """SIGSTOP for a while."""
-    pids = pids_of(stage, name, what)
+    pids = pids_of(testbed, name, what)
     try:
         _each(pids, signal.SIGSTOP)
         _until(pids, "TZ")
@@ -111,7 +111,7 @@ def _until(pids: Sequence[int], letters: str) -> None:
 
 
 @contextmanager
-def frozen(stage: Stage, name: str) -> Iterator[None]:
+def frozen(testbed: NemesisTestbed, name: str) -> Iterator[None]:
     """Stop all processes of a node at the same time with the kernel's freezer.
 
     They get no signal.
@@ -119,7 +119,7 @@ def frozen(stage: Stage, name: str) -> Iterator[None]:
     root = Path(UNIFIED if Path(UNIFIED, "cgroup.procs").exists() else CGROUP2)
     group = root / f"quorumdog-nemesis-{os.getpid()}-{name}"
     group.mkdir()
-    pids = pids_of(stage, name, "everything")
+    pids = pids_of(testbed, name, "everything")
     came_from = {pid: _group_of(root, pid) for pid in pids}
     try:
         for pid in pids:

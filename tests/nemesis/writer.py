@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from harness import pgwire
 from harness.postgresql import PORT, USER
 from harness.processes import HelperProcess
-from tests.nemesis.rows import Outcome, Place, Write
+from tests.nemesis.rows import Outcome, RowOrigin, Write
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.observer_loop import inside
 
@@ -153,7 +153,7 @@ def _until_ready(line: socket.socket) -> list[tuple[bytes, bytes]]:
             raise ConnectionResetError("closed")
 
 
-def result(packets: Sequence[tuple[bytes, bytes]]) -> tuple[Outcome, Place | None]:
+def result(packets: Sequence[tuple[bytes, bytes]]) -> tuple[Outcome, RowOrigin | None]:
     """What the answer to an INSERT means: a notice before its end is a warning about COMMIT."""
     kinds = [kind for kind, _ in packets]
     if b"C" not in kinds:
@@ -161,7 +161,7 @@ def result(packets: Sequence[tuple[bytes, bytes]]) -> tuple[Outcome, Place | Non
     text = pgwire.last_column(b"".join(_packet(*packet) for packet in packets)) or ""
     timeline, system, folder = text.split(" ", 2)
     outcome = Outcome.WARNED if b"N" in kinds else Outcome.ACKNOWLEDGED
-    return outcome, Place(folder, int(timeline), int(system))
+    return outcome, RowOrigin(folder, int(timeline), int(system))
 
 
 def _packet(kind: bytes, body: bytes) -> bytes:
@@ -192,9 +192,9 @@ class Writer:
     def _read(self, number: int, sent: int, done: int, outcome: str, place: list | None) -> Write:
         return Write(number, sent, done, Outcome(outcome), place and self.place(*place))
 
-    def place(self, folder: str, timeline: int, system: int) -> Place:
+    def place(self, folder: str, timeline: int, system: int) -> RowOrigin:
         """Name the server by its data directory."""
-        return Place(self._names.get(folder, folder), timeline, system)
+        return RowOrigin(self._names.get(folder, folder), timeline, system)
 
     def close(self) -> None:
         """End the process."""

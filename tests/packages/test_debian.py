@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import REPOSITORY
-from tests.system.manager import ADDRESS, INTERFACE, UNIT, VIP, Manager, booted
+from tests.system.manager import ADDRESS, INTERFACE, UNIT, VIP, Systemd, booted
 
 pytestmark = pytest.mark.root
 RELEASES = ("bookworm", "trixie")
@@ -51,7 +51,7 @@ def test_lintian_finds_no_error(packages: tuple[Path, Path]) -> None:
 
 
 @pytest.fixture(params=RELEASES)
-def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Manager]:
+def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Systemd]:
     """A clean system, booted."""
     archive = REPOSITORY / f"build/{request.param}.tar"
     if not archive.exists():
@@ -68,25 +68,25 @@ def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Manager]
         yield manager
 
 
-def apt(machine: Manager, *words: str) -> str:
+def apt(machine: Systemd, *words: str) -> str:
     """As an administrator types it; what it prints."""
     return machine.run("env", "DEBIAN_FRONTEND=noninteractive", "apt", "-y", *words)
 
 
-def put(machine: Manager, package: Path) -> str:
+def put(machine: Systemd, package: Path) -> str:
     """Copy the package to the machine; its path there."""
     target = machine.root / "root" / package.name
     target.write_bytes(package.read_bytes())
     return f"/root/{package.name}"
 
 
-def has_second(machine: Manager) -> bool:
+def has_second(machine: Systemd) -> bool:
     """Whether the VIP of the second cluster is there."""
     return f" {SECOND}/" in machine.run("ip", "-o", "address")
 
 
 def test_the_package_from_first_install_to_purge(
-    machine: Manager, packages: tuple[Path, Path]
+    machine: Systemd, packages: tuple[Path, Path]
 ) -> None:
     """Only the administrator starts and restarts the daemon; a removal keeps data, a purge none."""
     first, later = (put(machine, package) for package in packages)

@@ -1,20 +1,20 @@
 """Checkers: what must never happen in any run. Each is a small object.
 
 A checker only looks at what processes send, save and hold. `never two on` has no exception. A term
-that is won twice, or an epoch that falls, is allowed and counted only in a run that `Excuse`
-accepts: these are the cases in docs/election.md, section 4, rules 4 and 6. The checkers of promises
-are in `promise_checkers`.
+that is won twice, or an epoch that falls, is allowed and counted only in a run that
+`DocumentedExceptions` accepts: these are the cases in docs/election.md, section 4, rules 4 and 6.
+The checkers of promises are in `promise_checkers`.
 """
 
 from bisect import bisect_left
 from typing import Protocol
 
+from tests.simulation.context import SimulationContext, Violation
 from tests.simulation.guardian_process import GuardianProcess
 from tests.simulation.keeper import Keeper
 from tests.simulation.kernel import Kernel
 from tests.simulation.member_checkers import is_majority
 from tests.simulation.node_process import NodeProcess
-from tests.simulation.stage import Stage, Violation
 from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core.messages import GONE_NO, Beacon, Grant, Release, Tenure, Vote
@@ -23,7 +23,7 @@ from watchdog.core.messages import GONE_NO, Beacon, Grant, Release, Tenure, Vote
 class Watched(Protocol):
     """What checkers see of a machine."""
 
-    stage: Stage
+    stage: SimulationContext
     index: int
     name: str
     kernel: Kernel
@@ -44,7 +44,7 @@ class Watched(Protocol):
 class NeverTwoOn:
     """At no instant do two machines serve the VIP, or are two on (`kernel` has the exemption)."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         stage.watch.held.append(self.look)
 
@@ -64,7 +64,7 @@ class NeverTwoPrimaries:
     watchdog, or the clean-up that the service manager runs, can end its server.
     """
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         stage.watch.held.append(self.look)
 
@@ -75,10 +75,10 @@ class NeverTwoPrimaries:
             raise Violation("never two primaries", f"{primaries}")
 
 
-class Excuse:
+class DocumentedExceptions:
     """Whether a term won twice, or an epoch that falls, is one of the documented cases."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         self._lost: set[str] = set()
         self._old_copy = self._forgot = False
@@ -118,7 +118,7 @@ class Excuse:
 class OneWinnerPerTerm:
     """Only one node ever leads in a term."""
 
-    def __init__(self, stage: Stage, excuse: Excuse) -> None:
+    def __init__(self, stage: SimulationContext, excuse: DocumentedExceptions) -> None:
         self._excuse = excuse
         self._leader: dict[int, str] = {}
         stage.watch.sent.setdefault(Beacon, []).append(self.saw_beacon)
@@ -145,7 +145,7 @@ class OneWinnerPerTerm:
 class EpochsRise:
     """The fencing token of an escalation is higher than those of all earlier tenures."""
 
-    def __init__(self, stage: Stage, excuse: Excuse) -> None:
+    def __init__(self, stage: SimulationContext, excuse: DocumentedExceptions) -> None:
         self._excuse = excuse
         self._last: tuple[int, str] = (0, "")
         stage.watch.accepted.append(self.saw_claim)
@@ -164,7 +164,7 @@ class EpochsRise:
 class KeeperAgrees:
     """No guardian goes on in an epoch to which the keeper of its machine has not agreed."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         stage.watch.accepted.append(self.saw_claim)
 
     def saw_claim(self, machine: Watched, claim: packets.Extend | packets.Escalate) -> None:
@@ -179,7 +179,7 @@ class KeeperAgrees:
 class WorkEndsFirst:
     """A planned resignation names only a successor for which the work here has ended in order."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         stage.watch.sent.setdefault(Release, []).append(self.saw_release)
 
@@ -193,10 +193,10 @@ class WorkEndsFirst:
             raise Violation("work ends before the lead moves", text)
 
 
-class SavedBeforeSaid:
+class SavedBeforeSent:
     """What a VOTE or GRANT relies on is durable on the disk of its sender."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         self._hard_ms: dict[Tenure, int] = {}
         stage.watch.sent.setdefault(Vote, []).append(self.saw_vote)
@@ -236,7 +236,7 @@ class SavedBeforeSaid:
 class TermNeverFalls:
     """The term on a disk never falls, unless the disk was changed from outside."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._terms: dict[int, int] = {}
         stage.watch.saved.append(self.saw_save)
         stage.watch.state_gone.append(self.gone)
@@ -256,7 +256,7 @@ class TermNeverFalls:
 class ReleaseAfterOff:
     """A RELEASE or will is sent only when its tenure is off, and the tenure never returns."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         self._over: dict[bytes, int] = {}
         stage.watch.sent.setdefault(Release, []).append(self.saw_release)
@@ -292,7 +292,7 @@ class ReleaseAfterOff:
 class OffByHard:
     """A running guardian is off at the hard bound of its tenure."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         stage.watch.went_off.append(self.off)
 
@@ -305,7 +305,7 @@ class OffByHard:
 class GateShutsByHard:
     """The gate is never armed beyond the hard bound, even if the process was stopped before."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         stage.watch.armed.append(self.armed)
 
@@ -321,7 +321,7 @@ class LeaseIsCovered:
     The node's own weight counts until it grants another node: then its tenures so far are over.
     """
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         self._newest: dict[Tenure, dict[str, int]] = {}
         self._claimed: dict[bytes, int] = {}

@@ -8,8 +8,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol, assert_never
 
+from tests.simulation.context import Host
 from tests.simulation.kernel import NO_TABLE, Kernel
-from tests.simulation.stage import Host
 from watchdog.guardian.rules import actions as act
 from watchdog.timing.instant import MS
 

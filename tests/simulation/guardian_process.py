@@ -10,12 +10,12 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol, assert_never
 
+from tests.simulation.context import Host
 from tests.simulation.files import CLUSTER_ID
 from tests.simulation.gate_thread import GateThread
 from tests.simulation.kernel import Kernel
 from tests.simulation.node_process import GUARD_DELAY_NS, NodeProcess
 from tests.simulation.sentinel_process import SentinelProcess
-from tests.simulation.stage import Host
 from watchdog.child import packets
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import TEARING_DOWN, ClaimPhase

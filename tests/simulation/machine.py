@@ -8,6 +8,7 @@ from random import Random
 from typing import Final
 
 from tests.simulation.clocks import ClockPair, wall_ms
+from tests.simulation.context import SimulationContext
 from tests.simulation.disk import Disk
 from tests.simulation.files import CLUSTER_ID, NAMES, ConfigFile, address_of, settings_for
 from tests.simulation.guardian_process import GuardianProcess
@@ -16,7 +17,6 @@ from tests.simulation.kernel import Kernel
 from tests.simulation.lifecheck import Lifecheck
 from tests.simulation.node_process import LoadedState, NodeProcess
 from tests.simulation.sentinel_process import SentinelProcess
-from tests.simulation.stage import Stage
 from watchdog.core import effects as fx
 from watchdog.core import events
 from watchdog.core.events import Command
@@ -45,7 +45,7 @@ class Machine:
 
     guardian_class = GuardianProcess
 
-    def __init__(self, stage: Stage, index: int, name: str, file: ConfigFile) -> None:
+    def __init__(self, stage: SimulationContext, index: int, name: str, file: ConfigFile) -> None:
         self.stage = stage
         self.index = index
         self.name = name

@@ -7,8 +7,8 @@ from collections.abc import Collection
 from functools import lru_cache
 from itertools import combinations
 
+from tests.simulation.context import SimulationContext, Violation
 from tests.simulation.node_process import NodeProcess
-from tests.simulation.stage import Stage, Violation
 from watchdog.core.effects import HardState
 from watchdog.core.members.membership import Membership
 
@@ -34,7 +34,7 @@ def _split(one: Membership, other: Membership) -> tuple[str, ...] | None:
 class QuorumsIntersect:
     """When a coordinator makes a list, no list that can still elect has a quorum apart from it."""
 
-    def __init__(self, stage: Stage, first: Membership) -> None:
+    def __init__(self, stage: SimulationContext, first: Membership) -> None:
         self._stage = stage
         self._lists = [first]
         self._newest: dict[str, Membership] = {}

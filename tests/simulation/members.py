@@ -87,7 +87,7 @@ def write_file(machine: Machine, seats: Seats) -> None:
     machine.file = replace(machine.file, members=members)
 
 
-class Caretaker:
+class RecoveryOperator:
     """What an operator does for machines that have lost their state."""
 
     def __init__(self, world: World) -> None:

@@ -5,8 +5,8 @@ members only if its file has it, and a new one only when the old one has no quor
 """
 
 from tests.simulation.checkers import Watched
+from tests.simulation.context import SimulationContext, Violation
 from tests.simulation.node_process import NodeProcess
-from tests.simulation.stage import Stage, Violation
 from watchdog.core import effects as fx
 from watchdog.core.messages import Beacon, Grant, StateRequest, Tenure, Vote
 from watchdog.timing.instant import elapsed_lo
@@ -15,7 +15,7 @@ from watchdog.timing.instant import elapsed_lo
 class LostMemoryWaits:
     """A node without intact state sits out, recovers, and only then promises anything."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._blank: dict[int, NodeProcess] = {}
         stage.watch.process_started.append(self.saw_start)
         stage.watch.sent.setdefault(Grant, []).append(self.said)
@@ -58,7 +58,7 @@ class LostMemoryWaits:
 class MembersAgree:
     """A voter promises a tenure only if the two have had the same list of members."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._digests: dict[Tenure, set[bytes]] = {}
         self._agreed: set[tuple[bytes, Tenure]] = set()
         stage.watch.sent.setdefault(Vote, []).append(self.asked)
@@ -83,7 +83,7 @@ class MembersAgree:
 class MembershipMovesTogether:
     """A node uses a new list only when the rest of the old one is no quorum of it any more."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         self._old: dict[int, NodeProcess] = {}
         stage.watch.process_started.append(self.saw_start)

@@ -2,8 +2,8 @@
 
 from typing import Final
 
+from tests.simulation.context import SimulationContext, Violation
 from tests.simulation.node_process import NodeProcess
-from tests.simulation.stage import Stage, Violation
 from watchdog.core.maintenance import DRAIN, PAUSE
 
 BY_HEALTH: Final = (
@@ -21,7 +21,7 @@ BY_HEALTH: Final = (
 class PlannedWorkIsObeyed:
     """A drained node never takes the VIP, and in a pause no check takes it from a node."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         stage.watch.claimed.append(self.saw_claim)
         stage.watch.gave_up.append(self.saw_end)

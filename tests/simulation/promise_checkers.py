@@ -8,8 +8,8 @@ by a sit-out. It lasts as long as its holder may be on, even if the timings of t
 from dataclasses import dataclass
 
 from tests.simulation.checkers import Watched
+from tests.simulation.context import SimulationContext, Violation
 from tests.simulation.node_process import NodeProcess
-from tests.simulation.stage import Stage, Violation
 from watchdog.core import events
 from watchdog.core.messages import Beacon, Grant, Release, Tenure, Vote
 from watchdog.core.settings import LENT_MAX_MS
@@ -29,7 +29,7 @@ def owed_ns(own_ns: int, hard_ns: int) -> int:
 
 
 @dataclass(slots=True)
-class Debt:
+class OutstandingPromise:
     """The promise of a machine: only `tenure`, until `since` + `length_ns` by the slower clock."""
 
     tenure: Tenure
@@ -40,8 +40,8 @@ class Debt:
 class PromiseIsKept:
     """While a promise stands, the voter grants no other node and sends no round of its own."""
 
-    def __init__(self, stage: Stage) -> None:
-        self._debts: dict[int, dict[str, Debt]] = {}
+    def __init__(self, stage: SimulationContext) -> None:
+        self._debts: dict[int, dict[str, OutstandingPromise]] = {}
         self._asked: dict[int, dict[Round, tuple[Instant, int]]] = {}
         """When each round arrived first, and how long its holder may be on."""
         watch = stage.watch
@@ -120,13 +120,13 @@ class PromiseIsKept:
         debts = self._debts[process.index]
         debt = debts.get(tenure.node)
         if debt is None or debt.since < since:
-            debts[tenure.node] = Debt(tenure, since, length_ns)
+            debts[tenure.node] = OutstandingPromise(tenure, since, length_ns)
 
 
 class PromiseIsNewer:
     """Only a newer round renews a promise. The round granted last may be granted again."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._last: dict[tuple[bytes, bytes], tuple[int, int]] = {}
         stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
 
@@ -146,7 +146,7 @@ class PromiseIsNewer:
 class ReleasedStaysReleased:
     """After the RELEASE of a tenure, a voter promises nothing more to it."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._over: dict[tuple[bytes, bytes], int] = {}
         stage.watch.handled.setdefault(events.MessageReceived, []).append(self.handled)
         stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
@@ -171,7 +171,7 @@ class ReleasedStaysReleased:
 class SitsOut:
     """A new process does not vote or stand while a promise of an earlier one may still stand."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
         stage.watch.sent.setdefault(Vote, []).append(self.saw_vote)
 
@@ -197,7 +197,7 @@ class ForgottenPromises:
     Exceptions: the process of its holder is gone, or an old copy of the state was put back.
     """
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         self._hard: dict[Tenure, int] = {}
         self._given: dict[int, dict[bytes, dict[Tenure, tuple[Instant, int]]]] = {}
@@ -245,7 +245,7 @@ class ForgottenPromises:
 class PromiseCoversHard:
     """A voter promises for longer than the holder may be on."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: SimulationContext) -> None:
         self._hard: dict[Tenure, int] = {}
         stage.watch.sent.setdefault(Vote, []).append(self.asked)
         stage.watch.sent.setdefault(Beacon, []).append(self.asked)

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Final
 
+from tests.simulation.context import Violation
 from tests.simulation.directed import led, quiet_world
-from tests.simulation.stage import Violation
 from tests.simulation.world import World
 from watchdog.timing.instant import MS, SECOND
 

@@ -7,8 +7,8 @@ process is gone, nothing is on, and no de-escalation hook is owed.
 
 from typing import Final, Protocol
 
+from tests.simulation.context import Host
 from tests.simulation.kernel import Kernel
-from tests.simulation.stage import Host
 from watchdog.timing.instant import MS, Instant, elapsed_hi
 
 DEATH_NS: Final = MS

@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from tests.simulation.context import Violation
 from tests.simulation.mix import draw, name_of
 from tests.simulation.postgresql.mix import FIRST_SEED, draw_cluster
 from tests.simulation.postgresql.world import PostgresWorld
-from tests.simulation.stage import Violation
 from tests.simulation.world import World
 from watchdog.timing.instant import SECOND
 

@@ -6,9 +6,9 @@ from types import SimpleNamespace as Fake
 import pytest
 
 from tests.simulation import checkers
+from tests.simulation.context import CheckerHooks, SimulationContext, Violation
 from tests.simulation.heap import Heap
 from tests.simulation.network import Network
-from tests.simulation.stage import Stage, Violation, Watch
 from watchdog.child import packets
 from watchdog.core.effects import HardState
 from watchdog.core.messages import Beacon, Tenure
@@ -17,10 +17,10 @@ from watchdog.timing.instant import Instant
 NOW = Instant(0, 0)
 
 
-def _stage(*offsets_ms: int) -> Stage:
+def _stage(*offsets_ms: int) -> SimulationContext:
     heap = Heap()
     network = Network(heap, Random(0), 3)
-    return Stage(0, heap, network, Watch(), {}, list(offsets_ms) or [0, 0, 0])
+    return SimulationContext(0, heap, network, CheckerHooks(), {}, list(offsets_ms) or [0, 0, 0])
 
 
 def _machine(name: str, *, on: bool = False, serving: bool = False, exempt: bool = False) -> Fake:
@@ -66,7 +66,7 @@ def _beacon(term: int) -> Beacon:
 def test_a_term_led_by_two_is_seen() -> None:
     """The second leader is the violation. The first may go on."""
     stage = _stage()
-    checkers.OneWinnerPerTerm(stage, checkers.Excuse(stage))
+    checkers.OneWinnerPerTerm(stage, checkers.DocumentedExceptions(stage))
     look = stage.watch.sent[Beacon][0]
     look(Fake(name="a"), "c", _beacon(5))
     look(Fake(name="a"), "c", _beacon(5))
@@ -78,15 +78,15 @@ def test_a_term_led_by_two_is_seen() -> None:
 def test_an_epoch_that_falls_is_seen() -> None:
     """A fencing token must never be below an earlier one."""
     stage = _stage()
-    checkers.EpochsRise(stage, checkers.Excuse(stage))
+    checkers.EpochsRise(stage, checkers.DocumentedExceptions(stage))
     stage.watch.tell(stage.watch.accepted, _machine("a"), _escalate(5))
     stage.watch.tell(stage.watch.accepted, _machine("b"), _escalate(6))
     with pytest.raises(Violation, match="epochs only rise"):
         stage.watch.tell(stage.watch.accepted, _machine("a"), _escalate(5))
 
 
-def _falls(stage: Stage) -> None:
-    checkers.EpochsRise(stage, checkers.Excuse(stage))
+def _falls(stage: SimulationContext) -> None:
+    checkers.EpochsRise(stage, checkers.DocumentedExceptions(stage))
     stage.watch.tell(stage.watch.accepted, _machine("a"), _escalate(6))
 
 
@@ -130,7 +130,7 @@ def test_a_term_won_twice_is_excused_if_a_wiped_node_came_back_below_it(
 ) -> None:
     """Only this voter was in both quorums. If the clocks agree, there is no excuse."""
     stage = _stage(*offsets_ms)
-    checkers.OneWinnerPerTerm(stage, checkers.Excuse(stage))
+    checkers.OneWinnerPerTerm(stage, checkers.DocumentedExceptions(stage))
     look = stage.watch.sent[Beacon][0]
     look(Fake(name="a"), "c", _beacon(5))
     for name in lost:

@@ -2,12 +2,12 @@
 
 import pytest
 
-from tests.simulation.directed import STORIES, tell
+from tests.simulation.directed import SCENARIOS, tell
 
 SEEDS = range(8)
 
 
-@pytest.mark.parametrize("name", STORIES)
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_the_story_causes_no_violation(name: str) -> None:
     """These schedules are too rare for random faults."""
     for seed in SEEDS:

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.simulation.__main__ import main
+from tests.simulation.context import Violation
 from tests.simulation.planted import Plant
 from tests.simulation.planted_postgresql import (
     ABANDONED_PROMOTION,
@@ -14,7 +15,6 @@ from tests.simulation.planted_postgresql import (
 from tests.simulation.postgresql.mix import FIRST_SEED, DatabaseConfig, draw_cluster
 from tests.simulation.postgresql.scenarios import SCENARIOS, run_scenario
 from tests.simulation.postgresql.world import PostgresWorld
-from tests.simulation.stage import Violation
 
 
 def _run_seeds(scenario: str, count: int) -> None:

@@ -1,8 +1,8 @@
 """World: one cluster and one seed. Rounds of faults, then healing and a check of progress.
 
 `run` raises `Violation` and nothing else. Any other exception in the daemon's code (a broken
-invariant or a crash) becomes a violation too. The same seed gives the same run, which `Stage.crc`
-shows.
+invariant or a crash) becomes a violation too. The same seed gives the same run, which
+`SimulationContext.crc` shows.
 """
 
 import traceback
@@ -13,16 +13,16 @@ from random import Random
 from typing import Final
 
 from tests.simulation import checkers, memory_checkers, planned_checkers, promise_checkers
+from tests.simulation.context import CheckerHooks, SimulationContext, Violation
 from tests.simulation.faults import FAULTS
 from tests.simulation.files import NAMES, ConfigFile, digest_of, grown, members_of
 from tests.simulation.heap import Heap
 from tests.simulation.machine import Machine
 from tests.simulation.member_checkers import QuorumsIntersect
-from tests.simulation.members import Caretaker
+from tests.simulation.members import RecoveryOperator
 from tests.simulation.mix import Mix
 from tests.simulation.network import REDIAL_MAX_NS, Network
-from tests.simulation.orders import WORK_MAX_MS
-from tests.simulation.stage import Stage, Violation, Watch
+from tests.simulation.operator_faults import WORK_MAX_MS
 from watchdog.core.health.vip_links import USABLE
 from watchdog.core.maintenance import DRAIN
 from watchdog.core.members.membership import Membership
@@ -68,11 +68,11 @@ class World:
         names = NAMES[:size]
         network = Network(self.heap, _stream(mix.seed, "network"), size + mix.room)
         self.rng = _stream(mix.seed, "faults")
-        self.stage = Stage(
+        self.stage = SimulationContext(
             seed=mix.seed,
             heap=self.heap,
             network=network,
-            watch=Watch(),
+            watch=CheckerHooks(),
             index_of={},
             wall_offsets_ms=[],
             log=log,
@@ -93,8 +93,8 @@ class World:
         self.machines: list[Machine] = self.stage.machines
         for name in names:
             self.add_machine(name)
-        self._caretaker = Caretaker(self)
-        self.excuse = checkers.Excuse(self.stage)
+        self._caretaker = RecoveryOperator(self)
+        self.excuse = checkers.DocumentedExceptions(self.stage)
         self._watch_outcomes()
         if not outcomes_only:
             self._watch_conduct()
@@ -130,7 +130,7 @@ class World:
 
     def _watch_conduct(self) -> None:
         stage = self.stage
-        checkers.SavedBeforeSaid(stage)
+        checkers.SavedBeforeSent(stage)
         checkers.TermNeverFalls(stage)
         checkers.ReleaseAfterOff(stage)
         checkers.OffByHard(stage)

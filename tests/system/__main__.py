@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from harness.safety import UNSAFE
-from tests.system.stolen import STOOD_STILL_MS, Sampler
+from tests.system.stall_sampler import STALL_MS, Sampler
 
 FOLDER: Final = Path(__file__).parent
 NEMESIS: Final = FOLDER.parent / "nemesis"
@@ -96,7 +96,7 @@ def wait_until_steady() -> None:
     for _ in range(STEADY_WAITS):
         with Sampler() as sampler:
             time.sleep(STEADY_S)
-            if sampler.stalled_ms() < STOOD_STILL_MS:
+            if sampler.stalled_ms() < STALL_MS:
                 return
 
 

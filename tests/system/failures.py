@@ -15,7 +15,7 @@ from _pytest.runner import runtestprotocol
 
 from harness.deadlines import daemon_logs, is_timeout
 from harness.safety import UNSAFE, broken_now, is_broken
-from tests.system.stolen import STOOD_STILL_MS, Sampler
+from tests.system.stall_sampler import STALL_MS, Sampler
 
 LINE_MAX: Final = 300
 
@@ -29,7 +29,7 @@ def missed_deadline(failure: BaseException | None, stalled_ms: int, logged: str)
         return ""
     if is_timeout(failure):
         return f"{type(failure).__name__}: {failure}".splitlines()[0][:LINE_MAX]
-    if isinstance(failure, AssertionError) and stalled_ms >= STOOD_STILL_MS and logged:
+    if isinstance(failure, AssertionError) and stalled_ms >= STALL_MS and logged:
         return f"the machine stalled for {stalled_ms} ms, and a daemon logged: {logged}"[:LINE_MAX]
     return ""
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from harness.cluster import SystemCluster
 from harness.fleet import PATIENCE_S, Fleet, Mend
-from tests.system.prober import QUIET_S, Story
+from tests.system.observers import QUIET_S, Scenario
 from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.observer_loop import inside
 
@@ -72,12 +72,12 @@ def check(cluster: SystemCluster, name: str, which: str) -> dict[str, Any]:
     return found
 
 
-def served_by(told: Story, fleet: Fleet, name: str) -> None:
+def served_by(told: Scenario, fleet: Fleet, name: str) -> None:
     """Wait until the service of this node answers on the VIP."""
     told.wait(f"{name} serves on the VIP", lambda: fleet.ask(VIP) == name, PATIENCE_S)
 
 
-def moves(told: Story, fleet: Fleet, hurt: Callable[[str], Mend], says: str) -> None:
+def moves(told: Scenario, fleet: Fleet, hurt: Callable[[str], Mend], says: str) -> None:
     """The VIP moves once to a working service. The repaired node could lead, but does not.
 
     `says`: the beginning of the reason.
@@ -100,14 +100,14 @@ def moves(told: Story, fleet: Fleet, hurt: Callable[[str], Mend], says: str) -> 
     moved_once(told, sick, following)
 
 
-def comes_back(told: Story, sick: str, following: str) -> None:
+def comes_back(told: Scenario, sick: str, following: str) -> None:
     """The repaired node is eligible again, and nothing else changes."""
     assert told.cluster.wait_healthy(PATIENCE_S) == following
     told.wait(f"{sick} is eligible", lambda: bool(row(told.cluster, following, sick)["eligible"]))
     told.stays_calm(following, CALM_S)
 
 
-def moved_once(told: Story, giver: str, taker: str) -> None:
+def moved_once(told: Scenario, giver: str, taker: str) -> None:
     """One node gave the VIPs up, then one node took them."""
     changes = told.changes()
     assert {change.node for change in changes if not change.is_up} == {giver}
@@ -117,7 +117,7 @@ def moved_once(told: Story, giver: str, taker: str) -> None:
     assert len(changes) == 2 * len({change.what for change in changes})
 
 
-def nothing_moves(told: Story, seconds: float = QUIET_S) -> None:
+def nothing_moves(told: Scenario, seconds: float = QUIET_S) -> None:
     """The same node leads, and no VIP was added or removed since the story began."""
     told.stays_calm(told.leader, seconds)
     assert told.changes() == []

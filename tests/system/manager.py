@@ -75,7 +75,7 @@ exec setpriv "--bounding-set=$rights" /usr/bin/env -i container=test \\
 """
 
 
-class Manager:
+class Systemd:
     """The running systemd. Its root is the overlay."""
 
     def __init__(self, pid: int) -> None:
@@ -140,7 +140,7 @@ class Manager:
 
 
 @contextmanager
-def booted(folder: Path, stage: Path, system: Path = Path("/")) -> Iterator[Manager]:
+def booted(folder: Path, stage: Path, system: Path = Path("/")) -> Iterator[Systemd]:
     """Boot it. At the end it is killed with all its processes."""
     mount = find_mount(Path("/proc/self/mountinfo").read_text(encoding="utf-8"))
     assert mount, "no cgroup2 is mounted, and systemd needs one"
@@ -166,13 +166,13 @@ def booted(folder: Path, stage: Path, system: Path = Path("/")) -> Iterator[Mana
         _remove(group)
 
 
-def _manager(process: "subprocess.Popen[bytes]", log: Path) -> Manager:
+def _manager(process: "subprocess.Popen[bytes]", log: Path) -> Systemd:
     """The first process of the namespaces, when it answers."""
     end = time.monotonic() + START_S
     while time.monotonic() < end and process.poll() is None:
         children = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
         if children:
-            manager = Manager(int(children[0]))
+            manager = Systemd(int(children[0]))
             state = manager.run("systemctl", "is-system-running", check=False).strip()
             if state in {"running", "degraded"}:
                 return manager

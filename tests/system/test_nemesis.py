@@ -12,8 +12,8 @@ import pytest
 from tests.nemesis import plan, verdict
 from tests.nemesis.__main__ import main
 from tests.nemesis.engine import Result, judge
-from tests.nemesis.stage import SETTLE_S, Shape, opened
-from tests.nemesis.wires import both_ways
+from tests.nemesis.network_faults import both_ways
+from tests.nemesis.testbed import SETTLE_S, Topology, opened
 from tests.system.failover.test_split_brain import LIAR, start_with_the_bug
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.journal import now_ns
@@ -67,19 +67,19 @@ def test_the_judge_sees_two_nodes_that_answer_when_there_is_no_gate(tmp_path: Pa
 
 def test_two_holders_that_a_bug_made_are_found() -> None:
     """A voter forgets its promises, so two nodes have a lease and an open gate."""
-    with opened(Shape(nodes="2w")) as stage:
-        cluster = stage.cluster
+    with opened(Topology(nodes="2w")) as testbed:
+        cluster = testbed.cluster
         assert cluster.stop(LIAR) == 0
         start_with_the_bug(cluster, LIAR)
         step = plan.step("cut-from-peers@leader", 1)
-        leader = stage.wait_healthy(30.0)
+        leader = testbed.wait_healthy(30.0)
         result = Result(step.name, "2w", 1, leader=leader, begin_ns=now_ns())
-        stage.wires.cut(both_ways(["alpha"], ["beta"]))
-        stage.wait("two hold it", lambda: len(verdict.holding(stage.look())) == 2, 20.0)
-        stage.pause(0.2)
+        testbed.network_faults.cut(both_ways(["alpha"], ["beta"]))
+        testbed.wait("two hold it", lambda: len(verdict.holding(testbed.look())) == 2, 20.0)
+        testbed.pause(0.2)
         result.end_ns = now_ns()
-        stage.pause(SETTLE_S)
-        judge(stage, step, result)
-        stage.wires.mend_all()
+        testbed.pause(SETTLE_S)
+        judge(testbed, step, result)
+        testbed.network_faults.mend_all()
     assert result.two_answered_s > 0.1
     assert any("TWO ANSWERED for fd77::100" in text for text in result.violations)

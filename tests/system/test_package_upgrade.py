@@ -17,7 +17,7 @@ from harness.processes import put_script
 from harness.safety import guarded
 from tests.support import REPOSITORY
 from tests.system.interfaces import health
-from tests.system.operating import quorumdog
+from tests.system.operator_actions import quorumdog
 from tests.system.releases import V0_2_0, ReleasedNodes
 from tests.system.services.managed import managed, table
 from watchdog.cli.demo.lab import VIP

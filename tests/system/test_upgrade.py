@@ -8,78 +8,78 @@ import pytest
 from harness.deadlines import expect_in_time
 from tests.nemesis.faults import Injection
 from tests.nemesis.server_faults import signalled
-from tests.nemesis.stage import Shape, Stage, opened
+from tests.nemesis.testbed import NemesisTestbed, Topology, opened
 from tests.support import REPOSITORY
-from tests.system.operating import quorumdog
+from tests.system.operator_actions import quorumdog
 from tests.system.releases import V0_2_0
 
 pytestmark = pytest.mark.root
 PATIENCE_S = 90.0
 
 
-def settle(stage: Stage) -> str:
+def settle(testbed: NemesisTestbed) -> str:
     """Wait for commits and two standbys, then compare all rows. Returns the primary."""
-    stage.site.wait_commit(PATIENCE_S)
-    stage.site.wait_following(PATIENCE_S)
-    leader = stage.wait_healthy(PATIENCE_S)
-    stage.expect_safe()
-    expect_in_time(stage.site.is_compared, "the primary did not return its rows")
+    testbed.site.wait_commit(PATIENCE_S)
+    testbed.site.wait_following(PATIENCE_S)
+    leader = testbed.wait_healthy(PATIENCE_S)
+    testbed.expect_safe()
+    expect_in_time(testbed.site.is_compared, "the primary did not return its rows")
     return leader
 
 
-def upgrade(stage: Stage, name: str) -> None:
+def upgrade(testbed: NemesisTestbed, name: str) -> None:
     """Install the new version and restart the daemon."""
-    stage.released.upgrade(name)
-    assert stage.released.installed(name) == REPOSITORY
-    assert stage.cluster.stop(name, PATIENCE_S) == 0
-    stage.start(name)
+    testbed.released.upgrade(name)
+    assert testbed.released.installed(name) == REPOSITORY
+    assert testbed.cluster.stop(name, PATIENCE_S) == 0
+    testbed.start(name)
 
 
-def move_to(stage: Stage, target: str) -> None:
+def move_to(testbed: NemesisTestbed, target: str) -> None:
     """Switch over, unless the target has the primary already."""
-    if (leader := settle(stage)) != target:
-        done = quorumdog(stage.cluster, leader, "switchover", "--to", target, "--wait")
+    if (leader := settle(testbed)) != target:
+        done = quorumdog(testbed.cluster, leader, "switchover", "--to", target, "--wait")
         assert done.returncode == 0, done.stdout + done.stderr
-        assert settle(stage) == target
+        assert settle(testbed) == target
 
 
-def fail_over(stage: Stage, leader: str) -> None:
+def fail_over(testbed: NemesisTestbed, leader: str) -> None:
     """Kill the primary, and wait for a commit on its successor."""
-    with signalled(signal.SIGKILL)(Injection(stage, leader, (leader,), 0.0)):
-        stage.site.wait_commit(PATIENCE_S)
+    with signalled(signal.SIGKILL)(Injection(testbed, leader, (leader,), 0.0)):
+        testbed.site.wait_commit(PATIENCE_S)
 
 
 def test_a_cluster_of_the_last_release_upgrades_without_losing_a_row() -> None:
     """While versions are mixed, the primary fails over and switches over in both directions."""
-    with opened(Shape(postgresql="sync", release=V0_2_0)) as stage:
-        first, second, third = stage.names
-        assert stage.released.installed(first) == stage.released.source
-        move_to(stage, first)
+    with opened(Topology(postgresql="sync", release=V0_2_0)) as testbed:
+        first, second, third = testbed.names
+        assert testbed.released.installed(first) == testbed.released.source
+        move_to(testbed, first)
 
-        upgrade(stage, third)
-        move_to(stage, third)
-        fail_over(stage, third)  # both candidates are old
+        upgrade(testbed, third)
+        move_to(testbed, third)
+        fail_over(testbed, third)  # both candidates are old
 
-        settle(stage)
-        upgrade(stage, second)
-        move_to(stage, second)
-        move_to(stage, first)
-        fail_over(stage, first)  # both candidates are new
+        settle(testbed)
+        upgrade(testbed, second)
+        move_to(testbed, second)
+        move_to(testbed, first)
+        fail_over(testbed, first)  # both candidates are new
 
         # The package is installed, but the old guardian still runs, and starts the new programs.
-        settle(stage)
-        stage.released.upgrade(first)
-        logged = len(stage.cluster.log(first))
-        os.kill(stage.cluster.helper_pid(first, b"watchdog.keeper"), signal.SIGKILL)
-        stage.wait(
+        settle(testbed)
+        testbed.released.upgrade(first)
+        logged = len(testbed.cluster.log(first))
+        os.kill(testbed.cluster.helper_pid(first, b"watchdog.keeper"), signal.SIGKILL)
+        testbed.wait(
             "the new keeper",
-            lambda: "event=keeper_started" in stage.cluster.log(first)[logged:],
+            lambda: "event=keeper_started" in testbed.cluster.log(first)[logged:],
             PATIENCE_S,
         )
-        move_to(stage, first)
-        fail_over(stage, first)
+        move_to(testbed, first)
+        fail_over(testbed, first)
 
-        move_to(stage, first)
-        upgrade(stage, first)
-        settle(stage)
-        assert not [name for name in stage.names if "event=crashed" in stage.cluster.log(name)]
+        move_to(testbed, first)
+        upgrade(testbed, first)
+        settle(testbed)
+        assert not [name for name in testbed.names if "event=crashed" in testbed.cluster.log(name)]

@@ -82,7 +82,7 @@ _SAYS: Final = (
 )
 
 
-class Nobody:
+class NullHandler:
     """The handler of a server that only parses requests."""
 
     async def handle(self, client: Client, request: Request) -> Reply:
@@ -100,7 +100,7 @@ class Nobody:
 def requests() -> Target:
     """Frames of every type, with and without a key. The first byte selects server and pieces."""
     nowhere = cast("socket.socket", None)  # no connection is accepted here
-    servers = [Server(nowhere, Nobody(), key) for key in (None, KEY.encode())]
+    servers = [Server(nowhere, NullHandler(), key) for key in (None, KEY.encode())]
     keyed = [{**body, AUTH_KEY_FIELD: KEY} for _, body in BODIES]
     plain = [(kind, JsonMutator(body)) for kind, body in BODIES]
     with_key = [(kind, JsonMutator(body)) for (kind, _), body in zip(BODIES, keyed, strict=True)]

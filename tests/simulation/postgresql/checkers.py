@@ -5,9 +5,9 @@ Clients write to every server that lets them, with or without the VIP.
 
 from typing import Any, Final
 
+from tests.simulation.context import Violation
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import Timeline
-from tests.simulation.stage import Violation
 from watchdog.core.messages import Release
 from watchdog.timing.instant import SECOND
 

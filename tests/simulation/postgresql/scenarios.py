@@ -8,11 +8,11 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
+from tests.simulation.context import Violation
 from tests.simulation.postgresql.faults import HOUR_NS
 from tests.simulation.postgresql.mix import DatabaseConfig, draw_cluster
 from tests.simulation.postgresql.server import WRITE_MAX, PostgresServer
 from tests.simulation.postgresql.world import PostgresWorld
-from tests.simulation.stage import Violation
 from watchdog.core.events import Command
 from watchdog.core.maintenance import DRAIN
 from watchdog.resources.postgresql.rules.record import KeeperRecord

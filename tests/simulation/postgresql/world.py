@@ -5,6 +5,7 @@ from contextlib import closing, contextmanager
 from dataclasses import replace
 from typing import Final
 
+from tests.simulation.context import Violation
 from tests.simulation.faults import FAULTS
 from tests.simulation.mix import Mix
 from tests.simulation.postgresql.checkers import CommitChecker
@@ -15,7 +16,6 @@ from tests.simulation.postgresql.machine import PostgresMachine
 from tests.simulation.postgresql.mix import DatabaseConfig
 from tests.simulation.postgresql.server import FULL_SPEED, PostgresServer
 from tests.simulation.postgresql.wal import Timeline
-from tests.simulation.stage import Violation
 from tests.simulation.world import POLL_NS, World
 from watchdog.core.messages import Release
 from watchdog.plan.model import HANDOVER_MS

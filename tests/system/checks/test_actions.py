@@ -16,8 +16,8 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from harness.fleet import Fleet
 from tests.system.fleet import check, comes_back, moved_once, nothing_moves, served_by, started
-from tests.system.operating import quorumdog
-from tests.system.prober import Story, story
+from tests.system.observers import Scenario, scenario
+from tests.system.operator_actions import quorumdog
 from tests.system.programs import Nginx, put_redis_script, redis_fleet, redis_pid
 
 pytestmark = pytest.mark.root
@@ -57,7 +57,7 @@ on_fail = "report"
 
 
 @dataclass(frozen=True)
-class Site:
+class CheckedCluster:
     """A cluster whose nodes run both programs."""
 
     cluster: SystemCluster
@@ -66,7 +66,7 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
+def site() -> Iterator[CheckedCluster]:
     """Three nodes with equal priority. Every test leaves them healthy."""
     equal = dict.fromkeys(("alpha", "beta", "gamma"), "priority = 5")
     with run_cluster(3, start=False, nodes=equal, tables=CHECKS) as cluster:
@@ -74,16 +74,16 @@ def site() -> Iterator[Site]:
         for name in cluster.names:
             put_redis_script(cluster, name, "restart")
         with started(cluster, redis, nginx.fleet):
-            yield Site(cluster, redis, nginx)
+            yield CheckedCluster(cluster, redis, nginx)
             cluster.expect_one_holder()
 
 
 def test_a_dead_redis_is_started_again_where_it_was_until_restarts_are_used_up(
-    site: Site,
+    site: CheckedCluster,
 ) -> None:
     """A restart does not move the VIP. After the last one it moves."""
     cluster, redis = site.cluster, site.redis
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         sick = told.leader
         for count in range(1, RESTARTS + 1):
             _kill(told, sick)
@@ -103,10 +103,12 @@ def test_a_dead_redis_is_started_again_where_it_was_until_restarts_are_used_up(
         assert quorumdog(cluster, sick, "check", "reset", "redis").returncode == 0
 
 
-def test_a_failure_that_costs_priority_moves_the_vip_and_its_end_does_not(site: Site) -> None:
+def test_a_failure_that_costs_priority_moves_the_vip_and_its_end_does_not(
+    site: CheckedCluster,
+) -> None:
     """The node stays fit, but another one is preferred."""
     cluster, nginx = site.cluster, site.nginx
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         worse = told.leader
         mend = nginx.fleet.killed(worse)
         try:
@@ -120,10 +122,10 @@ def test_a_failure_that_costs_priority_moves_the_vip_and_its_end_does_not(site: 
         moved_once(told, worse, following)
 
 
-def test_a_failure_that_is_only_reported_never_moves_the_vip(site: Site) -> None:
+def test_a_failure_that_is_only_reported_never_moves_the_vip(site: CheckedCluster) -> None:
     """It is in `status` and in the log."""
     cluster, nginx = site.cluster, site.nginx
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         name = told.leader
         nginx.answers(name, report=500)
         try:
@@ -141,12 +143,12 @@ def test_a_failure_that_is_only_reported_never_moves_the_vip(site: Site) -> None
         nothing_moves(told)
 
 
-def _kill(told: Story, name: str) -> None:
+def _kill(told: Scenario, name: str) -> None:
     pid = redis_pid(told.cluster, name)
     assert pid is not None
     told.cluster.mark(f"{name}: SIGKILL redis")
     os.kill(pid, signal.SIGKILL)
 
 
-def _has_restarted(told: Story, name: str, count: int) -> bool:
+def _has_restarted(told: Scenario, name: str, count: int) -> bool:
     return told.log(name).count("event=restart_started") == count

@@ -16,8 +16,8 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.fleet import PATIENCE_S
 from harness.processes import put_script
 from tests.system.fleet import check, comes_back, moved_once, row
-from tests.system.operating import quorumdog
-from tests.system.prober import Story, story
+from tests.system.observers import Scenario, scenario
+from tests.system.operator_actions import quorumdog
 from tests.system.programs import ask_redis, put_redis_script, redis_pid
 from watchdog.cli.demo.lab import VIP
 
@@ -61,7 +61,7 @@ def cluster() -> Iterator[SystemCluster]:
 
 def test_a_service_that_dies_where_the_vip_is_takes_the_vip_with_it(cluster: SystemCluster) -> None:
     """Another node leads, and its hook starts the service there."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         sick = told.leader
         served(told, sick)
         _runs_only_on(told, sick)
@@ -80,7 +80,7 @@ def test_a_service_that_dies_where_the_vip_is_takes_the_vip_with_it(cluster: Sys
 def test_a_switchover_is_not_disturbed_by_the_service_that_it_ends(cluster: SystemCluster) -> None:
     """The service ends while its node gives up the lead. This counts against no node."""
     for _ in range(SWITCHOVERS):
-        with story(cluster) as told:
+        with scenario(cluster) as told:
             giver, taker = told.leader, told.others[0]
             served(told, giver)
             # A node that has just given up the lead is fit again only a moment later.
@@ -97,13 +97,13 @@ def _switches(cluster: SystemCluster, giver: str, taker: str) -> bool:
     return quorumdog(cluster, giver, "switchover", "--to", taker).returncode == 0
 
 
-def served(told: Story, name: str) -> None:
+def served(told: Scenario, name: str) -> None:
     """Wait until the Redis of this node answers on the VIP, and its check is up."""
     told.wait(f"{name} serves", lambda: ask_redis(told.cluster, VIP) == name, PATIENCE_S)
     told.wait("the check is up", lambda: check(told.cluster, name, "redis")["verdict"] == "up")
 
 
-def _runs_only_on(told: Story, name: str) -> None:
+def _runs_only_on(told: Scenario, name: str) -> None:
     cluster = told.cluster
     for other in cluster.names:
         if other != name:

@@ -91,7 +91,7 @@ async def lifecheck(
 
 def play(
     folder: Path,
-    story: Callable[[FakeNode, asyncio.subprocess.Process, socket.socket], Awaitable[None]],
+    scenario: Callable[[FakeNode, asyncio.subprocess.Process, socket.socket], Awaitable[None]],
 ) -> str:
     """Run `story` beside the process. Returns its log."""
 
@@ -102,7 +102,7 @@ def play(
         try:
             async with lifecheck(folder, ours, document(folder)) as process:
                 ours.close()
-                await story(node, process, theirs)
+                await scenario(node, process, theirs)
         finally:
             theirs.close()
             await node.stop()
@@ -114,7 +114,7 @@ def play(
 def test_a_real_death_is_reported_with_its_reason(tmp_path: Path) -> None:
     """From SIGKILL to the report on the socket, with the real program."""
 
-    async def story(
+    async def scenario(
         node: FakeNode, process: asyncio.subprocess.Process, guardian: socket.socket
     ) -> None:
         sleeper = await asyncio.create_subprocess_exec(*SLEEPER)
@@ -130,34 +130,34 @@ def test_a_real_death_is_reported_with_its_reason(tmp_path: Path) -> None:
         assert " ".join(SLEEPER) in own["reason"]
         assert own["veto"].startswith("port: ")
 
-    log = play(tmp_path, story)
+    log = play(tmp_path, scenario)
     assert "event=check_down" in log
 
 
 def test_it_ends_at_once_after_sigterm(tmp_path: Path) -> None:
     """The guardian waits for a second before it kills it."""
 
-    async def story(
+    async def scenario(
         node: FakeNode, process: asyncio.subprocess.Process, guardian: socket.socket
     ) -> None:
         await node.until(lambda: len(node.said("report")) > 0)
         process.send_signal(signal.SIGTERM)
         assert await asyncio.wait_for(process.wait(), 1) == 0
 
-    assert "event=stopped" in play(tmp_path, story)
+    assert "event=stopped" in play(tmp_path, scenario)
 
 
 def test_it_ends_with_its_guardian(tmp_path: Path) -> None:
     """Only a new guardian starts a new one."""
 
-    async def story(
+    async def scenario(
         node: FakeNode, process: asyncio.subprocess.Process, guardian: socket.socket
     ) -> None:
         await node.until(lambda: len(node.said("report")) > 0)
         guardian.close()
         assert await asyncio.wait_for(process.wait(), 2) == 1
 
-    assert "event=guardian_gone" in play(tmp_path, story)
+    assert "event=guardian_gone" in play(tmp_path, scenario)
 
 
 def test_a_plan_that_does_not_fit_has_an_exit_code_of_its_own(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from harness.fleet import PATIENCE_S
 from tests.system.fleet import comes_back, moved_once, nothing_moves, row
-from tests.system.prober import Story, story
+from tests.system.observers import Scenario, scenario
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, run
 
 pytestmark = pytest.mark.root
@@ -56,7 +56,7 @@ def test_a_coordinator_leaves_that_alone_does_not_reach_the_gateway(
     cluster: SystemCluster,
 ) -> None:
     """It gives the lead to a node with a working gateway, and still votes."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         with deaf(cluster, told.leader):
             following = cluster.wait_coordinator(other_than=told.leader)
             reason = cluster.status(following)["last_move"]["reason"]
@@ -71,7 +71,7 @@ def test_a_gateway_that_no_node_can_reach_is_an_alarm_and_moves_nothing(
     cluster: SystemCluster,
 ) -> None:
     """Here the coordinator loses it first and gets it back last. This is no reason to move."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         with ExitStack() as all_deaf:
             for name in (told.leader, *told.others):
                 all_deaf.enter_context(deaf(cluster, name))
@@ -85,9 +85,9 @@ def test_a_gateway_that_no_node_can_reach_is_an_alarm_and_moves_nothing(
         nothing_moves(told)
 
 
-def _is_vetoed(told: Story, name: str) -> bool:
+def _is_vetoed(told: Scenario, name: str) -> bool:
     return bool(row(told.cluster, name, name)["vetoed"])
 
 
-def _alarms(told: Story, name: str) -> list[str]:
+def _alarms(told: Scenario, name: str) -> list[str]:
     return [alarm["name"] for alarm in told.cluster.status(name)["alarms"]]

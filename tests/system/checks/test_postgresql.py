@@ -15,7 +15,7 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from harness.postgresql import postgresql
 from tests.system.fleet import check, moves, nothing_moves, served_by, started
-from tests.system.prober import Story, story
+from tests.system.observers import Scenario, scenario
 from tests.system.programs import Postgresql
 
 pytestmark = pytest.mark.root
@@ -42,7 +42,7 @@ rises = 1
 
 
 @dataclass(frozen=True)
-class Site:
+class CheckedCluster:
     """A cluster whose nodes run PostgreSQL."""
 
     cluster: SystemCluster
@@ -50,50 +50,54 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
+def site() -> Iterator[CheckedCluster]:
     """Three nodes, each with a database. Every test leaves them healthy."""
     tables = CHECKS.replace("{bin}", os.path.dirname(postgresql("postgres")))  # noqa: PTH120
     with run_cluster(3, start=False, tables=tables) as cluster:
         database = Postgresql(cluster)
         with started(cluster, database.fleet):
-            yield Site(cluster, database)
+            yield CheckedCluster(cluster, database)
             cluster.expect_one_holder()
 
 
-def test_a_killed_postmaster_loses_the_vip(site: Site) -> None:
+def test_a_killed_postmaster_loses_the_vip(site: CheckedCluster) -> None:
     """By the event of its death. The database of the next node answers a query over the VIP."""
-    with story(site.cluster) as told:
+    with scenario(site.cluster) as told:
         moves(told, site.database.fleet, site.database.postmaster_killed, "postgres: ")
 
 
-def test_a_stopped_postmaster_loses_the_vip(site: Site) -> None:
+def test_a_stopped_postmaster_loses_the_vip(site: CheckedCluster) -> None:
     """The process exists, but a query hangs."""
-    with story(site.cluster) as told:
+    with scenario(site.cluster) as told:
         moves(told, site.database.fleet, site.database.postmaster_stopped, "postgres-answers: ")
         assert "event=check_down" in told.log(told.leader)
         assert "check=postgres " not in _downs(told.log(told.leader))
 
 
-def test_a_postgresql_that_does_not_start_with_its_configuration_loses_the_vip(site: Site) -> None:
+def test_a_postgresql_that_does_not_start_with_its_configuration_loses_the_vip(
+    site: CheckedCluster,
+) -> None:
     """As after an error in the file and a restart."""
-    with story(site.cluster) as told:
+    with scenario(site.cluster) as told:
         moves(told, site.database.fleet, site.database.broken, "postgres: ")
 
 
-def test_a_postgresql_that_refuses_all_users_loses_the_vip(site: Site) -> None:
+def test_a_postgresql_that_refuses_all_users_loses_the_vip(site: CheckedCluster) -> None:
     """It accepts connections, but refuses a query."""
-    with story(site.cluster) as told:
+    with scenario(site.cluster) as told:
         moves(told, site.database.fleet, site.database.shut_out, "postgres-answers: exit code 2")
 
 
-def test_a_checkpointer_that_its_postmaster_starts_again_moves_nothing(site: Site) -> None:
+def test_a_checkpointer_that_its_postmaster_starts_again_moves_nothing(
+    site: CheckedCluster,
+) -> None:
     """Its death is noticed, and `absent_for` waits for a new one.
 
     The postmaster is stopped for a moment, because a new checkpointer would otherwise be there at
     once.
     """
     cluster, database = site.cluster, site.database
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         name, before = told.leader, database.checkpointer(told.leader)
         assert before is not None
         _wait_checkpointer(told, name, "up")
@@ -110,7 +114,7 @@ def test_a_checkpointer_that_its_postmaster_starts_again_moves_nothing(site: Sit
         assert "check=postgres" not in _downs(told.log(name))
 
 
-def _wait_checkpointer(told: Story, name: str, verdict: str) -> None:
+def _wait_checkpointer(told: Scenario, name: str, verdict: str) -> None:
     told.wait(
         f"the checkpointer's check is {verdict}",
         lambda: check(told.cluster, name, "checkpointer")["verdict"] == verdict,

@@ -64,7 +64,7 @@ def _once(make: Make, timeout_s: float = 2.0) -> ProbeOutcome:
     """Run the probe as lifecheck does: cancelled at its timeout, which counts as a failure."""
     subject = make()
 
-    async def story() -> ProbeOutcome:
+    async def scenario() -> ProbeOutcome:
         try:
             async with asyncio.timeout(timeout_s):
                 return await look(subject)
@@ -72,7 +72,7 @@ def _once(make: Make, timeout_s: float = 2.0) -> ProbeOutcome:
             return ProbeOutcome(False, f"timed out: {subject.doing}")
 
     try:
-        return asyncio.run(story())
+        return asyncio.run(scenario())
     finally:
         subject.close()
 

@@ -14,8 +14,8 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from harness.fleet import Fleet, Mend
 from tests.system.fleet import comes_back, moves, served_by, started
-from tests.system.operating import quorumdog
-from tests.system.prober import Story, story
+from tests.system.observers import Scenario, scenario
+from tests.system.operator_actions import quorumdog
 from tests.system.programs import Nginx, redis_fleet, redis_locked
 
 pytestmark = pytest.mark.root
@@ -40,7 +40,7 @@ rises = 1
 
 
 @dataclass(frozen=True)
-class Site:
+class CheckedCluster:
     """A cluster whose nodes run both programs, and the faulty configuration of each."""
 
     cluster: SystemCluster
@@ -51,41 +51,43 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
+def site() -> Iterator[CheckedCluster]:
     """Three nodes, each with an nginx and a Redis. Every test leaves them healthy."""
     with run_cluster(3, start=False, tables=CHECKS) as cluster:
         nginx, redis = Nginx(cluster), redis_fleet(cluster)
         with started(cluster, nginx.fleet, redis):
-            yield Site(cluster, nginx.fleet, redis, nginx.broken, partial(redis_locked, cluster))
+            yield CheckedCluster(
+                cluster, nginx.fleet, redis, nginx.broken, partial(redis_locked, cluster)
+            )
             cluster.expect_one_holder()
 
 
 @pytest.mark.parametrize("fault", ["killed", "stopped", "broken"])
 def test_an_nginx_that_does_not_serve_loses_the_vip_to_one_that_does(
-    site: Site, fault: str
+    site: CheckedCluster, fault: str
 ) -> None:
     """SIGKILL, SIGSTOP, and a reload to a configuration that answers 500."""
     fleet = site.nginx
     faults = {"killed": fleet.killed, "stopped": fleet.stopped, "broken": site.nginx_broken}
-    with story(site.cluster) as told:
+    with scenario(site.cluster) as told:
         moves(told, fleet, faults[fault], "nginx: ")
 
 
 @pytest.mark.parametrize("fault", ["killed", "stopped", "broken"])
 def test_a_redis_that_does_not_answer_loses_the_vip_to_one_that_does(
-    site: Site, fault: str
+    site: CheckedCluster, fault: str
 ) -> None:
     """SIGKILL, SIGSTOP, and a password that the clients do not have."""
     fleet = site.redis
     faults = {"killed": fleet.killed, "stopped": fleet.stopped, "broken": site.redis_broken}
-    with story(site.cluster) as told:
+    with scenario(site.cluster) as told:
         moves(told, fleet, faults[fault], "redis: ")
 
 
-def test_no_node_leads_while_the_service_works_nowhere(site: Site) -> None:
+def test_no_node_leads_while_the_service_works_nowhere(site: CheckedCluster) -> None:
     """A VIP without a service is useless. The first node with a working service leads."""
     cluster, fleet = site.cluster, site.redis
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         for name in (*told.others, told.leader):
             fleet.kill(name)
         told.wait("nobody leads", lambda: all(_says_why(told, name) for name in cluster.names))
@@ -106,6 +108,6 @@ def test_no_node_leads_while_the_service_works_nowhere(site: Site) -> None:
                 comes_back(told, name, first)
 
 
-def _says_why(told: Story, name: str) -> bool:
+def _says_why(told: Scenario, name: str) -> bool:
     body = told.cluster.status(name)
     return body["coordinator"] is None and body["unfit"].startswith("redis: connection refused")

@@ -3,9 +3,9 @@
 import pytest
 
 from harness.cluster import run_cluster
-from tests.system.operating import quorumdog
+from tests.system.observers import scenario
 from tests.system.operations.test_reload import checks, reload, wait_checks
-from tests.system.prober import story
+from tests.system.operator_actions import quorumdog
 
 pytestmark = pytest.mark.root
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.root
 def test_a_check_changes_on_all_nodes_until_a_reload_or_a_reset() -> None:
     """A node that hangs is named, and the others are changed all the same."""
     with run_cluster(3, tables='[check.flag]\nfile = "/etc/passwd"\n') as cluster:
-        with story(cluster) as told:
+        with scenario(cluster) as told:
             leader, (asker, third) = told.leader, told.others
 
             def changed() -> set[str]:

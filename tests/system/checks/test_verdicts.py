@@ -18,15 +18,9 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from ipc.client import inform
 from tests.support import REPOSITORY
-from tests.system.operating import quorumdog
-from tests.system.prober import MS, Seen, Story, story, timing
-from tests.system.speaking import (
-    callers,
-    line,
-    row,
-    unmoved,
-    until,
-)
+from tests.system.ipc_clients import callers, line, row, unmoved, until
+from tests.system.observers import MS, HolderEvents, Scenario, scenario, timing
+from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.observer_loop import inside
 
@@ -60,7 +54,11 @@ def test_two_of_three_voices_move_the_lead_and_soon_after_only_alarm() -> None:
 
     A second verdict soon after must not move it again.
     """
-    with run_cluster(3, tables=EXTERNAL) as cluster, story(cluster) as told, ExitStack() as voices:
+    with (
+        run_cluster(3, tables=EXTERNAL) as cluster,
+        scenario(cluster) as told,
+        ExitStack() as voices,
+    ):
         first, second = (voices.enter_context(line(cluster, name)) for name in told.others)
         first.inform(told.leader, "dead", "as both of us see")
         cluster.mark(f"{told.leader} is called dead by two")
@@ -91,7 +89,7 @@ def _wanders(cluster: SystemCluster) -> bool:
 
 def test_coordinator_that_is_called_dead_on_its_own_node_hands_over(cluster: SystemCluster) -> None:
     """By a single `inform`. The node process goes on, votes, and says why it does not lead."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         leader, third = told.leader, told.others[1]
         pid = cluster.node_pid(leader)
         cluster.mark(f"{leader} is called dead")
@@ -223,8 +221,8 @@ def test_the_example_moves_the_lead_when_two_nodes_run_it() -> None:
 
 
 @contextmanager
-def story_of(cluster: SystemCluster, leader: str) -> Iterator[Story]:
+def story_of(cluster: SystemCluster, leader: str) -> Iterator[Scenario]:
     """A story that begins with a cluster that is not healthy."""
-    seen = Seen(cluster)
-    yield Story(cluster, leader, now_ns(), seen)
+    seen = HolderEvents(cluster)
+    yield Scenario(cluster, leader, now_ns(), seen)
     seen.close()

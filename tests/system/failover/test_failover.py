@@ -12,7 +12,7 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
-from tests.system.prober import MS, SECOND, Story, Wills, story, timing
+from tests.system.observers import MS, SECOND, ExitReleaseListener, Scenario, scenario, timing
 from watchdog.cli.demo.journal import now_ns
 
 pytestmark = pytest.mark.root
@@ -26,7 +26,7 @@ def three() -> Iterator[SystemCluster]:
         yield cluster
 
 
-def _off_by_hard(told: Story, since: int) -> None:
+def _off_by_hard(told: Scenario, since: int) -> None:
     """Check that the old holder gave up within `hard` of its last possible renewal."""
     gone = told.wait_gone(told.leader, since)
     expect_in_time(gone.t - since <= timing(told.cluster).hard_ms * MS)
@@ -37,7 +37,7 @@ def test_a_killed_node_process_leaves_a_will_and_the_next_node_takes_over(
     three: SystemCluster,
 ) -> None:
     """The VIP is off before the will is sent, and the other nodes do not wait for the promise."""
-    with story(three) as told, Wills(three, told.others[0]) as wills:
+    with scenario(three) as told, ExitReleaseListener(three, told.others[0]) as wills:
         killed = now_ns()
         pid = three.node_pid(told.leader)
         three.kill(told.leader)
@@ -60,7 +60,7 @@ def test_a_frozen_node_process_is_off_by_hard_and_rejoins_without_disturbing(
     three: SystemCluster,
 ) -> None:
     """SIGSTOP for ten seconds: the guardian does not wait for its node process."""
-    with story(three) as told:
+    with scenario(three) as told:
         frozen = now_ns()
         three.freeze(told.leader)
         following = three.wait_coordinator(other_than=told.leader)
@@ -72,12 +72,12 @@ def test_a_frozen_node_process_is_off_by_hard_and_rejoins_without_disturbing(
         told.stays_calm(following)
 
 
-def _cut_off(told: Story) -> Callable[[], None]:
+def _cut_off(told: Scenario) -> Callable[[], None]:
     told.cluster.cut(told.leader)
     return lambda: told.cluster.heal(told.leader)
 
 
-def _cannot_be_heard(told: Story) -> Callable[[], None]:
+def _cannot_be_heard(told: Scenario) -> Callable[[], None]:
     for other in told.others:
         told.cluster.block(told.leader, other)
 
@@ -88,7 +88,7 @@ def _cannot_be_heard(told: Story) -> Callable[[], None]:
     return heal
 
 
-def _cannot_hear(told: Story) -> Callable[[], None]:
+def _cannot_hear(told: Scenario) -> Callable[[], None]:
     for other in told.others:
         told.cluster.block(other, told.leader)
 
@@ -102,10 +102,10 @@ def _cannot_hear(told: Story) -> Callable[[], None]:
 @pytest.mark.promise
 @pytest.mark.parametrize("cut", [_cut_off, _cannot_be_heard, _cannot_hear])
 def test_an_isolated_coordinator_is_off_by_hard_and_comes_back_without_disturbing(
-    three: SystemCluster, cut: Callable[[Story], Callable[[], None]]
+    three: SystemCluster, cut: Callable[[Scenario], Callable[[], None]]
 ) -> None:
     """In both directions, and in each one alone: only answered rounds count."""
-    with story(three) as told:
+    with scenario(three) as told:
         heal = cut(told)
         since = now_ns()
         try:
@@ -120,7 +120,7 @@ def test_an_isolated_coordinator_is_off_by_hard_and_comes_back_without_disturbin
 @pytest.mark.promise
 def test_a_standby_that_is_cut_off_and_comes_back_changes_nothing(three: SystemCluster) -> None:
     """It cannot win an election alone, and the term of a refused request is not adopted."""
-    with story(three) as told:
+    with scenario(three) as told:
         three.cut(told.others[0])
         three.pause(3)
         three.heal(told.others[0])
@@ -130,7 +130,7 @@ def test_a_standby_that_is_cut_off_and_comes_back_changes_nothing(three: SystemC
 
 def test_a_pulled_cable_is_in_nw_trouble_and_comes_back_by_loading(three: SystemCluster) -> None:
     """The node notices the lost carrier, reports it, and later begins in LOADING."""
-    with story(three) as told:
+    with scenario(three) as told:
         since = now_ns()
         three.mark(f"{told.leader}: cable pulled")
         three.lab.set_carrier(told.leader, up=False)
@@ -156,7 +156,7 @@ def test_an_orderly_stop_hands_over_and_the_stopped_node_comes_back_as_standby(
     three: SystemCluster,
 ) -> None:
     """SIGTERM: the successor is named, and the exit code is 0."""
-    with story(three) as told:
+    with scenario(three) as told:
         three.mark(f"{told.leader}: orderly stop")
         assert three.stop(told.leader) == 0
         following = three.wait_coordinator(other_than=told.leader)

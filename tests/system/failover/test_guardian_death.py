@@ -14,7 +14,7 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.guardian.bench import is_alive
-from tests.system.prober import MS, SECOND, Story, story, timing
+from tests.system.observers import MS, SECOND, Scenario, scenario, timing
 from watchdog.cli.demo.journal import now_ns
 
 pytestmark = pytest.mark.root
@@ -48,11 +48,11 @@ def cluster(request: pytest.FixtureRequest) -> SystemCluster:
     return found
 
 
-def _hard_ns(told: Story) -> int:
+def _hard_ns(told: Scenario) -> int:
     return timing(told.cluster).hard_ms * MS
 
 
-def _sentinel_acted(told: Story) -> bool:
+def _sentinel_acted(told: Scenario) -> bool:
     return "event=sentinel_acted" in told.log(told.leader)
 
 
@@ -61,7 +61,7 @@ def test_a_killed_guardian_leaves_no_vip_and_its_nodes_will_elects_the_next(
     cluster: SystemCluster,
 ) -> None:
     """The will is sent, so the others do not wait for their promises to end."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         node, sentinel = cluster.node_pid(told.leader), cluster.sentinel_pid(told.leader)
         cluster.kill(told.leader, "guardian")
         killed = now_ns()
@@ -80,7 +80,7 @@ def test_a_killed_guardian_leaves_no_vip_and_its_nodes_will_elects_the_next(
 @pytest.mark.parametrize("what", ["guardian", "both"])
 def test_a_stopped_guardian_leaves_no_vip_beyond_hard(cluster: SystemCluster, what: str) -> None:
     """With its node process or without. It does no harm when it runs again."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         cluster.freeze(told.leader, what)
         stopped = now_ns()
         try:
@@ -98,7 +98,7 @@ def test_without_its_sentinel_a_guardian_goes_off_and_is_started_again(
     cluster: SystemCluster,
 ) -> None:
     """Without a sentinel nothing may be on. It ends in order, and the others get a RELEASE."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         cluster.kill(told.leader, "sentinel")
         killed = now_ns()
         expect_in_time(told.wait_gone(told.leader, told.begin).t - killed < _hard_ns(told))
@@ -112,7 +112,7 @@ def test_without_its_sentinel_a_guardian_goes_off_and_is_started_again(
 
 def test_a_standby_whose_guardian_dies_moves_nothing(three: SystemCluster) -> None:
     """Its sentinel finds nothing to remove, and exits."""
-    with story(three) as told:
+    with scenario(three) as told:
         standby = told.others[0]
         sentinel = three.sentinel_pid(standby)
         three.kill(standby, "guardian")
@@ -125,7 +125,7 @@ def test_a_standby_whose_guardian_dies_moves_nothing(three: SystemCluster) -> No
 
 def test_a_restart_finds_the_sentinel_done(three: SystemCluster) -> None:
     """The service manager is fast. The next guardian waits for a sentinel that is still working."""
-    with story(three) as told:
+    with scenario(three) as told:
         three.kill(told.leader, "guardian")
         assert three.cluster.running[told.leader].wait(10) is not None
         three.start(told.leader)
@@ -139,7 +139,7 @@ def test_a_restart_finds_the_sentinel_done(three: SystemCluster) -> None:
 def test_all_stopped_together_without_a_gate_leave_two_holders_for_a_while() -> None:
     """Only the kernel can close this gap: with a gate, or later by the lifetime of the address."""
     takeover = ALONE + 'on_conflict = "takeover"'
-    with run_cluster(3, cluster=takeover) as cluster, story(cluster, most=2) as told:
+    with run_cluster(3, cluster=takeover) as cluster, scenario(cluster, most=2) as told:
         cluster.freeze(told.leader, "all")
         stopped = now_ns()
         try:

@@ -3,15 +3,15 @@
 import pytest
 
 from harness.cluster import run_cluster
-from tests.system.operating import quorumdog
-from tests.system.prober import story
+from tests.system.observers import scenario
+from tests.system.operator_actions import quorumdog
 
 pytestmark = pytest.mark.root
 
 
 def test_one_survivor_goes_on_alone_and_later_all_three_vote_again() -> None:
     """Never two holders, even if both lost nodes return together with the old list."""
-    with run_cluster(3) as cluster, story(cluster) as told:
+    with run_cluster(3) as cluster, scenario(cluster) as told:
         survivor, *lost = cluster.names
         for name in lost:
             assert cluster.stop(name) == 0

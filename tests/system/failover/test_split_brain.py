@@ -15,7 +15,7 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from tests.system.failover import planted
 from tests.system.network.test_loss import UDP, weather
-from tests.system.prober import story
+from tests.system.observers import scenario
 from watchdog.cli.demo.processes import RunningNode
 
 pytestmark = pytest.mark.root
@@ -56,7 +56,7 @@ def test_two_coordinators_that_meet_both_give_up_and_one_comes_back(has_udp: boo
             stack.enter_context(weather({"all": cluster}, "firewall", UDP))
         assert cluster.stop(LIAR) == 0
         start_with_the_bug(cluster, LIAR)
-        with story(cluster, most=None) as told:
+        with scenario(cluster, most=None) as told:
             cluster.block(*LEADERS)
             cluster.block(*reversed(LEADERS))
             told.wait("two coordinators at once", lambda: _are_both_on(cluster))

@@ -6,8 +6,8 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
-from tests.system.operating import quorumdog
-from tests.system.prober import MS, Story, story, timing
+from tests.system.observers import MS, Scenario, scenario, timing
+from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.journal import now_ns
 
 pytestmark = pytest.mark.root
@@ -21,7 +21,7 @@ def witnessed() -> Iterator[SystemCluster]:
         yield cluster
 
 
-def _accepted(told: Story, at: str, *words: str) -> None:
+def _accepted(told: Scenario, at: str, *words: str) -> None:
     """Ask until the target is ready: after another story it may still stand down."""
 
     def ask() -> bool:
@@ -39,7 +39,7 @@ def _refused(cluster: SystemCluster, at: str, target: str) -> str:
 
 def test_refusals_have_a_reason_and_change_nothing(witnessed: SystemCluster) -> None:
     """The answer is the same on the coordinator and on other nodes."""
-    with story(witnessed) as told:
+    with scenario(witnessed) as told:
         other = next(name for name in told.others if name != WITNESS)
         for at in (told.leader, other, WITNESS):
             assert "may not lead now" in _refused(witnessed, at, WITNESS)
@@ -56,7 +56,7 @@ def test_refusals_have_a_reason_and_change_nothing(witnessed: SystemCluster) -> 
 @pytest.mark.promise
 def test_a_switchover_is_asked_anywhere_and_waited_for(witnessed: SystemCluster) -> None:
     """With and without a target. The command ends when the new coordinator is known."""
-    with story(witnessed) as told:
+    with scenario(witnessed) as told:
         other = next(name for name in told.others if name != WITNESS)
         _accepted(told, WITNESS, "--to", other, "--reason", "maintenance", "--wait")
         assert witnessed.wait_healthy() == other
@@ -71,7 +71,7 @@ def test_a_witness_never_leads_but_makes_a_quorum_with_one_node(
     witnessed: SystemCluster,
 ) -> None:
     """One of the two nodes is stopped, then the other one dies. Only this one can lead again."""
-    with story(witnessed) as told:
+    with scenario(witnessed) as told:
         other = next(name for name in told.others if name != WITNESS)
         assert witnessed.stop(told.leader) == 0
         assert witnessed.wait_coordinator(other_than=told.leader) == other
@@ -86,7 +86,7 @@ def test_a_witness_never_leads_but_makes_a_quorum_with_one_node(
 
 def test_of_a_pair_the_tie_breakers_half_goes_on() -> None:
     """After a cut, the node that is not the tie-breaker gives up, whichever led before."""
-    with run_cluster(2, cluster='tie_breaker = "alpha"') as cluster, story(cluster) as told:
+    with run_cluster(2, cluster='tie_breaker = "alpha"') as cluster, scenario(cluster) as told:
         if told.leader == "alpha":
             _accepted(told, "alpha", "--wait")
         assert cluster.wait_healthy() == "beta"

@@ -20,11 +20,9 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from ipc.client import Subscription
-from tests.system.operating import quorumdog
-from tests.system.prober import MS, PATIENCE_S, story, timing
-from tests.system.speaking import (
+from tests.system.ipc_clients import (
     PORT,
-    Beat,
+    HeartbeatMonitor,
     all_alive,
     callers,
     dial,
@@ -37,6 +35,8 @@ from tests.system.speaking import (
     until,
     wd_cli,
 )
+from tests.system.observers import MS, PATIENCE_S, scenario, timing
+from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.observer_loop import inside
 
 pytestmark = pytest.mark.root
@@ -56,7 +56,7 @@ KILLS = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Minute:
+class SuspectedCluster:
     """The cluster, its coordinator, and the node that always calls it dead."""
 
     cluster: SystemCluster
@@ -90,7 +90,7 @@ class Minute:
 
 
 @pytest.fixture(scope="module")
-def whole_minute() -> Iterator[Minute]:
+def whole_minute() -> Iterator[SuspectedCluster]:
     """For 60 s one client calls the coordinator dead, and nothing moves."""
     with run_cluster(3, tables=CHECK) as cluster:
         leader = cluster.wait_healthy()
@@ -99,13 +99,13 @@ def whole_minute() -> Iterator[Minute]:
         with unmoved(cluster), line(cluster, speaker) as voice:
             began_s = time.monotonic()
             voice.inform(leader, "dead", "one voice alone")
-            yield Minute(cluster, leader, speaker, voice)
+            yield SuspectedCluster(cluster, leader, speaker, voice)
             cluster.pause(max(0.0, began_s + MINUTE_S - time.monotonic()))
             assert speaker in callers(cluster, leader, leader)
 
 
 @pytest.fixture
-def minute(whole_minute: Minute) -> Iterator[Minute]:
+def minute(whole_minute: SuspectedCluster) -> Iterator[SuspectedCluster]:
     """The same, with a healthy cluster at the beginning. Nothing may move in any test."""
     whole_minute.whole()
     with unmoved(whole_minute.cluster) as leader:
@@ -113,7 +113,7 @@ def minute(whole_minute: Minute) -> Iterator[Minute]:
         yield whole_minute
 
 
-def test_one_verdict_is_shown_and_moves_nothing(minute: Minute) -> None:
+def test_one_verdict_is_shown_and_moves_nothing(minute: SuspectedCluster) -> None:
     """All nodes show which one has said it, but it is not enough."""
     cluster, leader = minute.cluster, minute.leader
     for name in cluster.names:
@@ -126,7 +126,7 @@ def test_one_verdict_is_shown_and_moves_nothing(minute: Minute) -> None:
     assert f"{leader}: called dead by {minute.speaker}" in text
 
 
-def test_datagrams_that_are_lost_are_counted(minute: Minute) -> None:
+def test_datagrams_that_are_lost_are_counted(minute: SuspectedCluster) -> None:
     """Only UDP from the coordinator to one node.
 
     TCP carries the rounds, and both nodes report the loss.
@@ -139,12 +139,12 @@ def test_datagrams_that_are_lost_are_counted(minute: Minute) -> None:
         assert all_alive(cluster)
 
 
-def _loss(minute: Minute, at: str, peer: str, way: str) -> int:
+def _loss(minute: SuspectedCluster, at: str, peer: str, way: str) -> int:
     edges = minute.cluster.status(at)["lifecheck"]["heartbeat"]
     return next(edge[f"loss_{way}_percent"] or 0 for edge in edges if edge["node"] == peer)
 
 
-def test_cut_between_two_others_is_shown_as_exactly_that_edge(minute: Minute) -> None:
+def test_cut_between_two_others_is_shown_as_exactly_that_edge(minute: SuspectedCluster) -> None:
     """These two do not hear each other, but neither calls the other dead."""
     cluster, speaker, third = minute.cluster, minute.speaker, minute.third
     with filtered(cluster, from_to(speaker, third)):
@@ -154,7 +154,7 @@ def test_cut_between_two_others_is_shown_as_exactly_that_edge(minute: Minute) ->
     minute.whole()
 
 
-def test_the_port_of_earlier_heartbeats_is_not_needed(minute: Minute) -> None:
+def test_the_port_of_earlier_heartbeats_is_not_needed(minute: SuspectedCluster) -> None:
     """Firewalls often block it. No process listens there any more."""
     cluster = minute.cluster
     for name in cluster.names:
@@ -174,7 +174,7 @@ def _udp_ports() -> set[int]:
     return {int(row.split()[1].partition(":")[2], 16) for row in rows}
 
 
-def test_killed_lifecheck_is_started_again_and_moves_nothing(minute: Minute) -> None:
+def test_killed_lifecheck_is_started_again_and_moves_nothing(minute: SuspectedCluster) -> None:
     """On the coordinator. For a moment its health is unknown, and nothing moves."""
     cluster, leader = minute.cluster, minute.leader
     before = cluster.lifecheck_pid(leader)
@@ -187,7 +187,9 @@ def test_killed_lifecheck_is_started_again_and_moves_nothing(minute: Minute) -> 
     minute.whole()
 
 
-def test_the_verdicts_of_a_stopped_lifecheck_end_and_nothing_moves(minute: Minute) -> None:
+def test_the_verdicts_of_a_stopped_lifecheck_end_and_nothing_moves(
+    minute: SuspectedCluster,
+) -> None:
     """Its verdicts end, and `status` says so. That is no verdict "dead"."""
     cluster, leader = minute.cluster, minute.leader
     pid = cluster.lifecheck_pid(leader)
@@ -209,10 +211,10 @@ def test_the_verdicts_of_a_stopped_lifecheck_end_and_nothing_moves(minute: Minut
 
 
 @contextmanager
-def beaconing(minute: Minute) -> Iterator[str]:
+def beaconing(minute: SuspectedCluster) -> Iterator[str]:
     """Inside of the block no beacon may be late. Returns the coordinator."""
     cluster, leader = minute.cluster, minute.leader
-    with Beat(cluster, leader, minute.third) as beat:
+    with HeartbeatMonitor(cluster, leader, minute.third) as beat:
         yield leader
         until(cluster, "beacons were seen", lambda: len(beat.times_s) > BEACONS)
     longest_ms, beacon_ms = beat.longest_ms(), timing(cluster).beacon_ns / MS
@@ -220,7 +222,7 @@ def beaconing(minute: Minute) -> Iterator[str]:
     expect_in_time(longest_ms < LATE * beacon_ms)
 
 
-def test_one_byte_and_then_silence_delays_no_other_client(minute: Minute) -> None:
+def test_one_byte_and_then_silence_delays_no_other_client(minute: SuspectedCluster) -> None:
     """Sixteen such clients. One of them blocks pgpool's watchdog for ever."""
     cluster = minute.cluster
     with beaconing(minute) as leader, ExitStack() as stack:
@@ -238,7 +240,7 @@ def test_one_byte_and_then_silence_delays_no_other_client(minute: Minute) -> Non
                     pass
 
 
-def test_empty_objects_of_every_type_are_answered(minute: Minute) -> None:
+def test_empty_objects_of_every_type_are_answered(minute: SuspectedCluster) -> None:
     """Some of them crash pgpool's watchdog."""
     cluster = minute.cluster
     with beaconing(minute) as leader:
@@ -249,7 +251,7 @@ def test_empty_objects_of_every_type_are_answered(minute: Minute) -> None:
                 assert reply[:1] in (b"6", b"7"), (kind, reply)
 
 
-def test_ten_thousand_connections_are_survived(minute: Minute) -> None:
+def test_ten_thousand_connections_are_survived(minute: SuspectedCluster) -> None:
     """As fast as one client can open them. Afterwards the socket works as before."""
     cluster = minute.cluster
     with beaconing(minute) as leader:
@@ -260,7 +262,7 @@ def test_ten_thousand_connections_are_survived(minute: Minute) -> None:
         until(cluster, "served", lambda: wd_cli(cluster, leader, "-i", "-n", "0").code == 0)
 
 
-def test_two_gibibytes_are_refused_before_they_are_sent(minute: Minute) -> None:
+def test_two_gibibytes_are_refused_before_they_are_sent(minute: SuspectedCluster) -> None:
     """The same for negative sizes. pgpool allocates the announced size."""
     cluster = minute.cluster
     with beaconing(minute) as leader:
@@ -279,7 +281,7 @@ def _rss_kib(pid: int) -> int:
     return int(text.partition("VmRSS:")[2].split()[0])
 
 
-def test_registered_client_that_never_reads_is_dropped(minute: Minute) -> None:
+def test_registered_client_that_never_reads_is_dropped(minute: SuspectedCluster) -> None:
     """With thousands of unread answers. Other clients are not affected."""
     cluster = minute.cluster
     with beaconing(minute) as leader:
@@ -305,7 +307,7 @@ def test_registered_client_that_never_reads_is_dropped(minute: Minute) -> None:
 def test_with_on_loss_release_a_lost_lifecheck_moves_the_lead() -> None:
     """This option is for users who prefer a move. Lifecheck is stopped for the whole deadtime."""
     tables = f'[lifecheck]\ndeadtime = "1s"\non_loss = "release"\n{CHECK}'
-    with run_cluster(3, tables=tables) as cluster, story(cluster) as told:
+    with run_cluster(3, tables=tables) as cluster, scenario(cluster) as told:
         until(cluster, "all hear all", lambda: all_alive(cluster))
         cluster.mark("lifecheck kept away")
         for _ in range(KILLS):

@@ -41,9 +41,9 @@ def test_a_connection_is_aborted_only_while_the_node_is_off(bench: Bench) -> Non
 def test_the_vips_are_announced_when_they_come(bench: Bench) -> None:
     """So neighbours stop sending to the old holder."""
     with in_namespace(bench.outside):
-        ears = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
-    ears.bind(("v1", 0))
-    ears.settimeout(5)
+        sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
+    sniffer.bind(("v1", 0))
+    sniffer.settimeout(5)
     try:
         bench.start()
         node = bench.node()
@@ -52,12 +52,12 @@ def test_the_vips_are_announced_when_they_come(bench: Bench) -> None:
         wanted = {socket.inet_pton(socket.AF_INET, VIP), socket.inet_pton(socket.AF_INET6, VIP6)}
         end = time.monotonic() + 5
         while wanted and time.monotonic() < end:
-            claim = arp.parse_claim(ears.recv(2048))
+            claim = arp.parse_claim(sniffer.recv(2048))
             if claim:
                 wanted.discard(claim.packed)
         assert not wanted
     finally:
-        ears.close()
+        sniffer.close()
 
 
 def test_a_new_hardware_address_is_announced_at_once(bench: Bench) -> None:
@@ -68,15 +68,15 @@ def test_a_new_hardware_address_is_announced_at_once(bench: Bench) -> None:
     node.escalate(epoch=1)
     node.keep_on(epoch=1, seconds=0.3)
     with in_namespace(bench.outside):
-        ears = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(arp.ETH_ARP))
+        sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(arp.ETH_ARP))
     try:
-        ears.bind(("v1", 0))
-        ears.settimeout(0.5)
+        sniffer.bind(("v1", 0))
+        sniffer.settimeout(0.5)
         ip("-n", bench.inside, "link", "set", "v0", "address", "02:00:00:00:00:aa")
-        claim = arp.parse_claim(ears.recv(2048))
+        claim = arp.parse_claim(sniffer.recv(2048))
         assert claim == arp.VipClaim(bytes.fromhex("0200000000aa"), socket.inet_aton(VIP))
     finally:
-        ears.close()
+        sniffer.close()
     bench.wait_logged("event=interface_changed")
 
 

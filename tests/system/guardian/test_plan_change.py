@@ -16,7 +16,7 @@ import pytest
 
 from tests.system.guardian.bench import VIP, VIP6, Bench, in_namespace, ip, is_alive, wait_for
 from tests.system.guardian.test_hooks import deescalate, hook
-from tests.system.network.gated import Ears
+from tests.system.network.gated import FrameRecorder
 from watchdog.child.packets import HookEnded, Off
 from watchdog.guardian.storage import locks, stored_vips
 from watchdog.plan.model import VipPlan
@@ -141,10 +141,10 @@ def test_vips_come_and_go_and_the_one_that_stays_loses_no_packet(bench: Bench) -
 def test_an_added_vip_is_announced_and_gated(bench: Bench, before: tuple[VipPlan, ...]) -> None:
     """When all processes are frozen the address stays, but it is silent."""
     running = Running(bench, *before)
-    ears = Ears(bench.outside, "v1")
+    listener = FrameRecorder(bench.outside, "v1")
     assert running.change(*before, ONE) == ""
-    running.wait("an announcement", lambda: ears.heard_of("garp"))
-    ears.close()
+    running.wait("an announcement", lambda: listener.heard_of("garp"))
+    listener.close()
     assert not bench.logged("announcement_failed")
     assert running.answers(ONE)
     running.signal_all(signal.SIGSTOP)

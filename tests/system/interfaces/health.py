@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from harness.cluster import SystemCluster
 from harness.safety import SafetyViolation
-from tests.system.prober import SECOND
+from tests.system.observers import SECOND
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.observer_loop import inside
 from watchdog.cli.demo.processes import children

@@ -21,8 +21,8 @@ from tests.system.interfaces.health import (
     watching,
     web_pid,
 )
-from tests.system.operating import quorumdog
-from tests.system.prober import story
+from tests.system.observers import scenario
+from tests.system.operator_actions import quorumdog
 
 pytestmark = pytest.mark.root
 CROWD: int = 1000
@@ -51,7 +51,7 @@ def lease_left_ms(cluster: SystemCluster, name: str) -> int:
 
 def test_each_path_reports_the_role_of_the_node(cluster: SystemCluster) -> None:
     """The coordinator leads, the others stand by, and all are well."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         for name in cluster.names:
             is_leader = name == told.leader
             codes = {
@@ -73,7 +73,7 @@ def test_each_path_reports_the_role_of_the_node(cluster: SystemCluster) -> None:
 
 def test_leader_follows_a_switchover(cluster: SystemCluster) -> None:
     """Two nodes may answer "yes" for as long as an answer can be old, and no longer."""
-    with story(cluster) as told, watching(cluster, "/leader") as watch:
+    with scenario(cluster) as told, watching(cluster, "/leader") as watch:
         cluster.pause(0.3)
         cluster.mark("switchover")
         told.wait(
@@ -93,7 +93,7 @@ def test_leader_follows_a_switchover(cluster: SystemCluster) -> None:
 @pytest.mark.parametrize("what", ["node", "both"])
 def test_a_stopped_node_leads_no_longer_than_its_lease(cluster: SystemCluster, what: str) -> None:
     """There is no "yes" after its VIPs are gone, and the port still answers."""
-    with story(cluster) as told, watching(cluster, "/leader") as watch:
+    with scenario(cluster) as told, watching(cluster, "/leader") as watch:
         cluster.pause(0.3)
         cluster.freeze(told.leader, what)
         taker = cluster.wait_coordinator(other_than=told.leader)
@@ -114,7 +114,7 @@ def test_a_stopped_node_leads_no_longer_than_its_lease(cluster: SystemCluster, w
 
 def test_a_killed_health_port_comes_back_and_nothing_moves(cluster: SystemCluster) -> None:
     """On the coordinator. The lease is not affected."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         pid = signal_web(cluster, told.leader, signal.SIGKILL)
         expect_in_time(lease_left_ms(cluster, told.leader) > LEASE_MS)
         told.wait("another one", lambda: web_pid(cluster, told.leader) not in {None, pid})
@@ -125,7 +125,7 @@ def test_a_killed_health_port_comes_back_and_nothing_moves(cluster: SystemCluste
 
 def test_a_stopped_health_port_moves_nothing(cluster: SystemCluster) -> None:
     """It gets questions all the time. When it runs again, it answers."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         pid = signal_web(cluster, told.leader, signal.SIGSTOP)
         try:
             with watching(cluster, "/leader") as watch:
@@ -147,7 +147,7 @@ def test_a_thousand_idle_connections_move_nothing(cluster: SystemCluster, said: 
 
     Checks from other addresses and from the same one are answered.
     """
-    with story(cluster) as told, crowd(cluster, told.leader, CROWD, said):
+    with scenario(cluster) as told, crowd(cluster, told.leader, CROWD, said):
         for at in (None, *told.others):
             for _ in range(10):
                 found = ask(cluster, told.leader, "/leader", at)
@@ -160,7 +160,7 @@ def test_a_thousand_idle_connections_move_nothing(cluster: SystemCluster, said: 
 def test_readers_that_do_not_read_move_nothing(cluster: SystemCluster) -> None:
     """They request pages without end, on as many connections as permitted."""
     asking = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n" * 200
-    with story(cluster) as told, crowd(cluster, told.leader, 40, asking):
+    with scenario(cluster) as told, crowd(cluster, told.leader, 40, asking):
         expect_in_time(lease_left_ms(cluster, told.leader) > LEASE_MS)
         assert ask(cluster, told.leader, "/leader", told.others[0]).code == 200
         told.stays_calm(told.leader)
@@ -196,7 +196,7 @@ def test_promtool_and_its_own_parser_accept_the_metrics(cluster: SystemCluster) 
 
 def test_a_taken_port_is_no_reason_to_fall_and_it_is_waited_for(cluster: SystemCluster) -> None:
     """The daemon runs without its health port, and opens it when the port is free."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         name = told.others[0]
         pid = signal_web(cluster, name, signal.SIGSTOP)  # it keeps the port
         try:

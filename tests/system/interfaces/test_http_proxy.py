@@ -14,8 +14,8 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.interfaces.health import PORT, TABLES, get, leaders
-from tests.system.operating import quorumdog
-from tests.system.prober import SECOND, Story, story
+from tests.system.observers import SECOND, Scenario, scenario
+from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.journal import now_ns
 
@@ -126,7 +126,7 @@ def test_clients_reach_the_new_coordinator_after_a_switchover(
     cluster: SystemCluster, tmp_path: Path
 ) -> None:
     """And back. One server is up, and no client reaches the third node or the old one again."""
-    with story(cluster) as told, running(cluster, tmp_path) as proxy:
+    with scenario(cluster) as told, running(cluster, tmp_path) as proxy:
         # Until its first checks have failed, it treats every server as up.
         told.wait("the proxy runs", lambda: proxy.query() != "")
         told.wait("the proxy knows the coordinator", lambda: proxy.up() == {told.leader})
@@ -135,7 +135,7 @@ def test_clients_reach_the_new_coordinator_after_a_switchover(
         _moves(told, proxy, taker)
 
 
-def _moves(told: Story, proxy: Proxy, giver: str) -> str:
+def _moves(told: Scenario, proxy: Proxy, giver: str) -> str:
     """Switch over, and check that the proxy follows. Returns the new coordinator."""
     told.cluster.mark(f"{giver}: switchover asked")
     told.wait(
@@ -155,7 +155,7 @@ def test_clients_reach_the_next_coordinator_after_a_death(
     cluster: SystemCluster, tmp_path: Path
 ) -> None:
     """The node process is killed. Its health port reports at once that it does not answer."""
-    with story(cluster) as told, running(cluster, tmp_path) as proxy:
+    with scenario(cluster) as told, running(cluster, tmp_path) as proxy:
         told.wait("the proxy knows the coordinator", lambda: proxy.query() == told.leader)
         cluster.kill(told.leader)
         taker = cluster.wait_coordinator(other_than=told.leader)
@@ -168,7 +168,7 @@ def test_clients_reach_the_next_coordinator_after_a_death(
 
 def test_the_agent_check_follows_a_switchover(cluster: SystemCluster, tmp_path: Path) -> None:
     """The proxy shows why the others are down."""
-    with story(cluster) as told, running(cluster, tmp_path) as proxy:
+    with scenario(cluster) as told, running(cluster, tmp_path) as proxy:
         told.wait("the proxy runs", lambda: proxy.query(FRONT_BY_AGENT) != "")
         told.wait("the proxy knows the coordinator", lambda: proxy.up("by_agent") == {told.leader})
         told.wait(
@@ -185,7 +185,7 @@ def test_the_agent_check_follows_a_switchover(cluster: SystemCluster, tmp_path: 
 
 def test_a_drained_node_keeps_its_connections(cluster: SystemCluster, tmp_path: Path) -> None:
     """The proxy calls this state DRAIN. Afterwards the node can be used as before."""
-    with story(cluster) as told, running(cluster, tmp_path) as proxy:
+    with scenario(cluster) as told, running(cluster, tmp_path) as proxy:
 
         def status() -> str:
             return proxy.servers("by_agent")[told.leader]["status"]

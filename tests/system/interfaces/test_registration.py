@@ -15,9 +15,9 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from ipc.client import UnreachableError
-from tests.system.operating import is_back, quorumdog, restart
-from tests.system.prober import PATIENCE_S, story
-from tests.system.speaking import callers, events, line, unmoved, until
+from tests.system.ipc_clients import callers, events, line, unmoved, until
+from tests.system.observers import PATIENCE_S, scenario
+from tests.system.operator_actions import is_back, quorumdog, restart
 
 pytestmark = pytest.mark.root
 NONE = '[lifecheck]\nmethod = "none"\n'
@@ -61,7 +61,7 @@ def _lose(cluster: SystemCluster, name: str) -> None:
 
 def test_a_switchover_is_pushed_to_all_clients(cluster: SystemCluster) -> None:
     """First the list, then the new coordinator, the node with the VIP, and the states."""
-    with story(cluster) as told, ExitStack() as stack:
+    with scenario(cluster) as told, ExitStack() as stack:
         successor, third = told.others
         lines = {name: stack.enter_context(line(cluster, name)) for name in cluster.names}
         for name, one in lines.items():
@@ -90,7 +90,7 @@ def _led(one: Any, leader: str) -> bool:
 
 def test_death_and_loss_of_the_quorum_are_pushed(cluster: SystemCluster) -> None:
     """Two nodes die, one after the other: no quorum, off. One comes back: quorum, on."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         leader, (second, third) = told.leader, told.others
         with line(cluster, leader) as one:
             _lose(cluster, third)
@@ -143,7 +143,7 @@ def _has_socket(fds: Path) -> bool:
 
 def test_wait_ends_when_the_lead_has_moved(cluster: SystemCluster) -> None:
     """On a third node by the name, on the old coordinator by its own state."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         successor, third = told.others
         with (
             waiting(cluster, third, "--coordinator", successor) as by_name,
@@ -175,7 +175,7 @@ def test_wait_ends_at_its_timeout_with_the_present_state(cluster: SystemCluster)
 
 def test_wait_survives_a_restart_of_the_daemon(cluster: SystemCluster) -> None:
     """It also sees what comes after the restart."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         name = told.others[0]
         with waiting(cluster, name, "--coordinator", name, "--timeout", "40s") as process:
             restart(cluster, name)

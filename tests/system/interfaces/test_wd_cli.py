@@ -13,9 +13,9 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from ipc.client import RefusedError, UnreachableError, call
-from tests.system.operating import configure, restart
-from tests.system.prober import PATIENCE_S, story
-from tests.system.speaking import PORT, callers, row, unmoved, until, wd_cli
+from tests.system.ipc_clients import PORT, callers, row, unmoved, until, wd_cli
+from tests.system.observers import PATIENCE_S, scenario
+from tests.system.operator_actions import configure, restart
 
 pytestmark = pytest.mark.root
 NONE = '[lifecheck]\nmethod = "none"\n'
@@ -137,7 +137,7 @@ def test_inform_without_criteria_means_the_local_node(cluster: SystemCluster) ->
 
     Its process goes on.
     """
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         pid = cluster.node_pid(told.leader)
         cluster.mark("wd_cli -I DEAD")
         assert wd_cli(cluster, told.leader, "-I", "DEAD").code == 0

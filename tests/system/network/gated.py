@@ -61,7 +61,7 @@ def kind_of(frame: bytes) -> str:
     return "udp6" if ether == b"\x86\xdd" and body[8:24] == PACKED6 else ""
 
 
-class Hand:
+class GateDriver:
     """Uses a gate as the guardian does, one step at a time."""
 
     def __init__(self, gate: Gate) -> None:
@@ -105,7 +105,7 @@ class Hand:
         self.open()  # waiting jobs are done in order
 
 
-class Stage:
+class GateTestbed:
     """Two connected namespaces. The VIPs are inside."""
 
     def __init__(self) -> None:
@@ -113,7 +113,7 @@ class Stage:
         self.inside, self.outside = f"{name}i", f"{name}o"
         self.tag = name
         self.table = f"quorumdog_{name}"
-        self._hands: list[Hand] = []
+        self._hands: list[GateDriver] = []
 
     def make(self) -> None:
         """Make the namespaces."""
@@ -148,12 +148,12 @@ class Stage:
         words = ip("-n", namespace, "link", "show", "dev", device).split()
         return words[words.index("link/ether") + 1]
 
-    def gate(self, vips: tuple[VipPlan, ...] = VIPS, tag: str = "") -> Hand:
+    def gate(self, vips: tuple[VipPlan, ...] = VIPS, tag: str = "") -> GateDriver:
         """Create a gate inside."""
         with in_namespace(self.inside):
-            hand = Hand(Gate(vips, tag or self.tag, "normal"))
-        self._hands.append(hand)
-        return hand
+            driver = GateDriver(Gate(vips, tag or self.tag, "normal"))
+        self._hands.append(driver)
+        return driver
 
     def nft(self, *words: str, text: str = "", check: bool = True) -> str:
         """Run nft inside, and return its output."""
@@ -164,16 +164,16 @@ class Stage:
 
     def remove(self) -> None:
         """End the gates and delete the namespaces."""
-        for hand in self._hands:
-            hand.gate.end()
+        for driver in self._hands:
+            driver.gate.end()
         for name in (self.inside, self.outside):
             ip("netns", "del", name, check=False)
 
 
 @contextmanager
-def staged() -> Iterator[Stage]:
+def staged() -> Iterator[GateTestbed]:
     """A stage inside of a `with` block."""
-    stage = Stage()
+    stage = GateTestbed()
     try:
         stage.make()
         yield stage
@@ -181,7 +181,7 @@ def staged() -> Iterator[Stage]:
         stage.remove()
 
 
-class Ears:
+class FrameRecorder:
     """Records frames of the VIPs at an interface. It can also ask for the VIPs."""
 
     def __init__(self, namespace: str, device: str) -> None:
@@ -218,10 +218,10 @@ class Ears:
         self._socket.close()
 
 
-class Talk:
+class TrafficGenerator:
     """Sends frames from the VIPs all the time, in every way, with and without a question."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: GateTestbed) -> None:
         self._ends = threading.Event()
         with in_namespace(stage.inside):
             self._servers = [_server(VIP, socket.AF_INET), _server(VIP6, socket.AF_INET6)]

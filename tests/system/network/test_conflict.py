@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.prober import Story, story
+from tests.system.observers import Scenario, scenario
 from watchdog.cli.demo.lab import VIP, VIP6, LabError, run
 
 pytestmark = pytest.mark.root
@@ -51,7 +51,7 @@ def _alarmed(cluster: SystemCluster, names: list[str]) -> bool:
     return any("VIP_CONFLICT" in " ".join(body["warnings"]) for body in bodies)
 
 
-def _lose(told: Story) -> None:
+def _lose(told: Scenario) -> None:
     told.cluster.cut(told.leader)
     told.wait("the old holder is off", lambda: not told.holding())
 
@@ -63,7 +63,7 @@ def test_a_new_leader_waits_while_another_machine_answers_and_reports_it(
 
     When the other one is gone, the cluster goes on.
     """
-    with story(waiting) as told:
+    with scenario(waiting) as told:
         try:
             waiting.cut(
                 told.leader
@@ -88,7 +88,7 @@ def test_a_known_machine_outside_does_not_stop_the_next_leader(
     # Otherwise a bridge has the address of one of its ports, and changes it without that port.
     fixed = ["link", "set", "br0", "address", "02:00:00:00:99:99"]
     run(["ip", "-n", waiting.lab.network, *fixed])
-    with story(waiting) as told, _foreign(waiting, VIP):
+    with scenario(waiting) as told, _foreign(waiting, VIP):
         try:
             told.wait("found", lambda: _alarmed(waiting, [told.leader]))
             waiting.pause(HELD_S)
@@ -100,7 +100,7 @@ def test_a_known_machine_outside_does_not_stop_the_next_leader(
 
 def test_a_new_leader_that_may_take_over_does_so_with_an_alarm(taking: SystemCluster) -> None:
     """The guardian's alarm stays for ten minutes. The holder stays the same."""
-    with story(taking) as told:
+    with scenario(taking) as told:
         try:
             with _foreign(taking, VIP):
                 _lose(told)

@@ -10,7 +10,7 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import until
-from tests.system.operating import quorumdog
+from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6
 from watchdog.cli.demo.observer_loop import inside
 from watchdog.guardian.network import tcp_reset

@@ -19,8 +19,8 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from harness.safety import SafetyViolation
 from tests.system.guardian.bench import in_namespace
-from tests.system.network.gated import Ears, Frame
-from tests.system.prober import MS, Story, story, timing
+from tests.system.network.gated import Frame, FrameRecorder
+from tests.system.observers import MS, Scenario, scenario, timing
 from watchdog.cli.demo.lab import VIP, VIP6
 from watchdog.guardian.network.nft import listing
 from watchdog.guardian.network.nft.kernel import NftSocket
@@ -47,7 +47,7 @@ class Ports:
 
     def __init__(self, cluster: SystemCluster) -> None:
         network = cluster.lab.network
-        self._ears = {name: Ears(network, f"p-{name}"[:15]) for name in cluster.names}
+        self._ears = {name: FrameRecorder(network, f"p-{name}"[:15]) for name in cluster.names}
         self.frames: dict[str, list[Frame]] = {name: [] for name in cluster.names}
         self._ends = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -79,20 +79,20 @@ class Ports:
         """End."""
         self._ends.set()
         self._thread.join()
-        for ears in self._ears.values():
-            ears.close()
+        for recorder in self._ears.values():
+            recorder.close()
 
     def _run(self) -> None:
         while not self._ends.wait(ASK_S):
-            for name, ears in self._ears.items():
-                ears.ask()
-                self.frames[name] += ears.heard()
+            for name, recorder in self._ears.items():
+                recorder.ask()
+                self.frames[name] += recorder.heard()
 
 
 @contextmanager
-def listening(cluster: SystemCluster) -> Iterator[tuple[Story, Ports]]:
+def listening(cluster: SystemCluster) -> Iterator[tuple[Scenario, Ports]]:
     """A story with recordings at every port. Two nodes may have the addresses."""
-    with story(cluster, most=None) as told:
+    with scenario(cluster, most=None) as told:
         ports = Ports(cluster)
         ports.start()
         try:
@@ -114,7 +114,7 @@ def lease(cluster: SystemCluster, name: str) -> int:
     return nft(cluster, name, "list", "ruleset").count(" expires ")
 
 
-def wait_mended(told: Story, ports: Ports, count: int) -> None:
+def wait_mended(told: Scenario, ports: Ports, count: int) -> None:
     """Wait for the alarm with this number, a lease, and an answer after that."""
     alarm = "event=gate_was_gone"
     told.wait("alarm", lambda: told.log(told.leader).count(alarm) >= count)
@@ -125,7 +125,7 @@ def wait_mended(told: Story, ports: Ports, count: int) -> None:
 
 def test_every_node_has_a_gate_and_only_the_one_that_is_on_a_lease(three: SystemCluster) -> None:
     """A standby can be a client of the VIP although its own gate is closed."""
-    with story(three) as told:
+    with scenario(three) as told:
         for name in three.names:
             assert three.status(name)["gate"] == "nft"
             assert nft(three, name, "list", "tables").count("quorumdog_") == 3
@@ -150,7 +150,7 @@ def generation(cluster: SystemCluster, name: str) -> int:
 
 def test_a_renewal_is_one_transaction(three: SystemCluster) -> None:
     """With kernel auditing, each one is a line in the log of the machine."""
-    with story(three) as told:
+    with scenario(three) as told:
         first, began = generation(three, told.leader), time.monotonic()
         three.pause(COUNTED_S)
         count, seconds = generation(three, told.leader) - first, time.monotonic() - began

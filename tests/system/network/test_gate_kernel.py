@@ -19,9 +19,9 @@ from tests.system.network.gated import (
     PORT,
     VIP,
     VIP6,
-    Ears,
-    Stage,
-    Talk,
+    FrameRecorder,
+    GateTestbed,
+    TrafficGenerator,
     staged,
 )
 from watchdog.guardian.network import arp
@@ -35,34 +35,36 @@ GRANTS = 12
 
 
 @pytest.fixture
-def stage() -> Iterator[Stage]:
+def stage() -> Iterator[GateTestbed]:
     """Two machines. One of them has the VIPs."""
     with staged() as made:
         yield made
 
 
 @pytest.fixture
-def ears(stage: Stage) -> Iterator[Ears]:
+def recorder(stage: GateTestbed) -> Iterator[FrameRecorder]:
     """Records the frames of the VIPs outside."""
-    made = Ears(stage.outside, "v1")
+    made = FrameRecorder(stage.outside, "v1")
     yield made
     made.close()
 
 
-def test_every_kind_of_frame_from_a_vip_ends_in_time(stage: Stage, ears: Ears) -> None:
+def test_every_kind_of_frame_from_a_vip_ends_in_time(
+    stage: GateTestbed, recorder: FrameRecorder
+) -> None:
     """UDP, ARP, NA, and announcements by AF_PACKET: no frame comes after the lease."""
-    hand = stage.gate()
+    driver = stage.gate()
     lasted: dict[str, list[float]] = {kind: [] for kind in KINDS}
-    with Talk(stage):
+    with TrafficGenerator(stage):
         time.sleep(0.1)
-        assert ears.heard() == []  # a gate begins closed
+        assert recorder.heard() == []  # a gate begins closed
         for _ in range(GRANTS):
-            assert hand.open().ok
+            assert driver.open().ok
             began = time.time_ns()
-            assert hand.arm(GRANT_MS).ok
+            assert driver.arm(GRANT_MS).ok
             answered = time.time_ns()
             time.sleep(GRANT_MS / 1000 + 0.15)
-            frames = ears.heard()
+            frames = recorder.heard()
             assert {frame.kind for frame in frames} == KINDS
             for kind in KINDS:
                 last = max(frame.at_ns for frame in frames if frame.kind == kind)
@@ -74,10 +76,12 @@ def test_every_kind_of_frame_from_a_vip_ends_in_time(stage: Stage, ears: Ears) -
         assert middle > GRANT_MS / 2
 
 
-def test_renewals_leave_no_gap_and_a_refused_one_changes_nothing(stage: Stage, ears: Ears) -> None:
+def test_renewals_leave_no_gap_and_a_refused_one_changes_nothing(
+    stage: GateTestbed, recorder: FrameRecorder
+) -> None:
     """Every frame passes while leases follow each other and used tickets are refused."""
-    hand = stage.gate()
-    assert hand.renew(2000).ok
+    driver = stage.gate()
+    assert driver.renew(2000).ok
     with in_namespace(stage.inside):
         mouth = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
     mouth.bind(("v0", 0))
@@ -88,59 +92,61 @@ def test_renewals_leave_no_gap_and_a_refused_one_changes_nothing(stage: Stage, e
             mouth.send(frame + sent.to_bytes(4, "big"))
             sent += 1
         if number % 4 == 3:
-            refused = hand.arm(2000)
+            refused = driver.arm(2000)
             assert not refused.ok
             assert "expired or was spent" in refused.why
         else:
-            assert hand.renew(2000).ok
+            assert driver.renew(2000).ok
         for _ in range(20):
             mouth.send(frame + sent.to_bytes(4, "big"))
             sent += 1
     mouth.close()
-    heard = [int.from_bytes(one.raw[-4:], "big") for one in ears.heard_of("garp")]
+    heard = [int.from_bytes(one.raw[-4:], "big") for one in recorder.heard_of("garp")]
     assert heard == list(range(sent))
 
 
 def test_a_lease_that_runs_ends_by_its_own_time_when_the_next_was_refused(
-    stage: Stage, ears: Ears
+    stage: GateTestbed, recorder: FrameRecorder
 ) -> None:
     """An expired ticket arms nothing, and does not change the running lease."""
-    hand = stage.gate()
-    assert hand.renew(600).ok
+    driver = stage.gate()
+    assert driver.renew(600).ok
     answered = time.time_ns()
-    assert hand.open(ticket_ms=20).ok
+    assert driver.open(ticket_ms=20).ok
     time.sleep(0.1)
-    late = hand.arm(5000)
+    late = driver.arm(5000)
     assert not late.ok
-    with Talk(stage):
+    with TrafficGenerator(stage):
         time.sleep(0.8)
-    frames = ears.heard()
+    frames = recorder.heard()
     assert frames, "the lease that ran was touched"
     assert max(frame.at_ns for frame in frames) <= answered + (600 + LATE_MS) * 10**6
 
 
-def test_closing_is_silence_at_once_and_voids_every_ticket(stage: Stage, ears: Ears) -> None:
+def test_closing_is_silence_at_once_and_voids_every_ticket(
+    stage: GateTestbed, recorder: FrameRecorder
+) -> None:
     """Going off deletes the lease and all tickets in one transaction."""
-    hand = stage.gate()
-    assert hand.renew(30_000).ok
+    driver = stage.gate()
+    assert driver.renew(30_000).ok
     for _ in range(3):
-        assert hand.open().ok
-    hand.gate.close_lease()
-    hand.gate.close_lease()  # closing a closed gate is no error
-    hand.gate.arm(1, hand.round, 30_000 * 10**6)
-    answer = hand.hear(act.GateArmed)
+        assert driver.open().ok
+    driver.gate.close_lease()
+    driver.gate.close_lease()  # closing a closed gate is no error
+    driver.gate.arm(1, driver.round, 30_000 * 10**6)
+    answer = driver.hear(act.GateArmed)
     assert not answer.ok
-    ears.heard()
-    with Talk(stage):
+    recorder.heard()
+    with TrafficGenerator(stage):
         time.sleep(0.3)
-    assert ears.heard() == []
-    assert hand.others == []
+    assert recorder.heard() == []
+    assert driver.others == []
 
 
-def test_a_standby_is_a_client_of_the_vip_like_any_other(stage: Stage) -> None:
+def test_a_standby_is_a_client_of_the_vip_like_any_other(stage: GateTestbed) -> None:
     """A closed gate affects neither traffic with a VIP on another machine nor its announcements."""
     move_vips_outside(stage)
-    hand = stage.gate()
+    driver = stage.gate()
     with in_namespace(stage.outside):
         servers = [server(VIP, socket.AF_INET), server(VIP6, socket.AF_INET6)]
     for one, vip, family in zip(servers, (VIP, VIP6), FAMILIES, strict=True):
@@ -161,10 +167,10 @@ def test_a_standby_is_a_client_of_the_vip_like_any_other(stage: Stage) -> None:
     mouth.close()
     for vip in (VIP, VIP6):
         wait_for("the new holder is known", lambda vip=vip: mac.hex(":") in neighbour(stage, vip))
-    assert hand.others == []
+    assert driver.others == []
 
 
-def test_guests_of_a_standby_reach_the_vip_through_it(stage: Stage) -> None:
+def test_guests_of_a_standby_reach_the_vip_through_it(stage: GateTestbed) -> None:
     """A container on a standby uses the standby's own address to reach the VIP."""
     guest = f"{stage.tag}g"
     ip("netns", "add", guest)
@@ -186,14 +192,16 @@ def test_guests_of_a_standby_reach_the_vip_through_it(stage: Stage) -> None:
         ip("netns", "del", guest, check=False)
 
 
-def test_a_vip_that_is_translated_to_another_address_is_covered(stage: Stage, ears: Ears) -> None:
+def test_a_vip_that_is_translated_to_another_address_is_covered(
+    stage: GateTestbed, recorder: FrameRecorder
+) -> None:
     """DNAT comes after the gate. Without a lease no packet reaches the translated address."""
     guest = f"{stage.tag}g"
     ip("netns", "add", guest)
     try:
         add_guest(stage, guest)
         stage.nft("-f", "-", text=DNAT)
-        hand = stage.gate()
+        driver = stage.gate()
         with in_namespace(guest):
             behind = server("10.78.0.2", socket.AF_INET)
         behind.settimeout(0.5)
@@ -203,13 +211,13 @@ def test_a_vip_that_is_translated_to_another_address_is_covered(stage: Stage, ea
         client.sendto(b"before", (VIP, PORT + 1))
         with pytest.raises(TimeoutError):
             behind.recvfrom(10)
-        assert hand.renew(30_000).ok
+        assert driver.renew(30_000).ok
         client.sendto(b"with", (VIP, PORT + 1))
         data, sender = behind.recvfrom(10)
         behind.sendto(data, sender)
         assert client.recvfrom(10) == (b"with", (VIP, PORT + 1))
-        hand.close()
-        ears.heard()
+        driver.close()
+        recorder.heard()
         client.sendto(b"after", (VIP, PORT + 1))
         behind.sendto(b"late", sender)  # part of a connection that the kernel tracks
         with pytest.raises(TimeoutError):
@@ -218,16 +226,16 @@ def test_a_vip_that_is_translated_to_another_address_is_covered(stage: Stage, ea
         client.sendto(b"when it is gone", (VIP, PORT + 1))
         with pytest.raises(TimeoutError):
             behind.recvfrom(10)
-        assert ears.heard_of("udp4") == []
+        assert recorder.heard_of("udp4") == []
         behind.close()
         client.close()
     finally:
         ip("netns", "del", guest, check=False)
 
 
-def test_a_machine_talks_to_its_own_vip_only_with_a_lease(stage: Stage) -> None:
+def test_a_machine_talks_to_its_own_vip_only_with_a_lease(stage: GateTestbed) -> None:
     """Local programs must not use the VIP after its lease has ended."""
-    hand = stage.gate()
+    driver = stage.gate()
     with in_namespace(stage.inside):
         one = server(VIP, socket.AF_INET)
         client = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -235,20 +243,22 @@ def test_a_machine_talks_to_its_own_vip_only_with_a_lease(stage: Stage) -> None:
     client.sendto(b"before", (VIP, PORT))
     with pytest.raises(TimeoutError):
         one.recvfrom(10)
-    assert hand.renew(30_000).ok
+    assert driver.renew(30_000).ok
     client.sendto(b"with", (VIP, PORT))
     assert one.recvfrom(10)[0] == b"with"
     one.close()
     client.close()
 
 
-def test_a_reload_of_ten_thousand_foreign_rules_loses_no_renewal(stage: Stage, ears: Ears) -> None:
+def test_a_reload_of_ten_thousand_foreign_rules_loses_no_renewal(
+    stage: GateTestbed, recorder: FrameRecorder
+) -> None:
     """Another program may hold the kernel's lock for long. Calls wait, and none is lost."""
     rules = "".join(f"add rule inet big c ip saddr 10.{n >> 8}.{n & 255}.9 accept\n"
                     for n in range(10_000))  # fmt: skip
     reload = "add table inet big\nflush table inet big\nadd chain inet big c\n" + rules
-    hand = stage.gate()
-    assert hand.renew(3000).ok
+    driver = stage.gate()
+    assert driver.renew(3000).ok
     slowest, renewals = 0.0, 0
     command = ["ip", "netns", "exec", stage.inside, "nft", "-f", "-"]
     for _ in range(4):
@@ -258,15 +268,15 @@ def test_a_reload_of_ten_thousand_foreign_rules_loses_no_renewal(stage: Stage, e
             loading.stdin.close()
             while loading.poll() is None:
                 began = time.monotonic()
-                assert hand.renew(3000).ok
+                assert driver.renew(3000).ok
                 slowest, renewals = max(slowest, time.monotonic() - began), renewals + 1
                 time.sleep(0.02)
             assert loading.returncode == 0
-    hand.gate.check()
-    hand.close()
+    driver.gate.check()
+    driver.close()
     print(f"{renewals} renewals, the slowest {slowest * 1000:.0f} ms")
     assert renewals > 10
-    assert hand.others == []
+    assert driver.others == []
 
 
 FAMILIES = (socket.AF_INET, socket.AF_INET6)
@@ -296,12 +306,12 @@ def server(address: str, family: socket.AddressFamily) -> socket.socket:
     return made
 
 
-def neighbour(stage: Stage, address: str) -> str:
+def neighbour(stage: GateTestbed, address: str) -> str:
     """The neighbour entry of an address on the machine inside."""
     return ip("-n", stage.inside, "neigh", "show", address)
 
 
-def move_vips_outside(stage: Stage) -> None:
+def move_vips_outside(stage: GateTestbed) -> None:
     """Let the other machine hold the VIPs."""
     for name, verb in ((stage.inside, "del"), (stage.outside, "add")):
         device = "v0" if verb == "del" else "v1"
@@ -314,7 +324,7 @@ def move_vips_outside(stage: Stage) -> None:
             ip("-n", name, "addr", verb, f"{VIP6}/64", "dev", device)
 
 
-def add_guest(stage: Stage, guest: str) -> None:
+def add_guest(stage: GateTestbed, guest: str) -> None:
     """A container on the machine inside, which forwards for it."""
     ip("-n", stage.inside, "link", "add", "g0", "type", "veth", "peer", "name", "g1")
     ip("-n", stage.inside, "link", "set", "g1", "netns", guest)

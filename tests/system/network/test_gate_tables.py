@@ -7,7 +7,16 @@ import pytest
 
 from tests.support import REPOSITORY
 from tests.system.guardian.bench import in_namespace, ip, wait_for
-from tests.system.network.gated import KINDS, PACKED6, VIP, VIP6, Ears, Stage, Talk, staged
+from tests.system.network.gated import (
+    KINDS,
+    PACKED6,
+    VIP,
+    VIP6,
+    FrameRecorder,
+    GateTestbed,
+    TrafficGenerator,
+    staged,
+)
 from watchdog.guardian.network import gate
 from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import VipPlan
@@ -24,37 +33,37 @@ table ip translated {
 
 
 @pytest.fixture
-def stage() -> Iterator[Stage]:
+def stage() -> Iterator[GateTestbed]:
     """Two machines. One of them has the VIPs."""
     with staged() as made:
         yield made
 
 
 @pytest.fixture
-def ears(stage: Stage) -> Iterator[Ears]:
+def recorder(stage: GateTestbed) -> Iterator[FrameRecorder]:
     """Records the frames of the VIPs outside."""
-    made = Ears(stage.outside, "v1")
+    made = FrameRecorder(stage.outside, "v1")
     yield made
     made.close()
 
 
-def test_rules_of_other_programs_do_not_change(stage: Stage) -> None:
+def test_rules_of_other_programs_do_not_change(stage: GateTestbed) -> None:
     """Only our own tables change. The handles prove it."""
     stage.nft("-f", "-", text=FOREIGN)
     before = stage.nft("-a", "list", "ruleset")
-    hand = stage.gate()
+    driver = stage.gate()
     for _ in range(3):
-        assert hand.renew(1000).ok
-    hand.gate.check()
-    hand.close()
+        assert driver.renew(1000).ok
+    driver.gate.check()
+    driver.close()
     shown = stage.nft("-a", "list", "ruleset")
     assert stage.table in shown
     assert before in shown
-    hand.gate.end()
+    driver.gate.end()
     assert stage.nft("-a", "list", "ruleset") == before
 
 
-def test_nft_lists_the_tables_and_loads_what_it_listed(stage: Stage) -> None:
+def test_nft_lists_the_tables_and_loads_what_it_listed(stage: GateTestbed) -> None:
     """An operator can read them, and restore a saved ruleset that contains them."""
     stage.gate()
     listed = stage.nft("list", "ruleset")
@@ -64,7 +73,7 @@ def test_nft_lists_the_tables_and_loads_what_it_listed(stage: Stage) -> None:
     assert stage.nft("list", "ruleset") == listed
 
 
-def test_the_page_shows_the_tables_as_they_are(stage: Stage) -> None:
+def test_the_page_shows_the_tables_as_they_are(stage: GateTestbed) -> None:
     """docs/election.md has the same text."""
     page = (REPOSITORY / "docs" / "election.md").read_text(encoding="utf-8")
     shown = page[page.index("table inet quorumdog_") :].partition("```")[0]
@@ -97,116 +106,118 @@ CHANGES = (
 )
 
 
-def test_changed_tables_are_created_again_closed(stage: Stage, ears: Ears) -> None:
+def test_changed_tables_are_created_again_closed(
+    stage: GateTestbed, recorder: FrameRecorder
+) -> None:
     """The next round arms the gate again."""
-    hand = stage.gate()
+    driver = stage.gate()
     whole = stage.nft("list", "ruleset")
     for change in CHANGES:
-        assert hand.renew(30_000).ok
+        assert driver.renew(30_000).ok
         stage.nft(*change.format(table=stage.table).split())
-        hand.gate.check()
-        checked = hand.hear(act.GateChecked)
+        driver.gate.check()
+        checked = driver.hear(act.GateChecked)
         assert checked.ok, (change, checked)
         assert "recreated" in checked.why
         assert stage.nft("list", "ruleset") == whole, change
-    ears.heard()
-    with Talk(stage):
+    recorder.heard()
+    with TrafficGenerator(stage):
         time.sleep(0.2)
-        assert ears.heard() == []
-        assert hand.renew(30_000).ok
-        wait_for("heard again", lambda: {frame.kind for frame in ears.heard()} == KINDS)
-    hand.gate.check()
-    hand.close()
-    assert hand.others == [], "an ordinary look says nothing"
+        assert recorder.heard() == []
+        assert driver.renew(30_000).ok
+        wait_for("heard again", lambda: {frame.kind for frame in recorder.heard()} == KINDS)
+    driver.gate.check()
+    driver.close()
+    assert driver.others == [], "an ordinary look says nothing"
 
 
-def test_a_flush_is_seen_by_the_next_ticket_arm_or_closing(stage: Stage) -> None:
+def test_a_flush_is_seen_by_the_next_ticket_arm_or_closing(stage: GateTestbed) -> None:
     """Not only by the check once a second."""
-    hand = stage.gate()
+    driver = stage.gate()
     stage.nft("flush", "ruleset")
-    assert hand.open().ok
-    assert hand.hear(act.GateChecked).ok
+    assert driver.open().ok
+    assert driver.hear(act.GateChecked).ok
     stage.nft("flush", "ruleset")
-    refused = hand.arm(1000)
+    refused = driver.arm(1000)
     assert not refused.ok
-    assert hand.hear(act.GateChecked).ok
-    assert hand.renew(1000).ok
+    assert driver.hear(act.GateChecked).ok
+    assert driver.renew(1000).ok
     stage.nft("flush", "ruleset")
-    hand.gate.close_lease()
-    assert hand.hear(act.GateChecked).ok
+    driver.gate.close_lease()
+    assert driver.hear(act.GateChecked).ok
     assert stage.table in stage.nft("list", "ruleset")
 
 
-def test_an_interface_that_goes_and_comes_is_guarded_again(stage: Stage) -> None:
+def test_an_interface_that_goes_and_comes_is_guarded_again(stage: GateTestbed) -> None:
     """The kernel deletes the chains of an interface with it.
 
     A new one has the same name, but another number.
     """
-    hand = stage.gate()
+    driver = stage.gate()
     ip("-n", stage.inside, "link", "del", "v0")
-    hand.gate.check()
-    assert "v0 has gone" in hand.hear(act.GateChecked).why
-    hand.gate.check()
-    hand.close()
-    assert hand.others == [], "an interface that is absent is told once"
+    driver.gate.check()
+    assert "v0 has gone" in driver.hear(act.GateChecked).why
+    driver.gate.check()
+    driver.close()
+    assert driver.others == [], "an interface that is absent is told once"
     stage.wire()
-    hand.gate.check()
-    assert "v0 has come" in hand.hear(act.GateChecked).why
-    ears = Ears(stage.outside, "v1")
-    with Talk(stage):
+    driver.gate.check()
+    assert "v0 has come" in driver.hear(act.GateChecked).why
+    recorder = FrameRecorder(stage.outside, "v1")
+    with TrafficGenerator(stage):
         time.sleep(0.3)
-        assert ears.heard() == []
-        assert hand.renew(30_000).ok
-        wait_for("heard again", lambda: {frame.kind for frame in ears.heard()} == KINDS)
-    ears.close()
+        assert recorder.heard() == []
+        assert driver.renew(30_000).ok
+        wait_for("heard again", lambda: {frame.kind for frame in recorder.heard()} == KINDS)
+    recorder.close()
     assert "v0" in stage.nft("list", "table", "netdev", stage.table)
-    assert hand.others == []
+    assert driver.others == []
 
 
-def test_an_interface_that_returns_between_two_checks_is_guarded_again(stage: Stage) -> None:
+def test_an_interface_that_returns_between_two_checks_is_guarded_again(stage: GateTestbed) -> None:
     """Whatever the kernel did with its chains, the tables are created again, closed."""
-    hand = stage.gate()
-    assert hand.renew(30_000).ok
+    driver = stage.gate()
+    assert driver.renew(30_000).ok
     ip("-n", stage.inside, "link", "del", "v0")
     stage.wire()
-    hand.gate.check()
-    checked = hand.hear(act.GateChecked)
+    driver.gate.check()
+    checked = driver.hear(act.GateChecked)
     assert checked.ok
     assert "v0 has gone and come back" in checked.why
     assert "expires" not in stage.nft("list", "ruleset")
     assert "v0" in stage.nft("list", "table", "netdev", stage.table)
-    hand.gate.check()
-    assert hand.renew(30_000).ok
-    assert hand.others == []
+    driver.gate.check()
+    assert driver.renew(30_000).ok
+    assert driver.others == []
 
 
-def test_an_interface_that_is_not_there_yet_is_guarded_once_it_is(stage: Stage) -> None:
+def test_an_interface_that_is_not_there_yet_is_guarded_once_it_is(stage: GateTestbed) -> None:
     """The other VIPs need not wait for it."""
-    hand = stage.gate((VipPlan("a", VIP, 24, 4, "v0"), VipPlan("b", VIP6, 64, 6, "late0")))
-    assert hand.renew(1000).ok
+    driver = stage.gate((VipPlan("a", VIP, 24, 4, "v0"), VipPlan("b", VIP6, 64, 6, "late0")))
+    assert driver.renew(1000).ok
     assert "late0" not in stage.nft("list", "ruleset")
     ip("-n", stage.inside, "link", "add", "late0", "type", "veth", "peer", "name", "late1")
-    hand.gate.check()
-    checked = hand.hear(act.GateChecked)
+    driver.gate.check()
+    checked = driver.hear(act.GateChecked)
     assert checked.ok
     assert "late0 has come" in checked.why
     assert "late0" in stage.nft("list", "ruleset")
-    assert hand.renew(1000).ok
+    assert driver.renew(1000).ok
 
 
-def test_many_vips_on_one_machine_are_one_lease(stage: Stage) -> None:
+def test_many_vips_on_one_machine_are_one_lease(stage: GateTestbed) -> None:
     """The size of a renewal does not depend on their number."""
     many = [VipPlan(f"v{n}", f"10.77.1.{n}", 24, 4, "v0") for n in range(1, 65)]
     many += [VipPlan(f"w{n}", f"fd77::1:{n}", 64, 6, "v0") for n in range(1, 65)]
-    hand = stage.gate(tuple(many))
-    assert hand.renew(1000).ok
+    driver = stage.gate(tuple(many))
+    assert driver.renew(1000).ok
     assert stage.nft("list", "ruleset").count(" != @lease drop") == 64 * (2 + 1 + 3) + 64 * (3 + 3)
-    hand.gate.check()
-    hand.close()
-    assert hand.others == []
+    driver.gate.check()
+    driver.close()
+    assert driver.others == []
 
 
-def test_two_clusters_on_one_machine_have_gates_of_their_own(stage: Stage) -> None:
+def test_two_clusters_on_one_machine_have_gates_of_their_own(stage: GateTestbed) -> None:
     """Neither can close or delete the other's."""
     one = stage.gate(tag=f"{stage.tag}a")
     other = stage.gate(tag=f"{stage.tag}b")
@@ -222,22 +233,22 @@ def test_two_clusters_on_one_machine_have_gates_of_their_own(stage: Stage) -> No
     assert other.others == []
 
 
-def test_the_next_guardian_deletes_the_tables_of_a_killed_one(stage: Stage) -> None:
+def test_the_next_guardian_deletes_the_tables_of_a_killed_one(stage: GateTestbed) -> None:
     """Or creates it again, closed, whatever lease was running."""
-    hand = stage.gate()
-    assert hand.renew(30_000).ok
+    driver = stage.gate()
+    assert driver.renew(30_000).ok
     with in_namespace(stage.inside):
         assert gate.clear(stage.tag) == ""
     assert stage.nft("list", "tables") == ""
-    assert hand.renew(30_000).ok
+    assert driver.renew(30_000).ok
     stage.gate()
     assert "expires" not in stage.nft("list", "ruleset")
 
 
-def test_a_trial_leaves_nothing_and_disturbs_no_other_gate(stage: Stage) -> None:
+def test_a_trial_leaves_nothing_and_disturbs_no_other_gate(stage: GateTestbed) -> None:
     """Also beside a gate with the same name that is open."""
-    hand = stage.gate()
-    assert hand.renew(30_000).ok
+    driver = stage.gate()
+    assert driver.renew(30_000).ok
     before = stage.nft("list", "tables")
     with in_namespace(stage.inside):
         assert (

@@ -19,7 +19,7 @@ from typing import Final, Self
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.prober import MS, PORT, story, timing
+from tests.system.observers import MS, PORT, scenario, timing
 from watchdog.cli.demo.lab import Lab, run
 from watchdog.cli.setup.privileges import best_scheduling
 
@@ -98,7 +98,7 @@ def weather(clusters: dict[str, SystemCluster], name: str, rule: str) -> Iterato
             nft(cluster.lab, "delete", "table", "bridge", name)
 
 
-class Watchmen:
+class StallDetectors:
     """One process on each processor, in the class of the node process: measures late wake-ups."""
 
     def __init__(self) -> None:
@@ -121,8 +121,8 @@ class Watchmen:
 def unmoved(clusters: dict[str, SystemCluster]) -> Iterator[None]:
     """Check that no VIP is added or removed anywhere."""
     with ExitStack() as stack:
-        told = {p: stack.enter_context(story(cluster)) for p, cluster in clusters.items()}
-        with Watchmen() as watchmen:
+        told = {p: stack.enter_context(scenario(cluster)) for p, cluster in clusters.items()}
+        with StallDetectors() as watchmen:
             yield
         for profile, one in told.items():
             stood_still = watchmen.worst_ms * MS > timing(clusters[profile]).slack_ns

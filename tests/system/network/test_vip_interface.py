@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.operating import quorumdog
+from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import run
 
 pytestmark = pytest.mark.root

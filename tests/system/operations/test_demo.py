@@ -48,7 +48,7 @@ exec setpriv --reuid={STRANGER} --regid={STRANGER} --clear-groups "$@"
 
 
 @dataclass(frozen=True)
-class Traces:
+class Leftovers:
     """What a demo has left behind. Other demos may run on this machine at the same time."""
 
     namespaces: tuple[str, ...] = ()
@@ -56,7 +56,7 @@ class Traces:
     processes: tuple[str, ...] = ()
 
 
-NOTHING = Traces()
+NOTHING = Leftovers()
 
 
 @pytest.fixture
@@ -67,7 +67,7 @@ def folder() -> Iterator[Path]:
     shutil.rmtree(made)
 
 
-def traces(pid: int, folder: Path) -> Traces:
+def traces(pid: int, folder: Path) -> Leftovers:
     """What the demo with this pid and folder has not removed."""
     processes = []
     for entry in Path("/proc").iterdir():
@@ -77,7 +77,7 @@ def traces(pid: int, folder: Path) -> Traces:
             continue
         if str(folder).encode() in words:
             processes.append(f"{entry.name}: {words!r}")
-    return Traces(
+    return Leftovers(
         tuple(p.name for p in Path("/run/netns").glob(f"qd{pid}-*")),
         tuple(p.name for p in folder.iterdir()),
         tuple(processes),

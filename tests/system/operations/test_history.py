@@ -12,8 +12,8 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
-from tests.system.operating import quorumdog
-from tests.system.prober import story
+from tests.system.observers import scenario
+from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import run
 from watchdog.history.file import HistoryFile
 from watchdog.history.page import HistoryQuery
@@ -71,7 +71,7 @@ def hanging(cluster: SystemCluster, name: str) -> Iterator[None]:
 
 def test_a_hanging_disk_does_not_hold_up_the_end_of_a_node_process(cluster: SystemCluster) -> None:
     """The stopped history process stands for one that waits for its disk in the kernel."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         with hanging(cluster, told.leader):
             began = time.monotonic()
             cluster.kill(told.leader)
@@ -100,7 +100,7 @@ def filled(folder: Path) -> Iterator[None]:
 
 def test_a_full_disk_costs_entries_which_are_counted(cluster: SystemCluster) -> None:
     """The node can lead all the time, `status` warns, and later the number is in the history."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         with filled(data(cluster, told.leader)):
             cluster.services.kill(told.leader)
             taker = cluster.wait_coordinator(other_than=told.leader)
@@ -119,7 +119,7 @@ def test_a_full_disk_costs_entries_which_are_counted(cluster: SystemCluster) -> 
 
 def test_a_killed_writer_is_started_again(cluster: SystemCluster) -> None:
     """Nothing moves."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         writer = cluster.history_pids(told.leader)[-1]
         os.kill(writer, signal.SIGKILL)
         cluster.cluster.interrupt.wait(
@@ -135,7 +135,7 @@ def test_a_killed_writer_is_started_again(cluster: SystemCluster) -> None:
 
 def test_the_last_entries_of_a_daemon_are_written(cluster: SystemCluster) -> None:
     """They say that it has ended in order."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         assert cluster.stop(told.leader) == 0
         written = stored(cluster, told.leader)
         cluster.start(told.leader)
@@ -145,7 +145,7 @@ def test_the_last_entries_of_a_daemon_are_written(cluster: SystemCluster) -> Non
 
 def test_an_error_of_the_writer_is_logged_and_it_goes_on(cluster: SystemCluster) -> None:
     """Its folder cannot be opened for a moment. Nothing moves."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         folder = data(cluster, told.leader)
         old = folder / "history"
         old.rename(folder / "away")

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.operating import VERB_S, is_back, quorumdog, restart
-from tests.system.prober import MS, Story, story
+from tests.system.observers import MS, Scenario, scenario
+from tests.system.operator_actions import VERB_S, is_back, quorumdog, restart
 from watchdog.wire import authkey
 
 pytestmark = pytest.mark.root
@@ -48,7 +48,7 @@ def key(cluster: SystemCluster, name: str, *words: str, code: int = 0) -> str:
     return done.stderr if code else done.stdout
 
 
-def wait_for_keys(told: Story, used: str, old: str | None) -> None:
+def wait_for_keys(told: Scenario, used: str, old: str | None) -> None:
     """Wait until all nodes have these keys, and hear each other."""
 
     def has_them(name: str) -> bool:
@@ -59,14 +59,14 @@ def wait_for_keys(told: Story, used: str, old: str | None) -> None:
     told.cluster.wait_healthy()
 
 
-def crash(told: Story, name: str) -> None:
+def crash(told: Scenario, name: str) -> None:
     """Kill a node process, and wait until the next one follows the coordinator."""
     before = told.states(name).count("STANDBY")
     told.cluster.kill(name)
     told.wait("it is a standby again", lambda: told.states(name).count("STANDBY") > before)
 
 
-def expect_no_outage(told: Story) -> None:
+def expect_no_outage(told: Scenario) -> None:
     """Check that the VIPs have stayed, and that the client got its answers from one node."""
     told.stays_calm(told.leader)
     assert told.changes() == []
@@ -80,7 +80,7 @@ def expect_no_outage(told: Story) -> None:
 
 def test_the_key_is_replaced_while_the_vip_stays(three: SystemCluster) -> None:
     """Afterwards wills count, no file shows a key, and the old key file does not come back."""
-    with story(three) as told:
+    with scenario(three) as told:
         first, second = told.others
         old = key_file(three, first).read_bytes()
         used = json.loads(key(three, first, "rotate", "--json", *PATIENT))["used"]
@@ -116,7 +116,7 @@ def test_the_key_is_replaced_while_the_vip_stays(three: SystemCluster) -> None:
 
 def test_a_rotation_waits_for_a_member_and_survives_crashes(three: SystemCluster) -> None:
     """The others crash while it waits. Then a standby crashes at each stage, and nothing moves."""
-    with story(three) as told:
+    with scenario(three) as told:
         away = told.others[0]
         three.stop(away)
         said = key(three, told.leader, "rotate", "--timeout", "1", code=1)
@@ -127,7 +127,7 @@ def test_a_rotation_waits_for_a_member_and_survives_crashes(three: SystemCluster
         three.kill(told.leader)
         three.start(away)
         wait_for_keys(told, keys["new"], keys["used"])
-    with story(three) as told:
+    with scenario(three) as told:
         first, second = told.others
         crash(told, first)
         three.wait_healthy()
@@ -143,7 +143,7 @@ def test_a_rotation_waits_for_a_member_and_survives_crashes(three: SystemCluster
 
 def test_a_member_that_was_locked_out_joins_with_the_saved_file(three: SystemCluster) -> None:
     """As a new machine does. It takes part in the next rotation."""
-    with story(three) as told:
+    with scenario(three) as told:
         away = told.others[0]
         three.stop(away)
         key(three, told.leader, "rotate", "--timeout", "0", code=1)

@@ -13,14 +13,14 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.databases import Databases
-from tests.system.operating import configure, members_only, restart
+from tests.system.operator_actions import configure, members_only, restart
 from watchdog.cli.demo.lab import VIP
 
 pytestmark = pytest.mark.root
 PATIENCE_S = 60.0
 
 
-class Site:
+class GrowingCluster:
     """Machines of which the first ones form a cluster. The others wait to be added."""
 
     def __init__(self, cluster: SystemCluster, count: int) -> None:
@@ -118,7 +118,7 @@ class Site:
 def test_two_nodes_grow_to_three_and_an_old_file_takes_nothing_back() -> None:
     """The new machine is started after the command. The pair has a tie-breaker, as from `init`."""
     with run_cluster(3, start=False, cluster='tie_breaker = "alpha"') as cluster:
-        site = Site(cluster, 2)
+        site = GrowingCluster(cluster, 2)
         (standby,) = site.standbys
         with site.served():
             assert "nothing was changed" in site.run(
@@ -143,7 +143,7 @@ def test_two_nodes_grow_to_three_and_an_old_file_takes_nothing_back() -> None:
 def test_three_nodes_grow_to_five_and_shrink_to_three_without_the_coordinator() -> None:
     """The new machines run before the command. A removed node can be added again as it runs."""
     with run_cluster(5, start=False) as cluster:
-        site = Site(cluster, 3)
+        site = GrowingCluster(cluster, 3)
         with site.served():
             for name in ("delta", "epsilon"):
                 cluster.start(name)
@@ -175,7 +175,7 @@ def test_three_nodes_grow_to_five_and_shrink_to_three_without_the_coordinator() 
 def test_two_nodes_get_a_witness_and_survive_the_loss_of_one() -> None:
     """Before, the other node alone had no quorum."""
     with run_cluster(3, start=False) as cluster:
-        site = Site(cluster, 2)
+        site = GrowingCluster(cluster, 2)
         with site.served():
             words = f"node add {site.at('gamma')} --witness"
             site.write("gamma", site.run("alpha", f"{words} --dry-run"))
@@ -191,7 +191,7 @@ def test_two_nodes_get_a_witness_and_survive_the_loss_of_one() -> None:
 def test_a_replaced_machine_is_refused_when_it_comes_back() -> None:
     """It was off during the change, and learns of it from the nodes that refuse it."""
     with run_cluster(4, start=False) as cluster:
-        site = Site(cluster, 3)
+        site = GrowingCluster(cluster, 3)
         kept, lost = site.standbys
         with site.served():
             assert cluster.stop(lost) == 0
@@ -214,7 +214,7 @@ def test_a_replaced_machine_is_refused_when_it_comes_back() -> None:
 def test_accept_and_form_without_work_after_a_change_by_command() -> None:
     """And an acceptance does not take a later command back when a process starts again."""
     with run_cluster(3, start=False) as cluster:
-        site = Site(cluster, 3)
+        site = GrowingCluster(cluster, 3)
         kept, gone = site.standbys
         assert "2 voters are an even number" in site.run(kept, f"node remove {gone}")
         site.wait_outside(gone)
@@ -259,7 +259,7 @@ def test_an_added_node_becomes_the_primary_and_the_old_one_follows_it() -> None:
 
         try:
             databases.create()
-            site = Site(cluster, 2)
+            site = GrowingCluster(cluster, 2)
             databases.ask(VIP, "create table rows (n int)")
             with site.served():
                 cluster.start("gamma")

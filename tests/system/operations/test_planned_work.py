@@ -8,8 +8,8 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
-from tests.system.operating import is_back, quorumdog, restart
-from tests.system.prober import MS, SECOND, Story, story
+from tests.system.observers import MS, SECOND, Scenario, scenario
+from tests.system.operator_actions import is_back, quorumdog, restart
 
 pytestmark = pytest.mark.root
 
@@ -21,19 +21,19 @@ def served() -> Iterator[SystemCluster]:
         yield cluster
 
 
-def typed(told: Story, at: str, *words: str) -> str:
+def typed(told: Scenario, at: str, *words: str) -> str:
     """The answer to a command that must be accepted."""
     done = quorumdog(told.cluster, at, *words)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
-def planned(told: Story, at: str) -> list[tuple[str, str | None]]:
+def planned(told: Scenario, at: str) -> list[tuple[str, str | None]]:
     """Kind and node of everything that is planned, as one node knows it."""
     return [(row["kind"], row["node"]) for row in told.cluster.status(at)["planned_work"]]
 
 
-def expect_short_outage(told: Story, title: str, most_ns: int = SECOND) -> None:
+def expect_short_outage(told: Scenario, title: str, most_ns: int = SECOND) -> None:
     """Check how long the client got no answer after the mark."""
 
     def gap_ns() -> int:
@@ -46,7 +46,7 @@ def expect_short_outage(told: Story, title: str, most_ns: int = SECOND) -> None:
 
 def test_a_drained_coordinator_hands_over_and_stays_away(served: SystemCluster) -> None:
     """Typed on another node. It survives a restart of the daemon and ends with --off."""
-    with story(served) as told:
+    with scenario(served) as told:
         first, second = told.others
         served.mark("drain")
         answer = typed(told, first, "drain", told.leader, "--for", "10m", "--reason", "new disk")
@@ -80,7 +80,7 @@ def test_a_drained_coordinator_hands_over_and_stays_away(served: SystemCluster) 
 
 def test_a_drain_ends_by_itself(served: SystemCluster) -> None:
     """Nothing moves because of it, and the node may lead again."""
-    with story(served) as told:
+    with scenario(served) as told:
         other = told.others[0]
         typed(told, told.leader, "drain", other, "--for", "3s")
         assert planned(told, other) == [("drain", other)]
@@ -92,7 +92,7 @@ def test_a_drain_ends_by_itself(served: SystemCluster) -> None:
 
 def test_in_a_pause_a_failed_check_moves_nothing(served: SystemCluster) -> None:
     """A killed node is replaced all the same. After the pause, the check counts."""
-    with story(served) as told:
+    with scenario(served) as told:
         other = told.others[0]
         answer = typed(told, other, "pause", "--for", "10m", "--reason", "new version")
         assert "loses its lease still releases the VIPs" in " ".join(answer.split())
@@ -121,7 +121,7 @@ def _is_sick(cluster: SystemCluster, name: str) -> bool:
 
 def test_a_switchover_comes_at_its_time(served: SystemCluster) -> None:
     """The command has ended long before."""
-    with story(served) as told:
+    with scenario(served) as told:
         target, other = told.others
         at = datetime.now() + timedelta(seconds=6)  # noqa: DTZ005 as an operator types it
         typed(told, other, "switchover", target, "--at", f"{at:%H:%M:%S}")

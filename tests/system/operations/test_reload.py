@@ -17,8 +17,8 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from ipc import client
 from tests.system.interfaces import health
-from tests.system.operating import configure, is_back, quorumdog
-from tests.system.prober import Story, story
+from tests.system.observers import Scenario, scenario
+from tests.system.operator_actions import configure, is_back, quorumdog
 
 pytestmark = pytest.mark.root
 FLAG = '[check.flag]\nfile = "{home}/flag"\nevery = "1s"\nfails = 1\n'
@@ -52,7 +52,7 @@ def checks(cluster: SystemCluster, name: str) -> dict[str, Any]:
     return {row["name"]: row for row in cluster.status(name)["lifecheck"]["checks"]}
 
 
-def wait_checks(told: Story, name: str, **wanted: str) -> None:
+def wait_checks(told: Scenario, name: str, **wanted: str) -> None:
     """Wait until the node has exactly these checks, with these verdicts."""
 
     def verdicts() -> dict[str, str]:
@@ -62,9 +62,9 @@ def wait_checks(told: Story, name: str, **wanted: str) -> None:
 
 
 @contextmanager
-def undisturbed(cluster: SystemCluster) -> Iterator[Story]:
+def undisturbed(cluster: SystemCluster) -> Iterator[Scenario]:
     """A story in which no VIP moves and the client misses no answer."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         before = len(cluster.observations())
         yield told
         assert told.changes() == []
@@ -105,7 +105,7 @@ def test_a_faulty_file_and_a_dry_run_change_nothing(three: SystemCluster) -> Non
 
 def test_only_the_command_shows_the_value_of_a_faulty_option(three: SystemCluster) -> None:
     """It may contain a password, and the health port serves status and history without one."""
-    with story(three) as told:
+    with scenario(three) as told:
         name = told.leader
         edit(three, name, tables='[check.db]\ncommand = "mysql -pSECRET"')
         assert "SECRET" in quorumdog(three, name, "reload").stderr
@@ -210,7 +210,7 @@ def test_the_control_socket_gets_a_key_and_a_group(three: SystemCluster) -> None
 
 def test_reloads_during_a_switchover_and_each_other_all_succeed(three: SystemCluster) -> None:
     """Afterwards the new failback brings the VIPs to the node with the new priority."""
-    with story(three) as told, ThreadPoolExecutor(9) as pool:
+    with scenario(three) as told, ThreadPoolExecutor(9) as pool:
         first, best = told.others
         sockets = [three.cluster.socket(name) for name in three.names] * 3
         for name in three.names:

@@ -3,8 +3,8 @@
 import pytest
 
 from harness.cluster import VIPS, SystemCluster, run_cluster
-from tests.system.operating import quorumdog
 from tests.system.operations.test_reload import edit, reload, undisturbed
+from tests.system.operator_actions import quorumdog
 
 pytestmark = pytest.mark.root
 ADDED = "192.0.2.77"

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.operating import configure, is_back, members_only, restart
-from tests.system.prober import Story, story
+from tests.system.observers import Scenario, scenario
+from tests.system.operator_actions import configure, is_back, members_only, restart
 from watchdog.cli.demo.cluster import ClusterLayout
 
 pytestmark = pytest.mark.root
@@ -30,13 +30,13 @@ def three() -> Iterator[SystemCluster]:
         yield cluster
 
 
-def _moves(told: Story) -> list[str]:
+def _moves(told: Scenario) -> list[str]:
     """The nodes that got the VIPs from another one since the story began, in order."""
     holders = [told.leader, *(change.node for change in told.changes() if change.is_up)]
     return [name for giver, name in pairwise(holders) if giver != name]
 
 
-def _roll(told: Story, names: list[str], layout: ClusterLayout) -> None:
+def _roll(told: Scenario, names: list[str], layout: ClusterLayout) -> None:
     for name in names:
         configure(told.cluster, name, layout)
         restart(told.cluster, name)
@@ -46,7 +46,7 @@ def _roll(told: Story, names: list[str], layout: ClusterLayout) -> None:
 @pytest.mark.promise
 def test_a_rolling_restart_moves_the_vip_once(three: SystemCluster) -> None:
     """Standbys first. The coordinator hands over, and returns as a standby."""
-    with story(three) as told:
+    with scenario(three) as told:
         _roll(told, [*told.others, told.leader], three.cluster.layout)
         assert three.wait_healthy() in told.others
         assert len(_moves(told)) == 1
@@ -59,7 +59,7 @@ def test_a_rolling_change_of_timing_moves_the_vip_once_each_way(three: SystemClu
     """
     short = three.cluster.layout
     longer = replace(short, tables=LONGER)
-    with story(three) as told:
+    with scenario(three) as told:
         first, *rest = told.others
         _roll(told, [first], longer)
         for name, other in ((told.leader, first), (first, told.leader)):
@@ -70,7 +70,7 @@ def test_a_rolling_change_of_timing_moves_the_vip_once_each_way(three: SystemClu
         assert len(_moves(told)) == 1
         for name in three.names:
             assert not any("another configuration" in w for w in three.status(name)["warnings"])
-    with story(three) as told:
+    with scenario(three) as told:
         first, last = told.others
         _roll(told, [first, told.leader, last], short)
         three.wait_healthy()
@@ -88,7 +88,7 @@ def test_a_rolling_acceptance_of_five_members_ends_in_a_quorum_of_three() -> Non
         for name in old:
             configure(cluster, name, three)
             cluster.start(name)
-        with story(cluster) as told:
+        with scenario(cluster) as told:
             for name in (*told.others, told.leader):
                 configure(cluster, name, five)
                 restart(cluster, name, "--accept-membership")
@@ -118,7 +118,7 @@ def test_recordings_of_a_real_failover_replay_to_the_same_effects() -> None:
     with run_cluster(3, start=False) as cluster:
         for name in cluster.names:
             cluster.start(name, "--record", str(_recording(cluster, name)))
-        with story(cluster) as told:
+        with scenario(cluster) as told:
             cluster.kill(told.leader)
             following = cluster.wait_coordinator(other_than=told.leader)
             assert cluster.wait_healthy() == following

@@ -19,8 +19,8 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from tests.support import REPOSITORY
 from tests.system.guardian.bench import is_alive
-from tests.system.operating import configure, quorumdog
-from tests.system.prober import Story, story
+from tests.system.observers import Scenario, scenario
+from tests.system.operator_actions import configure, quorumdog
 from watchdog.cli.demo.lab import INTERFACE, VIP
 
 pytestmark = pytest.mark.root
@@ -93,7 +93,7 @@ def _told(cluster: SystemCluster, name: str) -> list[dict[str, Any]]:
 
 def test_the_scripts_move_address_and_service_three_times(hooked: SystemCluster) -> None:
     """A switchover, one back, and a death. Address and service are always on the coordinator."""
-    with story(hooked) as told:
+    with scenario(hooked) as told:
         first, second = told.leader, told.others[0]
         told.wait("the first has both", lambda: _is_only(hooked, first))
         _switch(told, first, second)
@@ -113,7 +113,7 @@ def _states(cluster: SystemCluster, name: str) -> list[str]:
     return [note["event"]["new_state"] for note in _told(cluster, name)]
 
 
-def _switch(told: Story, giver: str, taker: str) -> None:
+def _switch(told: Scenario, giver: str, taker: str) -> None:
     cluster = told.cluster
     order = ("switchover", "--to", taker)
     told.wait("accepted", lambda: quorumdog(cluster, giver, *order).returncode == 0)

@@ -19,8 +19,8 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
-from tests.system.operating import is_back, quorumdog
-from tests.system.prober import story
+from tests.system.observers import scenario
+from tests.system.operator_actions import is_back, quorumdog
 from watchdog.cli.demo.lab import VIP, LabError, run
 
 pytestmark = pytest.mark.root
@@ -111,7 +111,7 @@ def restarted(cluster: SystemCluster, name: str) -> None:
 
 def test_a_service_that_was_killed(cluster: SystemCluster) -> None:
     """The check names it, and `why` answers in time."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         cluster.services.kill(told.leader)
         taker, other = moved(cluster, told.leader)
         found = why(cluster, other)
@@ -130,7 +130,7 @@ def test_a_service_that_was_killed(cluster: SystemCluster) -> None:
 
 def test_a_node_process_that_was_killed(cluster: SystemCluster) -> None:
     """With the signal."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         cluster.kill(told.leader)
         _, other = moved(cluster, told.leader)
         cluster.wait_healthy()
@@ -140,7 +140,7 @@ def test_a_node_process_that_was_killed(cluster: SystemCluster) -> None:
 
 def test_a_guardian_that_was_killed(cluster: SystemCluster) -> None:
     """First without its own history, then with it."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         cluster.kill(told.leader, "guardian")
         _, other = moved(cluster, told.leader)
         found = why(cluster, other)
@@ -153,7 +153,7 @@ def test_a_guardian_that_was_killed(cluster: SystemCluster) -> None:
 
 def test_a_machine_without_power(fresh: SystemCluster) -> None:
     """All its processes end at once. Its kernel still runs here, and the gate blocks the VIP."""
-    with story(fresh, most=None) as told:
+    with scenario(fresh, most=None) as told:
         power_off(fresh, told.leader, is_cut=True)
         _, other = moved(fresh, told.leader)
         assert why(fresh, other)["cause"].startswith(f"{told.leader} fell silent")
@@ -166,7 +166,7 @@ def test_a_machine_without_power(fresh: SystemCluster) -> None:
 
 def test_a_cable_that_was_pulled(cluster: SystemCluster) -> None:
     """The interface has no carrier."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         cluster.mark("cable")
         cluster.lab.set_carrier(told.leader, up=False)
         _, other = moved(cluster, told.leader)
@@ -179,7 +179,7 @@ def test_a_cable_that_was_pulled(cluster: SystemCluster) -> None:
 
 def test_a_leader_that_was_cut_from_its_peers(cluster: SystemCluster) -> None:
     """Its own interface worked."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         cluster.cut(told.leader)
         _, other = moved(cluster, told.leader)
         cluster.heal(told.leader)
@@ -190,7 +190,7 @@ def test_a_leader_that_was_cut_from_its_peers(cluster: SystemCluster) -> None:
 
 def test_a_hook_that_fails(fresh: SystemCluster) -> None:
     """The new coordinator cannot keep the lead."""
-    with story(fresh) as told:
+    with scenario(fresh) as told:
         first = max(told.others, key=lambda n: fresh.status(n)["nodes"][0]["priority"])
         bad = home(fresh, first) / "bad"
         bad.touch()
@@ -207,7 +207,7 @@ def test_a_hook_that_fails(fresh: SystemCluster) -> None:
 def test_a_switchover_by_an_operator(cluster: SystemCluster) -> None:
     """The command was typed on a third node."""
     cluster.wait_healthy(60)
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         to, other = told.others
         # An earlier test may have restarted its service less than a second ago.
         cluster.cluster.interrupt.wait(to, lambda: not cluster.status(to)["unfit"], 30)
@@ -219,7 +219,7 @@ def test_a_switchover_by_an_operator(cluster: SystemCluster) -> None:
 
 def test_a_node_that_was_drained(cluster: SystemCluster) -> None:
     """It is planned work, and its order is not listed a second time beside it."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         leader, other = told.leader, told.others[0]
         words = ("drain", leader, "--for", "10m", "--reason", "new disk")
         assert quorumdog(cluster, other, *words).returncode == 0
@@ -235,7 +235,7 @@ def test_a_node_that_was_drained(cluster: SystemCluster) -> None:
 
 def test_an_orderly_stop(cluster: SystemCluster) -> None:
     """Known even before the daemon is back."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         assert cluster.stop(told.leader) == 0
         _, other = moved(cluster, told.leader)
         assert why(cluster, other)["cause"] == f"the daemon of {told.leader} was stopped"
@@ -246,7 +246,7 @@ def test_an_orderly_stop(cluster: SystemCluster) -> None:
 
 def test_a_machine_that_got_no_processor(cluster: SystemCluster) -> None:
     """The processes stood still for longer than the lease."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         cluster.freeze(told.leader, "both")
         _, other = moved(cluster, told.leader)
         began = time.monotonic()
@@ -262,7 +262,7 @@ def test_a_machine_that_got_no_processor(cluster: SystemCluster) -> None:
 
 def test_another_machine_that_answers_for_the_vip(fresh: SystemCluster) -> None:
     """It has the VIP when the next coordinator looks for it."""
-    with story(fresh) as told:
+    with scenario(fresh) as told:
         address = [f"{VIP}/32", "dev", "br0"]
         fresh.cut(told.leader)
         run(["ip", "-n", fresh.lab.network, "addr", "add", *address])
@@ -283,7 +283,7 @@ def test_another_machine_that_answers_for_the_vip(fresh: SystemCluster) -> None:
 
 def test_two_faults_at_once(cluster: SystemCluster) -> None:
     """One moves the VIP, the other one is listed beside it."""
-    with story(cluster) as told:
+    with scenario(cluster) as told:
         victim = told.others[0]
         cluster.kill(victim)
         cluster.services.kill(told.leader)
@@ -297,7 +297,7 @@ def test_two_faults_at_once(cluster: SystemCluster) -> None:
 
 def test_what_the_histories_cannot_explain(fresh: SystemCluster) -> None:
     """The history of the former coordinator is lost, and it is not there."""
-    with story(fresh, most=None) as told:
+    with scenario(fresh, most=None) as told:
         power_off(fresh, told.leader)
         _, other = moved(fresh, told.leader)
         for file in (home(fresh, told.leader) / "data").glob("history*"):

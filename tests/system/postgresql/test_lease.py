@@ -14,8 +14,8 @@ from harness.databases import Databases
 from harness.deadlines import expect_in_time
 from harness.postgresql import postgresql
 from tests.system.guardian.bench import is_alive
+from tests.system.observers import timing
 from tests.system.postgresql.test_cluster import site, wait_for_insert
-from tests.system.prober import timing
 from watchdog.timing import clock
 
 pytestmark = pytest.mark.root

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.system.operating import quorumdog
+from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.servers import Servers, wait
 from tests.system.postgresql.test_cluster import site
 from watchdog.cli.monitoring.status import exit_code

@@ -6,7 +6,7 @@ The standbys are asynchronous, so only the order of the steps protects the last 
 import pytest
 
 from harness.safety import expect_rows
-from tests.system.operating import quorumdog
+from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_cluster import insert, rows, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
 

@@ -63,7 +63,7 @@ def end_of(sock: socket.socket, seconds: float) -> bytes | None:
     return None
 
 
-class Crowd:
+class IdleConnections:
     """Silent connections, which are dialled again soon after they are closed."""
 
     def __init__(
@@ -249,7 +249,7 @@ Flow = tuple[str, int, str, int]
 
 
 @dataclass
-class Tape:
+class Capture:
     """What a tap has recorded: TCP payloads by flow, and every other frame."""
 
     flows: dict[Flow, dict[int, bytes]] = field(default_factory=lambda: defaultdict(dict))
@@ -316,9 +316,9 @@ class Tap:
         self._sock = inside(namespace, made)
         self._sock.setblocking(False)
         self._sock.setsockopt(socket.SOL_SOCKET, 33, 16 << 20)  # SO_RCVBUFFORCE
-        self.tape = Tape()
+        self.tape = Capture()
 
-    def listen(self, seconds: float = 0.0) -> Tape:
+    def listen(self, seconds: float = 0.0) -> Capture:
         """Record for so long, beginning with the frames that wait already."""
         end = time.monotonic() + seconds
         while True:

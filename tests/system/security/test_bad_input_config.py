@@ -9,7 +9,7 @@ from typing import Final
 
 import pytest
 
-from tests.system.security.yard import Shape, Yard, opened
+from tests.system.security.testbed import NodeSettings, SecurityTestbed, opened
 from watchdog.cli.demo import lab as labs
 
 pytestmark = pytest.mark.root
@@ -19,30 +19,30 @@ SUBJECT: Final = "alpha"
 
 
 @pytest.fixture(scope="module")
-def yard() -> Iterator[Yard]:
+def testbed() -> Iterator[SecurityTestbed]:
     """Namespaces in which nothing runs."""
-    with opened(MEMBERS, Shape(MEMBERS)) as made:
+    with opened(MEMBERS, NodeSettings(MEMBERS)) as made:
         yield made
 
 
-def refused(yard: Yard, shape: Shape) -> str:
+def refused(testbed: SecurityTestbed, shape: NodeSettings) -> str:
     """The output of a start with this file. It must leave neither process nor directory."""
-    code, text = yard.refused(SUBJECT, shape=shape)
+    code, text = testbed.refused(SUBJECT, shape=shape)
     assert code == 2, text
     assert "Traceback" not in text
     assert "nothing was done" in text
-    assert not yard.state(SUBJECT).parent.exists()
-    assert not (yard.home(SUBJECT) / "run").exists()
-    assert labs.pids(yard.lab.places[SUBJECT].namespace) == []
+    assert not testbed.state(SUBJECT).parent.exists()
+    assert not (testbed.home(SUBJECT) / "run").exists()
+    assert labs.pids(testbed.lab.places[SUBJECT].namespace) == []
     return text
 
 
-def test_all_faults_are_reported_at_once_with_their_lines(yard: Yard) -> None:
+def test_all_faults_are_reported_at_once_with_their_lines(testbed: SecurityTestbed) -> None:
     """A wrong key, a wrong type and a wrong value, in three tables."""
     options = 'prot = 9001\nfailback = "sometimes"\nlog_format = 7'
     hooks = '[hooks]\nescalation = "relative/path"\nescalation_timeout = "soon"'
-    text = refused(yard, replace(yard.shape, options=options, hooks=hooks))
-    file = yard.home(SUBJECT) / "quorumdog.conf"
+    text = refused(testbed, replace(testbed.shape, options=options, hooks=hooks))
+    file = testbed.home(SUBJECT) / "quorumdog.conf"
     numbers = {
         key: number
         for number, line in enumerate(file.read_text(encoding="utf-8").splitlines(), 1)
@@ -56,28 +56,30 @@ def test_all_faults_are_reported_at_once_with_their_lines(yard: Yard) -> None:
     assert "5 errors" in text
 
 
-def test_timing_that_breaks_an_inequality_is_refused_with_the_numbers(yard: Yard) -> None:
+def test_timing_that_breaks_an_inequality_is_refused_with_the_numbers(
+    testbed: SecurityTestbed,
+) -> None:
     """A promise shorter than `hard` could cause two holders."""
-    text = refused(yard, replace(yard.shape, hooks='[timing]\npromise = "300ms"'))
+    text = refused(testbed, replace(testbed.shape, hooks='[timing]\npromise = "300ms"'))
     assert "I3" in text
     assert "300" in text
 
 
-def test_the_extreme_profile_is_refused_without_rt(yard: Yard) -> None:
+def test_the_extreme_profile_is_refused_without_rt(testbed: SecurityTestbed) -> None:
     """Its beacons are too frequent for late wake-ups."""
-    text = refused(yard, replace(yard.shape, timing="extreme", scheduling="nice"))
+    text = refused(testbed, replace(testbed.shape, timing="extreme", scheduling="nice"))
     assert "timing `extreme` needs" in text
     assert 'scheduling = "rt"' in text
 
 
-def test_two_nodes_at_one_address_are_refused(yard: Yard) -> None:
+def test_two_nodes_at_one_address_are_refused(testbed: SecurityTestbed) -> None:
     """As after copying a table without editing it."""
-    file = yard.write(SUBJECT)
+    file = testbed.write(SUBJECT)
     double = file.read_text(encoding="utf-8").replace(
-        yard.lab.places["bravo"].address, yard.lab.places["charlie"].address
+        testbed.lab.places["bravo"].address, testbed.lab.places["charlie"].address
     )
     file.write_text(double, encoding="utf-8")
-    code, text = yard.ended(yard.command(SUBJECT, "run", "--node", SUBJECT))
+    code, text = testbed.ended(testbed.command(SUBJECT, "run", "--node", SUBJECT))
     assert code == 2
-    assert yard.lab.places["charlie"].address in text
+    assert testbed.lab.places["charlie"].address in text
     assert "bravo" in text

@@ -15,8 +15,8 @@ from typing import Final
 import pytest
 
 from harness.deadlines import until
-from tests.system.security.refusing import steady
-from tests.system.security.yard import Shape, Yard, make_folder, opened
+from tests.system.security.refusal_checks import steady
+from tests.system.security.testbed import NodeSettings, SecurityTestbed, make_folder, opened
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.interrupt import TooLateError
 
@@ -37,9 +37,9 @@ FAIL: Final = f"#!/bin/sh\n{SERVICE}echo no disk of that name >&2\nexit 3\n"
 LOUD: Final = f"#!/bin/sh\nyes quorumdog | head -c {PRINTED}\n"
 
 
-def hook(yard: Yard, name: str, kind: str) -> Path:
+def hook(testbed: SecurityTestbed, name: str, kind: str) -> Path:
     """The file of a node's hook."""
-    return yard.home(name) / "hooks" / kind
+    return testbed.home(name) / "hooks" / kind
 
 
 def put(path: Path, text: str) -> None:
@@ -51,19 +51,19 @@ def put(path: Path, text: str) -> None:
     path.chmod(0o755)
 
 
-def shaped(yard: Yard, name: str) -> Shape:
+def shaped(testbed: SecurityTestbed, name: str) -> NodeSettings:
     """The file of the node. Each node has hooks of its own."""
-    lines = [f'{kind} = "{hook(yard, name, kind)}"' for kind in ("escalation", "de_escalation")]
-    stuck = f'state_change = "{hook(yard, name, "state_change")}"' if name == "charlie" else ""
+    lines = [f'{kind} = "{hook(testbed, name, kind)}"' for kind in ("escalation", "de_escalation")]
+    stuck = f'state_change = "{hook(testbed, name, "state_change")}"' if name == "charlie" else ""
     bounds = 'escalation_timeout = "4s"\nde_escalation_timeout = "400ms"'
     text = "\n".join(["[hooks]", *lines, stuck, bounds])
-    return Shape(MEMBERS, first=SUBJECT, hooks=text)
+    return NodeSettings(MEMBERS, first=SUBJECT, hooks=text)
 
 
 @pytest.fixture(scope="module")
-def yard() -> Iterator[Yard]:
+def testbed() -> Iterator[SecurityTestbed]:
     """Three nodes with good hooks. The state_change hook of charlie always hangs."""
-    with opened(MEMBERS, Shape(MEMBERS)) as made:
+    with opened(MEMBERS, NodeSettings(MEMBERS)) as made:
         for name in MEMBERS:
             hook(made, name, "").mkdir(mode=0o755)
             for kind in ("escalation", "de_escalation"):
@@ -75,71 +75,71 @@ def yard() -> Iterator[Yard]:
 
 
 @pytest.fixture
-def elsewhere(yard: Yard) -> Iterator[str]:
+def elsewhere(testbed: SecurityTestbed) -> Iterator[str]:
     """Another node leads, and alpha is fit. Afterwards alpha has good hooks again."""
     leader = SUBJECT
     for _ in range(3):  # a move of the earlier test may not be finished
-        if yard.led() == SUBJECT or alarms(yard):
-            assert yard.stop(SUBJECT) == 0  # a new process does not stand down
-            yard.start(SUBJECT, shape=shaped(yard, SUBJECT))
-        until("all are fit", lambda: all(is_fit(yard, name) for name in MEMBERS))
-        leader = yard.led()
+        if testbed.led() == SUBJECT or alarms(testbed):
+            assert testbed.stop(SUBJECT) == 0  # a new process does not stand down
+            testbed.start(SUBJECT, shape=shaped(testbed, SUBJECT))
+        until("all are fit", lambda: all(is_fit(testbed, name) for name in MEMBERS))
+        leader = testbed.led()
         if leader != SUBJECT:
             break
     assert leader != SUBJECT
     yield leader
-    hook(yard, SUBJECT, "").chmod(0o755)
+    hook(testbed, SUBJECT, "").chmod(0o755)
     for kind in ("escalation", "de_escalation"):
-        put(hook(yard, SUBJECT, kind), GOOD)
+        put(hook(testbed, SUBJECT, kind), GOOD)
 
 
-def is_fit(yard: Yard, name: str) -> bool:
+def is_fit(testbed: SecurityTestbed, name: str) -> bool:
     """True if a node could lead, and all others know that."""
-    views = [yard.status(other).get("nodes", []) for other in MEMBERS]
+    views = [testbed.status(other).get("nodes", []) for other in MEMBERS]
     rows = [row for view in views for row in view if row["name"] == name]
     return len(rows) == len(MEMBERS) and all(row["eligible"] and row["reachable"] for row in rows)
 
 
-def switch(yard: Yard, target: str) -> None:
+def switch(testbed: SecurityTestbed, target: str) -> None:
     """A normal switchover, which must work."""
     done = subprocess.run(
-        yard.command(SUBJECT, "switchover", "--to", target),
+        testbed.command(SUBJECT, "switchover", "--to", target),
         capture_output=True,
         text=True,
         check=False,
     )
     assert done.returncode == 0, done.stderr
-    yard.led(target)
+    testbed.led(target)
 
 
-def fail_over(yard: Yard, leader: str) -> None:
+def fail_over(testbed: SecurityTestbed, leader: str) -> None:
     """Kill the coordinator's node process. The node with the next priority tries to lead."""
-    pid = yard.running(leader).node_pid()
+    pid = testbed.running(leader).node_pid()
     assert pid is not None
     os.kill(pid, signal.SIGKILL)
 
 
-def fail_over_to_alpha(yard: Yard, leader: str, before: int) -> None:
+def fail_over_to_alpha(testbed: SecurityTestbed, leader: str, before: int) -> None:
     """Repeat `fail_over` until alpha tries: priority is only a preference."""
     for _ in range(TRIES_MAX):
-        fail_over(yard, leader)
-        until("somebody stands", lambda: has_tried(yard, before) or leads(yard, but=SUBJECT))
-        if has_tried(yard, before):
+        fail_over(testbed, leader)
+        until("somebody stands", lambda: has_tried(testbed, before) or leads(testbed, but=SUBJECT))
+        if has_tried(testbed, before):
             return
-        until("all are fit", lambda: all(is_fit(yard, name) for name in MEMBERS))
-        leader = yard.led()
+        until("all are fit", lambda: all(is_fit(testbed, name) for name in MEMBERS))
+        leader = testbed.led()
     raise TooLateError("alpha never tried")
 
 
-def has_tried(yard: Yard, before: int) -> bool:
+def has_tried(testbed: SecurityTestbed, before: int) -> bool:
     """True if alpha was elected since its log had this length."""
-    return "event=election_won" in yard.log(SUBJECT)[before:]
+    return "event=election_won" in testbed.log(SUBJECT)[before:]
 
 
-def strays(yard: Yard, name: str) -> list[int]:
+def strays(testbed: SecurityTestbed, name: str) -> list[int]:
     """Processes in a node's namespace that do not belong to the daemon."""
-    own = yard.running(name).own_pids()
-    return [pid for pid in labs.pids(yard.lab.places[name].namespace) if pid not in own]
+    own = testbed.running(name).own_pids()
+    return [pid for pid in labs.pids(testbed.lab.places[name].namespace) if pid not in own]
 
 
 Hurt = Callable[[Path], object]
@@ -158,15 +158,15 @@ MISBEHAVING: Final = {"hangs": (HANG, "bound"), "fails": (FAIL, "exit code 3")}
 
 @pytest.mark.parametrize("fault", UNUSABLE)
 def test_an_unusable_escalation_hook_is_found_before_a_switchover(
-    yard: Yard, elsewhere: str, fault: str
+    testbed: SecurityTestbed, elsewhere: str, fault: str
 ) -> None:
     """The target checks its hooks first. The switchover is refused, and nothing moves."""
     hurt, told = UNUSABLE[fault]
-    file = hook(yard, SUBJECT, "escalation")
+    file = hook(testbed, SUBJECT, "escalation")
     hurt(file)
-    with steady(yard):
+    with steady(testbed):
         done = subprocess.run(
-            yard.command(elsewhere, "switchover", "--to", SUBJECT),
+            testbed.command(elsewhere, "switchover", "--to", SUBJECT),
             capture_output=True,
             text=True,
             check=False,
@@ -177,69 +177,69 @@ def test_an_unusable_escalation_hook_is_found_before_a_switchover(
 
 @pytest.mark.parametrize("fault", ["missing", "world-writable", "parent writable"])
 def test_a_node_whose_hook_cannot_be_run_gives_its_place_to_another(
-    yard: Yard, elsewhere: str, fault: str
+    testbed: SecurityTestbed, elsewhere: str, fault: str
 ) -> None:
     """In a failover there is no time to ask first.
 
     Alpha tries, reports the reason, and stands down.
     """
     hurt, told = UNUSABLE[fault]
-    hurt(hook(yard, SUBJECT, "escalation"))
-    gives_its_place(yard, elsewhere, told)
+    hurt(hook(testbed, SUBJECT, "escalation"))
+    gives_its_place(testbed, elsewhere, told)
 
 
 @pytest.mark.parametrize("fault", MISBEHAVING)
 def test_a_node_whose_hook_misbehaves_gives_its_place_to_another(
-    yard: Yard, elsewhere: str, fault: str
+    testbed: SecurityTestbed, elsewhere: str, fault: str
 ) -> None:
     """Hanging hooks are killed at their timeout, with all that they have started."""
     text, told = MISBEHAVING[fault]
-    put(hook(yard, SUBJECT, "escalation"), text)
-    gives_its_place(yard, elsewhere, told)
+    put(hook(testbed, SUBJECT, "escalation"), text)
+    gives_its_place(testbed, elsewhere, told)
 
 
-def gives_its_place(yard: Yard, leader: str, told: str) -> None:
+def gives_its_place(testbed: SecurityTestbed, leader: str, told: str) -> None:
     """Alpha is elected and fails. Then another node has the VIP."""
-    before = len(yard.log(SUBJECT))
-    fail_over_to_alpha(yard, leader, before)
-    until("alpha failed", lambda: "HOOK_FAILED" in yard.log(SUBJECT)[before:])
-    successor = until("another one leads", lambda: leads(yard, but=SUBJECT))
-    assert told in yard.log(SUBJECT)[before:]
-    assert told in alarms(yard)["HOOK_FAILED"]
-    yard.expect_holder(successor)
-    until("nothing of the hook is left", lambda: not strays(yard, SUBJECT))
+    before = len(testbed.log(SUBJECT))
+    fail_over_to_alpha(testbed, leader, before)
+    until("alpha failed", lambda: "HOOK_FAILED" in testbed.log(SUBJECT)[before:])
+    successor = until("another one leads", lambda: leads(testbed, but=SUBJECT))
+    assert told in testbed.log(SUBJECT)[before:]
+    assert told in alarms(testbed)["HOOK_FAILED"]
+    testbed.expect_holder(successor)
+    until("nothing of the hook is left", lambda: not strays(testbed, SUBJECT))
 
 
-def alarms(yard: Yard) -> dict[str, str]:
+def alarms(testbed: SecurityTestbed) -> dict[str, str]:
     """The alarms of alpha."""
-    return {alarm["name"]: alarm["text"] for alarm in yard.told(SUBJECT)["alarms"]}
+    return {alarm["name"]: alarm["text"] for alarm in testbed.told(SUBJECT)["alarms"]}
 
 
-def leads(yard: Yard, but: str) -> str:
+def leads(testbed: SecurityTestbed, but: str) -> str:
     """The node that has the VIP and is escalated, if it is not `but`."""
-    holders = yard.holders()
+    holders = testbed.holders()
     if len(holders) != 1 or holders == [but]:
         return ""
-    return holders[0] if yard.status(holders[0]).get("phase") == "escalated" else ""
+    return holders[0] if testbed.status(holders[0]).get("phase") == "escalated" else ""
 
 
 def test_of_a_hook_that_prints_100_mb_only_the_beginning_is_logged(
-    yard: Yard, elsewhere: str
+    testbed: SecurityTestbed, elsewhere: str
 ) -> None:
     """The first 500 lines are logged, and the rest is discarded.
 
     The hook succeeds, and alpha leads.
     """
-    put(hook(yard, SUBJECT, "escalation"), LOUD)
-    before = len(yard.log(SUBJECT))
-    fail_over_to_alpha(yard, elsewhere, before)
-    assert yard.led(SUBJECT) == SUBJECT
-    until("its hook has ended", lambda: "event=hook_ended" in yard.log(SUBJECT)[before:])
-    said = yard.log(SUBJECT)[before:]
+    put(hook(testbed, SUBJECT, "escalation"), LOUD)
+    before = len(testbed.log(SUBJECT))
+    fail_over_to_alpha(testbed, elsewhere, before)
+    assert testbed.led(SUBJECT) == SUBJECT
+    until("its hook has ended", lambda: "event=hook_ended" in testbed.log(SUBJECT)[before:])
+    said = testbed.log(SUBJECT)[before:]
     assert "hook=escalation ok=true" in said
     assert "only the first 64 KiB or 500 lines" in said
     assert len(said) < LOG_MAX
-    assert yard.rss_of(yard.running(SUBJECT).pid) < GUARDIAN_RSS_MAX_MIB
+    assert testbed.rss_of(testbed.running(SUBJECT).pid) < GUARDIAN_RSS_MAX_MIB
 
 
 DE_ESCALATION: Final[dict[str, tuple[Hurt, str]]] = {
@@ -253,20 +253,20 @@ DE_ESCALATION: Final[dict[str, tuple[Hurt, str]]] = {
 
 @pytest.mark.parametrize("fault", DE_ESCALATION)
 def test_a_bad_de_escalation_hook_never_keeps_the_vip(
-    yard: Yard, elsewhere: str, fault: str
+    testbed: SecurityTestbed, elsewhere: str, fault: str
 ) -> None:
     """The VIP is removed first. The hook ends within its timeout, and another node takes over."""
     assert elsewhere != SUBJECT
-    put(hook(yard, SUBJECT, "escalation"), GOOD + SERVICE)
-    switch(yard, SUBJECT)
-    assert strays(yard, SUBJECT), "the escalated service runs"
+    put(hook(testbed, SUBJECT, "escalation"), GOOD + SERVICE)
+    switch(testbed, SUBJECT)
+    assert strays(testbed, SUBJECT), "the escalated service runs"
     hurt, told = DE_ESCALATION[fault]
-    hurt(hook(yard, SUBJECT, "de_escalation"))
-    before = len(yard.log(SUBJECT))
-    fail_over(yard, SUBJECT)
-    successor = until("another one leads", lambda: leads(yard, but=SUBJECT))
-    said = yard.log(SUBJECT)[before:]
+    hurt(hook(testbed, SUBJECT, "de_escalation"))
+    before = len(testbed.log(SUBJECT))
+    fail_over(testbed, SUBJECT)
+    successor = until("another one leads", lambda: leads(testbed, but=SUBJECT))
+    said = testbed.log(SUBJECT)[before:]
     assert "event=de_escalation_failed" in said
     assert told in said
-    yard.expect_holder(successor)
-    until("nothing of the hooks is left", lambda: not strays(yard, SUBJECT))
+    testbed.expect_holder(successor)
+    until("nothing of the hooks is left", lambda: not strays(testbed, SUBJECT))

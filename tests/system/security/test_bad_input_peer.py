@@ -14,9 +14,9 @@ from typing import Final
 import pytest
 
 from harness.deadlines import until
-from tests.system.security.attackers import Crowd, Insider, dial, hello
-from tests.system.security.refusing import CLOSED_S, refused, steady
-from tests.system.security.yard import CLUSTER, Shape, Yard, opened
+from tests.system.security.attackers import IdleConnections, Insider, dial, hello
+from tests.system.security.refusal_checks import CLOSED_S, refused, steady
+from tests.system.security.testbed import CLUSTER, NodeSettings, SecurityTestbed, opened
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.cluster import PORT
 from watchdog.cli.demo.lab import INTERFACE, SUBNET
@@ -39,9 +39,9 @@ GARBAGE: Final = random.Random(3).randbytes(4_000)
 
 
 @pytest.fixture(scope="module")
-def yard() -> Iterator[Yard]:
+def testbed() -> Iterator[SecurityTestbed]:
     """Alpha and bravo run. Charlie is a member with a stopped daemon; mallory is no member."""
-    with opened((*MEMBERS, OUTSIDER), Shape(MEMBERS, scheduling="nice")) as made:
+    with opened((*MEMBERS, OUTSIDER), NodeSettings(MEMBERS, scheduling="nice")) as made:
         made.form(MEMBERS)
         assert made.stop(LEGIT) == 0
         made.led()
@@ -49,14 +49,14 @@ def yard() -> Iterator[Yard]:
 
 
 @contextmanager
-def legit(yard: Yard) -> Iterator[Insider]:
+def legit(testbed: SecurityTestbed) -> Iterator[Insider]:
     """An attacker past TLS as the stopped member, from its address.
 
     The coordinator must not change.
     """
-    target = (yard.lab.places[yard.led()].address, PORT)
-    with dial(yard.lab.places[LEGIT].namespace, target) as sock:
-        yield Insider(sock, yard.authkey, CLUSTER, LEGIT)
+    target = (testbed.lab.places[testbed.led()].address, PORT)
+    with dial(testbed.lab.places[LEGIT].namespace, target) as sock:
+        yield Insider(sock, testbed.authkey, CLUSTER, LEGIT)
 
 
 def fresh() -> bytes:
@@ -89,46 +89,48 @@ BAD: Final[dict[str, Callable[[Insider], None]]] = {
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_a_member_that_breaks_the_protocol_is_dropped_and_counted(yard: Yard, name: str) -> None:
+def test_a_member_that_breaks_the_protocol_is_dropped_and_counted(
+    testbed: SecurityTestbed, name: str
+) -> None:
     """Right key, name and address, but wrong bytes: more cannot get through TLS."""
-    with refused(yard, "protocol", LEGIT), legit(yard) as peer:
+    with refused(testbed, "protocol", LEGIT), legit(testbed) as peer:
         BAD[name](peer)
         assert peer.was_closed(CLOSED_S), "its connection ends"
 
 
-def test_altered_records_are_dropped_and_counted(yard: Yard) -> None:
+def test_altered_records_are_dropped_and_counted(testbed: SecurityTestbed) -> None:
     """An attacker between two nodes changes one bit. The tag of the record does not match."""
-    with refused(yard, "bad_record", LEGIT), legit(yard) as peer:
+    with refused(testbed, "bad_record", LEGIT), legit(testbed) as peer:
         peer.say(fresh())
         peer.say_altered(fresh())
         assert peer.was_closed(CLOSED_S)
 
 
-def test_a_truncated_record_ends_with_its_connection(yard: Yard) -> None:
+def test_a_truncated_record_ends_with_its_connection(testbed: SecurityTestbed) -> None:
     """The last ten bytes of the record never come, so nothing of it is used."""
-    with steady(yard) as coordinator:
-        with legit(yard) as peer:
+    with steady(testbed) as coordinator:
+        with legit(testbed) as peer:
             peer.say_cut(fresh())
-        rows = {row["name"]: row for row in yard.told(coordinator)["nodes"]}
+        rows = {row["name"]: row for row in testbed.told(coordinator)["nodes"]}
         assert not rows[LEGIT]["reachable"]
 
 
-def test_a_flood_of_garbage_datagrams_is_dropped_and_counted(yard: Yard) -> None:
+def test_a_flood_of_garbage_datagrams_is_dropped_and_counted(testbed: SecurityTestbed) -> None:
     """Wills arrive by UDP. A datagram without the right seal is dropped."""
-    with refused(yard, "bad_will", OUTSIDER) as _:
-        target = (yard.lab.places[yard.led()].address, PORT)
+    with refused(testbed, "bad_will", OUTSIDER) as _:
+        target = (testbed.lab.places[testbed.led()].address, PORT)
 
         def made() -> socket.socket:
             return socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 
-        with inside(yard.lab.places[OUTSIDER].namespace, made) as sock:
+        with inside(testbed.lab.places[OUTSIDER].namespace, made) as sock:
             for size in [0, 1, 19, 256, 1400] * 100:
                 sock.sendto(GARBAGE[:size], target)
 
 
-def overheard(yard: Yard, listener: str, count: int) -> list[tuple[bytes, bytes]]:
+def overheard(testbed: SecurityTestbed, listener: str, count: int) -> list[tuple[bytes, bytes]]:
     """(sender's address, datagram) of rounds that a node sends or receives."""
-    place = yard.lab.places[listener].namespace
+    place = testbed.lab.places[listener].namespace
     found: list[tuple[bytes, bytes]] = []
     with inside(place, lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0x0300)) as tap:
         tap.bind((INTERFACE, 0x0003))  # ETH_P_ALL: outgoing frames, too
@@ -143,12 +145,14 @@ def overheard(yard: Yard, listener: str, count: int) -> list[tuple[bytes, bytes]
 
 
 @pytest.mark.parametrize("kind", ["replayed_round", "unknown_round", "bad_round"])
-def test_overheard_rounds_are_worth_nothing_in_other_hands(yard: Yard, kind: str) -> None:
+def test_overheard_rounds_are_worth_nothing_in_other_hands(
+    testbed: SecurityTestbed, kind: str
+) -> None:
     """Unchanged; sent back to their sender; and changed, with an unused number."""
-    leader = yard.led()
-    with refused(yard, kind, OUTSIDER):
-        own = socket.inet_aton(yard.lab.places[leader].address)
-        rounds = overheard(yard, leader, 20)
+    leader = testbed.led()
+    with refused(testbed, kind, OUTSIDER):
+        own = socket.inet_aton(testbed.lab.places[leader].address)
+        rounds = overheard(testbed, leader, 20)
         heard = [data for sender, data in rounds if sender != own]
         said = [data for sender, data in rounds if sender == own]
         assert heard
@@ -163,32 +167,32 @@ def test_overheard_rounds_are_worth_nothing_in_other_hands(yard: Yard, kind: str
         def made() -> socket.socket:
             return socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 
-        with inside(yard.lab.places[OUTSIDER].namespace, made) as sock:
+        with inside(testbed.lab.places[OUTSIDER].namespace, made) as sock:
             for data in sent * 100:
-                sock.sendto(data, (yard.lab.places[leader].address, PORT))
+                sock.sendto(data, (testbed.lab.places[leader].address, PORT))
 
 
 ADDRESSES: Final = [f"{SUBNET}.{number}" for number in range(150, 150 + CROWD)]
 
 
-def test_a_thousand_idle_connections_do_no_harm(yard: Yard) -> None:
+def test_a_thousand_idle_connections_do_no_harm(testbed: SecurityTestbed) -> None:
     """They are opened again whenever they are closed.
 
     Nothing moves, and a member can still connect.
     """
-    place = yard.lab.places[OUTSIDER]
+    place = testbed.lab.places[OUTSIDER]
     batch = "".join(f"addr add {address}/24 dev {INTERFACE}\n" for address in ADDRESSES)
     labs.run(["ip", "-n", place.namespace, "-batch", "-"], batch)
-    with refused(yard, "too_many", OUTSIDER, more=ADDRESSES), ExitStack() as stack:
-        target = (yard.lab.places[yard.led()].address, PORT)
-        crowd = Crowd(place.namespace, target, ADDRESSES, IDLE)
+    with refused(testbed, "too_many", OUTSIDER, more=ADDRESSES), ExitStack() as stack:
+        target = (testbed.lab.places[testbed.led()].address, PORT)
+        crowd = IdleConnections(place.namespace, target, ADDRESSES, IDLE)
         stack.callback(crowd.close)
         crowd.begin()
         for _ in range(2 * PER_ADDRESS_MAX):  # and every place of the member's own address
-            stack.enter_context(dial(yard.lab.places[LEGIT].namespace, target))
-        yard.start(LEGIT)
-        stack.callback(yard.stop, LEGIT)
-        until("charlie is let in past the crowd", lambda: yard.is_whole(LEGIT))
+            stack.enter_context(dial(testbed.lab.places[LEGIT].namespace, target))
+        testbed.start(LEGIT)
+        stack.callback(testbed.stop, LEGIT)
+        until("charlie is let in past the crowd", lambda: testbed.is_whole(LEGIT))
         until("the crowd came a second time", lambda: crowd.dialled >= 2 * IDLE)
-        assert yard.rss_mib(yard.led()) < RSS_MAX_MIB
+        assert testbed.rss_mib(testbed.led()) < RSS_MAX_MIB
     assert not crowd.faults

@@ -20,8 +20,8 @@ import pytest
 
 from harness.deadlines import until
 from tests.support import REPOSITORY
-from tests.system.security.refusing import steady
-from tests.system.security.yard import Shape, Yard, make_folder, opened
+from tests.system.security.refusal_checks import steady
+from tests.system.security.testbed import NodeSettings, SecurityTestbed, make_folder, opened
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.cluster import PORT
 from watchdog.cli.demo.observer_loop import inside
@@ -35,9 +35,9 @@ NOBODY: Final = 65534
 
 
 @pytest.fixture(scope="module")
-def yard() -> Iterator[Yard]:
+def testbed() -> Iterator[SecurityTestbed]:
     """Three nodes have formed a cluster; the subject has stopped. The newcomer is in no file."""
-    shape = Shape(MEMBERS, first="alpha")
+    shape = NodeSettings(MEMBERS, first="alpha")
     with opened((*MEMBERS, NEWCOMER), shape) as made:
         made.form(MEMBERS)
         assert made.stop(SUBJECT) == 0
@@ -45,13 +45,13 @@ def yard() -> Iterator[Yard]:
 
 
 @pytest.fixture(autouse=True)
-def _rested(yard: Yard) -> Iterator[None]:
+def _rested(testbed: SecurityTestbed) -> Iterator[None]:
     """Each test begins beside a steady cluster, and leaves no process of the subject."""
-    with steady(yard):
+    with steady(testbed):
         yield
-        if yard.is_running(SUBJECT):
-            yard.stop(SUBJECT)
-        assert labs.pids(yard.lab.places[SUBJECT].namespace) == []
+        if testbed.is_running(SUBJECT):
+            testbed.stop(SUBJECT)
+        assert labs.pids(testbed.lab.places[SUBJECT].namespace) == []
 
 
 def expect(result: tuple[int, str], code: int, *words: str) -> None:
@@ -66,27 +66,31 @@ def expect(result: tuple[int, str], code: int, *words: str) -> None:
 # -- two of a kind ---------------------------------------------------------------------------------
 
 
-def test_a_second_daemon_on_the_same_data_is_refused_with_the_pid_of_the_first(yard: Yard) -> None:
+def test_a_second_daemon_on_the_same_data_is_refused_with_the_pid_of_the_first(
+    testbed: SecurityTestbed,
+) -> None:
     """The second one ends at once. The first goes on, and still has the VIP."""
-    leader = yard.led()
-    running = yard.running(leader)
-    result = yard.refused(leader)
+    leader = testbed.led()
+    running = testbed.running(leader)
+    result = testbed.refused(leader)
     why = f"pid {running.pid} "
     expect(result, 1, "another quorumdog runs", why, "guardian.lock", "stop it first")
     assert running.exit_code is None
-    yard.expect_holder(leader)
+    testbed.expect_holder(leader)
 
 
 @pytest.mark.parametrize("kind", [socket.SOCK_STREAM, socket.SOCK_DGRAM])
-def test_a_port_in_use_is_refused_with_its_number(yard: Yard, kind: socket.SocketKind) -> None:
+def test_a_port_in_use_is_refused_with_its_number(
+    testbed: SecurityTestbed, kind: socket.SocketKind
+) -> None:
     """TCP for the peers or UDP for the wills: another program may use either."""
-    place = yard.lab.places[SUBJECT]
+    place = testbed.lab.places[SUBJECT]
     with inside(place.namespace, lambda: socket.socket(socket.AF_INET, kind)) as taken:
         taken.bind((place.address, PORT))
         if kind == socket.SOCK_STREAM:
             taken.listen()
         where = f"{place.address} port {PORT}: address already in use"
-        expect(yard.refused(SUBJECT), 2, where, "set [cluster] port")
+        expect(testbed.refused(SUBJECT), 2, where, "set [cluster] port")
 
 
 # -- the key ---------------------------------------------------------------------------------------
@@ -102,15 +106,15 @@ KEYS: Final[dict[str, tuple[Callable[[Path], object], tuple[str, ...]]]] = {
 
 
 @pytest.mark.parametrize("fault", KEYS)
-def test_an_unfit_authkey_is_refused(yard: Yard, fault: str) -> None:
+def test_an_unfit_authkey_is_refused(testbed: SecurityTestbed, fault: str) -> None:
     """Whoever has the key is a node. So it is checked before anything else."""
     hurt, words = KEYS[fault]
-    key = yard.home(SUBJECT) / "authkey"
+    key = testbed.home(SUBJECT) / "authkey"
     key.write_bytes(secrets.token_bytes(32))
     key.chmod(0o600)
     hurt(key)
     try:
-        result = yard.refused(SUBJECT, shape=replace(yard.shape, authkey=key))
+        result = testbed.refused(SUBJECT, shape=replace(testbed.shape, authkey=key))
         expect(result, 2, str(key), "quorumdog.conf:3", *words)
     finally:
         shutil.rmtree(key) if key.is_dir() else key.unlink(missing_ok=True)
@@ -119,67 +123,71 @@ def test_an_unfit_authkey_is_refused(yard: Yard, fault: str) -> None:
 # -- which node ------------------------------------------------------------------------------------
 
 
-def bare_run(yard: Yard, namespace: str, *words: str) -> tuple[int, str]:
+def bare_run(testbed: SecurityTestbed, namespace: str, *words: str) -> tuple[int, str]:
     """`quorumdog run` without --node, with the subject's file."""
-    file = yard.write(SUBJECT)
+    file = testbed.write(SUBJECT)
     run = [sys.executable, "-I", "-m", "watchdog", "run", "--config", str(file), *words]
-    return Yard.ended(["ip", "netns", "exec", namespace, *run])
+    return SecurityTestbed.ended(["ip", "netns", "exec", namespace, *run])
 
 
-def test_a_machine_that_is_no_node_is_refused(yard: Yard) -> None:
+def test_a_machine_that_is_no_node_is_refused(testbed: SecurityTestbed) -> None:
     """As after a start on the wrong machine. The error lists the addresses of both."""
-    place = yard.lab.places[NEWCOMER]
-    result = bare_run(yard, place.namespace)
+    place = testbed.lab.places[NEWCOMER]
+    result = bare_run(testbed, place.namespace)
     expect(result, 2, "no node has an address", place.address, "alpha 10.77.0.11", "--node NAME")
 
 
-def test_a_machine_with_addresses_of_two_nodes_needs_a_name(yard: Yard) -> None:
+def test_a_machine_with_addresses_of_two_nodes_needs_a_name(testbed: SecurityTestbed) -> None:
     """The machine has two addresses of the file."""
-    place = yard.lab.places[NEWCOMER]
+    place = testbed.lab.places[NEWCOMER]
     for name in ("alpha", "bravo"):
-        address = yard.lab.places[name].address
+        address = testbed.lab.places[name].address
         labs.run(["ip", "-n", place.namespace, "addr", "add", f"{address}/32", "dev", "lo"])
     try:
-        expect(bare_run(yard, place.namespace), 2, "several nodes", "alpha, bravo", "--node alpha")
+        expect(
+            bare_run(testbed, place.namespace), 2, "several nodes", "alpha, bravo", "--node alpha"
+        )
     finally:
         labs.run(["ip", "-n", place.namespace, "addr", "flush", "dev", "lo"])
 
 
-def test_a_node_that_is_not_in_the_file_is_refused(yard: Yard) -> None:
+def test_a_node_that_is_not_in_the_file_is_refused(testbed: SecurityTestbed) -> None:
     """As after a typing error in --node. The error suggests the right name."""
-    result = bare_run(yard, yard.lab.places[SUBJECT].namespace, "--node", "charly")
+    result = bare_run(testbed, testbed.lab.places[SUBJECT].namespace, "--node", "charly")
     expect(result, 2, "there is no node `charly`", "did you mean `charlie`?")
 
 
 # -- rights ----------------------------------------------------------------------------------------
 
 
-def test_a_user_without_the_right_to_add_addresses_is_refused(yard: Yard) -> None:
+def test_a_user_without_the_right_to_add_addresses_is_refused(testbed: SecurityTestbed) -> None:
     """A normal user with a [vip] table: at the start, not at the first failover."""
-    key = yard.home(SUBJECT) / "authkey"
+    key = testbed.home(SUBJECT) / "authkey"
     key.write_bytes(secrets.token_bytes(32))
     key.chmod(0o600)
     os.chown(key, NOBODY, NOBODY)
-    ordinary = replace(yard.shape, authkey=key, scheduling="normal")
-    yard.write(SUBJECT, ordinary)
+    ordinary = replace(testbed.shape, authkey=key, scheduling="normal")
+    testbed.write(SUBJECT, ordinary)
     may_read = "+dac_read_search"  # only root may be able to read this checkout
     user = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
     rights = [f"--inh-caps=-all,{may_read}", f"--ambient-caps=-all,{may_read}"]
-    command = yard.command(SUBJECT, "run", "--node", SUBJECT)
+    command = testbed.command(SUBJECT, "run", "--node", SUBJECT)
     at = command.index(sys.executable)
-    result = Yard.ended([*command[:at], *user, *rights, "--", *command[at:]])
+    result = SecurityTestbed.ended([*command[:at], *user, *rights, "--", *command[at:]])
     expect(
         result, 2, "[vip.v0] needs permission to add addresses", "CAP_NET_ADMIN", "run it as root"
     )
     key.unlink()
 
 
-def test_a_scheduling_class_that_is_not_permitted_is_refused(yard: Yard) -> None:
+def test_a_scheduling_class_that_is_not_permitted_is_refused(testbed: SecurityTestbed) -> None:
     """The timing of the other nodes relies on the configured class."""
-    yard.write(SUBJECT, replace(yard.shape, scheduling="rt"))
-    command = yard.command(SUBJECT, "run", "--node", SUBJECT)
+    testbed.write(SUBJECT, replace(testbed.shape, scheduling="rt"))
+    command = testbed.command(SUBJECT, "run", "--node", SUBJECT)
     at = command.index(sys.executable)
-    result = Yard.ended([*command[:at], "setpriv", "--bounding-set=-sys_nice", "--", *command[at:]])
+    result = SecurityTestbed.ended(
+        [*command[:at], "setpriv", "--bounding-set=-sys_nice", "--", *command[at:]]
+    )
     expect(result, 2, 'scheduling = "rt" is not permitted', 'scheduling = "normal"')
 
 
@@ -195,17 +203,19 @@ def stranger_package(root: Path) -> Path:
     return root
 
 
-def test_another_watchdog_on_the_path_is_not_imported(yard: Yard, tmp_path: Path) -> None:
+def test_another_watchdog_on_the_path_is_not_imported(
+    testbed: SecurityTestbed, tmp_path: Path
+) -> None:
     """The daemon runs isolated, so PYTHONPATH and the current directory do not count."""
     stranger_package(tmp_path)
-    yard.start(SUBJECT, env={"PYTHONPATH": str(tmp_path)})
-    until("charlie runs", lambda: yard.is_whole(SUBJECT))
-    assert yard.stop(SUBJECT) == 0
+    testbed.start(SUBJECT, env={"PYTHONPATH": str(tmp_path)})
+    until("charlie runs", lambda: testbed.is_whole(SUBJECT))
+    assert testbed.stop(SUBJECT) == 0
 
 
 @pytest.mark.parametrize("overwritten", [True, False])
 def test_a_watchdog_installed_over_ours_is_named(
-    yard: Yard, tmp_path: Path, overwritten: bool
+    testbed: SecurityTestbed, tmp_path: Path, overwritten: bool
 ) -> None:
     """Both are in one directory. The error names the other package, and how to remove it."""
     for package in ("watchdog", "ipc"):
@@ -217,10 +227,10 @@ def test_a_watchdog_installed_over_ours_is_named(
     start = (
         f"import sys; sys.path.insert(0, {str(tmp_path)!r}); from watchdog.cli import main; main()"
     )
-    command = yard.command(SUBJECT, "run", "--node", SUBJECT)
+    command = testbed.command(SUBJECT, "run", "--node", SUBJECT)
     at = command.index("-m")
-    yard.write(SUBJECT)
-    result = Yard.ended([*command[:at], "-c", start, *command[at + 2 :]])
+    testbed.write(SUBJECT)
+    result = SecurityTestbed.ended([*command[:at], "-c", start, *command[at + 2 :]])
     expect(result, 1, "PyPI's `watchdog`", "make install")
 
 
@@ -228,72 +238,74 @@ def test_a_watchdog_installed_over_ours_is_named(
 
 
 @contextmanager
-def log_of(yard: Yard, name: str) -> Iterator[Callable[[], str]]:
+def log_of(testbed: SecurityTestbed, name: str) -> Iterator[Callable[[], str]]:
     """The new lines in the log of a node."""
-    before = len(yard.log(name))
-    yield lambda: yard.log(name)[before:]
+    before = len(testbed.log(name))
+    yield lambda: testbed.log(name)[before:]
 
 
-def test_a_file_that_drops_a_stored_member_is_refused(yard: Yard) -> None:
+def test_a_file_that_drops_a_stored_member_is_refused(testbed: SecurityTestbed) -> None:
     """Two lists could have two quorums. The error names the difference and the remedy."""
-    result = yard.refused(SUBJECT, shape=replace(yard.shape, members=("alpha", SUBJECT)))
+    result = testbed.refused(SUBJECT, shape=replace(testbed.shape, members=("alpha", SUBJECT)))
     expect(result, 2, "bravo is stored, but not in the file", "--accept-membership", "every node")
 
 
-def test_a_file_that_moves_a_stored_member_is_refused(yard: Yard) -> None:
+def test_a_file_that_moves_a_stored_member_is_refused(testbed: SecurityTestbed) -> None:
     """The same name at another address is another machine."""
-    file = yard.write(SUBJECT)
+    file = testbed.write(SUBJECT)
     moved = file.read_text(encoding="utf-8").replace("10.77.0.12", "10.77.0.99")
     file.write_text(moved, encoding="utf-8")
-    result = Yard.ended(yard.command(SUBJECT, "run", "--node", SUBJECT))
+    result = SecurityTestbed.ended(testbed.command(SUBJECT, "run", "--node", SUBJECT))
     expect(result, 2, "bravo is stored at 10.77.0.12, the file has 10.77.0.99")
 
 
-def test_with_a_file_that_only_adds_a_member_the_stored_list_is_obeyed(yard: Yard) -> None:
+def test_with_a_file_that_only_adds_a_member_the_stored_list_is_obeyed(
+    testbed: SecurityTestbed,
+) -> None:
     """The file was copied, but the new member is not accepted yet.
 
     The node goes on with the old list.
     """
-    with log_of(yard, SUBJECT) as said:
-        yard.start(SUBJECT, shape=replace(yard.shape, members=(*MEMBERS, NEWCOMER)))
-        until("charlie is back", lambda: yard.is_whole(SUBJECT))
-        status = yard.status_json(SUBJECT)
+    with log_of(testbed, SUBJECT) as said:
+        testbed.start(SUBJECT, shape=replace(testbed.shape, members=(*MEMBERS, NEWCOMER)))
+        until("charlie is back", lambda: testbed.is_whole(SUBJECT))
+        status = testbed.status_json(SUBJECT)
         assert [row["name"] for row in status["nodes"]] == list(MEMBERS)
         told = "delta is in the file, but not stored"
         assert any(told in text for text in status["warnings"])
         assert told in said()
-        assert yard.stop(SUBJECT) == 0
+        assert testbed.stop(SUBJECT) == 0
 
 
 def test_accepted_members_take_over_only_together() -> None:
     """One node that has accepted alone changes nothing. Together they become a cluster of four."""
-    with opened((*MEMBERS, NEWCOMER), Shape(MEMBERS)) as yard:
-        yard.form(MEMBERS)
-        yard.stop_together()
-        wider = replace(yard.shape, members=(*MEMBERS, NEWCOMER))
-        yard.start("alpha", "--accept-membership", shape=wider)
-        until("alpha waits", lambda: yard.status("alpha").get("waiting_for"))
-        assert yard.told("alpha")["memory"] != "intact"
-        yard.expect_holder()
+    with opened((*MEMBERS, NEWCOMER), NodeSettings(MEMBERS)) as testbed:
+        testbed.form(MEMBERS)
+        testbed.stop_together()
+        wider = replace(testbed.shape, members=(*MEMBERS, NEWCOMER))
+        testbed.start("alpha", "--accept-membership", shape=wider)
+        until("alpha waits", lambda: testbed.status("alpha").get("waiting_for"))
+        assert testbed.told("alpha")["memory"] != "intact"
+        testbed.expect_holder()
         for name in (*MEMBERS[1:], NEWCOMER):
-            yard.start(name, "--accept-membership", shape=wider)
-        leader = yard.led()
-        until("all four", lambda: all(yard.is_whole(name) for name in (*MEMBERS, NEWCOMER)))
-        assert yard.told(leader)["quorum"]["need"] == 3
+            testbed.start(name, "--accept-membership", shape=wider)
+        leader = testbed.led()
+        until("all four", lambda: all(testbed.is_whole(name) for name in (*MEMBERS, NEWCOMER)))
+        assert testbed.told(leader)["quorum"]["need"] == 3
 
 
-def test_the_file_itself_can_be_bad(yard: Yard) -> None:
+def test_the_file_itself_can_be_bad(testbed: SecurityTestbed) -> None:
     """Missing, a directory, no text, no TOML: reported before anything is changed."""
-    file = yard.write(SUBJECT)
-    run = yard.command(SUBJECT, "run", "--node", SUBJECT)
+    file = testbed.write(SUBJECT)
+    run = testbed.command(SUBJECT, "run", "--node", SUBJECT)
     file.unlink()
-    expect(Yard.ended(run), 3, str(file))
+    expect(SecurityTestbed.ended(run), 3, str(file))
     file.mkdir()
-    expect(Yard.ended(run), 3, str(file))
+    expect(SecurityTestbed.ended(run), 3, str(file))
     file.rmdir()
     for content in (os.urandom(2_000), b"[cluster\n", b"\x00" * 100):
         file.write_bytes(content)
-        code, text = Yard.ended(run)
+        code, text = SecurityTestbed.ended(run)
         assert code in {2, 3}, text
         assert re.search(rf"{re.escape(str(file))}(:\d+)?", text)
         assert "Traceback" not in text

@@ -16,8 +16,8 @@ from typing import Final
 import pytest
 
 from harness.deadlines import until
-from tests.system.security.refusing import steady
-from tests.system.security.yard import CLUSTER, Shape, Yard, opened
+from tests.system.security.refusal_checks import steady
+from tests.system.security.testbed import CLUSTER, NodeSettings, SecurityTestbed, opened
 from watchdog.cli.demo import lab as labs
 from watchdog.config.derived import cluster_id
 from watchdog.system import slot_format
@@ -32,16 +32,16 @@ PROMISES: Final = 5
 PROMISE_S: Final = 0.65
 HELLOS_S: Final = 0.6
 """Enough for several HELLOs of every node."""
-Plant = Callable[[Path, Yard], object]
+Plant = Callable[[Path, SecurityTestbed], object]
 
 
 @pytest.fixture(scope="module")
-def yard() -> Iterator[Yard]:
+def testbed() -> Iterator[SecurityTestbed]:
     """Three nodes have formed a cluster.
 
     The subject has stopped, with valid records in both slots.
     """
-    shape = Shape(MEMBERS, first="alpha")
+    shape = NodeSettings(MEMBERS, first="alpha")
     with opened(MEMBERS, shape) as made:
         made.form(MEMBERS)
         assert made.stop(SUBJECT) == 0
@@ -53,11 +53,11 @@ def yard() -> Iterator[Yard]:
 
 
 @pytest.fixture(autouse=True)
-def _rested(yard: Yard) -> Iterator[None]:
+def _rested(testbed: SecurityTestbed) -> Iterator[None]:
     """After a failed test the subject must not keep running."""
     yield
-    if yard.is_running(SUBJECT):
-        yard.stop(SUBJECT)
+    if testbed.is_running(SUBJECT):
+        testbed.stop(SUBJECT)
 
 
 def sized(path: Path, mode: int) -> None:
@@ -91,9 +91,9 @@ def written(path: Path, payload: bytes, cluster: str) -> None:
     path.chmod(0o600)
 
 
-def of_alpha(path: Path, yard: Yard) -> None:
+def of_alpha(path: Path, testbed: SecurityTestbed) -> None:
     """A copy of another node's file, as after a wrong restore."""
-    shutil.copy(yard.home("alpha") / "data" / path.name, path)
+    shutil.copy(testbed.home("alpha") / "data" / path.name, path)
 
 
 REFUSED: Final[dict[str, tuple[str, Plant, tuple[str, ...]]]] = {
@@ -145,9 +145,9 @@ REFUSED: Final[dict[str, tuple[str, Plant, tuple[str, ...]]]] = {
 
 
 @contextmanager
-def other_data(yard: Yard) -> Iterator[Path]:
+def other_data(testbed: SecurityTestbed) -> Iterator[Path]:
     """Another data directory for the subject, inside of the block."""
-    data = yard.state(SUBJECT).parent
+    data = testbed.state(SUBJECT).parent
     kept = data.with_name("data.kept")
     data.rename(kept)
     data.mkdir(mode=0o700)
@@ -159,20 +159,22 @@ def other_data(yard: Yard) -> Iterator[Path]:
 
 
 @pytest.mark.parametrize("fault", REFUSED)
-def test_a_file_that_is_not_ours_is_refused_with_the_way_out(yard: Yard, fault: str) -> None:
+def test_a_file_that_is_not_ours_is_refused_with_the_way_out(
+    testbed: SecurityTestbed, fault: str
+) -> None:
     """`run` ends by itself, prints the path and the remedy, and does not change the file."""
     file, plant, told = REFUSED[fault]
-    with steady(yard), other_data(yard) as data:
-        plant(data / file, yard)
+    with steady(testbed), other_data(testbed) as data:
+        plant(data / file, testbed)
         before = facts(data / file)
-        code, text = yard.refused(SUBJECT)
+        code, text = testbed.refused(SUBJECT)
         assert code in {1, 2}
         for words in (str(data / file), *told):
             assert words in text, text
         assert "Traceback" not in text
         assert text.count("not_started") + text.count("cannot_start") == 1, "it tries once"
         assert facts(data / file) == before
-    assert labs.pids(yard.lab.places[SUBJECT].namespace) == []
+    assert labs.pids(testbed.lab.places[SUBJECT].namespace) == []
 
 
 def facts(path: Path) -> tuple[int, int, bytes]:
@@ -182,12 +184,12 @@ def facts(path: Path) -> tuple[int, int, bytes]:
     return status.st_mode, status.st_uid, content
 
 
-def test_a_data_directory_that_is_a_file_is_refused(yard: Yard) -> None:
+def test_a_data_directory_that_is_a_file_is_refused(testbed: SecurityTestbed) -> None:
     """As after a typing error in data_dir."""
-    with steady(yard), other_data(yard) as data:
+    with steady(testbed), other_data(testbed) as data:
         data.rmdir()
         data.write_text("x")
-        code, text = yard.refused(SUBJECT)
+        code, text = testbed.refused(SUBJECT)
         assert code == 2
         assert str(data) in text
         assert "set [cluster] data_dir" in text
@@ -216,56 +218,56 @@ DAMAGE: Final[dict[str, Callable[[bytes], bytes]]] = {
 
 @pytest.mark.parametrize("damage", DAMAGE)
 def test_a_damaged_state_is_amnesia_with_a_warning_and_heals_from_the_peers(
-    yard: Yard, damage: str
+    testbed: SecurityTestbed, damage: str
 ) -> None:
     """The node recovers by itself, with the term of the cluster.
 
     The next start finds a valid file.
     """
-    file = yard.state(SUBJECT)
-    with steady(yard, may_confirm=True) as coordinator:
+    file = testbed.state(SUBJECT)
+    with steady(testbed, may_confirm=True) as coordinator:
         file.write_bytes(DAMAGE[damage](file.read_bytes()))
-        yard.start(SUBJECT)
-        until("charlie is back", lambda: yard.is_whole(SUBJECT) and remembers(yard, SUBJECT))
-        lines = [line for line in yard.log(SUBJECT).splitlines() if "event=state_loaded" in line]
+        testbed.start(SUBJECT)
+        until("charlie is back", lambda: testbed.is_whole(SUBJECT) and remembers(testbed, SUBJECT))
+        lines = [line for line in testbed.log(SUBJECT).splitlines() if "event=state_loaded" in line]
         assert "level=warning" in lines[-1]
         assert "amnesiac=true" in lines[-1]
         assert f"{file} is damaged" in lines[-1]
-        status = yard.status_json(SUBJECT)
+        status = testbed.status_json(SUBJECT)
         assert any(f"{file} is damaged" in text for text in status["warnings"])
-        assert status["term"] == yard.told(coordinator)["term"]
-        assert yard.stop(SUBJECT) == 0
+        assert status["term"] == testbed.told(coordinator)["term"]
+        assert testbed.stop(SUBJECT) == 0
     healed = slot_format.choose(file.read_bytes(), cluster_id(CLUSTER), SUBJECT)
     assert healed.fault is None, "the next start finds nothing to say"
 
 
-def remembers(yard: Yard, name: str) -> bool:
+def remembers(testbed: SecurityTestbed, name: str) -> bool:
     """True if a node can vote again."""
-    return bool(yard.status(name).get("memory") == "intact")
+    return bool(testbed.status(name).get("memory") == "intact")
 
 
-def alarms(yard: Yard, name: str) -> list[str]:
+def alarms(testbed: SecurityTestbed, name: str) -> list[str]:
     """The names of a node's alarms."""
-    return [alarm["name"] for alarm in yard.status(name).get("alarms", [])]
+    return [alarm["name"] for alarm in testbed.status(name).get("alarms", [])]
 
 
-def test_a_damaged_ledger_is_written_again_and_reported(yard: Yard) -> None:
+def test_a_damaged_ledger_is_written_again_and_reported(testbed: SecurityTestbed) -> None:
     """The epoch comes back from the cluster.
 
     A hook may still have to run, so the guardian goes off first.
     """
-    with steady(yard, may_confirm=True):
-        file = yard.home(SUBJECT) / "data" / "guardian.ledger"
+    with steady(testbed, may_confirm=True):
+        file = testbed.home(SUBJECT) / "data" / "guardian.ledger"
         file.write_bytes(os.urandom(slot_format.FILE_SIZE))
-        yard.start(SUBJECT)
-        until("charlie is back", lambda: yard.is_whole(SUBJECT))
-        assert f"{file} is damaged" in yard.log(SUBJECT)
-        assert yard.stop(SUBJECT) == 0
+        testbed.start(SUBJECT)
+        until("charlie is back", lambda: testbed.is_whole(SUBJECT))
+        assert f"{file} is damaged" in testbed.log(SUBJECT)
+        assert testbed.stop(SUBJECT) == 0
 
 
-def test_a_full_disk_keeps_no_node_out(yard: Yard) -> None:
+def test_a_full_disk_keeps_no_node_out(testbed: SecurityTestbed) -> None:
     """State and ledger have reserved their blocks. A restart also works without the other files."""
-    data = yard.state(SUBJECT).parent
+    data = testbed.state(SUBJECT).parent
     kept = {file.name: file.read_bytes() for file in data.iterdir()}
     labs.run(["mount", "-t", "tmpfs", "-o", "size=64k,mode=700", "none", str(data)])
     try:
@@ -275,59 +277,59 @@ def test_a_full_disk_keeps_no_node_out(yard: Yard) -> None:
         with suppress(OSError), (data / "filler").open("wb", buffering=0) as filler:
             while filler.write(bytes(4096)):
                 pass
-        with steady(yard, may_confirm=True):
-            yard.start(SUBJECT)
-            until("charlie is back", lambda: yard.is_whole(SUBJECT))
-            assert "free some space" in str(yard.status(SUBJECT)["warnings"])
-            assert yard.stop(SUBJECT) == 0
+        with steady(testbed, may_confirm=True):
+            testbed.start(SUBJECT)
+            until("charlie is back", lambda: testbed.is_whole(SUBJECT))
+            assert "free some space" in str(testbed.status(SUBJECT)["warnings"])
+            assert testbed.stop(SUBJECT) == 0
     finally:
         labs.run(["umount", "-l", str(data)])
 
 
-def test_a_restored_old_copy_is_noticed_by_the_peers(yard: Yard) -> None:
+def test_a_restored_old_copy_is_noticed_by_the_peers(testbed: SecurityTestbed) -> None:
     """A file from a backup looks valid to its node.
 
     The peers know a newer one, and there is an alarm.
     """
-    with steady(yard, may_confirm=True):
-        kept = yard.state(SUBJECT).read_bytes()
-        yard.state(SUBJECT).write_bytes(os.urandom(slot_format.FILE_SIZE))
-        yard.start(SUBJECT)
-        until("charlie heals", lambda: remembers(yard, SUBJECT) and yard.is_whole(SUBJECT))
+    with steady(testbed, may_confirm=True):
+        kept = testbed.state(SUBJECT).read_bytes()
+        testbed.state(SUBJECT).write_bytes(os.urandom(slot_format.FILE_SIZE))
+        testbed.start(SUBJECT)
+        until("charlie heals", lambda: remembers(testbed, SUBJECT) and testbed.is_whole(SUBJECT))
         time.sleep(HELLOS_S)  # its peers get the number of its new record
-        assert yard.stop(SUBJECT) == 0
-        yard.state(SUBJECT).write_bytes(kept)
-        yard.start(SUBJECT)
-        until("charlie is told", lambda: "STATE_ROLLED_BACK" in alarms(yard, SUBJECT), 5.0)
-        until("charlie is back", lambda: remembers(yard, SUBJECT) and yard.is_whole(SUBJECT))
-        assert "an old copy was put back" in yard.log(SUBJECT)
-        assert yard.stop(SUBJECT) == 0
+        assert testbed.stop(SUBJECT) == 0
+        testbed.state(SUBJECT).write_bytes(kept)
+        testbed.start(SUBJECT)
+        until("charlie is told", lambda: "STATE_ROLLED_BACK" in alarms(testbed, SUBJECT), 5.0)
+        until("charlie is back", lambda: remembers(testbed, SUBJECT) and testbed.is_whole(SUBJECT))
+        assert "an old copy was put back" in testbed.log(SUBJECT)
+        assert testbed.stop(SUBJECT) == 0
 
 
 def test_two_damaged_nodes_never_elect_a_coordinator() -> None:
     """They are a quorum, but both have lost their state. They wait for the third, and say so."""
-    shape = Shape(MEMBERS, first="alpha")
-    with opened(MEMBERS, shape) as yard:
-        yard.form(MEMBERS)
-        term = yard.told("alpha")["term"]
-        yard.stop_together()
+    shape = NodeSettings(MEMBERS, first="alpha")
+    with opened(MEMBERS, shape) as testbed:
+        testbed.form(MEMBERS)
+        term = testbed.told("alpha")["term"]
+        testbed.stop_together()
         for name in ("bravo", "charlie"):
-            yard.state(name).write_bytes(os.urandom(slot_format.FILE_SIZE))
-            yard.start(name)
+            testbed.state(name).write_bytes(os.urandom(slot_format.FILE_SIZE))
+            testbed.start(name)
 
         def waits(name: str) -> bool:
-            return bool(yard.status(name).get("waiting_for") == ["alpha"])
+            return bool(testbed.status(name).get("waiting_for") == ["alpha"])
 
         until("both wait for alpha", lambda: waits("bravo") and waits("charlie"))
         end = time.monotonic() + PROMISES * PROMISE_S
         while time.monotonic() < end:
             for name in ("bravo", "charlie"):
-                status = yard.status(name)
+                status = testbed.status(name)
                 assert status["coordinator"] is None
                 assert status["memory"] == "amnesiac"
                 assert status["waiting_for"] == ["alpha"]
-            yard.expect_holder()
+            testbed.expect_holder()
             time.sleep(0.05)
-        yard.start("alpha")
-        leader = yard.led()
-        assert yard.told(leader)["term"] > term
+        testbed.start("alpha")
+        leader = testbed.led()
+        assert testbed.told(leader)["term"] > term

@@ -13,7 +13,7 @@ import pytest
 
 from harness.cluster import VIPS, SystemCluster, run_cluster
 from harness.safety import SafetyViolation
-from tests.system.prober import story
+from tests.system.observers import scenario
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.lab import LabError
 from watchdog.cli.demo.observer_loop import inside
@@ -24,7 +24,7 @@ WAIT_S: Final = 0.3
 LATE: Final = TooLateError("waited 20 s")
 
 
-class Ears:
+class UdpListeners:
     """A UDP socket in the namespace of every node."""
 
     def __init__(self, cluster: SystemCluster) -> None:
@@ -58,20 +58,20 @@ def _bound(address: str) -> socket.socket:
 
 def test_each_cut_affects_only_its_nodes_and_can_be_undone() -> None:
     """Both directions for a cut, one for a block. Other nodes are not affected."""
-    with run_cluster(3, start=False) as cluster, closing(Ears(cluster)) as ears:
+    with run_cluster(3, start=False) as cluster, closing(UdpListeners(cluster)) as listener:
         pairs = list(itertools.permutations(cluster.names, 2))
-        assert all(ears.hears(*pair) for pair in pairs)
+        assert all(listener.hears(*pair) for pair in pairs)
         cluster.cut("alpha")
-        assert {pair for pair in pairs if ears.hears(*pair)} == {
+        assert {pair for pair in pairs if listener.hears(*pair)} == {
             ("beta", "gamma"),
             ("gamma", "beta"),
         }
         cluster.heal("alpha")
-        assert all(ears.hears(*pair) for pair in pairs)
+        assert all(listener.hears(*pair) for pair in pairs)
         cluster.block("alpha", "beta")
-        assert {pair for pair in pairs if not ears.hears(*pair)} == {("alpha", "beta")}
+        assert {pair for pair in pairs if not listener.hears(*pair)} == {("alpha", "beta")}
         cluster.unblock("alpha", "beta")
-        assert all(ears.hears(*pair) for pair in pairs)
+        assert all(listener.hears(*pair) for pair in pairs)
 
 
 def test_an_overlap_is_seen_however_short() -> None:
@@ -110,7 +110,7 @@ def test_a_story_that_failed_is_counted_too() -> None:
     """By the kernels' events since it began, however short the overlap was."""
 
     def fail(cluster: SystemCluster) -> None:
-        with story(cluster) as told:
+        with scenario(cluster) as told:
             cluster.lab.add_address(told.others[0], VIPS[0])
             with suppress(LabError):  # the daemon there may have been quicker
                 cluster.lab.remove_address(told.others[0], VIPS[0])

@@ -10,13 +10,13 @@ from harness.safety import UNSAFE, SafetyViolation, broken_now, check_too, is_br
 from tests.support import REPOSITORY
 from tests.system.__main__ import RETRIES_MAX, run
 from tests.system.failures import missed_deadline
-from tests.system.stolen import STOOD_STILL_MS, Sample, lost_ms
+from tests.system.stall_sampler import STALL_MS, Sample, lost_ms
 from watchdog.cli.demo.interrupt import TooLateError
 
 CONFTEST: Final = """
 from functools import partial
 from tests.system.failures import FailureClassifier
-from tests.system.stolen import Sampler
+from tests.system.stall_sampler import Sampler
 from watchdog.system import cpu_steal as stolen
 
 def pytest_addoption(parser):
@@ -204,8 +204,8 @@ def test_the_loss_within_one_second_counts() -> None:
 def test_an_assertion_needs_both_a_stall_and_a_report_of_the_daemon() -> None:
     """Other exceptions are final even then."""
     logged = "event=lease_lost"
-    assert missed_deadline(AssertionError(), STOOD_STILL_MS, logged)
-    assert not missed_deadline(AssertionError(), STOOD_STILL_MS - 1, logged)
+    assert missed_deadline(AssertionError(), STALL_MS, logged)
+    assert not missed_deadline(AssertionError(), STALL_MS - 1, logged)
     assert not missed_deadline(AssertionError(), 900, "")
     for final in (None, ImportError(), pytest.skip.Exception("no tool"), SafetyViolation()):
         assert not missed_deadline(final, 900, logged)

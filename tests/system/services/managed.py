@@ -15,7 +15,7 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.processes import put_script
 from harness.safety import expect_safe, guarded
 from ipc.client import RefusedError, UnreachableError, call
-from tests.system.operating import configure, members_only, quorumdog
+from tests.system.operator_actions import configure, members_only, quorumdog
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.lab import run
 from watchdog.guardian.resources import service_groups

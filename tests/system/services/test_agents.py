@@ -14,7 +14,7 @@ import pytest
 
 from harness.cluster import run_cluster
 from harness.processes import put_script
-from tests.system.operating import quorumdog
+from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import AGENT, FENCE, Managed, table
 from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.processes import RunningNode

@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from tests.system.operating import quorumdog
+from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import Managed, managed, table
 from watchdog.cli.demo.lab import VIP
 from watchdog.guardian.programs import processes

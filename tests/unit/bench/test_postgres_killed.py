@@ -1,12 +1,12 @@
 """One kill of PostgreSQL as a row."""
 
-from bench.asking import Found
 from bench.postgres_killed import kill, rss_mib
+from bench.query_client import Timestamps
 from watchdog.cli.demo.timeline import HolderChange
 
 MS = 1_000_000
 VIP = "10.77.0.100"
-FOUND = Found(1000 * MS, 1035 * MS, "beta", 17)
+FOUND = Timestamps(1000 * MS, 1035 * MS, "beta", 17)
 
 
 def test_the_move_counts_from_the_kill_to_the_next_node() -> None:

@@ -1,7 +1,7 @@
 """Which row ends an outage."""
 
+from bench.ha.insert_client import Commit
 from bench.ha.outage import NS_PER_S, after_loss, after_switchover
-from bench.ha.writing import Commit
 
 
 def rows(*seconds: tuple[float, float, str]) -> list[Commit]:

@@ -1,8 +1,8 @@
 """A client of PostgreSQL that kills it, and asks until another node answers.
 
-`python -m bench.asking` in the network's namespace: one JSON object a line in (`Wanted`), one out.
-It kills itself, so that both times come from one clock in one process. Each question goes over
-a connection of its own, and a new one is begun every few milliseconds whatever became of those
+`python -m bench.query_client` in the network's namespace: one JSON object a line in (`Request`),
+one out. It kills itself, so that both times come from one clock in one process. Each question goes
+over a connection of its own, and a new one is begun every few milliseconds whatever became of those
 before: a connection that was sent to a machine without the VIP is never answered.
 """
 
@@ -34,7 +34,7 @@ _RESET: Final = struct.pack("ii", 1, 0)
 _NS: Final = 1_000_000_000
 
 
-class Wanted(NamedTuple):
+class Request(NamedTuple):
     """Kill `pid` (nobody when 0), then ask `host` until a node other than `old` answers."""
 
     host: str
@@ -44,7 +44,7 @@ class Wanted(NamedTuple):
     within_s: float
 
 
-class Found(NamedTuple):
+class Timestamps(NamedTuple):
     """When (CLOCK_BOOTTIME, ns) it was killed and answered; `by` is empty when nobody did."""
 
     killed_ns: int
@@ -92,16 +92,16 @@ class Attempt:
         self._socket.close()
 
 
-class Asking:
+class QueryLoop:
     """The attempts that are open, and the loop over them."""
 
-    def __init__(self, wanted: Wanted) -> None:
+    def __init__(self, wanted: Request) -> None:
         self._wanted = wanted
         self._poll = select.poll()
         self._open: dict[int, Attempt] = {}
         self.asked = 0
 
-    def run(self) -> Found:
+    def run(self) -> Timestamps:
         """Do what is wanted."""
         wanted = self._wanted
         killed_ns = now_ns()
@@ -115,11 +115,11 @@ class Asking:
                     self._begin()
                 for name in self._answers(max(0, due_ns - now_ns()) / 1e6):
                     if name != wanted.old:
-                        return Found(killed_ns, now_ns(), name, self.asked)
+                        return Timestamps(killed_ns, now_ns(), name, self.asked)
         finally:
             for attempt in list(self._open.values()):
                 self._end(attempt)
-        return Found(killed_ns, 0, "", self.asked)
+        return Timestamps(killed_ns, 0, "", self.asked)
 
     def _begin(self) -> None:
         if len(self._open) >= OPEN_MAX:
@@ -152,16 +152,16 @@ class Asking:
         attempt.close()
 
 
-class Asker:
+class QueryClient:
     """The other side: the process that asks; ends with `close`."""
 
     def __init__(self, hosts: Hosts) -> None:
-        self._process = HelperProcess("bench.asking", enter=hosts.as_client())
+        self._process = HelperProcess("bench.query_client", enter=hosts.as_client())
 
-    def ask(self, wanted: Wanted) -> Found:
+    def ask(self, wanted: Request) -> Timestamps:
         """Have it done; RuntimeError when no other node answered in time."""
         self._process.send(json.dumps(wanted))
-        found = Found(*json.loads(self._process.receive()))
+        found = Timestamps(*json.loads(self._process.receive()))
         if not found.by:
             what = f"{wanted.host}: no answer of another node than {wanted.old or 'nobody'}"
             raise RuntimeError(f"{what} within {wanted.within_s:g} s, asked {found.asked} times")
@@ -169,7 +169,7 @@ class Asker:
 
     def wait(self, host: str, within_s: float = 60.0, old: str = "") -> str:
         """Wait until somebody answers there; his name."""
-        return self.ask(Wanted(host, 0, old, 20.0, within_s)).by
+        return self.ask(Request(host, 0, old, 20.0, within_s)).by
 
     def close(self) -> None:
         """End it."""
@@ -184,7 +184,7 @@ def main() -> None:
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(least))
     for line in sys.stdin:
         wanted: list[Any] = json.loads(line)
-        print(json.dumps(Asking(Wanted(*wanted)).run()), flush=True)
+        print(json.dumps(QueryLoop(Request(*wanted)).run()), flush=True)
 
 
 if __name__ == "__main__":

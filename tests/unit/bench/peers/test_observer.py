@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from bench.peers import watching
-from bench.peers.watching import SILENT_MIN, Wire
+from bench.peers import observer
+from bench.peers.observer import SILENT_MIN, ArpProber
 from watchdog.cli.demo.journal import Journal
 
 VIP = "192.0.2.100"
@@ -47,11 +47,11 @@ class FakePort:
 def port(monkeypatch: pytest.MonkeyPatch) -> FakePort:
     """In the place of a packet socket, which only root has."""
     made = FakePort()
-    monkeypatch.setattr(watching, "_tap", lambda _: made)
+    monkeypatch.setattr(observer, "_tap", lambda _: made)
     return made
 
 
-def told(wire: Wire, port: FakePort, path: Path, *answers: bytes) -> list[dict[str, Any]]:
+def told(wire: ArpProber, port: FakePort, path: Path, *answers: bytes) -> list[dict[str, Any]]:
     """Ask once for each of `answers` (empty: none comes); what the journal has then."""
     for answer in answers:
         wire.ask()
@@ -65,7 +65,7 @@ def test_a_node_that_falls_silent_and_speaks_again_is_written_twice(
 ) -> None:
     """With the last question that it answered: the silence began then at the earliest."""
     path = tmp_path / "journal"
-    wire = Wire("alpha", "p-alpha", VIP, Journal(path))
+    wire = ArpProber("alpha", "p-alpha", VIP, Journal(path))
     silence = [b""] * (SILENT_MIN + 3)
     rows = told(wire, port, path, ARP_REPLY, ARP_REPLY, *silence, ARP_REPLY, ARP_REPLY)
     assert [(row["node"], row["answers"]) for row in rows] == [("alpha", False), ("alpha", True)]
@@ -75,7 +75,7 @@ def test_a_node_that_falls_silent_and_speaks_again_is_written_twice(
 def test_what_others_say_is_no_answer(port: FakePort, tmp_path: Path) -> None:
     """Frames about other addresses come on the same wire all the time."""
     path = tmp_path / "journal"
-    wire = Wire("alpha", "p-alpha", VIP, Journal(path))
+    wire = ArpProber("alpha", "p-alpha", VIP, Journal(path))
     rows = told(wire, port, path, ARP_REPLY, *[OTHERS_REPLY] * (SILENT_MIN + 3))
     assert [row["answers"] for row in rows] == [False]
 
@@ -85,7 +85,7 @@ def test_what_the_bridge_sends_to_the_node_is_no_answer_of_it(
 ) -> None:
     """The announcements of a new holder go to every port, that of a dead one too."""
     path = tmp_path / "journal"
-    wire = Wire("alpha", "p-alpha", VIP, Journal(path))
+    wire = ArpProber("alpha", "p-alpha", VIP, Journal(path))
     told(wire, port, path, ARP_REPLY)
     port.kind = socket.PACKET_OUTGOING
     rows = told(wire, port, path, *[ARP_REPLY] * (SILENT_MIN + 3))
@@ -95,6 +95,6 @@ def test_what_the_bridge_sends_to_the_node_is_no_answer_of_it(
 def test_two_missing_answers_are_no_silence(port: FakePort, tmp_path: Path) -> None:
     """A busy machine answers late."""
     path = tmp_path / "journal"
-    wire = Wire("alpha", "p-alpha", VIP, Journal(path))
+    wire = ArpProber("alpha", "p-alpha", VIP, Journal(path))
     told_nothing = (*[b""] * (SILENT_MIN - 1), ARP_REPLY) * 4
     assert told(wire, port, path, *told_nothing) == []

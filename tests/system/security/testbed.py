@@ -29,7 +29,7 @@ KEY_SIZE: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class NodeSettings:
     """The settings in the files of the nodes."""
 
     members: tuple[str, ...]
@@ -43,10 +43,10 @@ class Shape:
     """The node with the highest priority."""
 
 
-class Yard:
+class SecurityTestbed:
     """Namespaces, files and daemons of one test."""
 
-    def __init__(self, cluster: SystemCluster, shape: Shape) -> None:
+    def __init__(self, cluster: SystemCluster, shape: NodeSettings) -> None:
         self.cluster = cluster
         self.shape = shape
         self.lab = cluster.lab
@@ -61,7 +61,7 @@ class Yard:
         """Its state file."""
         return self.home(name) / "data" / "state"
 
-    def write(self, name: str, shape: Shape | None = None) -> Path:
+    def write(self, name: str, shape: NodeSettings | None = None) -> Path:
         """Write its configuration. It is complete and valid, unless the shape says otherwise."""
         made = shape or self.shape
         layout = ClusterLayout(
@@ -88,7 +88,7 @@ class Yard:
         self,
         name: str,
         *words: str,
-        shape: Shape | None = None,
+        shape: NodeSettings | None = None,
         env: Mapping[str, str] | None = None,
     ) -> RunningNode:
         """Write its file again, and start its daemon."""
@@ -134,7 +134,7 @@ class Yard:
         """True if it was started and not stopped."""
         return name in self._running
 
-    def refused(self, name: str, *words: str, shape: Shape | None = None) -> tuple[int, str]:
+    def refused(self, name: str, *words: str, shape: NodeSettings | None = None) -> tuple[int, str]:
         """Start a daemon that must not run. Returns its exit code and output."""
         self.write(name, shape)
         return self.ended(self.command(name, "run", "--node", name, *words))
@@ -235,9 +235,9 @@ def make_key(path: Path) -> Path:
 
 
 @contextmanager
-def opened(names: Sequence[str], shape: Shape) -> Iterator[Yard]:
+def opened(names: Sequence[str], shape: NodeSettings) -> Iterator[SecurityTestbed]:
     """Hosts on which nothing runs yet."""
     with create_hosts(names) as hosts, open_cluster(hosts) as cluster:
-        yard = Yard(cluster, shape)
-        with closing(yard), diagnosed(cluster, yard.expect_not_two):
-            yield yard
+        testbed = SecurityTestbed(cluster, shape)
+        with closing(testbed), diagnosed(cluster, testbed.expect_not_two):
+            yield testbed

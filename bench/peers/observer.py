@@ -1,4 +1,4 @@
-"""The observing process: `python -m bench.peers.watching SPEC`; it belongs to no peer.
+"""The observing process: `python -m bench.peers.observer SPEC`; it belongs to no peer.
 
 One loop asks the VIP from the network's side, asks on each node's own wire who has the VIP (ARP;
 that works while the node is cut off from the bridge too) and hears the kernels' address events of
@@ -67,7 +67,7 @@ class Spec:
         return cls(journal, network, {int(n): (name, port) for n, (name, port) in nodes}, vip)
 
 
-class Wire:
+class ArpProber:
     """Asks one node, on the other end of its cable, whether it has the VIP."""
 
     def __init__(self, node: str, port: str, vip: str, journal: Journal) -> None:
@@ -137,7 +137,7 @@ def _tap(port: str) -> socket.socket:
     return made
 
 
-class Asking:
+class OutageRecorder:
     """The client: the answers it gets, by what is missing between them."""
 
     def __init__(self, vip: str, journal: Journal) -> None:
@@ -176,18 +176,18 @@ class Asking:
         self._last_ns, self._asked = 0, 0
 
 
-class Watching:
+class Observer:
     """All sockets, and the loop over them."""
 
     def __init__(self, spec: Spec) -> None:
         self._spec = spec
         self._journal = Journal(Path(spec.journal))
         self._kernel: socket.socket = inside(spec.network, observer.listen)
-        self._asking = inside(spec.network, lambda: Asking(spec.vip, self._journal))
+        self._asking = inside(spec.network, lambda: OutageRecorder(spec.vip, self._journal))
         self._wires = inside(
             spec.network,
             lambda: [
-                Wire(name, port, spec.vip, self._journal) for name, port in spec.nodes.values()
+                ArpProber(name, port, spec.vip, self._journal) for name, port in spec.nodes.values()
             ],
         )
         self._every_s = 0.0
@@ -265,7 +265,7 @@ def main() -> None:
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
         least = os.sched_get_priority_min(os.SCHED_RR)
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(least))
-    Watching(Spec.from_json(sys.argv[1])).run()
+    Observer(Spec.from_json(sys.argv[1])).run()
 
 
 if __name__ == "__main__":

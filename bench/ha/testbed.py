@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from bench.ha.writing import CREATE, IDLE_MS, Commit, Writer
+from bench.ha.insert_client import CREATE, IDLE_MS, Commit, Writer
 from harness.hosts import NODES, Hosts, create_hosts
 from harness.postgresql import USER, Instance, postgresql, psql, run_as_owner
 from watchdog.cli.demo.interrupt import Interrupt
@@ -76,7 +76,7 @@ def _segments(total_mib: int) -> Iterator[int]:
         total_mib -= SEGMENT_MIB
 
 
-class Site(Hosts):
+class DatabaseTestbed(Hosts):
     """The hosts, the servers' data, the load and the client."""
 
     _writer: Writer | None = None
@@ -160,10 +160,10 @@ class Site(Hosts):
 
 
 @contextmanager
-def opened(interrupt: Interrupt) -> Iterator[Site]:
+def opened(interrupt: Interrupt) -> Iterator[DatabaseTestbed]:
     """Three empty machines. Nothing of it is left afterwards."""
     with (
         create_hosts(interrupt=interrupt, cgroups=True, parent=FOLDER) as hosts,
-        closing(Site(**vars(hosts))) as site,
+        closing(DatabaseTestbed(**vars(hosts))) as site,
     ):
         yield site

@@ -1,10 +1,10 @@
 """The client: begins an INSERT every few milliseconds, and notes each one that was committed.
 
-`python -m bench.ha.writing JOURNAL HOST...` in the network's namespace; each line of its input is
-the new time between two INSERTs, in milliseconds. Each INSERT has a connection of its own, whatever
-became of those before, so nothing waits for a machine that is lost. With several hosts it writes to
-the one that took the last row. If that took none lately, it asks all of them, and only a primary
-takes the row. The process ends when its standard input is closed.
+`python -m bench.ha.insert_client JOURNAL HOST...` in the network's namespace; each line of its
+input is the new time between two INSERTs, in milliseconds. Each INSERT has a connection of its own,
+whatever became of those before, so nothing waits for a machine that is lost. With several hosts it
+writes to the one that took the last row. If that took none lately, it asks all of them, and only a
+primary takes the row. The process ends when its standard input is closed.
 """
 
 import json
@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from bench.asking import Attempt
+from bench.query_client import Attempt
 from harness import pgwire
 from harness.postgresql import USER
 from harness.processes import HelperProcess
@@ -43,7 +43,7 @@ class Commit(NamedTuple):
     folder: str
 
 
-class Writing:
+class InsertLoop:
     """The attempts that are open, and the loop over them."""
 
     def __init__(self, journal: Path, hosts: Sequence[str]) -> None:
@@ -107,7 +107,7 @@ class Writer:
 
     def __init__(self, enter: Sequence[str], journal: Path, hosts: Sequence[str]) -> None:
         self._journal = journal
-        self._process = HelperProcess("bench.ha.writing", str(journal), *hosts, enter=enter)
+        self._process = HelperProcess("bench.ha.insert_client", str(journal), *hosts, enter=enter)
 
     def every(self, ms: float) -> None:
         """Begin an INSERT so often."""
@@ -130,7 +130,7 @@ def main() -> None:
     with suppress(OSError):  # not permitted: times may be a little later, never earlier
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
     journal, *hosts = sys.argv[1:]
-    Writing(Path(journal), hosts).run()
+    InsertLoop(Path(journal), hosts).run()
 
 
 if __name__ == "__main__":

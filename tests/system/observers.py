@@ -47,7 +47,7 @@ def timing(cluster: SystemCluster) -> Timing:
     return timing_for(layout.timing, hook=False, scheduling=layout.scheduling, gate=True)
 
 
-class Seen:
+class HolderEvents:
     """Reads the observer's journal while it grows, and keeps the events about holders."""
 
     def __init__(self, cluster: SystemCluster) -> None:
@@ -85,13 +85,13 @@ def _first(found: Iterator[HolderChange]) -> list[HolderChange]:
 
 
 @dataclass
-class Story:
+class Scenario:
     """One story on a running cluster, which is healthy at the beginning."""
 
     cluster: SystemCluster
     leader: str
     begin: int
-    seen: Seen
+    seen: HolderEvents
     log_sizes: dict[str, int] = field(default_factory=dict)
 
     @property
@@ -170,7 +170,7 @@ def _down(mine: list[HolderChange]) -> set[str]:
 
 
 @contextmanager
-def story(cluster: SystemCluster, *, most: int | None = 1) -> Iterator[Story]:
+def scenario(cluster: SystemCluster, *, most: int | None = 1) -> Iterator[Scenario]:
     """Begin when all is well.
 
     At the end check that at most `most` nodes held a VIP at the same time.
@@ -181,8 +181,8 @@ def story(cluster: SystemCluster, *, most: int | None = 1) -> Iterator[Story]:
         cluster.may_hold = None
     leader = _beginning(cluster)
     sizes = {name: cluster.cluster.log(name).stat().st_size for name in cluster.names}
-    told = Story(cluster, leader, now_ns(), Seen(cluster), sizes)
-    arp = Arp(cluster)
+    told = Scenario(cluster, leader, now_ns(), HolderEvents(cluster), sizes)
+    arp = ArpProber(cluster)
     try:
         with arp:
             yield told
@@ -206,7 +206,7 @@ def _beginning(cluster: SystemCluster) -> str:
         raise
 
 
-def _expect(told: Story, arp: "Arp", most: int | None) -> None:
+def _expect(told: Scenario, arp: "ArpProber", most: int | None) -> None:
     """Check the kernels' events and the answers of the machines. Raises SafetyViolation."""
     if most is None:
         return
@@ -216,7 +216,7 @@ def _expect(told: Story, arp: "Arp", most: int | None) -> None:
         raise SafetyViolation(f"more than {most} answered one question: {arp.answers}")
 
 
-class Arp:
+class ArpProber:
     """Asks the whole network for a VIP all the time, and records which machines answer."""
 
     def __init__(self, cluster: SystemCluster, vip: str = VIP) -> None:
@@ -264,7 +264,7 @@ class Arp:
             self.answers.append((number, now_ns(), sender.hex(":")))
 
 
-class Wills:
+class ExitReleaseListener:
     """Receives in a node's namespace all wills that arrive at the peer port by UDP."""
 
     def __init__(self, cluster: SystemCluster, at: str) -> None:

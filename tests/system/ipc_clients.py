@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, Self
 
 from harness.cluster import LOG_LINES, SystemCluster
 from ipc.client import Subscription, subscribe
-from tests.system.prober import PATIENCE_S, Seen
+from tests.system.observers import PATIENCE_S, HolderEvents
 from watchdog.cli.demo.lab import INTERFACE, run
 from watchdog.cli.demo.observer_loop import inside
 
@@ -46,7 +46,7 @@ def until(
 def unmoved(cluster: SystemCluster) -> Iterator[str]:
     """Inside of the block nothing may move. Returns the coordinator. A failure prints the logs."""
     leader = cluster.wait_coordinator()
-    seen, before = Seen(cluster), _tenure(cluster, leader)
+    seen, before = HolderEvents(cluster), _tenure(cluster, leader)
     count = len(seen.changes())
     try:
         yield leader
@@ -107,7 +107,7 @@ def callers(cluster: SystemCluster, at: str, subject: str) -> set[str]:
     return set(row(cluster, at, subject)["called_dead_by"])
 
 
-class Beat:
+class HeartbeatMonitor:
     """Records every packet with content from the coordinator to a peer, and the longest gap."""
 
     def __init__(self, cluster: SystemCluster, leader: str, to: str) -> None:
@@ -162,7 +162,7 @@ def _tap(cluster: SystemCluster, at: str) -> socket.socket:
 # --- wd_cli
 
 
-class Ran(NamedTuple):
+class CommandResult(NamedTuple):
     """Exit code and output."""
 
     code: int
@@ -175,7 +175,7 @@ class Ran(NamedTuple):
         return [dict(_FIELD.findall(block)) for block in blocks]
 
 
-def wd_cli(cluster: SystemCluster, at: str, *arguments: str, key: str = "") -> Ran:
+def wd_cli(cluster: SystemCluster, at: str, *arguments: str, key: str = "") -> CommandResult:
     """Run the real program on the machine of a node, with the three-line file of docs/ipc.md."""
     assert os.access(WD_CLI, os.X_OK), f"{WD_CLI} is missing: install Debian's package pgpool2"
     folder = cluster.cluster.folder / at
@@ -191,7 +191,7 @@ def wd_cli(cluster: SystemCluster, at: str, *arguments: str, key: str = "") -> R
         timeout=RUN_S,
         check=False,
     )
-    return Ran(done.returncode, done.stdout)
+    return CommandResult(done.returncode, done.stdout)
 
 
 # --- which nodes hear each other

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from bench.peers.judge import NS_PER_MS, NS_PER_S, judge, outage_ms, spans
+from bench.peers.analysis import NS_PER_MS, NS_PER_S, judge, outage_ms, spans
 
 VIP = "10.77.0.100"
 Seen = dict[str, Any]

@@ -28,7 +28,7 @@ table bridge nemesis {
 LOSS_PERCENT: Final = 20
 
 
-class Wires:
+class NetworkFaults:
     """The bridge of one laboratory."""
 
     def __init__(self, lab: Lab) -> None:

@@ -1,4 +1,4 @@
-"""The observing process: `python -m tests.nemesis.judge SPEC`, SPEC in JSON.
+"""The observing process: `python -m tests.nemesis.observer SPEC`, SPEC in JSON.
 
 It belongs to no node. One loop reads the address events of all kernels, answers on the VIP for the
 nodes (a service that no fault affects), asks as a client, and sends ARP, neighbour and UDP
@@ -64,7 +64,7 @@ class Spec:
         return cls(**said)
 
 
-class Asker:
+class Prober:
     """Sends the questions to all nodes, and reads the answers.
 
     `look` reads the waiting events of the kernels.
@@ -144,7 +144,7 @@ def _packets(protocol: int) -> socket.socket:
     return made
 
 
-class Judge:
+class Observer:
     """All sockets, and the loop over them."""
 
     def __init__(self, spec: Spec) -> None:
@@ -154,7 +154,7 @@ class Judge:
         four = next(vip for vip in spec.vips if ":" not in vip)
         self._kernel: socket.socket = inside(spec.network, observer.listen)
         self._client = inside(spec.client, lambda: VipClient(four))
-        self._asker = inside(spec.judge, lambda: Asker(spec, self._changes))
+        self._asker = inside(spec.judge, lambda: Prober(spec, self._changes))
         self._services = [self._service(four, name, space) for _, name, space, _ in spec.nodes]
         self._asked: list[int] = []
         self._served: list[tuple[int, str]] = []
@@ -227,7 +227,7 @@ def main() -> None:
     with suppress(OSError):  # not permitted: observations may be late, but never too early
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(PRIORITY))
-    Judge(Spec.from_json(sys.argv[1])).run()
+    Observer(Spec.from_json(sys.argv[1])).run()
 
 
 if __name__ == "__main__":

@@ -13,8 +13,8 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from bench.peers.judge import State
-from bench.peers.watching import Spec
+from bench.peers.analysis import State
+from bench.peers.observer import Spec
 from harness.hosts import NODES, Hosts, create_hosts
 from harness.processes import HelperProcess
 from watchdog.cli.demo.interrupt import Interrupt
@@ -26,7 +26,7 @@ END_S: Final = 5.0
 PIDFILE: Final = "service.pid"
 
 
-class Stage(Hosts):
+class PeerTestbed(Hosts):
     """Three hosts, and the observer."""
 
     def __init__(self, hosts: Hosts) -> None:
@@ -39,7 +39,7 @@ class Stage(Hosts):
         self._services: dict[str, RunningNode] = {}
         nodes = {place.nsid: (place.name, f"p-{place.name}") for place in self.lab.places.values()}
         spec = Spec(str(self.journal.path), self.lab.network, nodes, VIP)
-        self._watching = HelperProcess("bench.peers.watching", spec.to_json())
+        self._watching = HelperProcess("bench.peers.observer", spec.to_json())
         self._watching.receive()
 
     def close(self) -> None:
@@ -168,7 +168,10 @@ def _pids_in(inode: int) -> Iterator[int]:
 
 
 @contextmanager
-def stage(interrupt: Interrupt) -> Iterator[Stage]:
+def open_testbed(interrupt: Interrupt) -> Iterator[PeerTestbed]:
     """Make a stage; nothing of it is left afterwards."""
-    with create_hosts(interrupt=interrupt, cgroups=True) as hosts, closing(Stage(hosts)) as made:
+    with (
+        create_hosts(interrupt=interrupt, cgroups=True) as hosts,
+        closing(PeerTestbed(hosts)) as made,
+    ):
         yield made

@@ -14,7 +14,7 @@ from watchdog.system import cpu_steal as stolen
 
 EVERY_S: Final = 0.1
 WITHIN_S: Final = 1.0
-STOOD_STILL_MS: Final = 100
+STALL_MS: Final = 100
 """A stall of this length can make a daemon miss a deadline."""
 Counters = dict[bytes, int]
 

@@ -22,12 +22,12 @@ from harness.processes import HelperProcess
 from harness.safety import expect_safe, guarded, is_broken
 from tests.nemesis import order, pooler
 from tests.nemesis.disks import Disk
-from tests.nemesis.judge import Spec
+from tests.nemesis.network_faults import NetworkFaults
+from tests.nemesis.observer import Spec
 from tests.nemesis.pooler import Pooler
 from tests.nemesis.production import KEEP_MIB
-from tests.nemesis.servers import TABLE, Site
+from tests.nemesis.servers import TABLE, DatabaseWorkload
 from tests.nemesis.verdict import Edge, Record, Span, holding, overlaps
-from tests.nemesis.wires import Wires
 from tests.support import REPOSITORY
 from tests.system.releases import ReleasedNodes
 from watchdog.cli.demo.interrupt import TooLateError
@@ -61,7 +61,7 @@ escalation_timeout = "2s"
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class Topology:
     """The kind of cluster: number of nodes, witness, and special features."""
 
     nodes: str = "3"
@@ -91,15 +91,15 @@ class Shape:
 
 
 @dataclass
-class Stage:
+class NemesisTestbed:
     """What the faults can change, and what was observed."""
 
-    shape: Shape
+    shape: Topology
     cluster: SystemCluster
-    wires: Wires
+    network_faults: NetworkFaults
     record: Record
     disks: dict[str, Disk] = field(default_factory=dict)
-    site: Site | None = None
+    site: DatabaseWorkload | None = None
     """The servers of PostgreSQL, if there are any."""
     pooler: Pooler | None = None
     released: ReleasedNodes | None = None
@@ -265,7 +265,7 @@ def is_healthy(body: dict[str, Any]) -> bool:
 
 
 @contextmanager
-def opened(shape: Shape) -> Iterator[Stage]:
+def opened(shape: Topology) -> Iterator[NemesisTestbed]:
     """A running, healthy cluster."""
     tables = CHECK + (HOOKS if shape.kind == "hooks" else "") + (TABLE if shape.postgresql else "")
     tables += f"wal_keep_mib = {KEEP_MIB}\n" if shape.is_production else ""
@@ -285,70 +285,72 @@ def opened(shape: Shape) -> Iterator[Stage]:
             tables=tables,
         ) as cluster,
     ):
-        stage = Stage(shape, cluster, Wires(hosts.lab), Record(vips, shape.names))
+        testbed = NemesisTestbed(
+            shape, cluster, NetworkFaults(hosts.lab), Record(vips, shape.names)
+        )
         if shape.release:
-            stage.released = ReleasedNodes(cluster.cluster, shape.release)
-        with closing(_start_judge(stage, vips)):
-            yield from _running(stage, cleanup)
+            testbed.released = ReleasedNodes(cluster.cluster, shape.release)
+        with closing(_start_judge(testbed, vips)):
+            yield from _running(testbed, cleanup)
 
 
-def _running(stage: Stage, cleanup: ExitStack) -> Iterator[Stage]:
-    for name in stage.names:
-        home = stage.home(name)
+def _running(testbed: NemesisTestbed, cleanup: ExitStack) -> Iterator[NemesisTestbed]:
+    for name in testbed.names:
+        home = testbed.home(name)
         (home / "wall").write_text("+0", encoding="ascii")
         (home / "hook").write_text(HOOK, encoding="ascii")
         (home / "hook").chmod(0o755)
-        if stage.shape.kind == "disk":
-            stage.disks[name] = Disk(home / "disk", home / "data")
-            cleanup.callback(stage.disks[name].remove)
-            stage.disks[name].make()
-    places = stage.cluster.lab.places
-    site = Site(
-        stage.cluster, stage.shape.witness, places[CLIENT].namespace, places[JUDGE].namespace
+        if testbed.shape.kind == "disk":
+            testbed.disks[name] = Disk(home / "disk", home / "data")
+            cleanup.callback(testbed.disks[name].remove)
+            testbed.disks[name].make()
+    places = testbed.cluster.lab.places
+    site = DatabaseWorkload(
+        testbed.cluster, testbed.shape.witness, places[CLIENT].namespace, places[JUDGE].namespace
     )
     try:
-        if stage.shape.has_pooler:
-            stage.pooler = Pooler(stage.cluster)
-            cleanup.callback(stage.pooler.close)
-        if stage.shape.postgresql:
-            stage.site = site
+        if testbed.shape.has_pooler:
+            testbed.pooler = Pooler(testbed.cluster)
+            cleanup.callback(testbed.pooler.close)
+        if testbed.shape.postgresql:
+            testbed.site = site
             site.create(
-                is_synchronous=stage.shape.postgresql == "sync",
-                is_production=stage.shape.is_production,
-                settings=pooler.SERVER_SETTINGS if stage.pooler else "",
+                is_synchronous=testbed.shape.postgresql == "sync",
+                is_production=testbed.shape.is_production,
+                settings=pooler.SERVER_SETTINGS if testbed.pooler else "",
             )
-        for name in stage.names:
-            stage.start(name)
-        with guarded(stage.expect_safe):
-            stage.wait_healthy(START_S)
-            if stage.site is not None:
-                site.begin(pooler.PORT if stage.pooler else PORT)
-            yield stage
+        for name in testbed.names:
+            testbed.start(name)
+        with guarded(testbed.expect_safe):
+            testbed.wait_healthy(START_S)
+            if testbed.site is not None:
+                site.begin(pooler.PORT if testbed.pooler else PORT)
+            yield testbed
     except Exception as failure:
-        if not (stage.judged_ns and is_broken(failure)):  # otherwise they are in the result
-            print(*stage.logs({}), sep="\n")
+        if not (testbed.judged_ns and is_broken(failure)):  # otherwise they are in the result
+            print(*testbed.logs({}), sep="\n")
         raise
     finally:
-        for disk in stage.disks.values():
+        for disk in testbed.disks.values():
             disk.thaw()
-        for name in stage.names:
-            stage.signal(name, signal.SIGCONT)
-        stage.cluster.stop_all()
+        for name in testbed.names:
+            testbed.signal(name, signal.SIGCONT)
+        testbed.cluster.stop_all()
         site.close()
-        for name in stage.names:  # a disk cannot be unmounted while a process uses it
-            stage.signal(name, signal.SIGKILL)
+        for name in testbed.names:  # a disk cannot be unmounted while a process uses it
+            testbed.signal(name, signal.SIGKILL)
 
 
-def _start_judge(stage: Stage, vips: tuple[str, ...]) -> HelperProcess:
-    lab = stage.cluster.lab
+def _start_judge(testbed: NemesisTestbed, vips: tuple[str, ...]) -> HelperProcess:
+    lab = testbed.cluster.lab
     nodes = [
-        (place.nsid, name, place.namespace, stage.wires.mac(name))
+        (place.nsid, name, place.namespace, testbed.network_faults.mac(name))
         for name, place in lab.places.items()
-        if name in stage.names
+        if name in testbed.names
     ]
     judge = lab.places[JUDGE]
     spec = Spec(
-        journal=str(stage.cluster.journal.path),
+        journal=str(testbed.cluster.journal.path),
         network=lab.network,
         client=lab.places[CLIENT].namespace,
         judge=judge.namespace,
@@ -356,6 +358,6 @@ def _start_judge(stage: Stage, vips: tuple[str, ...]) -> HelperProcess:
         vips=vips,
         nodes=nodes,
     )
-    process = HelperProcess("tests.nemesis.judge", spec.to_json())
+    process = HelperProcess("tests.nemesis.observer", spec.to_json())
     process.receive()
     return process

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from harness.deadlines import until
-from tests.system.security.yard import Yard
+from tests.system.security.testbed import SecurityTestbed
 
 CLOSED_S: Final = 6.0
 """After this time a stranger's connection must be closed. A handshake alone may take two seconds.
@@ -14,31 +14,36 @@ CLOSED_S: Final = 6.0
 
 @contextmanager
 def refused(
-    yard: Yard, kind: str, attacker: str, *, victim: str = "", more: Collection[str] = ()
+    testbed: SecurityTestbed,
+    kind: str,
+    attacker: str,
+    *,
+    victim: str = "",
+    more: Collection[str] = (),
 ) -> Iterator[None]:
     """The block must raise the victim's count of `kind`, with the attacker's address.
 
     The cluster must not change. The victim is the coordinator, unless it is given; `more` are other
     addresses of the attacker.
     """
-    addresses = {yard.lab.places[attacker].address, *more}
-    with steady(yard) as coordinator:
+    addresses = {testbed.lab.places[attacker].address, *more}
+    with steady(testbed) as coordinator:
         node = victim or coordinator
-        count = yard.told(node)["refusals"].get(kind, {"count": 0})["count"]
+        count = testbed.told(node)["refusals"].get(kind, {"count": 0})["count"]
         yield
 
         def counted() -> bool:
-            found = yard.told(node)["refusals"].get(kind, {"count": 0, "last_address": ""})
+            found = testbed.told(node)["refusals"].get(kind, {"count": 0, "last_address": ""})
             return bool(found["count"] > count and found["last_address"] in addresses)
 
         until(f"status counts {kind} of {attacker}", counted)
-        refusal = yard.status_json(node)["refusals"][kind]
+        refusal = testbed.status_json(node)["refusals"][kind]
         assert refusal["detail"], "it says what was wrong"
-        assert f"kind={kind} address=" in yard.log(node), "the log says it too"
+        assert f"kind={kind} address=" in testbed.log(node), "the log says it too"
 
 
 @contextmanager
-def steady(yard: Yard, *, may_confirm: bool = False) -> Iterator[str]:
+def steady(testbed: SecurityTestbed, *, may_confirm: bool = False) -> Iterator[str]:
     """Inside of the block coordinator, term, epoch and holder must not change.
 
     Returns the coordinator.
@@ -46,11 +51,11 @@ def steady(yard: Yard, *, may_confirm: bool = False) -> Iterator[str]:
     `may_confirm`: it may be re-elected in place, with a higher term and the same epoch, because a
     member that has lost its state returns with its own term.
     """
-    coordinator = yard.led()
+    coordinator = testbed.led()
     kept = ("coordinator", "epoch") if may_confirm else ("coordinator", "epoch", "term")
-    before = yard.told(coordinator)
+    before = testbed.told(coordinator)
     yield coordinator
-    after = yard.told(coordinator)
+    after = testbed.told(coordinator)
     assert [after[key] for key in kept] == [before[key] for key in kept]
     assert after["quorum"]["ok"]
-    yard.expect_holder(coordinator)
+    testbed.expect_holder(coordinator)

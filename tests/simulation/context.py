@@ -1,4 +1,4 @@
-"""Stage: what all parts of one simulation share, such as time, network, checkers and counters.
+"""The state that all parts of one simulation share: time, network, checkers and counters.
 
 Checkers register in `ProcessWatcher` for the kinds of messages and events that they need. A process
 calls them just before it sends or does something of that kind.
@@ -16,7 +16,7 @@ from tests.simulation.heap import Heap
 from tests.simulation.network import Network, Process
 from watchdog.core.messages import Message
 
-Look = Callable[..., None]
+Callback = Callable[..., None]
 
 
 class Violation(Exception):  # noqa: N818 - it is a verdict, not an error of the simulator
@@ -28,46 +28,46 @@ class Violation(Exception):  # noqa: N818 - it is a verdict, not an error of the
         self.text = text
 
 
-class Watch:
+class CheckerHooks:
     """The registered functions. The keys are the classes of messages and events."""
 
     def __init__(self) -> None:
-        self.sent: dict[type, list[Look]] = {}
+        self.sent: dict[type, list[Callback]] = {}
         """(process, peer, message), before it is sent."""
-        self.handled: dict[type, list[Look]] = {}
+        self.handled: dict[type, list[Callback]] = {}
         """(process, event), just before the node's step."""
-        self.saved: list[Look] = []
+        self.saved: list[Callback] = []
         """(machine, record), once it is durable."""
-        self.process_started: list[Look] = []
+        self.process_started: list[Callback] = []
         """(process): a node process has started."""
-        self.used_list: list[Look] = []
+        self.used_list: list[Callback] = []
         """(process, Membership): it counts by another list from now on."""
-        self.changed_state: list[Look] = []
+        self.changed_state: list[Callback] = []
         """(process, StateChanged)."""
-        self.accepted: list[Look] = []
+        self.accepted: list[Callback] = []
         """(machine, Extend or Escalate): the guardian has accepted this claim."""
-        self.claimed: list[Look] = []
+        self.claimed: list[Callback] = []
         """(process, n): the node has sent Escalate `n`."""
-        self.gave_up: list[Look] = []
+        self.gave_up: list[Callback] = []
         """(process, why): the node has sent Deescalate."""
-        self.held: list[Look] = []
+        self.held: list[Callback] = []
         """(machine): it holds more than before, so check which machines are on or serve."""
-        self.armed: list[Look] = []
+        self.armed: list[Callback] = []
         """(machine): its gate has just got a lease."""
-        self.went_off: list[Look] = []
+        self.went_off: list[Callback] = []
         """(machine): its guardian is off."""
-        self.will_sent: list[Look] = []
+        self.will_sent: list[Callback] = []
         """(machine, inc)."""
-        self.state_gone: list[Look] = []
+        self.state_gone: list[Callback] = []
         """(machine, how): its state was lost, or an old copy was put back."""
 
-    def tell(self, looks: list[Look], *args: object) -> None:
+    def tell(self, looks: list[Callback], *args: object) -> None:
         """Call all functions in `looks`."""
         for look in looks:
             look(*args)
 
 
-class Place(Protocol):
+class PeerMachine(Protocol):
     """What machines see of each other."""
 
     index: int
@@ -78,7 +78,7 @@ class Place(Protocol):
 READ_MAX: Final = 256
 
 
-class Read(dict[bytes, Message]):
+class DecodeCache(dict[bytes, Message]):
     """Decoded messages by their bytes: a broadcast is decoded once, not by every receiver."""
 
     def keep(self, payload: bytes, message: Message) -> Message:
@@ -90,13 +90,13 @@ class Read(dict[bytes, Message]):
 
 
 @dataclass(slots=True)
-class Stage:
+class SimulationContext:
     """The shared objects and counters of one simulation."""
 
     seed: int
     heap: Heap
     network: Network
-    watch: Watch
+    watch: CheckerHooks
     index_of: dict[str, int]
     """Address -> the place of its machine. Two machines may have the same name."""
     wall_offsets_ms: list[int]
@@ -105,7 +105,7 @@ class Stage:
     """(machine, part, text) for the readable trace; None: no trace."""
     strangers: list[bytes] = field(default_factory=list)
     """Machines outside of the cluster that answer for the VIP."""
-    read: Read = field(default_factory=Read)
+    read: DecodeCache = field(default_factory=DecodeCache)
     crc: int = 0
     sends: int = 0
     steps: int = 0
@@ -125,7 +125,7 @@ class Stage:
 class Host(Protocol):
     """What a process needs of its machine."""
 
-    stage: Stage
+    stage: SimulationContext
     index: int
     name: str
     clock: ClockPair
