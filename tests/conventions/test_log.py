@@ -25,7 +25,9 @@ LOGGING_PATHS: Final = (
     "watchdog/resources/",
     "lifecheck/",
 )
-LOGGERS: Final = re.compile(r"((self\.)?(_?log\.)?(info|warning|error|alarm)|say|self\._warn_if)$")
+LOGGERS: Final = re.compile(
+    r"((self\.)?(_?log\.)?(info|warning|error|alarm)|say|log_event|self\._warn_if)$"
+)
 OUTBOX: Final = re.compile(r"(([a-z_.]*\.)?out\.(log|alarm)|self\.log)$")
 ACTIONS: Final = re.compile(r"(act\.)?(WriteLog|RaiseAlarm)$")
 LEVELLED: Final = "self._line"

@@ -23,7 +23,7 @@ SPLIT_BRAIN: Final = "SPLIT_BRAIN"
 BACK: Final = "when they run again, `quorumdog node replace NAME=ADDRESS` gives it back"
 NO_VOTE: Final = (
     "this node has no vote itself: say it on one that has; when none is left, see "
-    'docs/operations.md, "A quorum is lost for good"'
+    'docs/operations.md, "Permanent loss of quorum"'
 )
 ACCEPTING: Final = (
     "this node waits for the others to accept the new members too; to undo that, put the old file "
