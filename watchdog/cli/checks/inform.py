@@ -8,14 +8,7 @@ import click
 
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import HintingCommand, text
-from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    SET_HELP,
-    SOCKET_HELP,
-    find,
-    printable,
-)
+from watchdog.cli.common.local import DaemonOptions, daemon_options, find, printable
 
 
 @click.command(cls=HintingCommand)
@@ -24,20 +17,8 @@ from watchdog.cli.common.local import (
 @click.option(
     "-m", "--message", default="", callback=text, help="A reason for the log and `status`."
 )
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help="Fail unless the local daemon is this node.")
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
-def command(
-    *,
-    name: str,
-    verdict: str,
-    message: str,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
-) -> None:
+@daemon_options
+def command(*, name: str, verdict: str, message: str, where: DaemonOptions) -> None:
     """Report a node to the local daemon as dead or alive.
 
     NODE is a configured name, or an address shown by `status`. Reporting the local node as dead
@@ -46,9 +27,9 @@ def command(
 
     Exit code: 0 accepted, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
-    daemon = find(config, node, settings, socket)
+    daemon = find(*where)
     is_name = name.islower() and not name.replace(".", "").isdigit() and ":" not in name
-    if node is not None or not is_name:
+    if where.node is not None or not is_name:
         name = hints.node(name, daemon.status()["nodes"])
     fields: dict[str, object] = {"node": name, "verdict": verdict.lower(), "message": message}
     body = daemon.ask("inform", fields)

@@ -41,8 +41,8 @@ def loaded_or_exit(file: str, settings: Iterable[str] = ()) -> LoadedConfig:
 
 
 def refuse(error: ConfigError) -> NoReturn:
-    for fault in error.errors:
-        click.echo(str(fault), err=True)
+    for diagnostic in error.errors:
+        click.echo(str(diagnostic), err=True)
     count = len(error.errors)
     click.echo(f"{count} error{'s' if count != 1 else ''}; nothing was done", err=True)
     sys.exit(error.exit_code)

@@ -4,13 +4,14 @@ Only three configuration values are read, with `tomllib` alone: `status` must fi
 and must work even if the rest of the configuration file has errors.
 """
 
+import functools
 import os
 import sys
 import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NamedTuple, NoReturn, TypeVar
 
 import click
 
@@ -68,7 +69,7 @@ class DaemonSocket:
         self._verify_node(_local_name(body))
         return body
 
-    def order(self, verb: str, fields: dict[str, object], typed: str = "") -> str:
+    def command(self, verb: str, fields: dict[str, object], typed: str = "") -> str:
         """Send an operator command and return the daemon's message, or exit if it is refused.
 
         `typed` is the command name to show in error messages, if it differs from `verb`.
@@ -84,10 +85,7 @@ class DaemonSocket:
         except UnreachableError as error:
             self.fail_unreachable(error)
         except RefusedError as error:
-            if legacy.is_unknown_request(error.message):
-                advice = "upgrade and restart the nodes one at a time, standbys first"
-                fail(REFUSED_CODE, f"the daemon is an earlier version without {typed}", advice)
-            fail(REFUSED_CODE, f"{typed} refused: {printable(error.message)}")
+            _fail_refused(typed, error)
 
     def history(self, fields: dict[str, object]) -> dict[str, Any]:
         """Return pages of the nodes' event histories, or exit if the daemon refuses.
@@ -97,10 +95,7 @@ class DaemonSocket:
         try:
             body = client.call(self.socket, "history", fields, key=self.key)
         except RefusedError as error:
-            if legacy.is_unknown_request(error.message):
-                advice = "upgrade and restart the nodes one at a time, standbys first"
-                fail(REFUSED_CODE, "the daemon is an earlier version without history", advice)
-            fail(REFUSED_CODE, f"history refused: {printable(error.message)}")
+            _fail_refused("history", error)
         self._verify_node(body.get("local"))
         return body
 
@@ -166,6 +161,30 @@ def find(
     return DaemonSocket(path, _key(ipc.get("authkey_file")), config, node)
 
 
+class DaemonOptions(NamedTuple):
+    """The command-line options that select the local daemon; the arguments of `find`."""
+
+    config: str
+    node: str | None
+    settings: tuple[str, ...]
+    socket: str | None
+
+
+def daemon_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add --config, --node, --set and --socket to a command, which receives them as `where`."""
+
+    @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
+    @click.option("--node", metavar="NAME", help=NODE_HELP)
+    @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
+    @click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+    @functools.wraps(command)
+    def wrapper(**options: Any) -> None:  # noqa: ANN401
+        where = DaemonOptions(*map(options.pop, DaemonOptions._fields))
+        command(where=where, **options)
+
+    return wrapper
+
+
 def socket_in(tables: dict[str, Any], config: str, settings: tuple[str, ...]) -> Path:
     """Return the control socket path. `tables` is the parsed configuration, or empty if unread."""
     overrides, cluster = dict(map(_parse_setting, settings)), _table(tables, "cluster")
@@ -205,6 +224,17 @@ def fail(code: int, what: str, *advice: str) -> NoReturn:
     for line in advice:
         click.echo(f"  {line}", err=True)
     sys.exit(code)
+
+
+def fail_too_old(feature: str) -> NoReturn:
+    advice = "upgrade and restart the nodes one at a time, standbys first"
+    fail(REFUSED_CODE, f"the daemon is an earlier version without {feature}", advice)
+
+
+def _fail_refused(command: str, error: RefusedError) -> NoReturn:
+    if legacy.is_unknown_request(error.message):
+        fail_too_old(command)
+    fail(REFUSED_CODE, f"{command} refused: {printable(error.message)}")
 
 
 def printable(text: object) -> str:

@@ -22,7 +22,14 @@ from ipc import client
 from ipc.key import clean
 from watchdog.cli.common import clusters, local
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printable
+from watchdog.cli.common.local import (
+    REFUSED_CODE,
+    DaemonOptions,
+    DaemonSocket,
+    daemon_options,
+    fail,
+    printable,
+)
 from watchdog.config.text import decode
 from watchdog.status import legacy
 
@@ -35,23 +42,11 @@ _SOCKET_OPTION: Final = re.compile(r"^\s*(?:run_dir|port)\s*=.*$", re.MULTILINE)
 
 
 @click.command(cls=HintingCommand)
-@click.option("--config", default=local.CONFIG_FILE, show_default=True, help=local.CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=local.NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=local.SET_HELP)
-@click.option("--socket", metavar="PATH", help=local.SOCKET_HELP)
+@daemon_options
 @click.option("--pid", type=click.IntRange(1, PID_MAX), help="Find the daemon by its main process.")
 @click.option("--dry-run", is_flag=True, help="Print what would change, and change nothing.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
-def command(
-    *,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
-    pid: int | None,
-    dry_run: bool,
-    as_json: bool,
-) -> None:
+def command(*, where: DaemonOptions, pid: int | None, dry_run: bool, as_json: bool) -> None:
     """Reload the configuration file of the local daemon. Run this on each node.
 
     If the file has any error, nothing changes. Options that need a restart keep their values and
@@ -61,6 +56,7 @@ def command(
     Exit code: 0 done, 1 refused (the reason is printed), 2 the file has errors, 3 the file cannot
     be read or the daemon is unreachable.
     """
+    config, node, settings, socket = where
     socket = socket or _socket_of(pid)
     daemon = _find(config, settings, socket)
     if pid is not None:

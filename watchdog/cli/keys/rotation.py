@@ -12,14 +12,12 @@ from typing import Final
 import click
 
 from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
     REFUSED_CODE,
-    SET_HELP,
-    SOCKET_HELP,
+    DaemonOptions,
     DaemonSocket,
+    daemon_options,
     fail,
+    fail_too_old,
     find,
     printable,
 )
@@ -37,33 +35,24 @@ The old key is still accepted. Next:
   quorumdog key save      on every node: writes the new key to authkey_file"""
 
 
-OPTIONS: Final[tuple[click.Parameter, ...]] = (
-    click.Option(
-        ["--timeout"],
-        type=Duration(hours_max=24),
-        default="10s",
-        show_default=True,
-        metavar="TIME",
-        help="How long to wait for the other nodes.",
-    ),
-    click.Option(["--json", "as_json"], is_flag=True, help="Print `key` of `status --json`."),
-    click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=CONFIG_HELP),
-    click.Option(["--node"], metavar="NAME", help=NODE_HELP),
-    click.Option(["--set", "settings"], multiple=True, metavar="KEY=VALUE", help=SET_HELP),
-    click.Option(["--socket"], metavar="PATH", help=SOCKET_HELP),
+timeout_option: Final = click.option(
+    "--timeout",
+    type=Duration(hours_max=24),
+    default="10s",
+    show_default=True,
+    metavar="TIME",
+    help="How long to wait for the other nodes.",
+)
+json_option: Final = click.option(
+    "--json", "as_json", is_flag=True, help="Print `key` of `status --json`."
 )
 
 
-@click.command(params=[*OPTIONS])
-def rotate(
-    *,
-    timeout: float,
-    as_json: bool,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
-) -> None:
+@click.command()
+@timeout_option
+@json_option
+@daemon_options
+def rotate(*, timeout: float, as_json: bool, where: DaemonOptions) -> None:
     """Rotate the key of the running cluster. The VIPs do not move.
 
     This node generates the key and sends it to the others over TLS. All members switch to it once
@@ -73,25 +62,19 @@ def rotate(
     Exit code: 0 all members use the new key, 1 refused or still waiting, 3 the daemon is
     unreachable.
     """
-    daemon = _require_rotation_support(find(config, node, settings, socket))
-    click.echo(daemon.order("key_rotate", {}, "key rotate"), err=as_json)
+    daemon = _require_rotation_support(find(*where))
+    click.echo(daemon.command("key_rotate", {}, "key rotate"), err=as_json)
     key = _poll(daemon, timeout, _is_rotated)
     _finish(key, is_done=_is_rotated(key), as_json=as_json)
     click.echo(f"All members use the new key {key['used']}.\n{NEXT}", err=as_json)
 
 
-@click.command(params=[*OPTIONS])
+@click.command()
+@timeout_option
+@json_option
+@daemon_options
 @click.option("--force", is_flag=True, help="Proceed even if members may be locked out.")
-def retire(
-    *,
-    force: bool,
-    timeout: float,
-    as_json: bool,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
-) -> None:
+def retire(*, force: bool, timeout: float, as_json: bool, where: DaemonOptions) -> None:
     """Revoke the old key on all nodes, after `key rotate`.
 
     If that may lock out members, the command lists them and changes nothing. --force revokes the
@@ -99,7 +82,7 @@ def retire(
 
     Exit code: 0 done, 1 refused or still waiting, 3 the daemon is unreachable.
     """
-    daemon = _require_rotation_support(find(config, node, settings, socket))
+    daemon = _require_rotation_support(find(*where))
     answer = daemon.ask("key_retire", {"force": force}, typed="key retire")
     click.echo(printable(answer["MESSAGE"]), err=as_json)
     if locked_out := answer.get("locked_out", []):
@@ -120,8 +103,7 @@ def retire(
 
 def _require_rotation_support(daemon: DaemonSocket) -> DaemonSocket:
     if daemon.status()["key"] is None:
-        advice = "upgrade and restart the nodes one at a time, standbys first"
-        fail(REFUSED_CODE, "the daemon is an earlier version without key rotation", advice)
+        fail_too_old("key rotation")
     return daemon
 
 

@@ -8,13 +8,10 @@ import click
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
     REFUSED_CODE,
-    SET_HELP,
-    SOCKET_HELP,
+    DaemonOptions,
     DaemonSocket,
+    daemon_options,
     fail,
     find,
     printable,
@@ -31,21 +28,9 @@ WAIT_S: Final = 30.0
 @click.option("--forever", is_flag=True, help=options.FOREVER_HELP)
 @click.option("--off", is_flag=True, help="Cancel the drain, so that the node is eligible again.")
 @click.option("--reason", default="", callback=options.reason, help=options.REASON_HELP)
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@daemon_options
 def command(
-    *,
-    name: str,
-    span: str | None,
-    forever: bool,
-    off: bool,
-    reason: str,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
+    *, name: str, span: str | None, forever: bool, off: bool, reason: str, where: DaemonOptions
 ) -> None:
     """Keep a node from being the coordinator during maintenance. It still votes.
 
@@ -65,11 +50,11 @@ def command(
     fields: dict[str, object] = {"off": True}
     if not off:
         fields = {"reason": reason, **options.duration_fields(span, forever=forever)}
-    daemon = find(config, node, settings, socket)
+    daemon = find(*where)
     status = daemon.status()
     name = hints.node(name, status["nodes"])
     fields |= {"node": name, "by": options.user()}
-    click.echo(daemon.order("drain", fields))
+    click.echo(daemon.command("drain", fields))
     if not off and status["coordinator"] == name:
         _wait(daemon, name)
 

@@ -8,14 +8,7 @@ from typing import Final
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
-    SET_HELP,
-    SOCKET_HELP,
-    find,
-)
+from watchdog.cli.common.local import DaemonOptions, daemon_options, find
 from watchdog.cli.maintenance import options
 
 NOTICE: Final = """\
@@ -28,20 +21,8 @@ whose checks pass. `quorumdog resume` cancels the pause."""
 @click.option("--for", "span", metavar="TIME", help=options.FOR_HELP)
 @click.option("--forever", is_flag=True, help=options.FOREVER_HELP)
 @click.option("--reason", default="", callback=options.reason, help=options.REASON_HELP)
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
-def command(
-    *,
-    span: str | None,
-    forever: bool,
-    reason: str,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
-) -> None:
+@daemon_options
+def command(*, span: str | None, forever: bool, reason: str, where: DaemonOptions) -> None:
     """Keep health checks from moving the VIPs while you work on the services.
 
     Example: quorumdog pause --for 30m --reason "new database version"
@@ -54,7 +35,7 @@ def command(
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
     fields = options.duration_fields(span, forever=forever)
-    daemon = find(config, node, settings, socket)
+    daemon = find(*where)
     daemon.status()
-    click.echo(daemon.order("pause", {**fields, "reason": reason, "by": options.user()}))
+    click.echo(daemon.command("pause", {**fields, "reason": reason, "by": options.user()}))
     click.echo(NOTICE)

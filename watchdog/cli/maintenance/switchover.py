@@ -6,20 +6,17 @@ stored on all nodes, and does not need a waiting client.
 
 import time
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import HintingCommand, text
 from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
     REFUSED_CODE,
-    SET_HELP,
-    SOCKET_HELP,
+    DaemonOptions,
     DaemonSocket,
+    daemon_options,
     fail,
     find,
     printable,
@@ -39,10 +36,7 @@ HANDOVER_FAILED: Final = "HANDOVER_FAILED"
 
 @click.command(cls=HintingCommand)
 @click.argument("node_to", metavar="[TO]", required=False)
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@daemon_options
 @click.option("--to", help="The new coordinator; by default the best other node.")
 @click.option(
     "--reason",
@@ -64,7 +58,7 @@ def command(
     cancel: bool,
     dry_run: bool,
     wait: bool,
-    **where: Any,  # noqa: ANN401 config, node, settings and socket, for `find`
+    where: DaemonOptions,
 ) -> None:
     """Move the coordinator (and its VIPs) to another node: `quorumdog switchover beta`.
 
@@ -93,11 +87,11 @@ def command(
     if at is not None and wait:
         raise click.UsageError("--at and --wait cannot be combined")
     at_ms = None if at is None else _parse_at(at)
-    daemon = find(**where)
+    daemon = find(*where)
     status = daemon.status()
     if cancel:
         fields = {"cancel": True, "by": options.user()}
-        click.echo(daemon.order("plan_switchover", fields, "switchover --cancel"))
+        click.echo(daemon.command("plan_switchover", fields, "switchover --cancel"))
         return
     before, to = status["coordinator"], to or node_to
     to = to and hints.node(to, status["nodes"])
@@ -137,7 +131,7 @@ def _schedule(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> 
         "reason": "" if reason == "operator" else reason,
         "by": options.user(),
     }
-    answer = daemon.order("plan_switchover", fields, "switchover --at")
+    answer = daemon.command("plan_switchover", fields, "switchover --at")
     click.echo(
         f"{answer} {_format_at(at_ms)}; `{options.CANCEL_COMMANDS['switchover']}` cancels it"
     )

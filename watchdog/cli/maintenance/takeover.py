@@ -8,34 +8,15 @@ import sys
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
-    REFUSED_CODE,
-    SET_HELP,
-    SOCKET_HELP,
-    find,
-    printable,
-)
+from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, daemon_options, find, printable
 
 REPLY_TIMEOUT_S = 10.0
 
 
 @click.command(cls=HintingCommand)
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@daemon_options
 @click.option("--accept-loss", is_flag=True, help="Proceed, and accept the reported data loss.")
-def command(
-    *,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
-    accept_loss: bool,
-) -> None:
+def command(*, where: DaemonOptions, accept_loss: bool) -> None:
     """Promote this node's PostgreSQL standby although commits may be lost.
 
     Use this when the last primary is lost and `quorumdog status` shows that the cluster waits for
@@ -45,7 +26,7 @@ def command(
     Exit code: 0 the node stands for election, 1 refused or not confirmed (the reason is printed), 3
     the daemon is unreachable.
     """
-    daemon = find(config, node, settings, socket)
+    daemon = find(*where)
     answer = daemon.ask("takeover", {"accept_loss": accept_loss}, timeout_s=REPLY_TIMEOUT_S)
     click.echo(printable(str(answer.get("MESSAGE", ""))))
     if not accept_loss:

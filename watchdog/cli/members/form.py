@@ -11,12 +11,9 @@ import click
 
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
-    SET_HELP,
-    SOCKET_HELP,
+    DaemonOptions,
     DaemonSocket,
+    daemon_options,
     fail,
     find,
     printable,
@@ -40,19 +37,8 @@ following, so you must:
 @click.command(cls=HintingCommand)
 @click.option("--without", metavar="NAMES", help=WITHOUT_HELP)
 @click.option("--yes", is_flag=True, help=YES_HELP)
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
-def command(
-    *,
-    without: str | None,
-    yes: bool,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
-) -> None:
+@daemon_options
+def command(*, without: str | None, yes: bool, where: DaemonOptions) -> None:
     """Form a cluster without missing or lost nodes.
 
     If a configured node is missing at the very first start, run this without options on a node that
@@ -63,7 +49,7 @@ def command(
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
-    daemon = find(config, node, settings, socket)
+    daemon = find(*where)
     if without is None:
         body = daemon.ask("form", timeout_s=TIMEOUT_S)
     else:

@@ -3,23 +3,14 @@
 This module parses the command line; `node_change` executes the change.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 import click
 
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import HintingGroup
-from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
-    REFUSED_CODE,
-    SET_HELP,
-    SOCKET_HELP,
-    fail,
-    find,
-)
+from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, daemon_options, fail, find
 from watchdog.cli.common.times import Duration
 from watchdog.cli.members.node_change import MemberOperation
 from watchdog.config.local.addresses import broadcasts, interface_addresses
@@ -32,22 +23,17 @@ WAIT_HELP: Final = "Return only when the new machine runs and has its vote."
 TIMEOUT_HELP: Final = "How long to wait for upgrades of other nodes, and for a new machine."
 
 
-def _shared_options() -> list[click.Parameter]:
-    return [
-        click.Option(["--dry-run"], is_flag=True, help="Only print what would change."),
-        click.Option(
-            ["--timeout"],
-            default="60s",
-            show_default=True,
-            metavar="TIME",
-            type=Duration(allows_zero=False),
-            help=TIMEOUT_HELP,
-        ),
-        click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=CONFIG_HELP),
-        click.Option(["--node"], metavar="NAME", help=NODE_HELP),
-        click.Option(["--set", "settings"], multiple=True, metavar="KEY=VALUE", help=SET_HELP),
-        click.Option(["--socket"], metavar="PATH", help=SOCKET_HELP),
-    ]
+def _shared_options(command: Callable[..., None]) -> Callable[..., None]:
+    dry_run = click.option("--dry-run", is_flag=True, help="Only print what would change.")
+    timeout = click.option(
+        "--timeout",
+        default="60s",
+        show_default=True,
+        metavar="TIME",
+        type=Duration(allows_zero=False),
+        help=TIMEOUT_HELP,
+    )
+    return dry_run(timeout(daemon_options(command)))
 
 
 @click.group(cls=HintingGroup)
@@ -63,7 +49,8 @@ def command(ctx: click.Context) -> None:
         ctx.default_map = {ctx.invoked_subcommand or "": ctx.default_map}
 
 
-@command.command(params=_shared_options(), epilog=EXIT_CODES)
+@command.command(epilog=EXIT_CODES)
+@_shared_options
 @click.argument("machines", metavar="NAME=ADDRESS...", nargs=-1, required=True)
 @click.option("--witness", is_flag=True, help="The new nodes vote, and never hold the VIPs.")
 @click.option("--tie-breaker", metavar="NAME", help=TIE_HELP)
@@ -76,7 +63,8 @@ def add(*, machines: tuple[str, ...], witness: bool, **options: Any) -> None:  #
     _execute({"add": _machines(machines), "witness": witness}, **options)
 
 
-@command.command(params=_shared_options(), epilog=EXIT_CODES)
+@command.command(epilog=EXIT_CODES)
+@_shared_options
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("--tie-breaker", metavar="NAME", help=TIE_HELP)
 def remove(*, names: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
@@ -88,7 +76,8 @@ def remove(*, names: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
     _execute({"remove": list(names)}, **options)
 
 
-@command.command(params=_shared_options(), epilog=EXIT_CODES)
+@command.command(epilog=EXIT_CODES)
+@_shared_options
 @click.argument("machines", metavar="NAME=ADDRESS...", nargs=-1, required=True)
 @click.option("--wait", is_flag=True, help=WAIT_HELP)
 def replace(*, machines: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
@@ -100,7 +89,8 @@ def replace(*, machines: tuple[str, ...], **options: Any) -> None:  # noqa: ANN4
     _execute({"replace": _machines(machines)}, **options)
 
 
-@command.command("tie-breaker", params=_shared_options(), epilog=EXIT_CODES)
+@command.command("tie-breaker", epilog=EXIT_CODES)
+@_shared_options
 @click.argument("tie_breaker", metavar="NAME")
 def choose_tie_breaker(**options: Any) -> None:  # noqa: ANN401
     """Make this node the tie-breaker, whose vote decides an even split."""
@@ -110,13 +100,13 @@ def choose_tie_breaker(**options: Any) -> None:  # noqa: ANN401
 def _execute(
     fields: dict[str, Any],
     *,
+    where: DaemonOptions,
     dry_run: bool,
     timeout: float,
     tie_breaker: str | None = None,
     wait: bool = False,
-    **where: Any,  # noqa: ANN401 config, node, settings and socket, for `find`
 ) -> None:
-    daemon = find(**where)
+    daemon = find(*where)
     status = daemon.status()
     if "remove" in fields:
         fields["remove"] = [hints.node(word, status["nodes"]) for word in fields["remove"]]

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printable
+from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, fail_too_old, printable
 from watchdog.cli.maintenance import options, switchover
 from watchdog.cli.monitoring.status import SETTLED
 from watchdog.status import legacy
@@ -154,8 +154,7 @@ class MemberOperation:
 
 def _membership(status: StatusReply) -> MembershipStatus:
     if status["membership"] is None:
-        advice = "upgrade and restart the nodes one at a time, standbys first"
-        fail(REFUSED_CODE, "the daemon is an earlier version without `quorumdog node`", advice)
+        fail_too_old("`quorumdog node`")
     return status["membership"]
 
 

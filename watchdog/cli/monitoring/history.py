@@ -9,14 +9,7 @@ from typing import Final
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
-    SET_HELP,
-    SOCKET_HELP,
-    printable,
-)
+from watchdog.cli.common.local import DaemonOptions, daemon_options, printable
 from watchdog.cli.common.stdout import has_reader
 from watchdog.cli.common.times import moment, read_moment
 from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
@@ -33,10 +26,7 @@ STDOUT: Final = 1
 
 
 @click.command(cls=HintingCommand)
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@daemon_options
 @click.option(
     "--since",
     default=DEFAULT_SINCE,
@@ -48,15 +38,7 @@ STDOUT: Final = 1
 @click.option("--follow", is_flag=True, help="Keep running and print new events.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 def command(
-    *,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
-    since: str,
-    only_moves: bool,
-    follow: bool,
-    as_json: bool,
+    *, where: DaemonOptions, since: str, only_moves: bool, follow: bool, as_json: bool
 ) -> None:
     """List what happened on all nodes, in the order of the elections.
 
@@ -67,7 +49,7 @@ def command(
     if only_moves and follow:
         raise click.UsageError("--follow shows events; leave --moves out")
     since_ms = read_moment(since)
-    asker = HistoryFetcher(config, node, settings, socket)
+    asker = HistoryFetcher(*where)
     histories = run(everything(since_ms), asker)
     for one in histories:
         if one.fault:

@@ -9,15 +9,7 @@ from typing import Final
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
-    SET_HELP,
-    SOCKET_HELP,
-    find,
-    printable,
-)
+from watchdog.cli.common.local import DaemonOptions, daemon_options, find, printable
 from watchdog.cli.common.table import table
 
 SCHEMA: Final = 1
@@ -26,21 +18,16 @@ HEADINGS: Final = ("ID", "NODE", "ADDRESS", "PGPOOL", "STATE", "NAME OF STATE", 
 
 
 @click.command(cls=HintingCommand)
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@daemon_options
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
-def command(
-    *, config: str, node: str | None, settings: tuple[str, ...], socket: str | None, as_json: bool
-) -> None:
+def command(*, where: DaemonOptions, as_json: bool) -> None:
     """Show the nodes as an external lifecheck sees them; the local one stands first.
 
     STATE is pgpool's number: 4 coordinator, 7 standby, 8 not reachable, 10 stopped, 0 never seen.
 
     Exit code: 0 shown, 1 refused, 3 the daemon cannot be reached.
     """
-    body = find(config, node, settings, socket).nodes()
+    body = find(*where).nodes()
     if as_json:
         click.echo(json.dumps({"schema": SCHEMA, **body}, indent=2))
         return

@@ -14,15 +14,7 @@ from typing import Final
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
-    SET_HELP,
-    SOCKET_HELP,
-    find,
-    printable,
-)
+from watchdog.cli.common.local import DaemonOptions, daemon_options, find, printable
 from watchdog.cli.common.stdout import has_reader
 from watchdog.cli.common.table import columns, cut, fitted
 from watchdog.cli.maintenance import options
@@ -45,9 +37,7 @@ STARTING: Final = {
 }
 """Explanations for the ineligibility reasons that are normal during start-up."""
 TEXT_LINES_MAX: Final = 6
-MEMORY: Final = {
-    "amnesiac": "no stored election state; recovering it from the other nodes",
-}
+MEMORY: Final = {"amnesiac": "no stored election state; recovering it from the other nodes"}
 """Explanations for the values of the field `memory`."""
 HEADINGS: Final = ("  NODE", "ADDRESS", "STATE", "ROLE", "PRI", "HEARD", "RTT", "LOSS", "REACHABLE")
 SPARE: Final = ("LOSS", "RTT", "ROLE", "HEARD", "PRI", "ADDRESS")
@@ -67,27 +57,16 @@ DAY_S: Final = 24 * HOUR_S
 
 
 @click.command(cls=HintingCommand)
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@daemon_options
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
 @click.option("--watch", is_flag=True, help="Refresh every second until interrupted.")
-def command(
-    *,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
-    as_json: bool,
-    watch: bool,
-) -> None:
+def command(*, where: DaemonOptions, as_json: bool, watch: bool) -> None:
     """Show the nodes, the quorum, the VIPs and the last move.
 
     Exit code: 0 healthy, 1 degraded, 2 no quorum, 3 the daemon cannot be reached, 4 the answer
     cannot be written.
     """
-    daemon = find(config, node, settings, socket)
+    daemon = find(*where)
     raw = daemon.raw_status()
     body = normalize(raw)
     try:

@@ -14,13 +14,10 @@ from ipc.client import RefusedError, Subscription, UnreachableError
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
     REFUSED_CODE,
-    SET_HELP,
-    SOCKET_HELP,
+    DaemonOptions,
     DaemonSocket,
+    daemon_options,
     fail,
     find,
     printable,
@@ -48,9 +45,7 @@ Condition = Callable[[Nodes], bool]
 
 @click.command(cls=HintingCommand)
 @click.option(
-    "--state",
-    type=click.Choice(list(STATES), case_sensitive=False),
-    help="This node's state.",
+    "--state", type=click.Choice(list(STATES), case_sensitive=False), help="This node's state."
 )
 @click.option("--coordinator", metavar="NODE", help="The node that must be the coordinator.")
 @click.option(
@@ -72,10 +67,7 @@ Condition = Callable[[Nodes], bool]
     type=Duration(),
     help="How long to wait.",
 )
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@daemon_options
 def command(
     *,
     state: str | None,
@@ -83,10 +75,7 @@ def command(
     quorum: str | None,
     ready: bool,
     timeout_s: float,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
+    where: DaemonOptions,
 ) -> None:
     """Wait until the local node reports the given cluster state.
 
@@ -97,7 +86,7 @@ def command(
     if state is None and coordinator is None and quorum is None and not ready:
         raise click.UsageError("say for what: --state, --coordinator or --quorum, or --ready")
     deadline_s = time.monotonic() + timeout_s
-    daemon = find(config, node, settings, socket)
+    daemon = find(*where)
     subscription = daemon.subscribe(NAME)
     if coordinator is not None:
         fields = {"name": "NodeName", "address": "HostName", "port": "WdPort"}

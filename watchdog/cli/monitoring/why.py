@@ -10,16 +10,7 @@ from typing import Final
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import (
-    CONFIG_FILE,
-    CONFIG_HELP,
-    NODE_HELP,
-    REFUSED_CODE,
-    SET_HELP,
-    SOCKET_HELP,
-    fail,
-    printable,
-)
+from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, daemon_options, fail, printable
 from watchdog.cli.common.times import moment, read_moment
 from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
 from watchdog.history.answers import why_json
@@ -30,10 +21,7 @@ LAST_MAX: Final = 1000
 
 
 @click.command(cls=HintingCommand)
-@click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-@click.option("--node", metavar="NAME", help=NODE_HELP)
-@click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-@click.option("--socket", metavar="PATH", help=SOCKET_HELP)
+@daemon_options
 @click.option(
     "--last",
     type=click.IntRange(1, LAST_MAX),
@@ -43,16 +31,7 @@ LAST_MAX: Final = 1000
 )
 @click.option("--at", metavar="TIME", help="The move nearest to this time: 03:12, or 2h ago.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
-def command(
-    *,
-    config: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    socket: str | None,
-    last: int,
-    at: str | None,
-    as_json: bool,
-) -> None:
+def command(*, where: DaemonOptions, last: int, at: str | None, as_json: bool) -> None:
     """Explain why the VIPs moved: the cause, and what followed.
 
     Run it on any node. All nodes are queried, and unreachable ones are listed.
@@ -61,7 +40,7 @@ def command(
     """
     at_ms = None if at is None else read_moment(at)
     steps = last_move(last) if at_ms is None else nearest_move(at_ms)
-    move, known, is_first, histories = run(steps, HistoryFetcher(config, node, settings, socket))
+    move, known, is_first, histories = run(steps, HistoryFetcher(*where))
     if move is None:
         text = f"the histories of all nodes have {known} moves"
         silent = [f"{one.name}: {one.fault}" for one in histories if one.fault]

@@ -164,7 +164,7 @@ def _service_or_exit(body: StatusReply, name: str) -> ServiceStatus:
 
 def _send(daemon: DaemonSocket, action: str, name: str, reason: str = "") -> str:
     fields: dict[str, object] = {"action": action, "by": maintenance.user(), "reason": reason}
-    return daemon.order("service", fields | ({"name": name} if name else {}), f"service {action}")
+    return daemon.command("service", fields | ({"name": name} if name else {}), f"service {action}")
 
 
 def _execute(action: str, *, name: str, reason: str, no_wait: bool, **where: Any) -> None:

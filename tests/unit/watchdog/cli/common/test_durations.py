@@ -23,8 +23,8 @@ def timeout(parameters):
 
 SECONDS = {
     "wait": timeout(wait.command.params),
-    "node": timeout(node._shared_options()),
-    "key": timeout(rotation.OPTIONS),
+    "node": timeout(node.add.params),
+    "key": timeout(rotation.rotate.params),
     "drain": lambda text: duration_fields(text, forever=False)["for_ms"] / 1000,
     "history": lambda text: (NOW_MS - read_moment(text, NOW)) / 1000,
 }
