@@ -126,7 +126,12 @@ def _table(partial: PartialConfig, name: str, data: Mapping[str, Any]) -> Any:  
     return _validated(partial, TABLES[name], (name,), value)
 
 
-def _validated(partial: PartialConfig, model: type[BaseModel], path: Path, value: object) -> Any:  # noqa: ANN401
+def _validated(
+    partial: PartialConfig,
+    model: type[BaseModel],
+    path: Path,
+    value: object,
+) -> Any:  # noqa: ANN401
     try:
         return model.model_validate(value)
     except ValidationError as error:
