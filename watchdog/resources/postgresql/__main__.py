@@ -14,7 +14,6 @@ from watchdog.resources.postgresql.admin_requests import AdminRequests
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.diverged_wal import DivergedWalLog
 from watchdog.resources.postgresql.keeper import BackgroundTask, Keeper
-from watchdog.resources.postgresql.members import ServerMembers
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.replication import Replication
@@ -24,7 +23,7 @@ from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.state_file import KeeperStateFile
 from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ServerMembers
 from watchdog.resources.postgresql.tasks.login_probe import LoginProbe
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
 from watchdog.resources.postgresql.tasks.route_finder import RouteFinder

@@ -2,6 +2,7 @@
 
 import os
 import pwd
+import re
 import shutil
 import subprocess
 from functools import lru_cache
@@ -9,13 +10,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.resources.postgresql import binaries
-from watchdog.resources.postgresql.rules import control
+from watchdog.resources.postgresql.rules import control, timelines
 from watchdog.resources.postgresql.rules.control import ControlData
 
 BACKUP_LABEL: Final = "backup_label"
 CONTROL_SIZE: Final = 8192
 CONTROLDATA_S: Final = 10.0
 ATTEMPTS: Final = 3
+_history_name: Final = re.compile(r"[0-9A-F]{8}")
 
 
 def backup_label_id(data: Path) -> str:
@@ -112,3 +114,24 @@ def _credentials(uid: int) -> dict[str, Any]:
         raise PermissionError(f"the data directory belongs to the unknown user {uid}") from None
     groups = os.getgrouplist(user.pw_name, user.pw_gid)
     return {"user": uid, "group": user.pw_gid, "extra_groups": groups}
+
+
+def timeline_at(data: Path, position: int, segment_size: int, lowest: int) -> int:
+    """Return the timeline of the WAL that ends at `position`. Raises OSError.
+
+    `lowest` is the timeline in pg_control. A history file alone proves nothing: a standby also
+    fetches those of timelines that it cannot follow.
+
+    The file names in pg_wal are used because no SQL function reports the timeline once the WAL
+    receiver has exited, and `IDENTIFY_SYSTEM` would need a replication entry in pg_hba.conf.
+    """
+    directory = data / "pg_wal"
+    segment = (position - 1) // segment_size
+    for history in sorted(directory.glob("*.history"), reverse=True):
+        timeline = int(history.stem, 16) if _history_name.fullmatch(history.stem) else 0
+        name = timelines.segment_name(timeline, segment, segment_size)
+        if timeline > lowest and (directory / name).exists():
+            spans = timelines.lineage(timeline, history.read_bytes().decode(errors="replace"))
+            if spans[-1].begin <= position:
+                return timeline
+    return lowest

@@ -14,7 +14,6 @@ from watchdog.plan.model import Plan
 from watchdog.resources.api import ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.postgresql.client.protocol import PgProtocolError
 from watchdog.resources.postgresql.client.session import PgRefusedError
-from watchdog.resources.postgresql.members import ServerMembers
 from watchdog.resources.postgresql.rules.actions import (
     Action,
     AwaitLease,
@@ -32,7 +31,11 @@ from watchdog.resources.postgresql.rules.record import KeeperRecord, describe_re
 from watchdog.resources.postgresql.rules.server import ServerState
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.state_file import KeeperStateFile
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
+from watchdog.resources.postgresql.tasks.cluster_state import (
+    ClusterState,
+    ReadinessProblem,
+    ServerMembers,
+)
 from watchdog.timing import clock
 
 POLL_INTERVAL_S: Final = 1.0

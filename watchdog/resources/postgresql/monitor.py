@@ -9,7 +9,7 @@ import json
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.resources.postgresql import files, postmaster, wal
+from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.client.protocol import PgProtocolError
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
@@ -196,7 +196,7 @@ def _server(facts: dict[str, Any], data: Path) -> ServerState:
     position = max(replayed, position_of(facts["received"] or "0/0"))
     return server._replace(
         role=ServerRole.STANDBY,
-        timeline=wal.timeline_at(data, position, facts["segment_size"], facts["timeline"]),
+        timeline=files.timeline_at(data, position, facts["segment_size"], facts["timeline"]),
         position=position,
         is_end_known=facts["received"] is not None,
         backlog=position - replayed,

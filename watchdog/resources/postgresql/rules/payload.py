@@ -7,12 +7,13 @@ theirs.
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateProfile, Drawback
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
+from watchdog.resources.postgresql.rules.record import PrimaryRecord, is_same
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 
 _RECORD: Final = r"1 ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([a-z0-9][a-z0-9_.-]{0,62})"
 _ANSWER: Final = r"(?: ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([0-9a-f]{1,16}) ([0-3]))?"
@@ -24,6 +25,10 @@ _read: Final = re.compile(rf"{_RECORD}{_ANSWER}{_POSITION}{_REACHED}{_MANUAL}(?:
 NO_RECORD: Final = "1"
 """The payload of a running keeper that has not stored a primary record yet."""
 _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
+EVERY_MS: Final = 1000
+COARSE: Final = 1 << 20
+"""Outside a failover, relayed positions are rounded down to this, so that payloads rarely change. A
+standby that was partitioned learns its lag that way, even from a witness."""
 
 
 class DetachedState(NamedTuple):
@@ -146,3 +151,44 @@ def read(text: str, node: str) -> KeeperPayload | None:
         is_confirmed=extension.get("confirmed") is True,
         lacks_standbys=extension.get("lacks_standbys") is True,
     )
+
+
+class WalProgress:
+    """The primary's last known WAL position, as tracked by the keeper of `node`.
+
+    The primary publishes its position at most once a second, so the loss of a failover is known
+    only to within a second. After the primary fails, all keepers relay the highest position that
+    they know, so that they choose the same standby.
+    """
+
+    def __init__(self, node: str) -> None:
+        self._node = node
+        self._record: PrimaryRecord | None = None
+        self._reported_ms: int | None = None
+        self.reached = 0
+        """The highest known WAL position of the recorded primary; 0 if unknown."""
+
+    def update(
+        self,
+        server: ServerState,
+        record: PrimaryRecord | None,
+        payloads: Iterable[KeeperPayload],
+        now_ms: int,
+    ) -> None:
+        """Update the position from the local server or from the peers' payloads."""
+        if record is None or not is_same(record, self._record):
+            self._reported_ms, self.reached = None, 0
+        self._record = record
+        if record is None:
+            return
+        if record.node == self._node and server.role is ServerRole.PRIMARY:
+            if self._reported_ms is None or now_ms - self._reported_ms >= EVERY_MS:
+                self._reported_ms, self.reached = now_ms, server.position
+            return
+        known = (payload.reached for payload in payloads if is_same(payload.line, record))
+        self.reached = max(self.reached, *known, 0)
+
+    def to_report(self, server: ServerState, *, is_asked: bool) -> int:
+        """Return the position to publish: exact on the primary or in a failover, else rounded."""
+        is_exact = server.role is ServerRole.PRIMARY or is_asked
+        return self.reached if is_exact else self.reached - self.reached % COARSE

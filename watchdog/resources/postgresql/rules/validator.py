@@ -14,8 +14,7 @@ from watchdog.resources.postgresql.rules import payload as payload_format
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Promote, Rejoin
 from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
-from watchdog.resources.postgresql.rules.payload import KeeperPayload
-from watchdog.resources.postgresql.rules.progress import WalProgress
+from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalProgress
 from watchdog.resources.postgresql.rules.record import (
     KeeperRecord,
     PrimaryRecord,

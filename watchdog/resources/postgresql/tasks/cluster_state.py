@@ -7,6 +7,8 @@ they must be small and change rarely. A keeper of version 0.2.0 publishes nothin
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
+from watchdog.plan.model import MemberPlan
+
 
 class ReadinessProblem(NamedTuple):
     """A condition that would prevent a failover or a rejoin."""
@@ -54,3 +56,22 @@ class ClusterState:
     def advice(self) -> list[str]:
         """The current warnings of this node, from all tasks."""
         return [text for found in self._advice.values() for text in found]
+
+
+class ServerMembers:
+    """The nodes with a server: initially from the plan, then as the node process reports them."""
+
+    def __init__(self, members: Iterable[MemberPlan] = ()) -> None:
+        self._planned = {m.name: m.address for m in members if not m.is_witness}
+        self.addresses = dict(self._planned)
+        """Addresses by node name, in order of preference. The whole keeper shares this object."""
+
+    def use(self, servers: Iterable[tuple[str, str]]) -> None:
+        """Replace the members with these (name, address) pairs."""
+        self.addresses.clear()
+        self.addresses.update(servers)
+
+    def for_guardian(self, node: str) -> str:
+        """Return the node's name if the guardian's plan has its address, else the address."""
+        address = self.addresses.get(node)
+        return node if address is None or address == self._planned.get(node) else address

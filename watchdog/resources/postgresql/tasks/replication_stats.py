@@ -10,8 +10,11 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import binaries, diverged_wal, files, postmaster
 from watchdog.resources.postgresql.rules import readiness, requirements, stats
-from watchdog.resources.postgresql.rules.grace import GraceFilter, ObservedProblem
-from watchdog.resources.postgresql.rules.readiness import ReadinessRules
+from watchdog.resources.postgresql.rules.readiness import (
+    GraceFilter,
+    ObservedProblem,
+    ReadinessRules,
+)
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
 from watchdog.resources.postgresql.tasks.sampler import ServerSampler

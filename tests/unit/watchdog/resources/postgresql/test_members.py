@@ -1,7 +1,7 @@
 """The keeper follows the present members."""
 
 from tests.unit.watchdog.shell import samples
-from watchdog.resources.postgresql.members import ServerMembers
+from watchdog.resources.postgresql.tasks.cluster_state import ServerMembers
 
 
 def test_all_parts_see_a_change_and_the_guardian_gets_the_addresses_that_it_lacks() -> None:

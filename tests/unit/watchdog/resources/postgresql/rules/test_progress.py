@@ -1,7 +1,6 @@
 """How far the last primary was, as the keepers know it after its death."""
 
-from watchdog.resources.postgresql.rules.payload import KeeperPayload
-from watchdog.resources.postgresql.rules.progress import WalProgress
+from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalProgress
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 

@@ -6,8 +6,11 @@ import pytest
 
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample, sender
 from watchdog.resources.postgresql.rules import readiness, stats
-from watchdog.resources.postgresql.rules.grace import GraceFilter
-from watchdog.resources.postgresql.rules.readiness import ReadinessRules, ServerSettings
+from watchdog.resources.postgresql.rules.readiness import (
+    GraceFilter,
+    ReadinessRules,
+    ServerSettings,
+)
 from watchdog.resources.postgresql.rules.requirements import rejoin_problems
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
 
