@@ -1,9 +1,9 @@
-"""The only place that defines a quorum.
+"""The definition of a quorum.
 
-A quorum has more than half of all *configured* weight, so two quorums always have a voter in
-common. A tie-breaker needs no rule here: the configuration doubles every weight and adds 1 to that
-of the tie-breaker (docs/election.md, "Two nodes"). While the voters change, a quorum has more than
-half of the present list and more than half of the next one.
+A quorum has more than half of all *configured* weight, so two quorums always share a voter. A
+tie-breaker needs no rule here: the configuration doubles every weight and adds 1 to that of the
+tie-breaker (docs/election.md, "Two nodes"). While the voters change, a quorum has more than half of
+the current list and more than half of the next one.
 """
 
 from collections.abc import Collection, Mapping
@@ -11,8 +11,6 @@ from enum import Enum
 
 
 class VoteResult(Enum):
-    """The result of a count of votes so far."""
-
     WON = "won"
     LOST = "lost"
     PENDING = "pending"
@@ -36,21 +34,20 @@ class Weights:
         return name in self._weights
 
     def of(self, name: str) -> int:
-        """The weight of one voter; 0 for any other name."""
+        """Return the weight of one voter; 0 for any other name."""
         return self._weights.get(name, 0)
 
     def sum(self, names: Collection[str]) -> int:
-        """The weight of all `names` together."""
         return sum(self._weights.get(name, 0) for name in names)
 
     def has_quorum(self, names: Collection[str]) -> bool:
-        """True if `names` have more than half of all configured weight."""
+        """Return True if `names` have more than half of all configured weight."""
         if 2 * self.sum(names) <= self.total:
             return False
         return self._coming is None or self._coming.has_quorum(names)
 
     def meets_every_quorum(self, names: Collection[str]) -> bool:
-        """True if the voters other than `names` are no quorum, of either list."""
+        """Return True if the voters other than `names` are not a quorum of either list."""
         if 2 * self.sum(names) < self.total:
             return False
         return self._coming is None or self._coming.meets_every_quorum(names)
@@ -61,7 +58,7 @@ class Weights:
         return self.total // 2 + 1
 
     def tally(self, granted: Collection[str], refused: Collection[str]) -> VoteResult:
-        """WON if `granted` is a quorum, LOST if all but `refused` can no longer be one."""
+        """Return WON if `granted` is a quorum, LOST if `refused` prevents one, else PENDING."""
         if self.has_quorum(granted):
             return VoteResult.WON
         if self.meets_every_quorum(refused):

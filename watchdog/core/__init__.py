@@ -1,1 +1,1 @@
-"""The election: pure decisions. No I/O, no clock, no asyncio (tests/conventions keeps it so)."""
+"""The election as a deterministic state machine: no I/O, no clock and no asyncio."""

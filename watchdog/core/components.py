@@ -1,7 +1,7 @@
-"""The objects that make up one node, and the moves that involve several of them.
+"""The components of a node, and the transitions that involve several of them.
 
-A *move* is for example winning, resigning or ending a tenure. Different events can cause the same
-move. `node` (time), `from_peers`, `from_guardian` and `from_operators` decide when one is due.
+Examples are winning an election, resigning and ending a tenure. `node` and the modules in
+`handlers` decide when a transition is due.
 """
 
 import random
@@ -39,8 +39,6 @@ PROMISE_REFUSED = "PROMISE_REFUSED"
 
 
 class NodeComponents:
-    """Everything that a node is made of."""
-
     def __init__(
         self, settings: Settings, loaded: HardState | None, rng: random.Random, inc: bytes
     ) -> None:
@@ -49,19 +47,18 @@ class NodeComponents:
         self.has_exited = False
         self.lateness = LagAccumulator()
         self.hook_digests: tuple[tuple[str, bytes], ...] = ()
-        """Digests of the hook programs. HELLO carries them beside those of the configuration. They
-        may change while the node runs."""
+        """Digests of the hook programs, sent in HELLO. They can change while the node runs."""
         self.inherited = 0
-        """The last epoch whose coordinator prepared its resignation for this node; 0: none."""
+        """The last epoch whose coordinator prepared a handover to this node; 0 if none."""
         self.last_end: tuple[str, Reason] | None = None
-        """(node, why) of the last tenure that is known to have ended."""
+        """The node and the reason of the last tenure that is known to have ended."""
         self._settings = settings
         self._loaded = loaded
         self._rng = rng
         self._inc = inc
 
     def assemble(self, *, amnesiac: bool, now: Instant, wall_ms: int) -> None:
-        """Create the parts. Each comes after those that it uses."""
+        """Create the components in dependency order."""
         settings, guardian = self._settings, GuardianState()
         store = StableStore(settings, self._loaded, now)
         roster = Roster(settings)
@@ -91,14 +88,13 @@ class NodeComponents:
         self.preparation = HandoverPreparation(self.ctx)
         self.resources = ResourceManagers(self.ctx)
 
-    # --- moves
+    # --- transitions
 
     def stand(self, now: Instant, transfer: Tenure | None = None) -> None:
-        """Become a candidate."""
         self.candidacy.stand(now, transfer)
 
     def win(self, now: Instant) -> None:
-        """Lead, because the ballot is won, and send the first BEACON at once."""
+        """Become leader after winning the election, and send the first BEACON immediately."""
         ballot = self.candidacy.ballot
         assert ballot is not None, "won without a ballot"
         self.candidacy.ballot = None
@@ -116,10 +112,10 @@ class NodeComponents:
         must: bool = False,
         is_pausable: bool = False,
     ) -> None:
-        """Give up the lead as planned: at once, or when what runs here has ended in order.
+        """Resign gracefully, after stopping the workloads cleanly if there are any.
 
-        Call it for every resignation that can wait. `is_asked`: by an operator. `must`: this node
-        resigns even if the preparation fails. `is_pausable`: a pause ends the preparation.
+        Use this for every resignation that can wait. `is_asked`: an operator requested it. `must`:
+        resign even if the preparation fails. `is_pausable`: a pause cancels the preparation.
         """
         is_on = self.leadership is not None and self.leadership.phase is LeadershipPhase.ESCALATED
         if not is_on or not self.preparation.prepare(
@@ -136,7 +132,7 @@ class NodeComponents:
         releases: bool = True,
         is_prepared: bool = False,
     ) -> None:
-        """Go off. The tenure is released when OFF is confirmed, or never if not `releases`."""
+        """De-escalate now. If `releases` is set, RELEASE follows once the guardian confirms OFF."""
         leadership = self.leadership
         self.preparation.drop()
         if leadership is None:
@@ -153,7 +149,7 @@ class NodeComponents:
             self.end_tenure(now)
 
     def end_tenure(self, now: Instant) -> None:
-        """End the tenure and release it, because OFF is confirmed."""
+        """End the tenure and send RELEASE. The guardian must have confirmed OFF."""
         leadership = self.leadership
         assert leadership is not None, "no tenure to end"
         self.leadership = None
@@ -163,12 +159,12 @@ class NodeComponents:
         self.candidacy.redraw()
 
     def end_without_release(self, now: Instant) -> None:
-        """End the tenure but keep the promises to it, because OFF is not confirmed."""
+        """End the tenure without RELEASE, because OFF is unconfirmed. Promises must expire."""
         self.leadership = None
         self.handover.forget(now)
 
     def promise_ended(self, holder: str, now: Instant) -> None:
-        """The promise of this voter has expired, because its holder fell silent."""
+        """Handle the expiry of this node's promise to `holder`, which did not renew it."""
         if holder != self.ctx.me:
             self.last_end = (holder, Reason(ReasonCode.SILENT, legacy.FELL_SILENT))
         self.candidacy.redraw()
@@ -176,7 +172,7 @@ class NodeComponents:
         self.probe.holder_fell_silent(now)
 
     def was_released(self, release: Release, now: Instant) -> None:
-        """The holder has released the promise of this voter."""
+        """Handle a RELEASE that has ended this node's promise."""
         holder = release.tenure.node
         if release.was_on:
             self.last_end = (
@@ -188,13 +184,13 @@ class NodeComponents:
         self.verdicts.promise_ended(holder, now)
 
     def exit(self, code: int, why: str) -> None:
-        """End the node process. Only the first call has an effect."""
+        """Request the exit of the node process. Only the first call has an effect."""
         if not self.has_exited:
             self.has_exited = True
             self.out.put(Exit(code, why))
 
     def coordinator(self) -> str | None:
-        """The name of the leader; None if it is unknown."""
+        """Return the name of the coordinator, or None if it is unknown."""
         if self.leadership is not None and self.leadership.phase is not LeadershipPhase.RESIGNING:
             return self.ctx.me
         return self.voter.follows()

@@ -1,4 +1,4 @@
-"""What every part of a node reads, and how it sends messages."""
+"""The settings and core components that all components of a node share."""
 
 import random
 from dataclasses import dataclass, field
@@ -17,8 +17,6 @@ from watchdog.timing.intervals import Timing
 
 @dataclass(frozen=True, slots=True)
 class NodeContext:
-    """The settings of the node, and the parts that all other parts use."""
-
     settings: Settings
     inc: bytes
     rng: random.Random
@@ -28,22 +26,20 @@ class NodeContext:
     voter: Voter
     out: EffectBuffer
     me: str = field(init=False)
-    """The name of this node."""
     timing: Timing = field(init=False)
-    """All durations of the election."""
 
     def __post_init__(self) -> None:
-        """`me` and `timing` are fields, not properties: a step reads them a hundred times."""
+        """Cache `me` and `timing` as fields, because each step reads them about 100 times."""
         object.__setattr__(self, "me", self.settings.name)
         object.__setattr__(self, "timing", self.settings.timing)
 
     def use(self, settings: Settings) -> None:
-        """Replace the settings for all parts."""
+        """Replace the settings for all components."""
         object.__setattr__(self, "settings", settings)
         object.__setattr__(self, "timing", settings.timing)
 
     def send(self, peer: str, message: Message, now: Instant) -> None:
-        """Send `message` to one peer, unless it was removed in the meantime."""
+        """Send `message` to one peer, unless that peer has been removed from the cluster."""
         if peer not in self.roster.peers:
             return
         kind = type(message)
@@ -52,6 +48,5 @@ class NodeContext:
         self.out.effects.append(Send(peer, message))
 
     def broadcast(self, message: Message, now: Instant) -> None:
-        """Send `message` to every other member."""
         for peer in self.roster.peers:
             self.send(peer, message, now)

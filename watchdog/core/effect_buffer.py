@@ -1,7 +1,7 @@
-"""The effects of one step, and the alarms that stand.
+"""Collects the effects of one step, and raises and clears alarms.
 
-The parts of a node decide in any order, but effects leave in one fixed order of groups: going off,
-the disk, peers, the guardian, then log and operators (docs/election.md, "Order").
+Components add effects in any order, but they are executed in a fixed order: de-escalation, disk,
+peers, guardian, then log and operators (docs/election.md, "Order").
 """
 
 from typing import Final
@@ -52,37 +52,34 @@ GROUP: Final[dict[type, int]] = {
     CloseLink: 5,
     Exit: 6,
 }
-"""The place of each kind of effect in the output of a step."""
+"""The sort key of each effect type in the output of a step."""
 
 
 def _format_value(value: object) -> str:
-    """The value as operators read it."""
+    """Format a value for a log field."""
     if value is None:
         return "none"
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 class EffectBuffer:
-    """The effects of the present step, and the alarms."""
-
     def __init__(self) -> None:
         self.effects: list[Effect] = []
         self.all_alarms = Alarms()
         self.alarms = self.all_alarms.standing
-        """Name and text of each alarm that stands."""
+        """The text of each active alarm, by name."""
 
     def tick(self, now: Instant) -> None:
-        """Start a step: end the alarms whose time is over."""
+        """Begin a step by clearing the expired alarms."""
         self.all_alarms.now_ns = now.boot_ns
         for name in self.all_alarms.over():
             self.clear_alarm(name)
 
     def put(self, effect: Effect) -> None:
-        """Add one effect."""
         self.effects.append(effect)
 
     def log(self, name: str, **fields: object) -> None:
-        """Add one line for the log."""
+        """Add a log event."""
         self.put(LogEvent(name, tuple((k, _format_value(v)) for k, v in fields.items())))
 
     def alarm(self, name: str, text: str) -> None:
@@ -93,17 +90,17 @@ class EffectBuffer:
         self.put(Alarm(name, text))
 
     def warned(self, name: str, text: str) -> None:
-        """Store an alarm that the guardian has already logged."""
+        """Record an alarm that the guardian has already logged."""
         self.all_alarms.warned(name, text)
 
     def clear_alarm(self, name: str) -> None:
-        """End an alarm, because its cause is over."""
+        """Clear an alarm and log that, if it is active."""
         if name in self.alarms:
             self.all_alarms.drop(name)
             self.log("alarm_over", alarm=name)
 
     def drain(self) -> tuple[Effect, ...]:
-        """Remove the effects of this step, in the order in which they must be performed."""
+        """Remove and return the effects of this step, in execution order."""
         effects = self.effects
         if not effects:
             return ()

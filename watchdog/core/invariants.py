@@ -1,8 +1,7 @@
-"""What must be true after every step, in the simulator and in production.
+"""The invariants that are asserted after every step, in the simulator and in production.
 
-A broken one is an unknown bug of this program. The process crashes, which makes the node go off:
-that is the safe side. The simulator checks what concerns several nodes (never two on, one winner
-per term), because it sees them all.
+A violation is an unknown bug. The process crashes and the guardian de-escalates, which is safe.
+Invariants that span nodes (one VIP holder, one winner per term) are checked by the simulator.
 """
 
 from watchdog.core.components import NodeComponents
@@ -11,14 +10,11 @@ from watchdog.core.states import State
 
 
 class Invariants:
-    """The checks, and what they remember between steps."""
-
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._term = parts.store.term
 
     def check(self) -> None:
-        """Raise AssertionError if an invariant is broken."""
         parts = self._parts
         leadership, ballot, pre = parts.leadership, parts.candidacy.ballot, parts.candidacy.pre
         state, term = parts.state.now, parts.store.term

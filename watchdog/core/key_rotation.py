@@ -1,12 +1,12 @@
-"""Rotation: which keys a node uses and accepts while the authkey is replaced.
+"""Decides which keys a node uses and accepts while the authkey is rotated.
 
-A node goes through three stages: one key; it also accepts the new key; it uses the new key and
-still accepts the old one. A command ends the old key. Each stage is stored before peers hear of it.
-A node uses the new key only when every member has stored it, so any two members can always talk.
-
-Of two new keys the one with the higher mark wins. A node makes a key only while it has no new one,
-and never goes back to a lower mark. So when all members have the same new key, no higher one
-exists. The election knows nothing of this. docs/protocol.md, "Rotation of the key".
+A node passes through three stages: it has one key; it also accepts the new key; it uses the new key
+and still accepts the old one. A command retires the old key. Each stage is stored before it is
+announced. A node uses the new key only when every member has stored it, so any two members can
+always communicate. Of two new keys, the one with the higher key ID (`mark`) wins. A node generates
+a key only while it has no new one, and never returns to a lower ID, so when all members have the
+same new key, no higher one exists. The election is not involved. See docs/protocol.md, "Rotation of
+the key".
 """
 
 from collections.abc import Mapping, Sequence
@@ -21,7 +21,7 @@ EARLIER: Final = "runs an earlier version, which knows only one key: upgrade it"
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """An authkey. `mark` names it without revealing it."""
+    """An authkey. `mark` is its ID, which does not reveal the secret."""
 
     mark: bytes
     secret: bytes = field(repr=False)
@@ -35,9 +35,9 @@ class KeyRing:
     new: Key | None = None
     """Accepted, but not used yet."""
     old: Key | None = None
-    """Accepted, but not used any more."""
+    """Still accepted, but no longer used."""
     retired: tuple[Key, ...] = ()
-    """Refused. The oldest is first."""
+    """Keys that are rejected, oldest first."""
 
     @property
     def accepted(self) -> tuple[Key, ...]:
@@ -47,23 +47,23 @@ class KeyRing:
 
 @dataclass(frozen=True, slots=True)
 class PeerKeys:
-    """What is known about the keys of another member, from its present connection."""
+    """What a peer has reported about its keys on its current connection."""
 
     name: str
     state: KeyState | None = None
     absence: str = ""
-    """Why there is no state."""
+    """Why `state` is None."""
     proven: frozenset[bytes] = frozenset()
-    """The marks of our keys that it has proved to know."""
+    """The IDs of the local keys that the peer has proved to possess."""
     offer: Key | None = None
-    """The new key that it has sent, as a successor of the key that we use."""
+    """The key that the peer has sent to replace the one in use here."""
 
 
 def advanced(ring: KeyRing, peers: Sequence[PeerKeys], seen_in_use: bytes | None = None) -> KeyRing:
-    """The next stage that follows without a command; `ring` if there is none.
+    """Return the next stage of the rotation that needs no command, or `ring` if none does.
 
-    `seen_in_use`: the mark of a key that has signed a peer's certificate. A node that was away
-    learns from it that the others have moved on, although they refuse its connections.
+    `seen_in_use` is the ID of a key that signed a peer's certificate. It shows a node that was
+    offline that the others have switched keys, although they refuse its connections.
     """
     if ring.old:
         has_ended = any(state.retired == ring.old.mark for state in _knowing(ring.used, peers))
@@ -79,20 +79,20 @@ def advanced(ring: KeyRing, peers: Sequence[PeerKeys], seen_in_use: bytes | None
 
 
 def retired(ring: KeyRing) -> KeyRing:
-    """The ring without the older one of its two keys."""
+    """Return the ring without the older one of its two keys."""
     older = ring.old or ring.used
     return KeyRing(ring.new or ring.used, retired=(*ring.retired, older)[-RETIRED_MAX:])
 
 
 def offer_for(ring: KeyRing, state: KeyState | None) -> Key | None:
-    """The key to send to a peer. A key in use is never sent: the old key must not obtain it."""
+    """Return the key to send to a peer. Never a key in use: the old key must not obtain it."""
     if ring.new is None or state is None or state.used != ring.used.mark:
         return None
     return ring.new if (state.new or b"") < ring.new.mark else None
 
 
 def locked_out(ring: KeyRing, peers: Sequence[PeerKeys]) -> dict[str, str]:
-    """The members that are not known to have the newer one of two keys, each with the reason."""
+    """Return the members that are not known to have the newer of two keys, with the reasons."""
     if len(ring.accepted) == 1:
         return {}
     newer = ring.new or ring.used
@@ -104,7 +104,7 @@ def locked_out(ring: KeyRing, peers: Sequence[PeerKeys]) -> dict[str, str]:
 
 
 def waiting_for(ring: KeyRing, peers: Sequence[PeerKeys]) -> dict[str, str]:
-    """The members that have not reached the stage of this node, each with the reason."""
+    """Return the members that have not reached the stage of this node, each with the reason."""
     found = {}
     for peer in peers:
         if peer.state is None or ring.new:
@@ -117,7 +117,7 @@ def waiting_for(ring: KeyRing, peers: Sequence[PeerKeys]) -> dict[str, str]:
 
 
 def against_rotating(ring: KeyRing, peers: Sequence[PeerKeys], *, has_quorum: bool) -> str:
-    """Why no rotation may begin; "" if one may."""
+    """Return why a rotation may not begin, or ""."""
     if ring.old:
         return (
             "the old key of the last rotation is still accepted; run `quorumdog key retire` first"
@@ -137,7 +137,7 @@ def against_retiring(
     *,
     force: bool,
 ) -> str:
-    """Why the old key must stay; "" if it may end. `out` is the result of `locked_out`."""
+    """Return why the old key may not be retired, or "". `out` comes from `locked_out`."""
     if not out:
         return ""
     what = f"this may lock out {', '.join(out)}: {listed(out)}"
@@ -149,7 +149,6 @@ def against_retiring(
 
 
 def listed(reasons: Mapping[str, str]) -> str:
-    """Members and their reasons as one text."""
     return "; ".join(f"{name} {why}" for name, why in reasons.items())
 
 

@@ -1,8 +1,8 @@
-"""Messages between nodes: frozen data without behaviour. `wire.codec` turns them into bytes.
+"""The messages between nodes, as immutable data. `wire.codec` serializes them.
 
-The sender of a message is the name in the certificate of the connection, not a field. A `Tenure` is
-one unbroken claim to lead, by one incarnation of one node; a grant counts only for its own tenure.
-docs/protocol.md has the meaning and the bytes of each message.
+The sender is the name in the connection's certificate, not a field. A `Tenure` is one continuous
+claim to leadership by one incarnation of one node; a grant counts only for its own tenure.
+docs/protocol.md specifies the meaning and encoding of each message.
 """
 
 from dataclasses import dataclass, field
@@ -14,11 +14,11 @@ from watchdog.timing.instant import Instant
 PROTOCOL: Final = 1
 INC_SIZE: Final = 16
 GONE_NO: Final = 2**64 - 1
-"""`Tenure.no` that stands for every tenure of an incarnation. Wills and orderly stops use it."""
+"""The `Tenure.no` in an exit release, which covers every tenure of an incarnation."""
 
 
 class Tenure(NamedTuple):
-    """A claim to lead: node name, incarnation (16 random bytes per start), number of candidacy."""
+    """A claim to leadership: node, incarnation (16 random bytes per start), candidacy number."""
 
     node: str
     inc: bytes
@@ -46,7 +46,7 @@ class MaintenanceEntry(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """The state of a node: sent every beacon interval, and at once when something changes."""
+    """A node's state, sent every beacon interval and immediately after a change."""
 
     inc: bytes
     cluster_id: bytes
@@ -65,46 +65,45 @@ class Hello:
     term: int
     healthy: bool
     verdicts: tuple[str, ...] = ()
-    """Names of the members that a health source of this node calls dead."""
+    """The members that a health source on the sender reports dead."""
     alarms: tuple[str, ...] = ()
     config_digests: tuple[tuple[str, bytes], ...] = ()
     unfit: str = ""
-    """Why the node is not eligible, as text for people; "" if it is eligible."""
+    """Why the sender is ineligible, for display; "" if it is eligible."""
     vetoed: bool = False
     """Another node should lead if one can, for example because the ping targets are silent."""
     unwatched: bool = False
-    """Missing heartbeats are no sign that this node is dead. Always true: nodes send none."""
+    """Tells older versions not to expect heartbeats from the sender. Always true."""
     vips_down: int = 0
     """Number of VIPs whose interface on this node is missing, down or without carrier."""
     claimants: tuple[bytes, ...] = ()
-    """Machines that answer for a VIP although this node holds it: hardware address (6 bytes), VIP
-    (16 bytes)."""
+    """Other hosts that answer for a VIP of the sender: MAC address (6 bytes) and VIP (16)."""
     foreign: tuple[bytes, ...] = ()
-    """The claimants of another node whose hardware address this machine does not have."""
+    """The `claimants` of another node whose MAC address is not one of the sender's."""
     hook_runs: bool = False
     """The node leads, and its escalation hook has not succeeded yet."""
     left_out: tuple[str, ...] = ()
-    """Members that lost their vote, because they were off for good."""
+    """The members whose vote was removed by `quorumdog form --without`."""
     history: bool = False
-    """The node answers HISTORY_REQUEST. Others must not be asked: they would close the link."""
+    """The sender supports HISTORY_REQUEST. Older versions would close the connection."""
     note: str = ""
     """The payload of the resource manager that is registered as KEEPER."""
     work: tuple[MaintenanceEntry, ...] | None = None
-    """The planned work that the node knows; None: its version knows none."""
+    """The sender's maintenance entries; None if its version does not support them."""
     heir: bool = False
-    """The node is not eligible, but will be once the coordinator has prepared its resignation."""
+    """The sender will be eligible once the coordinator has stopped its workloads."""
     rotates: bool = False
-    """The node knows KEY_STATE and KEY_OFFER. Others would close the link."""
+    """The sender supports KEY_STATE and KEY_OFFER. Older versions would close the connection."""
     address: str = ""
-    """The node's own address and port; "": its version cannot change the members while it runs."""
+    """The sender's address and port; "" if it does not support online membership changes."""
     membership: Membership | None = None
-    """Its list of members; None: that of the files, or one that it is still accepting."""
+    """The sender's member list; None if it is the configured one, or is still being accepted."""
     note_rest: tuple[bytes, ...] = ()
-    """The rest of a long `note`, as UTF-8."""
+    """The remainder of a long payload in `note`, as UTF-8."""
     sets_checks: bool = False
-    """The node answers CHECK_REQUEST. Others would close the link."""
+    """The sender supports CHECK_REQUEST. Older versions would close the connection."""
     tickles: bool = False
-    """The node knows TICKLE_REQUEST and TICKLE_REPLY. Others would close the link."""
+    """The sender supports TICKLE messages. Older versions would close the connection."""
     commands: tuple[MaintenanceEntry, ...] | None = None
     """The operator commands that do not fit into `work`; None before version 0.3.0."""
     unfit_code: str = ""
@@ -127,7 +126,7 @@ class PreVote:
 
 @dataclass(frozen=True, slots=True)
 class PreVoteReply:
-    """Answer to PREVOTE. `retry_ms`: what is left of a promise that prevents a vote, or 0."""
+    """The reply to PREVOTE. `retry_ms` is the time left of a promise that prevents a vote, or 0."""
 
     rid: int
     ok: bool
@@ -138,7 +137,7 @@ class PreVoteReply:
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """A round of a candidacy. The voter copies `sent` into its answer without using it."""
+    """A candidate's vote request (Raft's RequestVote). The voter only echoes `sent`."""
 
     term: int
     tenure: Tenure
@@ -147,13 +146,12 @@ class Vote:
     hard_ms: int
     digest: bytes
     transfer: Tenure | None = None
-    """The tenure whose RELEASE named the sender successor. This VOTE may arrive before that
-    RELEASE."""
+    """The tenure whose RELEASE named the sender as successor, in case this VOTE overtakes it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Beacon:
-    """A round of a leader: asks every voter to renew its promise. Also reveals a second leader."""
+    """The leader's heartbeat, which asks voters to renew their promises and reveals rivals."""
 
     term: int
     tenure: Tenure
@@ -166,7 +164,7 @@ class Beacon:
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """The answer of a voter to a VOTE or BEACON. This message *is* the promise."""
+    """A voter's positive reply to a VOTE or BEACON. This message *is* the promise."""
 
     term: int
     tenure: Tenure
@@ -175,12 +173,12 @@ class Grant:
     voter_inc: bytes
     is_vote: bool
     stored: bytes | None = None
-    """The digest of the list of members on the voter's disk; None: it is that of the files."""
+    """The digest of the member list on the voter's disk; None if it is the configured list."""
 
 
 @dataclass(frozen=True, slots=True)
 class Nack:
-    """The refusal of a BEACON: the term of the sender, and whether it leads itself."""
+    """The rejection of a BEACON, with the sender's term and whether it is a leader itself."""
 
     term: int
     leading: bool
@@ -189,19 +187,18 @@ class Nack:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """The tenure has ended and its holder is off: voters may forget their promises to it."""
+    """Announces that a tenure has ended and its holder has de-escalated, which ends promises."""
 
     tenure: Tenure
     term: int
     successor: str | None
     gone: bool
     was_on: bool = False
-    """Whether the tenure held the VIPs. If so, they are off now, and the next leader need not probe
-    for them."""
+    """The tenure held the VIPs and has removed them, so the next leader need not probe."""
     reason: str = ""
-    """Why the tenure ended, as text for people. `status` shows it as the reason of the failover."""
+    """Why the tenure ended. `status` shows this text as the reason for the failover."""
     prepared: int = 0
-    """The epoch of the tenure, if it ended after a preparation for `successor`; else 0."""
+    """The tenure's epoch if its workloads were stopped cleanly for `successor`; otherwise 0."""
     reason_code: str = ""
     """The `ReasonCode` of `reason`. Versions before 0.3.0 send none."""
 
@@ -215,7 +212,7 @@ class Transfer:
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """Answer to TRANSFER, after a check by the guardian of the target."""
+    """The reply to TRANSFER, sent after the target's guardian has checked its readiness."""
 
     tenure: Tenure
     ok: bool
@@ -224,7 +221,7 @@ class Ready:
 
 @dataclass(frozen=True, slots=True)
 class ResignRequest:
-    """Asks the leader to hand over: for an operator of any node, or for a voter (verdicts)."""
+    """Asks the leader to hand over, for an operator or because it is reported dead."""
 
     rid: int
     target: str | None
@@ -234,7 +231,7 @@ class ResignRequest:
 
 @dataclass(frozen=True, slots=True)
 class ResignReply:
-    """Whether the leader has started to hand over, or why not."""
+    """The leader's reply to a forwarded switchover, maintenance or membership command."""
 
     rid: int
     ok: bool
@@ -243,7 +240,7 @@ class ResignReply:
 
 @dataclass(frozen=True, slots=True)
 class StateRequest:
-    """Asks for a peer's state, to recover or to detect an old copy. `seq`: last durable record."""
+    """Requests a peer's state, to recover or detect a rollback. `seq` is the sender's own."""
 
     rid: int
     seq: int
@@ -251,7 +248,7 @@ class StateRequest:
 
 @dataclass(frozen=True, slots=True)
 class StateReply:
-    """`remembered_seq`: the highest `seq` that the sender remembers of the asking node, or 0."""
+    """A node's election state. `remembered_seq` is the highest `seq` it saw from the requester."""
 
     rid: int
     inc: bytes
@@ -266,7 +263,7 @@ class StateReply:
 
 @dataclass(frozen=True, slots=True)
 class HistoryRequest:
-    """Asks for a page of the peer's history. The election never sees this message."""
+    """Requests a page of the peer's event history. Handled by the shell."""
 
     rid: int
     before: int
@@ -279,24 +276,24 @@ class HistoryRequest:
 
 @dataclass(frozen=True, slots=True)
 class HistoryReply:
-    """The newest page that matches. The election never sees this message."""
+    """The newest page of event history that matches the request. Handled by the shell."""
 
     rid: int
     wall_ms: int
-    """The present wall clock of the sender, so that differences can be shown."""
+    """The sender's current wall-clock time, so that clock differences can be shown."""
     before: int
     """`HistoryRequest.before` for the next older page; 0: there is none."""
     data: tuple[bytes, ...]
     """The compressed page, in pieces."""
     fault: str = ""
-    """Why there is no page."""
+    """The error, if there is no page."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorkRequest:
-    """Asks the leader to give out an order of an operator. RESIGN_REPLY answers it.
+    """Forwards a maintenance command to the leader, which answers with RESIGN_REPLY.
 
-    It is sent only to nodes whose HELLO has `work`: others would close the link.
+    It is sent only to nodes whose HELLO has `work`; older versions would close the connection.
     """
 
     rid: int
@@ -305,27 +302,27 @@ class WorkRequest:
 
 @dataclass(frozen=True, slots=True)
 class KeyState:
-    """The keys that the sender has stored, by their marks. The election never sees this message."""
+    """The IDs of the keys that the sender has stored. Handled by the shell."""
 
     used: bytes
     new: bytes | None
     old: bytes | None
     retired: bytes | None
-    """The key that has ended last."""
+    """The ID of the most recently retired key."""
     proofs: tuple[bytes, ...]
-    """One for each key that it accepts."""
+    """A proof of possession for each key that the sender accepts."""
     saved: bool
-    """Its `authkey_file` has the key in use."""
+    """The sender's `authkey_file` contains the key in use."""
     fault: str
-    """Why it cannot store its keys; "" if it can."""
+    """Why the sender cannot store its keys; "" if it can."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyOffer:
-    """A new authkey. The election never sees this message."""
+    """Distributes a new authkey. Handled by the shell."""
 
     after: bytes
-    """The mark of the key that it replaces."""
+    """The ID of the key that `key` replaces."""
     key: bytes = field(repr=False)
 
 
@@ -340,12 +337,12 @@ class MembersRequest:
     base: Seats
     seats: Seats
     by: str
-    """The user who typed it, as text for people."""
+    """The user who gave the command, for display."""
 
 
 @dataclass(frozen=True, slots=True)
 class CheckRequest:
-    """Asks for `check set`, or for `check reset` without settings. The election never sees it."""
+    """Forwards `check set`, or `check reset` if `settings` is empty. Handled by the shell."""
 
     rid: int
     check: str
@@ -356,19 +353,19 @@ class CheckRequest:
 
 @dataclass(frozen=True, slots=True)
 class CheckReply:
-    """The outcome of a CHECK_REQUEST. The election never sees this message."""
+    """The outcome of a CHECK_REQUEST. Handled by the shell."""
 
     rid: int
     outcome: str
     text: str
-    """All present changes of the check if it is done; otherwise the reason."""
+    """The check's current overrides on success; otherwise the error."""
     left_ms: int | None = None
-    """When the changes end; None: at a reset, a reload or a restart."""
+    """The time until the overrides expire; None if they last until a reset, reload or restart."""
 
 
 @dataclass(frozen=True, slots=True)
 class TickleRequest:
-    """TCP connections to the VIPs that were left on the sender. The election never sees it."""
+    """Asks the new VIP holder to tickle the sender's orphaned TCP connections, to reset them."""
 
     rid: int
     connections: bytes
@@ -376,7 +373,7 @@ class TickleRequest:
 
 @dataclass(frozen=True, slots=True)
 class TickleReply:
-    """The sender holds the VIPs and has tickled those connections. The election never sees it."""
+    """Confirms that the sender holds the VIPs and has tickled the requested connections."""
 
     rid: int
 

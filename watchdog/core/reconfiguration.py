@@ -1,8 +1,8 @@
-"""Reconfiguration: a running node takes the settings of a reload.
+"""Applies the settings of a configuration reload to a running node.
 
-They only decide which node should lead. Members, weights and the times of leases and promises stay,
-so a reload is safe in every phase of an election. Peers learn the new priority from HELLO, as they
-do when a check lowers it.
+These settings only decide which node should lead. Members, weights and the durations of leases and
+promises are unchanged, so a reload is safe in every phase of an election. Peers learn a new
+priority from HELLO, as they do when a check lowers it.
 """
 
 from dataclasses import replace
@@ -17,7 +17,6 @@ from watchdog.timing.instant import Instant
 def reconfigure(
     parts: NodeComponents, health: LocalHealth, event: Reconfigured, now: Instant
 ) -> None:
-    """Use the new settings from this step on."""
     old, priorities = parts.ctx.settings, dict(event.priorities)
 
     def ranked(member: Member) -> Member:
@@ -51,6 +50,6 @@ def reconfigure(
         parts.handover.restart_failback()
     if not event.follows_service:
         parts.sources.stop_following(LIFECHECK)
-    elif parts.leadership is None:  # a coordinator leads on until the new check has a result
+    elif parts.leadership is None:  # a coordinator stays until the new check has a result
         parts.sources.follow(LIFECHECK)
     health.reconfigured(now)

@@ -29,7 +29,7 @@ class ResourceManagers:
         self.released = 0
         """The last epoch whose coordinator has confirmed that it stopped everything; 0: none."""
         self.payloads: tuple[str, str] = ("", "")
-        """Those of KEEPER and RUNNER, for HELLO."""
+        """The payloads of KEEPER and RUNNER, for HELLO."""
         self._ctx = ctx
         names = (KEEPER, RUNNER) if ctx.settings.has_two_managers else (KEEPER,)
         self._reports = {name: ResourceReported("", 0) for name in names}

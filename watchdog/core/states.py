@@ -1,9 +1,9 @@
-"""The state machine of a node, with five states and one table, run by `transitions`.
+"""The five node states and their transition table, run by the `transitions` library.
 
-The state follows from four `StateInputs`. When they change, the machine takes the first row of the
-present state whose conditions hold, and repeats this until no row applies. docs/states.md is
-generated from TABLE. Standing for election is not a state: see `candidacy.Ballot`, which exists
-only in STANDBY.
+The state is derived from four `StateInputs`. When they change, the machine takes the first
+transition of the current state whose conditions hold, and repeats until none applies.
+docs/states.md is generated from TABLE. Being a candidate is not a state: see `candidacy.Ballot`,
+which exists only in STANDBY.
 """
 
 from enum import Enum
@@ -24,7 +24,7 @@ class State(Enum):
 
 
 class Trigger(Enum):
-    """Why the state changes: the fact that has changed."""
+    """The cause of a state change."""
 
     LOADING_FINISHED = "loading_finished"
     QUORUM_FOUND = "quorum_found"
@@ -37,21 +37,18 @@ class Trigger(Enum):
 
 
 class StateInputs(NamedTuple):
-    """The inputs of the state machine."""
-
     uplink_up: bool
     loaded: bool
     """The stored state is intact, the sit-out is over, and the guardian is connected. The guardian
     is off, or this node has a tenure."""
     quorum: bool
-    """Messages arrive from voters of quorum weight, or this node follows a live coordinator."""
+    """A quorum of voters is reachable, or this node follows a live coordinator."""
     leading: bool
-    """This node has won a tenure that has not ended. While the guardian goes off, it has not ended
-    yet."""
+    """This node has won a tenure that has not ended. The tenure includes the de-escalation."""
 
 
 class Transition(NamedTuple):
-    """A change of state. All facts in `when` must be true, and all in `unless` false."""
+    """A state change, taken if all inputs in `when` are true and all in `unless` are false."""
 
     trigger: Trigger
     source: State
@@ -87,23 +84,23 @@ TABLE: Final = (
 )
 
 ROWS_MAX: Final = 5
-"""The most rows that any state needs to match any facts. A unit test tries all combinations."""
+"""The most transitions that any input change can cause. A unit test tries all combinations."""
 FACTS_CHANGED: Final = "facts_changed"
 
 
 class NodeState:
-    """The state of one node: the model object of `transitions`, which reads the facts from it."""
+    """The node state and its inputs, as a model object for the `transitions` library."""
 
     now: State
-    """The present state. Only the machine changes it."""
+    """The current state. Only the machine changes it."""
 
     def __init__(self, initial: State = State.LOADING) -> None:
         self.uplink_up = self.loaded = self.quorum = self.leading = False
         self.word = initial.value
-        """Name of the present state, for HELLO. It is cached, because `Enum.value` costs a call."""
+        """The name of the current state, cached for HELLO because `Enum.value` is slow."""
         self._row: Transition | None = None
         self._settled: StateInputs | None = None
-        """The last facts for which the present state had no row."""
+        """The last inputs for which no transition applied."""
         self._machine = Machine(
             self, states=State, initial=initial, auto_transitions=False, model_attribute="now"
         )
@@ -114,7 +111,7 @@ class NodeState:
             )
 
     def follow(self, facts: StateInputs) -> Transition | None:
-        """Let the machine take one row. None if the state already matches the facts."""
+        """Take and return one transition, or return None if the state matches the inputs."""
         if facts == self._settled:
             return None
         self.uplink_up, self.loaded, self.quorum, self.leading = facts

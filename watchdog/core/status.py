@@ -76,7 +76,7 @@ class StatusSummary(NamedTuple):
     armed_epoch: int
     """The epoch of the escalation whose hook has succeeded; 0 if there is none."""
     states: tuple[str | None, ...]
-    """The last known state of each peer, in the order of the table; None if it is unreachable."""
+    """The last known state of each peer, in member order; None if it is unreachable."""
     is_ready: bool = False
     """The coordinator, whichever node it is, has its VIPs up, and its hook has succeeded."""
 
@@ -172,7 +172,7 @@ def _is_ready(parts: NodeComponents) -> bool:
 
 
 def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
-    """How long the escalation hook of this node has been running; None if it is not."""
+    """Return how long the escalation hook of this node has been running; None if it is not."""
     leadership = parts.leadership
     if (
         leadership is None
@@ -184,7 +184,7 @@ def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
 
 
 def report(parts: NodeComponents, uplink_why: str, now: Instant) -> CoreStatus:
-    """The cluster as this node sees it at `now`."""
+    """Return the cluster as this node sees it at `now`."""
     leadership, roster = parts.leadership, parts.roster
     have = roster.reachable_weight(now)
     lease_left_ns = max(0, leadership.lease.left_ns(now)) if leadership else 0

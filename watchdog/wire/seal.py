@@ -5,7 +5,7 @@ run of the node process. The node process encrypts it at start-up. The guardian,
 cryptography library, sends it after that process has exited and teardown is complete. A replay is
 harmless because it can only name a dead incarnation, so the nonce is random and no replay window is
 needed. The cipher is ChaCha20-Poly1305; the header is authenticated and contains no node names. See
-docs/protocol.md, "Wills".
+docs/protocol.md, "Exit releases".
 """
 
 import struct

@@ -1,9 +1,10 @@
-"""How a node with blank, lost or foreign state becomes one that may vote.
+"""Bootstrap and recovery: how a node with empty, lost or outdated state regains its vote.
 
-An empty directory looks the same in a new cluster and after a disk was replaced, so no rule depends
-on the difference. An *amnesiac* node first sits out, then asks its peers. Only answers to requests
-sent after its sit-out count. A node with intact state asks too, before it leaves LOADING: it cannot
-see by itself whether its state file is an old copy (docs/election.md, "Formation and lost state").
+An empty directory looks the same in a new cluster and after a disk replacement, so no rule depends
+on the difference. A node without durable state (*amnesiac*) first waits until its earlier promises
+have expired (the sit-out), then queries its peers. Only replies to requests sent after the sit-out
+count. A node with intact state also queries them before it leaves LOADING, because it cannot tell
+by itself whether its state file is an old copy (docs/election.md, "Bootstrap and lost state").
 """
 
 from enum import Enum
@@ -23,7 +24,7 @@ CLOCKS: Final = "WALL_CLOCKS_DIFFER"
 
 
 class RecoveryState(Enum):
-    """Whether this node may rely on its own state."""
+    """Whether this node can rely on its stored state."""
 
     INTACT = "intact"
     AMNESIAC = "amnesiac"
@@ -31,7 +32,7 @@ class RecoveryState(Enum):
 
 
 class Bootstrap:
-    """The way from LOADING to a state that can be relied on."""
+    """Queries the peers until this node's stored state can be relied on."""
 
     def __init__(self, ctx: NodeContext, *, amnesiac: bool, now: Instant, wall_ms: int) -> None:
         self._ctx = ctx
@@ -44,15 +45,14 @@ class Bootstrap:
         self._answers: dict[str, StateReply] = {}
         self._with_other_list: set[str] = set()
         self._answered_by: set[str] = set()
-        """The peers that have answered the newest question, whatever their list of members.
-
-        Each answer says how long the promises of that peer may last."""
+        """The peers that have replied to the latest query, whatever their member list. Each reply
+        reports how long the promises of that peer can last."""
         self._rid = 0
         self._is_asked = False
         self._is_forced = False
         self._first_asked_ns = now.boot_ns
         self._has_waited_longest = False
-        """Whether the longest promise that this node may have forgotten is over."""
+        """Whether the longest promise that this node may have forgotten has expired."""
         self._is_written = False
         self._is_counted = False
         self._asked_ns = now.boot_ns
@@ -64,13 +64,13 @@ class Bootstrap:
             ctx.store.durable = None
             ctx.store.is_held = True
         elif self.recovery is RecoveryState.ACCEPTING:
-            # As long as no other node relies on the change, the disk keeps the old list.
+            # Keep the old list on disk until another node relies on the change.
             ctx.store.is_held = not self._is_list_stored
             ctx.store.touch()
 
     @property
     def _is_list_stored(self) -> bool:
-        """True if the list that this node is accepting is on its disk."""
+        """True if the member list that this node is accepting is on its disk."""
         durable = self._ctx.store.durable
         if durable is None or durable.membership != self._ctx.settings.membership:
             return False
@@ -83,14 +83,14 @@ class Bootstrap:
 
     @property
     def matches_config_file(self) -> bool:
-        """True if the file has the members that count. It cannot say which ones are left out."""
+        """True if the configuration file lists the current members, ignoring removed votes."""
         seats = self._ctx.roster.membership.seats
         left_out = {seat.name for seat in seats if not seat.weight}
         file = tuple(s._replace(weight=0) if s.name in left_out else s for s in self._file_seats)
         return are_same(file, seats)
 
     def members_changed(self, now: Instant) -> None:
-        """The node has taken over another list: the answers about the former one do not count."""
+        """Handle a new member list: replies that were based on the old one no longer count."""
         if self.recovery is RecoveryState.ACCEPTING:
             self._become_intact(now)
         elif self.recovery is RecoveryState.AMNESIAC:
@@ -99,7 +99,7 @@ class Bootstrap:
 
     @property
     def is_over(self) -> bool:
-        """True if the state is intact, and this very process has written it once."""
+        """True if the state is intact and this process has written it at least once."""
         store = self._ctx.store
         return (
             self.recovery is RecoveryState.INTACT
@@ -108,39 +108,39 @@ class Bootstrap:
         )
 
     def unix_ms(self, now: Instant) -> int:
-        """The wall clock: read once at the start, and continued by BOOTTIME."""
+        """Return the wall-clock time, which is read once at startup and advanced by BOOTTIME."""
         return self._wall_ms + (now.boot_ns - self._started.boot_ns) // MS
 
     def force(self) -> bool:
-        """`quorumdog form`: do not wait for every configured node. False if it is not needed."""
+        """Stop waiting for missing nodes (`quorumdog form`). Return False if not bootstrapping."""
         if self.recovery is not RecoveryState.AMNESIAC:
             return False
         self._is_forced = True
         return True
 
     def may_form(self, now: Instant) -> bool:
-        """True if `form` would work at once: a quorum has answered, all with the same members."""
+        """Return True if `quorumdog form` would succeed now: a quorum agrees on the members."""
         if self.recovery is not RecoveryState.AMNESIAC or self._with_other_list:
             return False
         has_quorum = self._ctx.roster.weights.has_quorum([self._ctx.me, *self._answers])
         return has_quorum and not self._ctx.voter.is_sitting_out(now)
 
     def waiting_for(self) -> list[str]:
-        """The members whose answer is missing; [] if none is needed."""
+        """Return the members whose reply is still needed."""
         if self.recovery is RecoveryState.INTACT:
             return []
         return sorted(self._joined_peers() - set(self._answers))
 
     def _joined_peers(self) -> set[str]:
-        """The peers that can have voted or led under this list."""
+        """Return the peers that may have voted or led under the current member list."""
         membership = self._ctx.roster.membership
         joined = {s.name for s in (*membership.before, *membership.seats) if not s.joining}
         return joined & set(self._ctx.roster.peers)
 
-    # --- asking
+    # --- sending queries
 
     def tick(self, now: Instant) -> None:
-        """Ask all peers every beacon interval: after the sit-out if amnesiac, else during it."""
+        """Query all peers every beacon interval: during the sit-out if intact, else after it."""
         sitting_out = self._ctx.voter.is_sitting_out(now)
         if self.recovery is RecoveryState.INTACT:
             if not sitting_out:
@@ -172,7 +172,7 @@ class Bootstrap:
         self._with_other_list.clear()
 
     def next_ns(self, now: Instant) -> int | None:
-        """BOOTTIME at which to ask (again); None if there is nothing to ask."""
+        """Return the BOOTTIME of the next query, if any."""
         sitting_out = self._ctx.voter.is_sitting_out(now)
         if self.recovery is RecoveryState.INTACT:
             if not sitting_out:
@@ -181,10 +181,10 @@ class Bootstrap:
             return None
         return self._asked_ns + (self._ctx.timing.beacon_ns if self._is_asked else 0)
 
-    # --- answering
+    # --- answering queries
 
     def answer(self, peer: str, request: StateRequest, now: Instant) -> None:
-        """Send `peer` the state of this node, and the highest seq that it remembers of `peer`."""
+        """Send `peer` this node's state, and the highest `seq` that `peer` has reported."""
         ctx = self._ctx
         if self.recovery is RecoveryState.ACCEPTING and not ctx.store.has_written:
             # The change to the new list must be durable before another node counts on it.
@@ -205,10 +205,10 @@ class Bootstrap:
         )
         ctx.send(peer, reply, now)
 
-    # --- taking answers in
+    # --- processing replies
 
     def answered(self, peer: str, reply: StateReply, now: Instant) -> None:
-        """Process one STATE, and recover if there are enough."""
+        """Process a peer's STATE reply, and recover if there are enough replies."""
         ctx = self._ctx
         if reply.rid != self._rid or not self._is_asked:
             return
@@ -249,7 +249,7 @@ class Bootstrap:
             return
         self._answers.pop(peer, None)
         if self._ctx.roster.membership.number:
-            return  # one of the two nodes takes the list of the other from its HELLO
+            return  # one of the two nodes will adopt the other's list from its HELLO
         self._with_other_list.add(peer)
         others = ", ".join(sorted(self._with_other_list))
         text = f"other members or weights in the state of {others}; this node waits for agreement"
@@ -268,10 +268,10 @@ class Bootstrap:
             self._recover_from_answers(now)
 
     def _accept_if_moved(self, now: Instant) -> None:
-        """Use the new list when the members that have not accepted it are no quorum of the old.
+        """Switch to the new list once the remaining members are not a quorum of the old one.
 
-        What earlier processes of the counted members promised under the old list must be over too.
-        So a whole sit-out passes between the count and the change.
+        Promises that earlier processes of the counted members gave under the old list must have
+        expired too, so a full sit-out passes between the count and the switch.
         """
         voter, store = self._ctx.voter, self._ctx.store
         moved = {self._ctx.me, *self._answers}
@@ -285,14 +285,14 @@ class Bootstrap:
             voter.restart_sitout(now)
             return
         store.membership_accepted()
-        # At least one member that has moved knows of each election under the old list.
+        # Each election under the old list is known to at least one member that has switched.
         highest = max([reply.term for reply in self._answers.values()], default=0)
         if highest > store.term:
             store.adopt(highest, BLOCKED)
         self._become_intact(now)
 
     def _recover_from_answers(self, now: Instant) -> None:
-        """Rule 3 of formation: (i) enough peers with intact state, or (ii) a quorum of any."""
+        """Apply bootstrap rule 3: (i) enough peers with intact state, or (ii) any quorum."""
         if self._ctx.voter.is_sitting_out(now) or not self._has_outlived_promises(now):
             return
         ctx, weights = self._ctx, self._ctx.roster.weights
@@ -302,7 +302,7 @@ class Bootstrap:
             self._recover(max(terms), now)
             return
         is_late = now.boot_ns - self._first_asked_ns >= ctx.timing.beacon_ns
-        remembered = remembering and is_late  # rule (i), which keeps the term, has had its time
+        remembered = remembering and is_late  # rule (i), which keeps the term, had its chance
         is_enough = (remembered and self._is_list_known()) or self._have_all_answered()
         if weights.has_quorum([ctx.me, *self._answers]) and (is_enough or self._is_forced):
             # A new disk often comes with a new machine, whose clock may be years behind.
@@ -310,21 +310,22 @@ class Bootstrap:
             self._recover(max([*terms, *walls, ctx.guardian.last_epoch, self.unix_ms(now)]), now)
 
     def _is_list_known(self) -> bool:
-        """False if only peers vouch for the list. This node may have lost a newer one."""
+        """Return False if only peers vouch for the list: this node may have lost a newer one."""
         roster = self._ctx.roster
         return not roster.is_changing and self.matches_config_file
 
     def _have_all_answered(self) -> bool:
-        """True if no voter is silent, and the file has no machine that could know a newer list."""
+        """Return True if all voters and configured nodes replied, so none has a newer list."""
         membership = self._ctx.roster.membership
         asked = {s.machine for s in membership.present if s.name in (self._ctx.me, *self._answers)}
         return not self.waiting_for() and all(seat.machine in asked for seat in self._file_seats)
 
     def _has_outlived_promises(self, now: Instant) -> bool:
-        """True if every promise that this node may have forgotten is over.
+        """Return True if every promise that this node may have forgotten has expired.
 
-        Members that answer say what they need, and have prolonged the sit-out. A silent member that
-        may lead could have a slower timing, and hold the longest promise that there is.
+        Members that reply report the promise length they need, which has extended the sit-out. A
+        silent member that may lead could have a slower timing and hold a promise of the maximum
+        length.
         """
         peers = self._ctx.roster.peers
         silent = [
@@ -333,7 +334,7 @@ class Bootstrap:
         if not silent or self._has_waited_longest:
             return True
         if elapsed_lo(now, self._started) >= self._ctx.voter.longest_ms * MS:
-            self._has_waited_longest, self._is_asked = True, False  # only answers from now on count
+            self._has_waited_longest, self._is_asked = True, False  # only later replies count
         return False
 
     def _recover(self, term: int, now: Instant) -> None:

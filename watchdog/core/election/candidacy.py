@@ -1,9 +1,9 @@
-"""How this node stands for election. First pre-votes, then votes.
+"""The candidate role: a pre-vote (Ongaro 9.6) followed by a vote.
 
 Priority decides who starts first, never whether an election can succeed: rank r starts r slots
-after the last promise ended. Voters refuse a node in favour of a better candidate only within
-`window` (docs/election.md, "The candidate and the leader"; pre-vote: Ongaro 9.6). A candidacy
-without a quorum is abandoned with the RELEASE of its tenure, which was never on.
+after the last promise ended. Voters reject a node in favour of a better candidate only within
+`window` (docs/election.md, "The candidate and the leader"). A candidate that finds no quorum gives
+up and sends a RELEASE for its tenure, which never escalated.
 """
 
 from dataclasses import dataclass, field
@@ -22,7 +22,7 @@ RID_BITS: Final = 40
 
 
 class CandidacyPhase(Enum):
-    """What this node is asking its peers for."""
+    """The phase of an election that this node has started."""
 
     PRE_VOTE = "prevote"
     VOTE = "candidate"
@@ -30,7 +30,7 @@ class CandidacyPhase(Enum):
 
 @dataclass(slots=True)
 class PreBallot:
-    """A count of pre-votes. It changes no state on any node."""
+    """The tally of a pre-vote, which changes no state on any node."""
 
     rid: int
     next_term: int
@@ -49,14 +49,12 @@ class Ballot:
     since: Instant
     votes: set[str] = field(default_factory=set)
     round_ns: int | None = None
-    """BOOTTIME of the newest request for a round; None until the own vote is durable."""
+    """BOOTTIME at which the latest round was requested; None until the own vote is durable."""
     until_ns: int | None = None
-    """BOOTTIME at which the candidacy is abandoned. It counts from the first round sent."""
+    """BOOTTIME at which the candidacy times out, counted from the first round sent."""
 
 
 class Candidacy:
-    """The candidacy of this node, and when the next one may start."""
-
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
         self._eligibility = eligibility
@@ -70,28 +68,27 @@ class Candidacy:
 
     @property
     def poll(self) -> CandidacyPhase | None:
-        """What this node is asking its peers for; None if it asks for nothing."""
+        """The phase of this node's candidacy; None if it is not a candidate."""
         if self.ballot is not None:
             return CandidacyPhase.VOTE
         return CandidacyPhase.PRE_VOTE if self.pre is not None else None
 
     def redraw(self) -> None:
-        """Draw a new random delay for the start, and drop the retry time."""
+        """Choose a new random start delay, and reset the retry time."""
         self._jitter_ns = self._ctx.rng.randrange(self._ctx.timing.jitter_ns + 1)
         self._retry_ns = 0
 
     def hint(self, term: int) -> None:
-        """A peer has refused with a higher term: the next candidacy must exceed it."""
+        """Record the term in a peer's rejection, which the next candidacy must exceed."""
         self._hint = max(self._hint, term)
 
     def next_term(self) -> int:
-        """The term of the next candidacy."""
         return max(self._ctx.store.term, self._hint) + 1
 
-    # --- when
+    # --- when to start
 
     def start_ns(self, now: Instant) -> int:
-        """BOOTTIME from which this node may ask for pre-votes."""
+        """Return the earliest BOOTTIME at which this node may request pre-votes."""
         ctx, timing = self._ctx, self._ctx.timing
         free_ns = ctx.voter.free_since.boot_ns
         rank = len(ctx.roster.better_than(self._eligibility.order(now), now))
@@ -101,7 +98,7 @@ class Candidacy:
         return start
 
     def may_start(self, now: Instant) -> bool:
-        """True if only the time keeps this node from standing for election."""
+        """Return True if this node may campaign as soon as its start delay has passed."""
         ctx = self._ctx
         return (
             ctx.voter.promise is None
@@ -110,14 +107,14 @@ class Candidacy:
         )
 
     def is_reserved_for_another(self) -> bool:
-        """True if the votes are reserved for a successor that is another node."""
+        """Return True if this node's vote is reserved for another node as successor."""
         reserve = self._ctx.voter.reserve
         return reserve is not None and reserve.node != self._ctx.me
 
     def yield_to_preferred(self, now: Instant) -> None:
-        """Let a preferred node stand first after a formation, when all are ready at once.
+        """Delay this node's first candidacy after bootstrap, so that a preferred node can win.
 
-        A fresh cluster loses no time if the preferred node is fit, and a moment if it is not.
+        A new cluster loses no time if the preferred node is eligible, and little if it is not.
         """
         timing, me = self._ctx.timing, self._ctx.roster.me
         members = (peer.member for peer in self._ctx.roster.peers.values())
@@ -131,7 +128,7 @@ class Candidacy:
     # --- pre-vote
 
     def ask_pre_votes(self, now: Instant) -> bool:
-        """Ask all peers for pre-votes. True if this node is a quorum by itself."""
+        """Request pre-votes from all peers. Return True if this node alone is a quorum."""
         ctx, rng, timing = self._ctx, self._ctx.rng, self._ctx.timing
         self.pre = PreBallot(rng.getrandbits(RID_BITS), self.next_term(), {ctx.me})
         self._retry_ns = now.boot_ns + rng.randrange(timing.retry_min_ns, timing.retry_max_ns + 1)
@@ -149,7 +146,7 @@ class Candidacy:
         return False
 
     def answer_pre_vote(self, peer: str, ask: PreVote, now: Instant) -> None:
-        """Answer whether `peer` would get the vote of this node. Changes nothing here."""
+        """Reply whether this node would vote for `peer`, without changing any state."""
         ctx = self._ctx
         reason = self._refusal_of(peer, ask, now)
         left_ms = -(-ctx.voter.promise_left_ns(now) // MS)
@@ -179,7 +176,7 @@ class Candidacy:
         return self._ctx.voter.free_since.boot_ns + self._ctx.timing.window_ns
 
     def count_pre_vote(self, peer: str, reply: PreVoteReply, now: Instant) -> bool:
-        """Count one answer; True if the pre-vote is won."""
+        """Count a pre-vote reply. Return True if the pre-vote is won."""
         if not reply.ok and reply.term > self._ctx.store.term:
             self.hint(reply.term)
         pre = self.pre
@@ -199,7 +196,7 @@ class Candidacy:
     # --- vote
 
     def stand(self, now: Instant, transfer: Tenure | None = None) -> None:
-        """Become a candidate: vote for this node. Rounds follow when the vote is durable."""
+        """Become a candidate and vote for this node. VOTE is sent once that vote is durable."""
         ctx = self._ctx
         self.pre = None
         self._no += 1
@@ -212,7 +209,7 @@ class Candidacy:
         ctx.out.log("stands", term=ctx.store.term, tenure=self._no)
 
     def vote_is_durable(self, now: Instant) -> None:
-        """Ask for the first round if the own vote has just reached the disk."""
+        """Open the first round if this node's own vote has just become durable."""
         ballot = self.ballot
         if ballot is None or ballot.round_ns is not None:
             return
@@ -225,7 +222,7 @@ class Candidacy:
         self._ctx.out.put(ask)
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
-        """Send VOTEs to all who have not voted. True if the election is already won."""
+        """Send VOTE to the peers that have not voted yet. Return True if the election is won."""
         ballot = self.ballot
         if ballot is None or not ballot.lease.round_opened(no, round_no, now):
             return False
@@ -247,7 +244,7 @@ class Candidacy:
         return self._is_won(ballot)
 
     def count_vote(self, peer: str, grant: Grant, now: Instant) -> bool:
-        """Count one vote; True if the election is won."""
+        """Count a vote. Return True if the election is won."""
         ballot = self.ballot
         if ballot is None or not ballot.lease.credit(peer, grant, now):
             return False
@@ -258,10 +255,10 @@ class Candidacy:
     def _is_won(self, ballot: Ballot) -> bool:
         return self._ctx.roster.weights.has_quorum(ballot.lease.with_own(ballot.votes))
 
-    # --- time and ends
+    # --- timeouts
 
     def tick(self, now: Instant) -> None:
-        """Abandon a candidacy that found no quorum in time, or ask the silent peers again."""
+        """Abandon a candidacy that has timed out, or repeat the request to silent peers."""
         ballot = self.ballot
         if ballot is None:
             return
@@ -281,7 +278,7 @@ class Candidacy:
         return elapsed_hi(now, ballot.since) >= self._ctx.timing.promise_ns
 
     def abandon(self, now: Instant) -> None:
-        """End the pre-vote or the candidacy. The tenure of a candidacy is released."""
+        """Cancel the pre-vote or the candidacy, and release the promises to a candidacy."""
         self.pre = None
         ballot, self.ballot = self.ballot, None
         if ballot is None:
@@ -294,7 +291,7 @@ class Candidacy:
         self._retry_ns = now.boot_ns + rng.randrange(timing.retry_min_ns, timing.retry_max_ns + 1)
 
     def next_ns(self, now: Instant) -> int | None:
-        """BOOTTIME at which this part needs the next step; None if it waits for other nodes."""
+        """Return the BOOTTIME at which the candidacy must start, retry or time out, if any."""
         ballot = self.ballot
         if ballot is None:
             if not self.may_start(now) or self.is_reserved_for_another():

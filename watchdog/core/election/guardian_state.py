@@ -1,8 +1,8 @@
-"""What the node process knows of its guardian, and the numbers of the commands to it.
+"""The node process's view of its guardian, and the sequence numbers of guardian commands.
 
-This node counts as *not off* from the moment it writes ESCALATE(n) until an OFF with a number >= n
-arrives. An OFF that the guardian sent before it read the ESCALATE has a smaller number, and is not
-its answer (docs/election.md, "The candidate and the leader").
+This node counts as *not off* (it may hold the VIPs) from the moment it writes ESCALATE(n) until an
+OFF with a number >= n arrives. An OFF that the guardian sent before it read the ESCALATE has a
+smaller number, and is not the reply to it (docs/election.md, "The candidate and the leader").
 """
 
 from dataclasses import dataclass
@@ -16,7 +16,7 @@ NEVER: Final = -1
 
 @dataclass(frozen=True, slots=True)
 class LeaseRound:
-    """The round that a lease counts from: its number, and the instant `s` before it was sent."""
+    """The round at which a lease starts: its number, and the instant `s` before it was sent."""
 
     round: int
     s: Instant
@@ -38,14 +38,14 @@ class GuardianState:
         self._unanswered_since: Instant | None = None
 
     def welcomed(self, hello: Welcome) -> None:
-        """Process the first packet of the guardian."""
+        """Process the guardian's first packet."""
         self.is_connected = True
         self.is_off = hello.off_clean
         self.has_gate, self.has_watchdog = hello.gate, hello.watchdog
         self.last_epoch = max(self.last_epoch, hello.last_epoch)
 
     def lost(self) -> None:
-        """The socketpair has ended: nothing is known to be off."""
+        """Record that the guardian's socket has closed, so the state of the VIPs is unknown."""
         self.is_connected = self.is_off = self.is_on = False
 
     def _next_n(self) -> int:
@@ -53,16 +53,16 @@ class GuardianState:
         return self._n
 
     def asked(self, now: Instant) -> None:
-        """Note that the guardian owes an answer. A stopped guardian never answers."""
+        """Record that a reply from the guardian is outstanding. A frozen guardian sends none."""
         if self._unanswered_since is None:
             self._unanswered_since = now
 
     def answered(self) -> None:
-        """A packet of the guardian has arrived, so it runs."""
+        """Record that a packet has arrived, which shows that the guardian is running."""
         self._unanswered_since = None
 
     def escalate(self, no: int, epoch: int, at: LeaseRound, now: Instant) -> Escalate:
-        """The command to go on. From here on this node counts as not off."""
+        """Return the command to escalate. From now on this node counts as not off."""
         assert self.is_off, "escalation of a node that is not off"
         self.asked(now)
         self._escalate_n = n = self._next_n()
@@ -71,29 +71,28 @@ class GuardianState:
         return Escalate(n, no, epoch, at.round, at.s)
 
     def extend(self, no: int, epoch: int, at: LeaseRound) -> Extend:
-        """The command for a later deadline. It is answered only if it is refused."""
+        """Return the command to extend the deadline. The guardian replies only to refuse it."""
         return Extend(self._next_n(), no, epoch, at.round, at.s)
 
     def deescalate(self, why: str, now: Instant) -> Deescalate:
-        """The command to go off."""
+        """Return the command to de-escalate."""
         self.asked(now)
         self.is_on = False
         self._is_leaving = True
         return Deescalate(self._next_n(), why)
 
     def escalated(self, n: int) -> bool:
-        """ESCALATE(n) succeeded. False if it is not the latest, or this node is going off again."""
+        """Record that ESCALATE(n) succeeded. Return False if a later command superseded it."""
         if n != self._escalate_n or self.is_off or self._is_leaving:
             return False
         self.is_on = True
         return True
 
     def is_latest_escalation(self, n: int) -> bool:
-        """True if `n` is the number of the latest ESCALATE."""
         return n == self._escalate_n
 
     def went_off(self, n: int) -> bool:
-        """OFF(n) arrived. False if it is older than the latest ESCALATE, and so means nothing."""
+        """Record OFF(n). Return False, and ignore it, if it predates the latest ESCALATE."""
         if n < self._escalate_n:
             return False
         self.is_off, self.is_on = True, False
@@ -101,7 +100,7 @@ class GuardianState:
         return True
 
     def failed_to_go_off(self, n: int, why: str) -> bool:
-        """OFF could not be confirmed. False if this is about an older escalation."""
+        """Record a failed de-escalation. Return False if it predates the latest ESCALATE."""
         if n < self._escalate_n:
             return False
         self.is_on = False
@@ -110,5 +109,5 @@ class GuardianState:
         return True
 
     def unanswered_ns(self, now: Instant) -> int:
-        """Age of the oldest question that the guardian has not answered; 0 if there is none."""
+        """Return the age of the oldest request that the guardian has not answered, or 0."""
         return elapsed_hi(now, self._unanswered_since) if self._unanswered_since else 0

@@ -1,8 +1,9 @@
-"""Resignation, planned transfer and failback.
+"""Resignation, leadership transfer and failback.
 
-A leader gives up the lead only by resigning: it goes off first, then ends the tenure, *then* sends
-the RELEASE to all members. A successor is named only after its READY. If OFF cannot be confirmed,
-there is no RELEASE, and the others wait for their promises to expire (docs/election.md, "Resign").
+A leader steps down only by resigning: it de-escalates first, then ends the tenure, and only *then*
+sends RELEASE to all members. A successor is named only after its READY. If the guardian cannot
+confirm OFF there is no RELEASE, and the others wait for their promises to expire (docs/election.md,
+"Resign").
 """
 
 from dataclasses import dataclass
@@ -20,42 +21,42 @@ from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
 
 RELEASE_COPIES: Final = 3
 REASON_MAX: Final = 128
-"""Characters of a reason that is sent to peers: by an operator, or why a tenure ended."""
+"""The maximum length of a reason that is sent to peers, in characters."""
 ANSWER_MAX: Final = 200
-"""Characters of an answer that is sent to peers, such as what is wrong with a hook."""
+"""The maximum length of a reply text that is sent to peers, in characters."""
 RELEASE_GAP_NS: Final = 20 * MS
 FAILBACK: Final = Reason.of(ReasonCode.FAILBACK)
 FAILBACK_DELAY_MAX_NS: Final = 3600 * SECOND
 FAILBACK_HOLDS_NS: Final = 60 * SECOND
-"""A failback has worked if the other node kept the lead this long, plus the time for its hook."""
+"""A failback succeeded if the other node led for this long, plus the escalation timeout."""
 
 
 @dataclass(slots=True)
 class TransferOffer:
-    """A question to a successor: is it ready?"""
+    """A pending request that asks a successor whether it is ready to take over."""
 
     target: str
     reason: Reason
     asker: str | None = None
-    """The node whose operator waits for an answer, this one included; None if no operator does."""
+    """The node on which an operator waits for the reply; None if nobody waits."""
     rid: int = 0
     until_ns: int = 0
     is_ordered: bool = False
-    """An operator has ordered it, but waits for no answer."""
+    """An operator requested the transfer, but does not wait for a reply."""
     is_named: bool = True
-    """It must be this node. False: it was the best one, and another one may follow as well."""
+    """Only `target` may take over. If False, it was merely the best candidate."""
     is_pausable: bool = False
-    """Checks or priorities are the reason, so a pause ends it."""
+    """The transfer is due to checks or priorities, so a pause cancels it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resignation:
-    """A tenure that ends as soon as the guardian is off."""
+    """A resignation that is waiting for the guardian to confirm de-escalation."""
 
     successor: str | None
     reason: Reason
     is_prepared: bool = False
-    """`successor` has everything it needs from this node."""
+    """The workloads stopped cleanly, and `successor` has all of this node's data."""
 
 
 @dataclass(slots=True)
@@ -66,8 +67,6 @@ class _Repeat:
 
 
 class Handover:
-    """Everything from the wish to hand over to the last RELEASE."""
-
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
         self._eligibility = eligibility
@@ -77,16 +76,16 @@ class Handover:
         self._checks: dict[int, tuple[str, Tenure]] = {}
         self._check_rid = 0
         self._offered: int | None = None
-        """The number of the tenure that was offered to the best node."""
+        """The number of the last tenure in which leadership was offered to the best node."""
         self._eligible_since_ns: dict[str, int] = {}
         self._failback_delay_ns = ctx.timing.failback_delay_ns
         self._failed_back: Instant | None = None
-        """When this node last gave the lead back; None once the result is known."""
+        """When this node last resigned for a failback; None once the outcome is known."""
 
     # --- the leader's side of a transfer
 
     def objection_to(self, target: str, leadership: Leadership, now: Instant) -> str:
-        """Why `target` cannot take over; "" if it can."""
+        """Return why `target` cannot take over; "" if it can."""
         roster = self._ctx.roster
         if target not in roster.peers:
             known = ", ".join(sorted(roster.peers))
@@ -109,9 +108,9 @@ class Handover:
         self._ctx.send(offer.target, Transfer(leadership.tenure), now)
 
     def ask_best(self, leadership: Leadership, reason: Reason, now: Instant) -> bool:
-        """Offer the lead to the best node, once per tenure. False if there is no answer to expect.
+        """Offer leadership to the best node, once per tenure. Return True if a reply is due.
 
-        If a handover is already in progress, its answer is waited for, whatever its reason.
+        If a handover is already in progress, its reply is awaited, whatever its reason.
         """
         has_offered, self._offered = self._offered == leadership.tenure.no, leadership.tenure.no
         if self.offer is not None:
@@ -136,7 +135,7 @@ class Handover:
     def ready_received(
         self, peer: str, ready: Ready, leadership: Leadership | None, now: Instant
     ) -> TransferOffer | None:
-        """Process READY: the offer to act on, or None if the answer is stale or a refusal."""
+        """Process READY. Return the accepted offer, or None for a stale reply or a refusal."""
         offer = self.offer
         if offer is None or leadership is None or peer != offer.target:
             return None
@@ -157,21 +156,21 @@ class Handover:
             self._drop(f"{offer.target} did not answer in time", now)
 
     def obey_pause(self) -> None:
-        """Take back an offer that checks or priorities have caused."""
+        """Withdraw an offer that is due to checks or priorities, as the cluster is paused."""
         self._offered = None  # after the pause, the best node is asked again
         if self.offer is not None and self.offer.is_pausable:
             self.offer = None
 
     def _drop(self, why: str, now: Instant) -> None:
-        """End an offer that led to no handover, and answer the operator who asked for it."""
+        """Cancel the pending offer, and report `why` to the operator who requested it."""
         offer, self.offer = self.offer, None
         if offer is not None:
             self.answer(offer.asker, offer.rid, why, now, ok=False)
 
     def target_covering_me(self, leadership: Leadership, now: Instant) -> str | None:
-        """For a leader whose hard bound is refused: a fit node that the refusing voters support.
+        """Return a successor for a leader whose `hard` timeout exceeds some voters' promises.
 
-        Its bound must be smaller, and their promises must cover it.
+        The successor's timeout must be shorter, and covered by the promises of those voters.
         """
         roster, hard_ms = self._ctx.roster, self._ctx.timing.hard_ms
         refusing = [name for name, why in leadership.lease.refusals.items() if why == "promise"]
@@ -188,7 +187,7 @@ class Handover:
     # --- the successor's side
 
     def transfer_asked(self, peer: str, tenure: Tenure, now: Instant) -> None:
-        """Answer TRANSFER. The guardian checks this node before it says READY."""
+        """Handle TRANSFER: refuse it if ineligible, otherwise let the guardian check readiness."""
         if not (self._eligibility.is_eligible(now) or self._eligibility.is_heir(now)):
             unfit = self._eligibility.ineligibility_reason(now)
             reason = unfit.text if unfit else "its guardian is not off"
@@ -199,7 +198,7 @@ class Handover:
         self._ctx.out.put(CheckReady(self._check_rid))
 
     def ready_checked(self, rid: int, reason: str, now: Instant) -> None:
-        """Send the result of the guardian to the leader that asked. `reason` is "" if ready."""
+        """Send the guardian's readiness result to the leader. `reason` is "" if ready."""
         asked = self._checks.pop(rid, None)
         if asked is not None:
             peer, tenure = asked
@@ -216,7 +215,7 @@ class Handover:
         *,
         is_prepared: bool = False,
     ) -> None:
-        """Stop leading. The command to go off comes before everything else."""
+        """Stop leading, and tell the guardian to de-escalate."""
         assert leadership.phase is not LeadershipPhase.RESIGNING, "resigned twice"
         leadership.phase = LeadershipPhase.RESIGNING
         self._drop(f"resigned meanwhile: {reason.text}", now)
@@ -235,7 +234,7 @@ class Handover:
             self._ctx.out.put(self._ctx.guardian.deescalate(reason.text, now))
 
     def release(self, leadership: Leadership, now: Instant) -> None:
-        """The node is off and the tenure has ended: send its RELEASE, three times."""
+        """Send RELEASE for an ended tenure, three times. The guardian must have confirmed OFF."""
         assert self._ctx.guardian.is_off, "release before off"
         resignation, self.resignation = self.resignation, None
         successor = resignation.successor if resignation else None
@@ -255,12 +254,12 @@ class Handover:
         self._repeats.append(_Repeat(release, RELEASE_COPIES - 1, now.boot_ns + RELEASE_GAP_NS))
 
     def forget(self, now: Instant) -> None:
-        """The tenure has ended without a RELEASE."""
+        """Cancel any handover, because the tenure has ended without a RELEASE."""
         self._drop("the tenure ended", now)
         self.resignation = None
 
     def repeat_releases(self, now: Instant) -> None:
-        """Send the releases of the last moments again."""
+        """Retransmit the recent RELEASE messages that are due."""
         if not self._repeats:
             return
         for repeat in self._repeats:
@@ -271,7 +270,6 @@ class Handover:
         self._repeats = [repeat for repeat in self._repeats if repeat.left > 0]
 
     def next_ns(self) -> int | None:
-        """BOOTTIME at which this part needs the next step; None if it needs none."""
         if not self._repeats:
             return None if self.offer is None else self.offer.until_ns
         ends = [repeat.at_ns for repeat in self._repeats]
@@ -282,14 +280,14 @@ class Handover:
     # --- failback
 
     def choose_failback(self, leadership: Leadership, now: Instant) -> str | None:
-        """A better node that has been fit for long enough; None if there is none.
+        """Return a preferred node that has been eligible for the failback delay, if any.
 
         Every choice doubles the delay before the next one, up to an hour.
         """
         if not self._ctx.settings.failback or self.offer is not None:
             return None
         if self._eligibility.maintenance.is_paused:
-            self._eligible_since_ns.clear()  # after the pause, the delay begins anew
+            self._eligible_since_ns.clear()  # the delay restarts after the pause
             return None
         self._evaluate_last_failback(now)
         better = self._ctx.roster.better_than(self._eligibility.order(now), now)
@@ -304,12 +302,12 @@ class Handover:
         return None
 
     def restart_failback(self) -> None:
-        """The options of failback have changed: the configured delay begins now."""
+        """Restart the failback delay, because its options have changed."""
         self._failback_delay_ns = self._ctx.timing.failback_delay_ns
         self._eligible_since_ns.clear()
 
     def _evaluate_last_failback(self, now: Instant) -> None:
-        """This node leads again: reset the delay if the other node kept the lead for long.
+        """Reset the failback delay if the last failback target remained leader for long enough.
 
         If it did not, for whatever reason, the doubled delay stays.
         """

@@ -1,6 +1,6 @@
-"""Sends HELLO every beacon interval, and at once when its contents change.
+"""Sends HELLO every beacon interval, and immediately when its contents change.
 
-A peer that got a BEACON or GRANT within the interval gets no HELLO, except every fifth time.
+A peer that was sent a BEACON or GRANT within the interval is skipped, except every fifth time.
 Without that exception, a peer that has stopped ranking this node would never rank it again.
 """
 
@@ -20,12 +20,11 @@ ALARMS_SENT_MAX: Final = 16
 VERDICTS_SENT_MAX: Final = 16
 UNFIT_SENT_MAX: Final = 200
 GRACE_DIVISOR: Final = 8
-"""A HELLO may leave beacon/8 early or late, together with a round. Wake-ups are costly, bytes are
-not."""
+"""A HELLO may be sent beacon/8 early or late, to share a wake-up with a round."""
 
 
 class Announced(NamedTuple):
-    """The fields of HELLO whose change is sent at once."""
+    """The fields of HELLO whose change is sent immediately."""
 
     eligible: bool
     standing_down: bool
@@ -54,8 +53,6 @@ Digests = tuple[tuple[str, bytes], ...]
 
 
 class HelloSender:
-    """Decides when a HELLO is sent, and to which peers."""
-
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._count = 0
@@ -94,7 +91,7 @@ class HelloSender:
         )
 
     def hello(self, now: Instant) -> Hello:
-        """The present HELLO: the same object as long as it has the same contents."""
+        """Return the current HELLO, which is the same object while its contents are unchanged."""
         announced, seq = self._facts(now), self._parts.ctx.store.durable_seq
         unfit = self._parts.eligibility.ineligibility_reason(now) or NO_REASON
         facts = announced, seq, unfit, self._parts.hook_digests
@@ -128,7 +125,7 @@ class HelloSender:
             unfit=unfit.text[:UNFIT_SENT_MAX],
             unfit_code=unfit.code.value,
             vetoed=announced.vetoed,
-            # Without it, nodes of an earlier version would take missing heartbeats for a death.
+            # Otherwise older versions would treat missing heartbeats as a node failure.
             unwatched=True,
             vips_down=announced.vips_down,
             claimants=announced.claimants,
@@ -150,7 +147,7 @@ class HelloSender:
         )
 
     def renew(self) -> None:
-        """The settings have changed: all peers get a new HELLO in this step."""
+        """Send all peers a new HELLO in this step, because the settings have changed."""
         self._sent = self._hello = None
 
     def greet(self, peer: str, now: Instant) -> None:
@@ -158,7 +155,7 @@ class HelloSender:
         self._parts.ctx.send(peer, self.hello(now), now)
 
     def tick(self, now: Instant) -> None:
-        """Send HELLO where it is due, or to every peer if something has changed."""
+        """Send HELLO to the peers for which it is due, or to all if its contents changed."""
         facts = self._facts(now)
         if facts != self._sent:
             self._sent = facts
@@ -188,7 +185,7 @@ class HelloSender:
                 self._parts.ctx.send(name, hello, now)
 
     def _next_due_ns(self, now: Instant) -> int:
-        """BOOTTIME of the next HELLO at the latest: about when the next round arrives."""
+        """Return the latest BOOTTIME for the next HELLO: about when the next round arrives."""
         beacon_ns, promise = self._parts.ctx.timing.beacon_ns, self._parts.voter.promise
         if promise is None:
             return now.boot_ns + beacon_ns
@@ -197,11 +194,10 @@ class HelloSender:
 
     @property
     def next_ns(self) -> int:
-        """BOOTTIME at which the next HELLO is due."""
         return self._next_ns
 
 
 def _verdicts(dead: Collection[str], leader: str | None) -> tuple[str, ...]:
-    """The members called dead here. The coordinator comes first, since the list may be cut."""
+    """Return the members reported dead, coordinator first because the list is truncated."""
     ranked = sorted(dead, key=lambda name: (name != leader, name))
     return tuple(ranked[:VERDICTS_SENT_MAX])

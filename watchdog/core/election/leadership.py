@@ -1,10 +1,10 @@
-"""One won tenure, with its beacons, its lease and its escalation.
+"""The leader role: beacons, lease renewal and escalation during one tenure.
 
 The leader opens a round every beacon interval, or after `repeat` while the last one has no quorum.
-Whenever the lease has moved, the leader asks the guardian for a later deadline. It goes on only
-when enough of the lease is left, a quorum has granted a BEACON of this tenure, the guardian is off,
-this node is fit, its keeper agrees, and no other machine answers for the VIP. Re-election in place:
-when a member is stuck in a higher term, this tenure gets a vote above that term, without an outage.
+Whenever the lease advances, it asks the guardian to extend the deadline. It escalates only if
+enough of the lease is left, a quorum has granted a BEACON of this tenure, the guardian is off, this
+node is eligible, its resource managers are ready, and no other host answers for the VIP. If a
+member is stuck in a higher term, the tenure is re-elected above that term without an outage.
 """
 
 from dataclasses import dataclass, field
@@ -25,7 +25,7 @@ PROBE_GRACE_NS: Final = 2 * SECOND
 
 
 class LeadershipPhase(Enum):
-    """How far a tenure has come."""
+    """The progress of a leader from its election to its resignation."""
 
     ELECTED = "elected"
     ESCALATING = "escalating"
@@ -35,7 +35,7 @@ class LeadershipPhase(Enum):
 
 @dataclass(slots=True)
 class Reelection:
-    """A vote for the same tenure in a higher term. Until it is won, the old term stays valid."""
+    """An election of the same tenure in a higher term. The old term is valid until it is won."""
 
     term: int
     since: Instant
@@ -44,7 +44,7 @@ class Reelection:
 
 
 class Leadership:
-    """One won tenure, from the election to its end."""
+    """The state of the leader during one tenure."""
 
     def __init__(
         self,
@@ -64,8 +64,7 @@ class Leadership:
         self.phase = LeadershipPhase.ELECTED
         self.was_on = False
         self.is_armed = False
-        """The escalation hook has succeeded: services that run only where the VIP is should run
-        now."""
+        """The escalation hook has succeeded, so services that follow the VIP should be running."""
         self.on_since_ns: int | None = None
         """BOOTTIME at which the VIPs were up and the escalation hook started."""
         self._escalation_from_ns = now.boot_ns
@@ -78,15 +77,14 @@ class Leadership:
         self._reelected: Instant | None = None
         self.lease.recount()  # votes are promises: the lease starts with them
 
-    # --- beacons and their answers
+    # --- beacons and grants
 
     def beacon(self, now: Instant) -> None:
-        """Start the next round."""
         self._beacon_ns = now.boot_ns
         self._ctx.out.put(self.lease.open_round(now))
 
     def tick(self, now: Instant) -> None:
-        """Start a round if one is due and the guardian has opened the one before."""
+        """Start a round if one is due and the guardian has opened the previous one."""
         if self.phase is LeadershipPhase.RESIGNING:
             return
         if self.phase is LeadershipPhase.ESCALATED:
@@ -96,13 +94,13 @@ class Leadership:
         self.vote_is_durable(now)
 
     def _round_due_ns(self) -> int:
-        """BOOTTIME of the next round. It is always a new one: a copy would not move the lease."""
+        """Return the BOOTTIME of the next round. Resending an old one would not renew the lease."""
         timing = self._ctx.timing
         gap_ns = timing.beacon_ns if self.lease.is_granted else timing.repeat_ns
         return self._beacon_ns + gap_ns
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> None:
-        """Send the round. The lease will count from `now`."""
+        """Send the BEACON of a round that the guardian has opened. Its lease counts from `now`."""
         if self.phase is LeadershipPhase.RESIGNING or not self.lease.round_opened(
             no, round_no, now
         ):
@@ -123,7 +121,7 @@ class Leadership:
         self.act_on_lease(now)
 
     def granted(self, peer: str, grant: Grant, now: Instant) -> None:
-        """Count the answer to a VOTE or BEACON of this tenure."""
+        """Count a peer's grant of a VOTE or BEACON of this tenure."""
         if self.phase is LeadershipPhase.RESIGNING or not self.lease.credit(peer, grant, now):
             return
         if not grant.is_vote:
@@ -133,11 +131,11 @@ class Leadership:
         self.act_on_lease(now)
 
     def has_beacon_quorum(self) -> bool:
-        """True if a quorum has granted a BEACON of this tenure."""
+        """Return True if a quorum has granted a BEACON of this tenure."""
         return self._ctx.roster.weights.has_quorum(self.lease.with_own(self._beacon_voters))
 
     def forget(self, peer: str) -> None:
-        """Drop the answers of a machine that is no member any more."""
+        """Discard the grants and votes of a removed member."""
         self.lease.forget(peer)
         self._beacon_voters.discard(peer)
         if self._reelection is not None:
@@ -146,7 +144,7 @@ class Leadership:
     # --- the lease and the guardian
 
     def act_on_lease(self, now: Instant) -> None:
-        """The lease may have moved: extend the deadline, or escalate if it is time."""
+        """Recompute the lease, then extend the guardian's deadline or escalate if allowed."""
         if self.phase is LeadershipPhase.RESIGNING:
             return
         moved = self.lease.recount()
@@ -164,7 +162,7 @@ class Leadership:
 
     @property
     def _may_be_promoting(self) -> bool:
-        """True if the guardian may be holding the VIPs back while a standby is promoted (G15)."""
+        """True if the guardian may be delaying the VIPs for a PostgreSQL promotion (rule G15)."""
         return self.phase is LeadershipPhase.ESCALATING and self._ctx.settings.consent_wait_ns > 0
 
     def _extend(self, start: LeaseRound) -> None:
@@ -186,7 +184,7 @@ class Leadership:
         ctx.out.put(ctx.guardian.escalate(self.tenure.no, self.epoch, start, now))
 
     def escalated(self, now: Instant) -> None:
-        """The guardian has the VIPs up: from here on the lease is extended."""
+        """Record that the guardian has escalated, and start extending its deadline."""
         if self.phase is LeadershipPhase.ESCALATING:
             self.phase = LeadershipPhase.ESCALATED
             self.was_on = True
@@ -196,20 +194,20 @@ class Leadership:
             self.act_on_lease(now)
 
     def probe_ended(self, now: Instant) -> None:
-        """The probe for the VIP has ended: the time limit for the escalation starts again."""
+        """Restart the escalation timeout and try to escalate, as the VIP probe has finished."""
         self._escalation_from_ns = now.boot_ns
         self.act_on_lease(now)
 
     def managers_ready(self, now: Instant) -> None:
-        """The keeper agrees: the time limit for the escalation starts again."""
+        """Restart the escalation timeout and try to escalate, as the managers are now ready."""
         self._escalation_from_ns = now.boot_ns
         self.act_on_lease(now)
 
     def refused(self, now: Instant) -> None:
-        """The guardian has refused this ESCALATE. A later round is tried, at once if it is granted.
+        """Handle a refused ESCALATE by retrying with a later round, as soon as one is granted.
 
-        The ticket of the same round may have expired. Another try with it could take until the
-        ticket of the next one has expired, too.
+        The gate ticket of the refused round may have expired. Retrying with that round could take
+        until the next round's ticket has expired too.
         """
         if self.phase is LeadershipPhase.ESCALATING:
             self.phase, self._refused = LeadershipPhase.ELECTED, self._extended_to
@@ -238,7 +236,7 @@ class Leadership:
     # --- re-election in place
 
     def reelect(self, nack: Nack, now: Instant) -> None:
-        """A member is stuck in a higher term: ask for votes for this tenure above that term."""
+        """Start an election for this tenure above the term in which a member is stuck."""
         timing = self._ctx.timing
         if self._reelected is not None and elapsed_hi(now, self._reelected) < timing.soft_ns:
             return
@@ -250,11 +248,11 @@ class Leadership:
         self._reelection = Reelection(store.term, now)
 
     def pending_term(self) -> int | None:
-        """The term of a re-election in progress; None if there is none."""
+        """Return the term of a re-election in progress; None if there is none."""
         return self._reelection.term if self._reelection else None
 
     def vote_is_durable(self, now: Instant) -> None:
-        """Ask for the votes of a re-election once the own vote is on disk and no round opens."""
+        """Request the votes of a re-election once the own vote is durable and a round can open."""
         pending = self._reelection
         if pending is None or pending.is_open:
             return
@@ -287,7 +285,6 @@ class Leadership:
     # --- time
 
     def next_ns(self, now: Instant) -> int:
-        """BOOTTIME at which this part needs the next step."""
         lease, soft_ns = self.lease, self._ctx.timing.soft_ns
         first_ns = now.boot_ns + soft_ns - self._ctx.guardian.unanswered_ns(now)
         if not lease.is_opening:

@@ -1,9 +1,9 @@
-"""How long the promises of a quorum certainly stand, for one tenure.
+"""The leader's lease: the time for which the promises of a quorum are certain to hold.
 
-It counts from the instant at which the granted round was *sent*, so delay, reordering and
-duplicates can only shorten it (Gray and Cheriton, SOSP 1989). A leader may be on only while
-`elapsed_hi(start) < soft`. The weight of this node counts with its newest open round, and only
-while its own promise is to this very tenure.
+The lease counts from the instant at which the granted round was *sent*, so delay, reordering and
+duplication can only shorten it (Gray and Cheriton, SOSP 1989). A leader may hold the VIPs only
+while `elapsed_hi(start) < soft`. This node's own weight counts for its newest open round, and only
+while its own promise is to the same tenure.
 """
 
 from collections import OrderedDict
@@ -17,14 +17,12 @@ from watchdog.core.messages import Grant, Tenure
 from watchdog.timing.instant import MS, Instant, elapsed_hi
 
 ROUNDS_MAX: Final = 64
-"""How many of the newest rounds are remembered. An answer to an older one would be too late."""
+"""The number of recent rounds that are kept. A grant of an older one would be too late."""
 VOTERS_NAMED_MAX: Final = 8
-"""How many voters the reason of a lost lease names, so that its log line stays short."""
+"""The maximum number of voters in the log line about a lost lease."""
 
 
 class Lease:
-    """The rounds sent and the grants received for one tenure."""
-
     def __init__(self, ctx: NodeContext, tenure: Tenure) -> None:
         self._ctx = ctx
         self.tenure = tenure
@@ -35,9 +33,9 @@ class Lease:
         self._newest: LeaseRound | None = None
         self._grants: dict[str, LeaseRound] = {}
         self._stored: dict[str, bytes | None] = {}
-        """Voter -> the digest of the list on its disk, by its newest grant."""
+        """The digest of the member list on each voter's disk, from its latest grant."""
         self.refusals: dict[str, str] = {}
-        """Voter -> reason, for voters that have refused since their last grant."""
+        """The reason of each voter that has sent a NACK since its last grant."""
 
     def open_round(self, now: Instant) -> OpenRound:
         """Start a round. Nothing is sent before the guardian has opened it."""
@@ -47,7 +45,7 @@ class Lease:
         return OpenRound(self.tenure.no, self._last_round)
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
-        """The guardian has opened the round; it is sent at `now`. False for a stale answer."""
+        """Record that the round is open and is sent at `now`. Return False for a stale reply."""
         if no != self.tenure.no or round_no != self._opening:
             return False
         self._opening = None
@@ -59,7 +57,7 @@ class Lease:
         return True
 
     def credit(self, voter: str, grant: Grant, now: Instant) -> bool:
-        """Count a grant. False if it is for another tenure, too late, or from an old process."""
+        """Count a grant. Return False if it is late, or for another tenure or incarnation."""
         if grant.tenure != self.tenure or grant.voter_inc != self._ctx.roster.current_inc(voter):
             return False
         sent = self._sent.get(grant.round)
@@ -73,35 +71,35 @@ class Lease:
         return True
 
     def granted_within(self, voter: str, ns: int, now: Instant) -> bool:
-        """True if `voter` granted a round that was sent less than `ns` ago."""
+        """Return True if `voter` granted a round that was sent less than `ns` ago."""
         known = self._grants.get(voter)
         return known is not None and elapsed_hi(now, known.s) < ns
 
     def with_own(self, voters: Collection[str]) -> set[str]:
-        """`voters`, and this node if its own promise is to this tenure."""
+        """Return `voters`, plus this node if its own promise is to this tenure."""
         is_own = self._ctx.voter.is_promised_to(self.tenure)
         return {*voters, self._ctx.me} if is_own else set(voters)
 
     def followers(self, now: Instant) -> set[str]:
-        """The reachable members whose grants could carry the lease now."""
+        """Return the reachable members whose grants are recent enough to support the lease."""
         soft_ns, roster = self._ctx.timing.soft_ns, self._ctx.roster
         fresh = [name for name in self._grants if self.granted_within(name, soft_ns, now)]
         return self.with_own([name for name in fresh if roster.is_reachable(name, now)])
 
     def stored_by(self, now: Instant) -> set[str]:
-        """The members that carry the present lease, and have the present list on their disks."""
+        """Return the members that support the lease and have stored the current member list."""
         ctx, first = self._ctx, self.start.round if self.start else 0
         stored = {name: self._stored[name] for name, r in self._grants.items() if r.round >= first}
         stored[ctx.me] = ctx.store.stored_list
         return {name for name in self.followers(now) if stored.get(name) == ctx.roster.digest}
 
     def forget(self, voter: str) -> None:
-        """The machine is no member any more. Its grants must not count for one of the same name."""
+        """Discard a removed member's grants, which must not count for a new one of that name."""
         self._grants.pop(voter, None)
         self.refusals.pop(voter, None)
 
     def recount(self) -> bool:
-        """Move `start` to the newest round that a quorum has reached; True if it moved."""
+        """Advance `start` to the newest round granted by a quorum. Return True if it moved."""
         rounds = list(self._grants.items())
         if self._newest is not None:
             rounds += [(me, self._newest) for me in self.with_own(())]
@@ -120,7 +118,7 @@ class Lease:
         return True
 
     def left_ns(self, now: Instant) -> int:
-        """The rest of the lease; 0 or negative when it is over."""
+        """Return the remaining time of the lease; 0 or negative if it has expired."""
         if self.start is None:
             return 0
         return self._ctx.timing.soft_ns - elapsed_hi(now, self.start.s)
@@ -140,10 +138,10 @@ class Lease:
     # --- for the log
 
     def why_lost(self, now: Instant) -> str:
-        """The age of the newest round, and of the last round that each voter granted.
+        """Describe the age of the newest round, and of the last round that each voter granted.
 
-        Call it when the lease is lost: later it cannot be found out whether a voter, the network
-        or this machine was slow.
+        Call this when the lease expires: later it is impossible to tell whether a voter, the
+        network or this host was slow.
         """
         voters = [f"{name}: {self._grants_of(name, now)}" for name in self._ctx.roster.peers]
         more = [f"{len(voters) - VOTERS_NAMED_MAX} more"] if len(voters) > VOTERS_NAMED_MAX else []

@@ -20,31 +20,31 @@ HANDOVER_FAILED: Final = "HANDOVER_FAILED"
 STOP_ORDER: Final = (RUNNER, KEEPER)
 PAUSE_MIN_NS: Final = 60 * SECOND
 PAUSE_MAX_NS: Final = 3600 * SECOND
-"""After a failure a handover that no operator has asked for waits this long. The pause doubles."""
+"""The bounds of the doubling back-off between automatic handovers after a failed one."""
 
 
 @dataclass(slots=True)
 class PendingResignation:
-    """A resignation that waits for the worker."""
+    """A resignation that waits for the resource managers to stop their workloads."""
 
     no: int
-    """Counts the preparations of this process."""
+    """The sequence number of the preparation within this process."""
     reason: Reason
     successor: str | None
-    """The node that shall lead next; None: the worker chooses one."""
+    """The node that should lead next; None lets the resource manager choose."""
     must: bool
     """This node resigns even if the preparation fails."""
     until_ns: int
     is_pausable: bool
-    """Checks or priorities are the reason, so a pause ends it."""
+    """The handover is due to checks or priorities, so a pause cancels it."""
     is_done: bool = False
-    """The successor has everything it needs."""
+    """The workloads have stopped, and the successor has all of this node's data."""
     stage: int = 0
     """The managers up to this index of STOP_ORDER have been asked to stop."""
 
 
 class HandoverPreparation:
-    """The preparation of this node, and what its worker has reported."""
+    """The pending resignation, and the progress that the resource managers have reported."""
 
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
@@ -62,7 +62,7 @@ class HandoverPreparation:
 
     @property
     def is_heir(self) -> bool:
-        """True if the keeper's objection to this node ends with the coordinator's preparation."""
+        """True if the keeper will allow this node to lead once the coordinator has stopped."""
         return self._reports[KEEPER].is_heir
 
     def reported(self, event: PreparationReported) -> None:
@@ -95,9 +95,10 @@ class HandoverPreparation:
         must: bool,
         is_pausable: bool,
     ) -> bool:
-        """Let the worker prepare. False if this node may resign at once.
+        """Ask the resource managers to stop. Return False if this node can resign immediately.
 
-        `is_asked`: by an operator, who is not kept waiting because of earlier failures.
+        `is_asked`: an operator requested the handover, so the back-off after failures does not
+        apply.
         """
         awaited = self._awaited(must=must)
         if not awaited:
@@ -119,7 +120,7 @@ class HandoverPreparation:
         return True
 
     def finished(self, now: Instant) -> PendingResignation | None:
-        """The resignation that is due now, with its final successor; None if there is none."""
+        """Advance the preparation. Return the resignation, with its successor, once it is due."""
         plan = self.plan
         if plan is None:
             return None
@@ -158,7 +159,7 @@ class HandoverPreparation:
         return plan
 
     def _is_fit(self, name: str, now: Instant) -> bool:
-        """True if the successor says that it may lead now, not only after the preparation."""
+        """Return True if the successor reports that it is eligible already."""
         roster = self._ctx.roster
         hello = roster.peers[name].hello if name in roster.peers else None
         return hello is not None and hello.eligible and roster.is_candidate(name, now)
@@ -170,19 +171,18 @@ class HandoverPreparation:
         self._ctx.out.alarm(HANDOVER_FAILED, text)
 
     def obey_pause(self) -> None:
-        """End a preparation that checks or priorities have caused. The worker undoes it."""
+        """Cancel a preparation that is due to checks or priorities, as the cluster is paused."""
         plan = self.plan
         if plan is None or not plan.is_pausable:
             return
-        if plan.must:  # the daemon stops meanwhile, and only this reason is left
+        if plan.must:  # the daemon is also stopping, which is now the only reason
             plan.reason = Reason.of(ReasonCode.STOP)
         else:
             self.plan = None
 
     def drop(self) -> None:
-        """The tenure ends for another reason."""
+        """Cancel the preparation, because the tenure is ending for another reason."""
         self.plan = None
 
     def next_ns(self) -> int | None:
-        """BOOTTIME at which this part needs the next step; None if it needs none."""
         return None if self.plan is None else self.plan.until_ns

@@ -1,9 +1,9 @@
-"""The facts that this node must not forget, in memory and on disk.
+"""The persistent election state (term, vote, longest promise, members) and its disk writes.
 
-A message that relies on a fact leaves only when the record with that fact is durable. One write is
-in flight at a time; all later changes go into the next one, so a slow disk never builds up a
-backlog. After a failed write, this process does not trust the disk any more (docs/election.md,
-"Persistent state").
+A message that relies on a value is sent only when a record with that value is durable. One write is
+in flight at a time and all later changes go into the next, so a slow disk never builds up a
+backlog. After a failed write, this process no longer trusts the disk (docs/election.md, "Persistent
+state").
 """
 
 from typing import Final
@@ -14,17 +14,14 @@ from watchdog.core.settings import Settings
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 
 BAD_DISK_EXIT_NS: Final = 10 * SECOND
-"""A node that does not lead ends this long after a failed write, so that a new process tries
-again."""
+"""A non-leader exits this long after a failed write, so that a new process can retry."""
 
 
 class StableStore:
-    """Term, vote and longest promise, in memory and on disk."""
-
     def __init__(self, settings: Settings, loaded: HardState | None, now: Instant) -> None:
         self._settings = settings
         self._longest_at = now
-        """When a promise of `max_promise_ms` may have been given last."""
+        """The latest time at which a promise of `max_promise_ms` may have been given."""
         self.seq = loaded.seq if loaded else 0
         self.term = loaded.term if loaded else 0
         self.voted_for = loaded.voted_for if loaded else None
@@ -34,44 +31,43 @@ class StableStore:
         self.durable = loaded
         """The newest record known to be on disk; None if nothing there can be trusted."""
         self._started = loaded
-        """The newest record that was given to the disk. After a power cut the disk has it, or
-        `durable`."""
+        """The newest record submitted to the disk. A power failure leaves it or `durable`."""
         self.has_written = False
-        """Whether this very process has made a record durable."""
+        """Whether this process has made a record durable."""
         self.is_held = False
-        """True: write nothing. An amnesiac node must not, because its next process would trust the
-        record."""
+        """Suspends writes. A node that lost its state must not write before it has recovered,
+        because its next process would trust the record."""
         self._in_flight: tuple[Save, Instant] | None = None
         self._ticket = 0
         self._is_dirty = False
         self.failed_at: Instant | None = None
 
     def touch(self) -> None:
-        """Write the present facts, even if none of them has changed."""
+        """Schedule a write, even if nothing has changed."""
         self._is_dirty = True
 
     def vote(self, term: int, node: str) -> None:
-        """Use the one vote of `term` for `node`."""
+        """Cast this node's only vote of `term` for `node`."""
         if (term, node) == (self.term, self.voted_for):
             return
         assert term > self.term or (term == self.term and self.voted_for is None), "second vote"
         self.term, self.voted_for, self._is_dirty = term, node, True
 
     def adopt(self, term: int, voted_for: str | None = None) -> None:
-        """Move to a higher term. Its vote is free, unless `voted_for` is given."""
+        """Advance to `term`. Its vote is unused unless `voted_for` is given."""
         assert term >= self.term, "terms only rise"
         if term > self.term or voted_for is not None:
             self.term, self.voted_for, self._is_dirty = term, voted_for, True
 
     def promise(self, promise_ms: int, now: Instant) -> None:
-        """Store the length of a promise: the next process must sit out as long."""
+        """Record the length of a promise, because a restarted node must not vote for that long."""
         if promise_ms >= self.max_promise_ms:
             self._longest_at = now
         if promise_ms > self.max_promise_ms:
             self.max_promise_ms, self._is_dirty = promise_ms, True
 
     def forget_longer_promises(self, now: Instant, promise_ms: int) -> None:
-        """Lower `max_promise_ms` to `promise_ms` when all longer promises are over."""
+        """Lower `max_promise_ms` to `promise_ms` once all longer promises have expired."""
         longest = self.max_promise_ms
         if longest <= promise_ms:
             return
@@ -79,17 +75,17 @@ class StableStore:
             self.max_promise_ms, self._is_dirty = promise_ms, True
 
     def membership_accepted(self) -> None:
-        """Drop the old list of members: from now on the new one is used."""
+        """Discard the old member list, because the change to the new one is complete."""
         self.old_members, self._is_dirty = (), True
 
     def use(self, membership: Membership) -> None:
-        """Store another list of members. Later coordinators must have a term above its term."""
+        """Store a new member list. Later coordinators must have a term above the list's term."""
         self._list = membership, membership.digest(self._settings.cluster_id)
         self.old_members, self._is_dirty = (), True
         self.adopt(max(self.term, membership.term))
 
     def replace_members(self, membership: Membership, term: int) -> None:
-        """Store another list of members for the next process. The vote of `term` is spent."""
+        """Store a new member list for the next process, and mark the vote of `term` as used."""
         self.use(membership)
         self.is_held = False
         self.adopt(term, BLOCKED)
@@ -99,7 +95,7 @@ class StableStore:
         self.seq = max(self.seq, seq)
 
     def next_save(self, now: Instant) -> Save | None:
-        """Start a write if there is something to write and none is in flight."""
+        """Return the next write, if there are changes and no write is in flight."""
         if not self._is_dirty or self.is_held:
             return None
         if self._in_flight is not None or self.failed_at is not None:
@@ -125,14 +121,13 @@ class StableStore:
         )
 
     def saved(self, ticket: int) -> None:
-        """The write `ticket` is durable."""
         if self._in_flight is not None and self._in_flight[0].ticket == ticket:
             self.durable = self._in_flight[0].record
             self._in_flight = None
             self.has_written = True
 
     def save_failed(self, ticket: int, now: Instant) -> None:
-        """The write `ticket` failed: nothing on this disk is trusted any more."""
+        """Record a failed write. This process will not write again."""
         if self._in_flight is not None and self._in_flight[0].ticket == ticket:
             self._in_flight, self.failed_at, self._is_dirty = None, now, True
 
@@ -143,20 +138,20 @@ class StableStore:
 
     @property
     def stored_list(self) -> bytes | None:
-        """The digest of the list of members on disk; None if it is that of the files."""
+        """The digest of the member list on disk; None if it is the configured list."""
         return self.durable.digest if self.durable and self.durable.membership else None
 
     def holds_term(self, term: int) -> bool:
-        """True if `term` or a higher one is on disk."""
+        """Return True if `term` or a higher one is on disk."""
         return self.durable is not None and self.durable.term >= term
 
     def holds_vote(self, term: int, node: str) -> bool:
-        """True if exactly this vote is on disk."""
+        """Return True if exactly this vote is on disk."""
         record = self.durable
         return record is not None and (record.term, record.voted_for) == (term, node)
 
     def holds_promise(self, promise_ms: int) -> bool:
-        """True if the next process will find a promise of at least `promise_ms` on disk.
+        """Return True if the next process will find a promise of at least `promise_ms` on disk.
 
         Unlike terms, this number can also fall, so a write in progress may lower it again.
         """
@@ -164,7 +159,7 @@ class StableStore:
         return all(record and record.max_promise_ms >= promise_ms for record in records)
 
     def is_bad(self, now: Instant) -> bool:
-        """True if a write has failed, or takes longer than a promise lasts."""
+        """Return True if a write has failed, or takes longer than a promise lasts."""
         if self.failed_at is not None:
             return True
         if self._in_flight is None:
@@ -172,7 +167,7 @@ class StableStore:
         return elapsed_hi(now, self._in_flight[1]) >= self._settings.timing.promise_ns
 
     def is_lost(self, now: Instant) -> bool:
-        """True if the disk has been bad for so long that only a new process can help."""
+        """Return True if the disk has been failing for so long that the process should exit."""
         if self.failed_at is not None:
             return elapsed_hi(now, self.failed_at) >= BAD_DISK_EXIT_NS
         if self._in_flight is None:
@@ -182,7 +177,7 @@ class StableStore:
 
 
 def _unfinished(settings: Settings, loaded: HardState | None) -> tuple[tuple[str, int], ...]:
-    """The old list of a membership change that an earlier process did not finish."""
+    """Return the old member list of a change that an earlier process did not finish."""
     if loaded is None or loaded.digest != settings.first_list()[1]:
         return ()
     return loaded.old_members

@@ -1,10 +1,10 @@
-"""The promise of this node. There is at most one, and it ends only by time or by RELEASE.
+"""The voter role. A voter has at most one promise, which ends only by expiry or RELEASE.
 
-A promise means: "until it ends by my clock, I support only this tenure". A vote gives it, and every
-granted beacon renews it. The proof that two nodes are never on together rests on `may_promise`
-alone (docs/election.md, "The voter's rule" and "Why two nodes are never on together"). A promise
-lasts as long as its holder may be on, whatever the timing of this node. It is not stored: after a
-restart, this node sits out instead.
+A promise means: "until it expires by my clock, I support only this tenure". A vote gives it, and
+every granted beacon renews it. The proof that two nodes never hold the VIPs together rests on
+`may_promise` alone (docs/election.md, "The voter's rule" and "Why two nodes are never on
+together"). A promise lasts as long as its holder may hold the VIPs, whatever this node's timing. It
+is not stored: a restarted node instead does not vote until it must have expired (the sit-out).
 """
 
 from collections import OrderedDict
@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Promise:
-    """No tenure but `tenure` is supported until `since` + `ms`, by the slower clock."""
+    """A commitment to support only `tenure` until `since` + `ms`, by the slower clock."""
 
     tenure: Tenure
     round: int
@@ -33,15 +33,13 @@ class Promise:
 
 @dataclass(frozen=True, slots=True)
 class VoteReservation:
-    """After a transfer: only `node` may get a vote until `until_ns`."""
+    """Reserves this node's vote for the successor `node` of a transfer, until `until_ns`."""
 
     node: str
     until_ns: int
 
 
 class Voter:
-    """The promise of this node, and the rules for giving it."""
-
     def __init__(
         self,
         settings: Settings,
@@ -59,8 +57,7 @@ class Voter:
         self.promise: Promise | None = None
         self.reserve: VoteReservation | None = None
         self.free_since = now
-        """When the last promise ended (t0). The starts of candidates and the windows count
-        from it."""
+        """When the last promise ended. Candidate delays and the priority window count from it."""
         self._sitout_since = now
         self._sitout_ns = max(self._timing.promise_ns, store.max_promise_ms * MS)
         self._is_sitting_out = True
@@ -70,22 +67,22 @@ class Voter:
     # --- the sit-out: an earlier process may have given a promise, so do not vote yet
 
     def is_sitting_out(self, now: Instant) -> bool:
-        """True while a promise of an earlier process of this node may still stand."""
+        """Return True while a promise of this node's previous process may still be valid."""
         return self.sitout_left_ns(now) > 0
 
     def sitout_left_ns(self, now: Instant) -> int:
-        """The rest of the sit-out, by the slower clock; 0 when it is over."""
+        """Return the remaining time in which this node must not vote, by the slower clock."""
         if not self._is_sitting_out:
             return 0
         return max(0, self._sitout_ns - elapsed_lo(now, self._sitout_since))
 
     def restart_sitout(self, now: Instant) -> None:
-        """Start the sit-out again, for example because a suspend makes elapsed time unreliable."""
+        """Restart the no-voting period, such as after a suspend made elapsed time unreliable."""
         self._sitout_ns = max(self._sitout_ns, self._store.max_promise_ms * MS)
         self._sitout_since, self._is_sitting_out = now, True
 
     def prolong_sitout(self, max_promise_ms: int, now: Instant) -> bool:
-        """Sit out for `max_promise_ms` in all, if that is longer than planned; True if it is."""
+        """Extend the no-voting period to `max_promise_ms`. Return False if it is that long."""
         if max_promise_ms * MS <= self._sitout_ns:
             return False
         self._sitout_ns = max_promise_ms * MS
@@ -107,23 +104,23 @@ class Voter:
         return max(self._timing.promise_ms, LENT_MAX_MS)
 
     def length_ms(self, hard_ms: int) -> int:
-        """The length of a promise to a holder with this hard bound.
+        """Return the length of a promise to a holder whose hard deadline is `hard_ms`.
 
-        The files of the nodes differ while a new timing is rolled out. So each holder gets the
-        length that it needs.
+        Configurations differ while a new timing is rolled out, so each holder gets the length it
+        needs.
         """
         return max(self._timing.promise_ms, covering_ms(hard_ms))
 
     def promise_left_ns(self, now: Instant) -> int:
-        """The rest of the promise, by the slower clock; 0 without a promise."""
+        """Return the remaining time of the promise, by the slower clock; 0 if there is none."""
         if self.promise is None:
             return 0
         return self.promise.ms * MS - elapsed_lo(now, self.promise.since)
 
     def expire(self, now: Instant) -> str | None:
-        """End the sit-out, the reserve and the promise if their time is over.
+        """Expire the sit-out, the vote reservation and the promise if they are due.
 
-        Returns the holder of the promise that ended. That peer is not ranked again before its next
+        Return the holder of an expired promise. That peer is not ranked again before its next
         HELLO.
         """
         if self._is_sitting_out and not self.is_sitting_out(now):
@@ -141,7 +138,7 @@ class Voter:
         return holder
 
     def next_ns(self, now: Instant) -> int | None:
-        """BOOTTIME at which the promise, the sit-out or the reserve ends; None if there is none."""
+        """Return the BOOTTIME at which the promise, sit-out or reservation expires, if any."""
         end_ns = None
         if self.promise is not None:
             end_ns = now.boot_ns + self.promise_left_ns(now)
@@ -153,18 +150,17 @@ class Voter:
         return end_ns
 
     def follows(self) -> str | None:
-        """The other member that has the promise of this voter; None if there is none."""
+        """Return the peer that holds this node's promise, if any."""
         promise = self.promise
         if promise is None or promise.tenure.node not in self._roster.peers:
             return None
         return promise.tenure.node
 
     def is_promised_to(self, tenure: Tenure) -> bool:
-        """True if the promise is to exactly this tenure."""
         return self.promise is not None and self.promise.tenure == tenure
 
     def may_promise(self, tenure: Tenure, round_no: int, digest: bytes) -> bool:
-        """The rule on which safety rests: may `tenure` have the promise of this voter?"""
+        """Return True if `tenure` may have this node's promise. Mutual exclusion rests on this."""
         mine = tenure.node == self._me
         if self.is_amnesiac or not self._agrees_on_members(tenure, digest):
             return False
@@ -177,14 +173,14 @@ class Voter:
         return self.promise is None or self.promise.tenure.node == tenure.node
 
     def _agrees_on_members(self, tenure: Tenure, digest: bytes) -> bool:
-        """A promise is renewed under any list, so that no lease waits for a change of members."""
+        """Require the same member list, except for a renewal: no lease waits for a list change."""
         return self._is_own_list(digest) or self.is_promised_to(tenure)
 
     def _is_own_list(self, digest: bytes) -> bool:
         return digest == self._roster.digest
 
     def may_vote(self, vote: Vote, now: Instant) -> bool:
-        """True if this VOTE can be granted: `may_promise`, and only one vote per term."""
+        """Return True if this VOTE can be granted: `may_promise`, and only one vote per term."""
         store, node = self._store, vote.tenure.node
         if self.is_sitting_out(now) or store.is_bad(now) or not self._is_own_list(vote.digest):
             return False
@@ -198,7 +194,7 @@ class Voter:
         return vote.term > store.term or (vote.term == store.term and free)
 
     def refusal_of(self, beacon: Beacon, now: Instant) -> str:
-        """Why this BEACON cannot be granted, as the word for the NACK; "" if it can."""
+        """Return the NACK reason for this BEACON, or "" if it can be granted."""
         store = self._store
         if not self._agrees_on_members(beacon.tenure, beacon.digest):
             return "members"
@@ -214,20 +210,20 @@ class Voter:
         return ""
 
     def is_copy(self, tenure: Tenure, round_no: int) -> bool:
-        """True if exactly this round was granted last, and the promise still stands."""
+        """Return True if this round was the last one granted, and its promise is still valid."""
         held = self.promise
         return held is not None and held.tenure == tenure and held.round == round_no
 
     @property
     def required_sitout_ms(self) -> int:
-        """How long the next process of this node must sit out, at least."""
+        """The minimum time for which this node must not vote after a restart."""
         own_ms = self._timing.promise_ms
         return own_ms if self.promise is None else max(own_ms, self.promise.ms)
 
     def give(self, tenure: Tenure, round_no: int, now: Instant, hard_ms: int = 0) -> None:
-        """Promise `tenure`, or renew the promise by a newer round. The caller checks the rules.
+        """Give the promise to `tenure`, or renew it for a newer round. The caller checks the rules.
 
-        `hard_ms`: how long its holder may be on; 0 for this node itself.
+        `hard_ms` is how long the holder may keep the VIPs; 0 for this node itself.
         """
         length_ms = self.length_ms(hard_ms)
         self.promise = Promise(tenure, round_no, now, length_ms)
@@ -237,12 +233,12 @@ class Voter:
     # --- releases
 
     def is_released(self, tenure: Tenure) -> bool:
-        """True if this tenure has ended for ever."""
+        """Return True if a RELEASE has permanently ended this tenure."""
         known = self._released.get(tenure.node)
         return known is not None and known.get(tenure.inc, -1) >= tenure.no
 
     def release(self, release: Release, now: Instant) -> bool:
-        """End the promise to a tenure whose holder is off. True if this voter had promised it."""
+        """Process a RELEASE. Return True if it ended this node's promise."""
         tenure = release.tenure
         is_first = not self.is_released(tenure)
         if is_first:
@@ -269,7 +265,7 @@ class Voter:
             self.cancel_reservation(tenure.node)
 
     def cancel_reservation(self, node: str) -> None:
-        """Any node may get the vote again, because the successor `node` cannot take over."""
+        """Cancel the vote reservation for the successor `node`, which cannot take over."""
         if self.reserve is not None and self.reserve.node == node:
             self.reserve = None
 

@@ -1,7 +1,7 @@
-"""What a node does with each packet of its guardian, one method per kind.
+"""Handles packets from the guardian.
 
-Every packet shows that the guardian runs. If it owes an answer for too long, it is stopped, and the
-tenure ends without RELEASE (docs/election.md, "The candidate and the leader").
+Every packet shows that the guardian is running. If a reply is overdue, the guardian is presumed
+frozen and the tenure ends without RELEASE (docs/election.md, "The candidate and the leader").
 """
 
 from typing import Final, assert_never
@@ -33,7 +33,7 @@ SILENT_TEXT: Final = "the guardian does not answer; is it stopped?"
 NOT_READY: Final = "NOT_READY"
 LEFT_OUT: Final = "VIP_LEFT_OUT"
 SELF_CHECK: Final = 0
-"""The `rid` of this node's own question. Questions for other nodes start at 1."""
+"""The `rid` of this node's own readiness check. Checks for a transfer start at 1."""
 SELF_CHECK_GAP_NS: Final = 5 * SECOND
 
 Answer = (
@@ -53,15 +53,12 @@ Answer = (
 
 
 class GuardianHandler:
-    """Processes the packets of the guardian."""
-
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._has_sealed_exit_release = False
         self._checked_ns = -SELF_CHECK_GAP_NS
 
     def receive(self, answer: Answer, now: Instant) -> None:
-        """Process one packet."""
         parts = self._parts
         parts.guardian.answered()
         parts.out.clear_alarm(GUARDIAN_SILENT)
@@ -100,7 +97,7 @@ class GuardianHandler:
     # --- standby: would an escalation succeed here?
 
     def tick(self, now: Instant) -> None:
-        """If this node does not lead, ask its guardian every 5 s whether it could go on."""
+        """On a non-leader, ask the guardian every 5 s whether an escalation would succeed."""
         parts = self._parts
         is_due = now.boot_ns - self._checked_ns >= SELF_CHECK_GAP_NS
         if not is_due or parts.leadership is not None or parts.roster.me.witness:
@@ -115,17 +112,17 @@ class GuardianHandler:
     def _self_checked(self, event: ReadyChecked) -> None:
         parts = self._parts
         if not parts.guardian.is_off or not (event.ok or event.reason):
-            return  # asked before this node went on
+            return  # the request predates this node's escalation
         if event.reason:
             parts.eligibility.guardian_error = event.reason
             parts.out.alarm(NOT_READY, event.reason)
         else:
             if parts.eligibility.guardian_error:
-                parts.out.clear_alarm("HOOK_FAILED")  # the fault of the hook is repaired
+                parts.out.clear_alarm("HOOK_FAILED")  # the hook has been repaired
             self._end_escalation_alarms()
 
     def _end_escalation_alarms(self) -> None:
-        """The node has gone on, or could: end the alarms that say otherwise."""
+        """Clear the escalation alarms, because an escalation has succeeded or would succeed."""
         self._parts.eligibility.guardian_error = ""
         for name in (NOT_READY, "LEDGER_FAILED", "VIP_FAILED"):
             self._parts.out.clear_alarm(name)
@@ -155,7 +152,7 @@ class GuardianHandler:
         if not parts.guardian.went_off(event.n):
             return
         parts.out.clear_alarm(OFF_FAILED)
-        parts.out.clear_alarm("HOOK_NOT_REPEATED")  # the next escalation runs the hook anew
+        parts.out.clear_alarm("HOOK_NOT_REPEATED")  # the next escalation reruns the hook
         if leadership is None:
             return
         if leadership.phase is LeadershipPhase.RESIGNING:

@@ -1,7 +1,7 @@
-"""What a node does with each message of a peer, one method per kind.
+"""Handles messages from peers.
 
-`receive` checks the sender and its incarnation once, for all messages. The term of a refused
-message is never adopted, so a node that rejoins with a higher term does not disturb the others
+`receive` checks the sender and its incarnation once, for all messages. The term of a rejected
+message is never adopted, so a node that rejoins with a higher term does not disrupt the others
 (docs/election.md, "The voter's rule").
 """
 
@@ -52,12 +52,10 @@ from watchdog.timing.instant import Instant
 SPLIT_BRAIN = "SPLIT_BRAIN"
 _WITH_TERM: Final = (Beacon, Vote, Nack, PreVoteReply)
 PLAUSIBLE_MAX: Final = 2**63
-"""A higher term or seq is a bug of the peer. Counting on from it would exceed 64 bits."""
+"""A higher term or seq indicates a faulty peer. Incrementing it could overflow 64 bits."""
 
 
 class PeerHandler:
-    """Processes the messages of peers."""
-
     def __init__(
         self,
         parts: NodeComponents,
@@ -75,11 +73,11 @@ class PeerHandler:
         self._operator_handler = operators
         self._ctx = parts.ctx
         self._waiting: dict[bool, tuple[str, Grant]] = {}
-        """The grant of a VOTE (True) and of a BEACON (False) that wait for the disk. A re-election
-        in place asks for both at once."""
+        """The grants of a VOTE (True) and of a BEACON (False) that wait for a disk write. A
+        re-election requests both at the same time."""
 
     def receive(self, peer: str, inc: bytes, message: Message, now: Instant) -> None:
-        """Process one message, unless the process that sent it is not the current one."""
+        """Process a message, unless it is from a previous incarnation of the peer."""
         roster = self._ctx.roster
         if peer not in roster.peers:
             return  # in the configuration file, but not (yet) in the stored list of members
@@ -209,20 +207,20 @@ class PeerHandler:
         self._answer(peer, beacon, now, is_vote=False)
 
     def _answer(self, peer: str, ask: Vote | Beacon, now: Instant, *, is_vote: bool) -> None:
-        """Send a GRANT: at once, or when everything that it relies on is on disk."""
+        """Send a GRANT as soon as the term, vote and promise length it relies on are durable."""
         inc, stored = self._ctx.inc, self._ctx.store.stored_list
         grant = Grant(ask.term, ask.tenure, ask.round, ask.sent, inc, is_vote, stored)
         self._waiting[is_vote] = peer, grant
         self.grant_if_durable(now)
 
     def grant_if_durable(self, now: Instant) -> None:
-        """Send the grants that wait for the disk, if they are durable and nothing has changed."""
+        """Send the pending grants whose state is now durable, and discard the outdated ones."""
         for is_vote, (peer, grant) in tuple(self._waiting.items()):
             if not self._still_waits(peer, grant, now):
                 del self._waiting[is_vote]
 
     def _still_waits(self, peer: str, grant: Grant, now: Instant) -> bool:
-        """False if the grant was sent now, or is out of date."""
+        """Send a grant if its state is durable. Return False if it was sent or is outdated."""
         store, voter = self._ctx.store, self._ctx.voter
         if not voter.is_copy(grant.tenure, grant.round):
             return False
@@ -269,7 +267,7 @@ class PeerHandler:
             leadership.reelect(nack, now)
 
     def _alarm_about_refusals(self, leadership: Leadership, now: Instant) -> None:
-        """Raise an alarm while voters refuse this leader: the next fault may cost the VIP."""
+        """Raise an alarm while voters reject this leader's timing, which reduces redundancy."""
         refusals, roster = leadership.lease.refusals.items(), self._ctx.roster
         refusing = sorted(n for n, w in refusals if w == "promise" and roster.is_reachable(n, now))
         if not refusing:
@@ -288,7 +286,7 @@ class PeerHandler:
         return leadership.epoch if nack.reason == SPLIT_BRAIN else leadership.term
 
     def _rival_nacked(self, peer: str, nack: Nack, now: Instant) -> None:
-        """Another leader has answered while this lease is valid: send it one NACK, and resign."""
+        """Handle a NACK from a second leader during a valid lease: notify it once, and resign."""
         self._ctx.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {nack.term}: both give up")
         if nack.reason != SPLIT_BRAIN:
             answer = Nack(nack.term + 1, leading=True, reason=SPLIT_BRAIN)
@@ -306,10 +304,10 @@ class PeerHandler:
             )
 
     def _rival_beaconed(self, peer: str, beacon: Beacon, now: Instant) -> None:
-        """Another leader has sent a BEACON. Safety does not depend on this check.
+        """Handle a BEACON from a second leader. Safety does not depend on this check.
 
-        A lower term may be an old beacon that was delayed: answer NACK. An equal or higher term
-        during a valid lease must be impossible: raise an alarm, and both give up.
+        A lower term may be a delayed beacon, and gets a NACK. An equal or higher term during a
+        valid lease should be impossible: it raises an alarm, and both leaders resign.
         """
         parts, leadership, store = self._parts, self._parts.leadership, self._ctx.store
         assert leadership is not None
@@ -364,7 +362,7 @@ class PeerHandler:
 
 
 def _highest_in(message: Message) -> int:
-    """The highest number in `message` that this node would count on from."""
+    """Return the highest number in `message` that this node might adopt and increment."""
     if isinstance(message, _WITH_TERM):
         return message.term
     if isinstance(message, PreVote):

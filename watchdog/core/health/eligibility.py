@@ -1,9 +1,9 @@
-"""Whether this node may lead now, and if not, why not.
+"""Decides whether this node may lead, and if not, why.
 
-Fitness never changes a promise or a lease. It only decides which node stands for election, and
-which one hands over. A node that lost its lease or was asked to resign *stands down*: it ranks
-behind all others for a second. One that failed to escalate is ineligible for a time that doubles.
-During a pause a failing check is only a veto: a node with working checks leads first, if one can.
+Eligibility never changes a promise or a lease. It only decides which node campaigns and which one
+hands over. A node that lost its lease or was asked to resign ranks behind all others for a second.
+One that failed to escalate is ineligible for a doubling back-off. During a pause a failing check is
+only a veto: a node with passing checks is preferred, if there is one.
 """
 
 from typing import Final
@@ -25,7 +25,7 @@ PENALTY_RESET_NS: Final = 60 * SECOND
 
 
 class Eligibility:
-    """The reasons for and against leading."""
+    """The conditions that determine whether this node may lead, and its rank."""
 
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
@@ -38,16 +38,16 @@ class Eligibility:
         """Why another node should lead, if one can; "" if there is no reason."""
         self.vip_links = VipLinks()
         self.guardian_error = ""
-        """Why an escalation would fail here, according to the guardian of a standby; "" if it would
-        not."""
+        """Why the guardian expects an escalation on this standby to fail; "" if it does not."""
         self.elsewhere: Reason | None = None
-        """Why the VIP belongs to another node, though this one is healthy."""
+        """Why the VIP belongs on another node, although this one is healthy."""
         self.is_waiting = False
-        """The keeper waits for the coordinator's preparation. Nothing else speaks against us."""
+        """The keeper will allow this node to lead once the coordinator has stopped its
+        workloads."""
         self.elsewhere_prepared: Reason | None = None
-        """As `elsewhere`, but without the reason that ends with that preparation."""
+        """Like `elsewhere`, but assuming that the coordinator has stopped its workloads."""
         self.ready_epoch = 0
-        """The last epoch in which the keeper lets the VIPs come here."""
+        """The epoch for which all resource managers allow this node to escalate."""
         self._healthy_since_ns = -HEALTHY_FOR_NS
         self._standdown_until_ns = 0
         self._penalty_until_ns = 0
@@ -58,34 +58,33 @@ class Eligibility:
         self.is_stopping = False
 
     def report_health(self, *, healthy: bool, reason: str, now: Instant) -> None:
-        """Store whether the health sources call this node healthy."""
         if healthy and not self.is_healthy:
             self._healthy_since_ns = now.boot_ns
         self.is_healthy, self.health_reason = healthy, reason
 
     def stand_down(self, now: Instant) -> None:
-        """Rank behind every eligible node for a while."""
+        """Rank this node behind every other eligible node for a short time."""
         self._standdown_until_ns = now.boot_ns + self._ctx.timing.standdown_ns
 
     def start_penalty(self, now: Instant) -> None:
-        """An escalation failed here: be ineligible, each time for longer."""
+        """Make this node ineligible after a failed escalation, with exponential back-off."""
         if now.boot_ns - self._penalty_until_ns > PENALTY_RESET_NS:
             self._penalty_ns = PENALTY_MIN_NS
         self._penalty_until_ns = now.boot_ns + self._penalty_ns
         self._penalty_ns = min(2 * self._penalty_ns, PENALTY_MAX_NS)
 
     def give_way(self, rival: str, until_ns: int) -> None:
-        """Another node leads by a different list of members: do not lead until `until_ns`."""
+        """Make this node ineligible until `until_ns`, as `rival` leads with another member list."""
         self._rival, self._rival_until_ns = rival, until_ns
 
     def is_standing_down(self, now: Instant) -> bool:
-        """True while this node ranks behind every other one."""
+        """Return True while this node ranks behind every other one."""
         return now.boot_ns < self._standdown_until_ns
 
     def ineligibility_reason(self, now: Instant, *, is_prepared: bool = False) -> Reason | None:
-        """Why this node may not lead; None if it may. Does not check that the guardian is off.
+        """Return why this node may not lead, or None. Does not check that the guardian is off.
 
-        `is_prepared`: judge as if the coordinator had prepared its resignation.
+        With `is_prepared`, assume that the coordinator has stopped its workloads for a handover.
         """
         ctx, elsewhere = self._ctx, self.elsewhere_prepared if is_prepared else self.elsewhere
         if ctx.roster.me.witness:
@@ -104,7 +103,7 @@ class Eligibility:
             if elsewhere:
                 return elsewhere
         elif elsewhere and ctx.settings.has_keeper:
-            return elsewhere  # it would be elected, and get no consent
+            return elsewhere  # it would be elected, but never allowed to escalate
         if now.boot_ns - self._healthy_since_ns < HEALTHY_FOR_NS:
             return Reason(ReasonCode.RECOVERING, "healthy again only just now")
         if self.vip_links.is_missing:
@@ -134,7 +133,7 @@ class Eligibility:
 
     @property
     def _paused_veto(self) -> str:
-        """What checks and verdicts say against this node, while a pause makes it a mere veto."""
+        """The health failure that a pause reduces to a veto; "" if there is none."""
         if not self.maintenance.is_paused:
             return ""
         if not self.is_healthy:
@@ -142,20 +141,20 @@ class Eligibility:
         return self.elsewhere.text if self.elsewhere else ""
 
     def is_ready_for(self, epoch: int) -> bool:
-        """True if the VIPs may be taken in this epoch, as far as the keeper is concerned."""
+        """Return True if the resource managers, if any, allow escalation in `epoch`."""
         return self.ready_epoch == epoch or not self._ctx.settings.has_keeper
 
     @property
     def is_vetoed(self) -> bool:
-        """True if another node should lead, provided that one is better off."""
+        """True if this node should lead only when no healthier node can."""
         is_worse = self.veto or self.guardian_error or self.vip_links.down
         return bool(is_worse or self._paused_veto)
 
     def effective_veto(self, now: Instant) -> str:
-        """Why another node should lead, while a fit one is better off; "" otherwise.
+        """Return this node's veto if a healthier eligible node exists, otherwise "".
 
-        So a gateway or switch that is dead for all nodes stops none of them. A VIP without a usable
-        interface weighs more than any veto, and two such VIPs weigh more than one.
+        Thus a gateway or switch that is down for all nodes disqualifies none of them. A VIP without
+        a usable interface outweighs any veto, and two such VIPs outweigh one.
         """
         roster = self._ctx.roster
         for name, peer in roster.peers.items():
@@ -165,7 +164,7 @@ class Eligibility:
         return ""
 
     def is_worse_than(self, hello: Hello) -> bool:
-        """True if the node that sent `hello` is better off than this one."""
+        """Return True if the sender of `hello` has fewer unusable VIPs, or as many and no veto."""
         return (hello.vips_down, hello.vetoed) < (self.vip_links.down, self.is_vetoed)
 
     @property
@@ -176,28 +175,28 @@ class Eligibility:
         return max(0, self._ctx.roster.me.priority - self.handicap)
 
     def is_fit(self, now: Instant) -> bool:
-        """True if this node may lead or go on leading. The guardian need not be off."""
+        """Return True if this node may become or remain leader, whatever its guardian's state."""
         return not self.ineligibility_reason(now)
 
     def is_eligible(self, now: Instant) -> bool:
-        """True if this node may stand for election now."""
+        """Return True if this node may stand for election now."""
         guardian = self._ctx.guardian
         return guardian.is_connected and guardian.is_off and self.is_fit(now)
 
     def is_heir(self, now: Instant) -> bool:
-        """True if this node will be eligible once the coordinator has prepared its resignation."""
+        """Return True if this node will be eligible once the coordinator's workloads stop."""
         guardian = self._ctx.guardian
         is_off = self.is_waiting and guardian.is_connected and guardian.is_off
         return is_off and not self.ineligibility_reason(now, is_prepared=True)
 
     def order(self, now: Instant) -> Order:
-        """The preference of this node, on the scale of `Roster.order_of`."""
+        """Return this node's rank as a candidate, comparable with `Roster.order_of`."""
         me = self._ctx.roster.me
         is_behind = self.is_standing_down(now) or self.is_vetoed
         return (-self.vip_links.down or not is_behind, self.priority, -me.order)
 
     def next_change_ns(self, now: Instant) -> int | None:
-        """BOOTTIME at which the next reason ends by itself; None if none does."""
+        """Return the BOOTTIME at which the next temporary restriction expires, if any."""
         boot_ns, healthy_ns = now.boot_ns, self._healthy_since_ns + HEALTHY_FOR_NS
         ends = (healthy_ns, self._penalty_until_ns, self._standdown_until_ns, self._rival_until_ns)
         return min([end for end in ends if end > boot_ns], default=None)

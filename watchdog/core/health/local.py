@@ -1,11 +1,11 @@
-"""What this node does about its own health. It stays away, hands over, or gives way.
+"""Reacts to this node's health by abandoning a candidacy or handing over leadership.
 
-Health decides which node *should* lead, never which one may: it ends no lease and no promise. A
-coordinator that must leave asks the best other node to take over, and resigns if that one is not
-ready at once. If another node is merely better off (a veto, a dead VIP interface, a lowered
-priority), it leads on until a better node says that it is ready. A service that runs only where the
-VIP is (`when = "escalated"`) does not count against a standby. When it dies, the coordinator
-leaves, and is ineligible for a time that doubles. During a pause none of this moves the VIPs.
+Health decides which node *should* lead, never which one may: it ends no lease and no promise. An
+unhealthy coordinator asks the best other node to take over, and resigns if that node is not ready.
+If another node is merely healthier (a veto, a VIP interface that is down, a lowered priority), the
+coordinator stays until that node is ready. A service that runs only on the VIP holder (`when =
+"escalated"`) does not count against a standby. If it fails, the coordinator resigns and is
+ineligible for a doubling back-off. During a pause none of this moves the VIPs.
 """
 
 from typing import Final
@@ -29,33 +29,32 @@ from watchdog.timing.instant import SECOND, Instant
 
 TARGETS_SILENT: Final = "TARGETS_SILENT"
 VETO_SETTLES_NS: Final = 3 * SECOND
-"""How long a veto must last before a coordinator leaves for it. Nodes with the same dead gateway
-notice its end, and its return, at different moments."""
+"""How long a veto must last before a coordinator hands over. Nodes that share a gateway notice its
+failure and its recovery at different times."""
 VIP_LINK_DOWN: Final = "VIP_LINK_DOWN"
 LINK_SETTLES_NS: Final = 2 * SECOND
-"""The same for a dead VIP interface. The kernel reports a lost carrier up to a second late, and
-some drivers look only once a second, so nodes at the same dead switch notice it that far apart."""
+"""How long a VIP interface must be down before a handover. The kernel reports a lost carrier up to
+a second late and some drivers poll once a second, so nodes on a failed switch notice it this far
+apart."""
 OFFER_GAP_NS: Final = 1 * SECOND
-"""The shortest time between two offers of the lead to a better node."""
+"""The minimum interval between two offers of leadership to a better node."""
 OFFER_GAP_MAX_NS: Final = 60 * SECOND
-"""The gap doubles up to this, while no other node is ready to lead."""
+"""The limit up to which that interval doubles while no other node is ready."""
 LIFECHECK_START_NS: Final = 10 * SECOND
-"""A lifecheck that a reload starts has this much longer for its first report."""
+"""Extra time for the first report of a lifecheck that a reload has started."""
 LOST: Final = "the lifecheck is gone ([lifecheck] on_loss)"
 
 
 class LocalHealth:
-    """The reports of this node's health sources, and their consequences."""
-
     def __init__(self, parts: NodeComponents, now: Instant) -> None:
         self._parts = parts
         self._sources = parts.sources
         self._lost: Instant | None = now if parts.ctx.settings.on_loss_release else None
-        """Since when nothing is known of the built-in lifecheck; None if that does not matter."""
+        """When the built-in lifecheck was lost; None if it is running or `on_loss` ignores it."""
         self._vetoed: Instant | None = None
-        """Since when, without a break, another node has been better off."""
+        """Since when a healthier eligible node has existed continuously."""
         self._offer_ns = 0
-        """BOOTTIME from which the lead may be offered again."""
+        """The earliest BOOTTIME for the next offer of leadership."""
         self._offer_gap_ns = OFFER_GAP_NS
         self._penalised: int | None = None
         """The number of the tenure that ended because its service died."""
@@ -79,7 +78,7 @@ class LocalHealth:
         self._update_eligibility(now)
 
     def standing_reported(self, event: StandingReported, now: Instant) -> None:
-        """A source lowers this node's priority, or wants another node to lead."""
+        """Apply the priority reduction and the veto that a health source has reported."""
         self._source_reported(event.source)
         self._sources.standing_reported(event)
         self._update_eligibility(now)
@@ -104,7 +103,7 @@ class LocalHealth:
             self._parts.out.put(Reannounce())  # the link may lead to another switch now
 
     def lost(self, event: LifecheckLost, now: Instant) -> None:
-        """A source is gone: its verdicts are unknown now, and that alone changes nothing."""
+        """Discard the verdicts of a lost health source. That alone moves no VIP."""
         self._sources.forget(event.source)
         self._parts.preparation.lost(event.source)
         if event.source == LIFECHECK and self._parts.ctx.settings.on_loss_release:
@@ -112,17 +111,17 @@ class LocalHealth:
         self._update_eligibility(now)
 
     def restarted(self, peer: str, now: Instant) -> None:
-        """A peer has a new process: the verdicts of operators were about the old one."""
+        """Discard operators' verdicts about a restarted peer, which concerned its old process."""
         self._sources.restarted(peer)
         self._update_eligibility(now)
 
     def removed(self, peer: str, now: Instant) -> None:
-        """A machine is no member any more: the verdicts about it end."""
+        """Discard all verdicts about a removed member."""
         self._sources.removed(peer)
         self._update_eligibility(now)
 
     def reconfigured(self, now: Instant) -> None:
-        """The settings have changed. A lifecheck that was lost before stays lost."""
+        """Apply reloaded settings. A lifecheck that was already lost stays lost."""
         if not self._parts.ctx.settings.on_loss_release:
             self._lost = None
         elif self._lost is None and not self._sources.knows(LIFECHECK):
@@ -156,10 +155,10 @@ class LocalHealth:
         end_ns = self._lost_end_ns()
         return end_ns is not None and now.boot_ns >= end_ns
 
-    # --- what follows
+    # --- consequences
 
     def tick(self, now: Instant) -> None:
-        """Give up a candidacy or the lead if this node's health requires it."""
+        """Abandon a candidacy or hand over leadership if this node's health requires it."""
         parts, leadership, eligibility = (
             self._parts,
             self._parts.leadership,
@@ -194,11 +193,11 @@ class LocalHealth:
             if eligibility.elsewhere:
                 return eligibility.elsewhere
         if leadership.phase is LeadershipPhase.ELECTED and self._vetoed is not None:
-            return self._why_replaced(now)  # nothing is on yet, so nothing is interrupted
+            return self._why_replaced(now)  # not escalated yet, so nothing is interrupted
         if leadership.phase is not LeadershipPhase.ESCALATED or not leadership.is_armed:
             return None
         if not self._parts.resources.is_steady:
-            return None  # the service runner is at work, and decides itself whether to leave
+            return None  # the service runner is recovering, and decides whether to hand over
         fault = self._sources.own_failure(leadership.epoch)
         if fault and self._penalised != leadership.tenure.no:
             self._penalised = leadership.tenure.no
@@ -206,7 +205,7 @@ class LocalHealth:
         return Reason.of(ReasonCode.UNHEALTHY, fault) if fault else None
 
     def _veto_settled_ns(self) -> int | None:
-        """BOOTTIME from which a coordinator leaves for a better node."""
+        """Return the BOOTTIME from which a vetoed coordinator hands over, if any."""
         if self._vetoed is None:
             return None
         is_link = self._parts.eligibility.vip_links.down > 0
@@ -218,7 +217,7 @@ class LocalHealth:
             self._parts.leave(reason, now, is_pausable=True)
 
     def _offer(self, leadership: Leadership, now: Instant) -> None:
-        """Ask a better node to lead. The VIPs stay here until it is ready."""
+        """Offer leadership to a better node. The VIPs stay here until that node is ready."""
         parts = self._parts
         is_leaving = parts.handover.offer is not None or parts.preparation.plan is not None
         if is_leaving or now.boot_ns < self._offer_ns:
@@ -234,7 +233,7 @@ class LocalHealth:
                 return
 
     def _reason_to_offer(self, name: str, now: Instant) -> Reason | None:
-        """Why `name` should lead in place of this node; None if it should not."""
+        """Return why `name` should lead in place of this node; None if it should not."""
         eligibility, hello = self._parts.eligibility, self._parts.roster.peers[name].hello
         assert hello is not None, "a candidate has said HELLO"
         settled_ns = self._veto_settled_ns()
@@ -246,7 +245,7 @@ class LocalHealth:
         return Reason(ReasonCode.PRIORITY_LOWERED, legacy.PRIORITY_LOWERED) if is_lowered else None
 
     def _why_replaced(self, now: Instant) -> Reason:
-        """The reason that is given for a move to a node that is better off."""
+        """Return the reason to report for a handover to a healthier node."""
         eligibility = self._parts.eligibility
         code = ReasonCode.VIP_LINK_DOWN if eligibility.vip_links.down else ReasonCode.UNHEALTHY
         return Reason.of(code, eligibility.effective_veto(now))
@@ -265,7 +264,6 @@ class LocalHealth:
             out.clear_alarm(VIP_LINK_DOWN)
 
     def next_ns(self, now: Instant) -> int | None:
-        """BOOTTIME at which this part needs the next step; None if it needs none."""
         parts, links = self._parts, self._parts.eligibility.vip_links
         if self._lost is None and self._vetoed is None and not links.down:
             return None

@@ -1,9 +1,9 @@
-"""The last verdicts of each health source (built-in lifecheck, external ones, operators).
+"""Stores the latest verdicts of each health source: lifechecks, managers and operators.
 
-A source can take back only its own verdicts, and they end with the source. A member counts as dead
-if one source calls it dead. A verdict about a service that runs only where the VIP is carries the
-epoch in which it was watched, and does not count in another one. `health` and `verdicts` decide
-what follows (docs/election.md, "Verdicts").
+A source can withdraw only its own verdicts, and they are discarded when it disconnects. A member
+counts as dead if any source reports it dead. A verdict about a service that runs only on the VIP
+holder carries an epoch, and does not count in another one. `local` and `verdicts` act on the result
+(docs/election.md, "Verdicts").
 """
 
 from collections.abc import Collection
@@ -22,7 +22,7 @@ from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 
 SOURCES_MAX: Final = 64
-"""More than the clients that the control socket can have at once."""
+"""More than the number of clients that the control socket accepts."""
 NOT_SEEN: Final = Reason(ReasonCode.ELSEWHERE, f"{legacy.NOT_HERE}nothing has been looked at yet")
 ALWAYS: Final = 0
 """`LifecheckReported.epoch` of a verdict that counts wherever the VIP is."""
@@ -30,25 +30,23 @@ ALWAYS: Final = 0
 
 @dataclass(slots=True)
 class _Source:
-    """The present verdicts of one source."""
+    """The current verdicts of one health source."""
 
     dead: dict[str, tuple[str, int]] = field(default_factory=dict)
-    """subject -> (reason, epoch)."""
+    """The reason and epoch for each node that is reported dead."""
     handicap: int = 0
     veto: str = ""
 
 
 class HealthSources:
-    """The present verdicts of all sources."""
-
     def __init__(self, me: str, deciding: Collection[str] = ()) -> None:
-        """`deciding`: these sources know where the service is. The VIP waits for each of them."""
+        """`deciding`: the sources that must all report before this node may hold the VIPs."""
         self._me = me
         self._sources: dict[str, _Source] = {}
         self._elsewhere: dict[str, Reason | None] = dict.fromkeys(deciding, NOT_SEEN)
 
     def reported(self, event: LifecheckReported) -> bool:
-        """Store a verdict; False if it changes nothing."""
+        """Store a verdict. Return False if it changes nothing."""
         verdicts = self._source(event.source)
         if verdicts is None:
             return False
@@ -60,7 +58,6 @@ class HealthSources:
         return verdicts.dead.get(event.subject) != before
 
     def standing_reported(self, event: StandingReported) -> None:
-        """Store how much a source lowers this node's priority, and its veto."""
         verdicts = self._source(event.source)
         if verdicts is not None:
             verdicts.handicap, verdicts.veto = max(0, event.handicap), event.veto
@@ -73,38 +70,38 @@ class HealthSources:
         return self._sources.setdefault(name, _Source())
 
     def forget(self, source: str) -> None:
-        """The source is gone: its verdicts are unknown now, which never moves the VIP.
+        """Discard the verdicts of a lost source, which never moves the VIP.
 
-        So the place where lifecheck or the keeper last saw the service stays valid until then.
+        For that reason, the service location that the lifecheck or a manager last reported stays
+        valid.
         """
         self._sources.pop(source, None)
         if source not in (LIFECHECK, KEEPER, RUNNER):
             self._elsewhere.pop(source, None)
 
     def knows(self, source: str) -> bool:
-        """True if the source has reported and is not gone."""
+        """Return True if `source` has reported and has not been lost since."""
         return source in self._sources
 
     def follow(self, source: str) -> None:
-        """From now on the VIP waits until this source has said where the service is."""
+        """Keep this node ineligible until `source` has reported where the service runs."""
         self._elsewhere.setdefault(source, NOT_SEEN)
 
     def stop_following(self, source: str) -> None:
-        """Forget where this source saw the service."""
         self._elsewhere.pop(source, None)
 
     def restarted(self, subject: str) -> None:
-        """`subject` has a new process: the verdicts of operators were about the old one."""
+        """Discard operators' verdicts about a restarted node, which concerned its old process."""
         if (verdicts := self._sources.get(INFORM)) is not None:
             verdicts.dead.pop(subject, None)
 
     def removed(self, subject: str) -> None:
-        """`subject` is no member any more, so no source could take its verdict back."""
+        """Discard all verdicts about a removed member, because no source could withdraw them."""
         for verdicts in self._sources.values():
             verdicts.dead.pop(subject, None)
 
     def dead_peers(self) -> set[str]:
-        """The other members that at least one source calls dead."""
+        """Return the peers that at least one source reports dead."""
         return {
             name
             for verdicts in self._sources.values()
@@ -113,10 +110,10 @@ class HealthSources:
         }
 
     def own_failure(self, epoch: int = ALWAYS) -> str:
-        """Why this node is called dead; "" if no source does so.
+        """Return why a source reports this node dead, or "".
 
-        `epoch`: only verdicts about services that run where the VIP is, watched in this epoch.
-        ALWAYS: only the other verdicts.
+        With an `epoch`, only verdicts about services of the VIP holder in that epoch count; with
+        ALWAYS, only the other verdicts.
         """
         for verdicts in self._sources.values():
             reason, watched = verdicts.dead.get(self._me, ("", ALWAYS))
@@ -125,7 +122,7 @@ class HealthSources:
         return ""
 
     def called_dead(self) -> dict[str, dict[str, str]]:
-        """source -> subject -> reason, for every member called dead; for `status`."""
+        """Return the reasons for all dead verdicts, by source and node, for `status`."""
         return {
             source: {subject: reason for subject, (reason, _) in verdicts.dead.items()}
             for source, verdicts in self._sources.items()
@@ -143,7 +140,7 @@ class HealthSources:
         return self.elsewhere_without("")
 
     def elsewhere_without(self, source: str) -> Reason | None:
-        """The same, but ignores what `source` says."""
+        """Return why the VIP belongs on another node, ignoring the report of `source`."""
         found = (why for name, why in self._elsewhere.items() if why and name != source)
         return next(found, None)
 
@@ -154,7 +151,7 @@ class HealthSources:
 
     @property
     def check_veto(self) -> str:
-        """As `veto`, but without that of the service runner, which raises its own alarm."""
+        """Like `veto`, but excluding the service runner, which raises its own alarm."""
         vetoes = (source.veto for name, source in self._sources.items() if name != RUNNER)
         return next(filter(None, vetoes), "")
 

@@ -1,8 +1,8 @@
-"""Whether the interface and address of the cluster network count as usable.
+"""Debounces the state of the interface and address that the cluster network uses.
 
 A loss shorter than `reach` is ignored: grants count as long as they arrive, and the lease decides.
 After a loss the uplink must stay up for max(promise, 0.5 s) before it counts, so that a flapping
-link does not make the state flap.
+link does not make the node state flap.
 """
 
 from typing import Final
@@ -14,8 +14,6 @@ BACK_MIN_NS: Final = 500 * MS
 
 
 class Uplink:
-    """The interface and address by which peers reach this node."""
-
     def __init__(self, timing: Timing) -> None:
         self._lost_ns = timing.reach_ns
         self._back_ns = max(timing.promise_ns, BACK_MIN_NS)
@@ -25,7 +23,7 @@ class Uplink:
         self.why = ""
 
     def changed(self, *, up: bool, why: str, now: Instant) -> None:
-        """The kernel reports that the carrier or the address has come or gone."""
+        """Record the kernel's report that the carrier or the address was lost or restored."""
         self.why = why
         if up != self._is_reported_up:
             self._is_reported_up, self._since_ns = up, now.boot_ns
@@ -44,5 +42,5 @@ class Uplink:
             self.is_up = self._is_reported_up
 
     def next_ns(self) -> int | None:
-        """BOOTTIME at which a change will be accepted; None if there is none."""
+        """Return the BOOTTIME at which a change will be accepted; None if there is none."""
         return self._due_ns()

@@ -1,9 +1,9 @@
-"""What follows when the lifechecks of members call another member dead.
+"""Deposes a leader that the lifechecks of a quorum report dead.
 
 A verdict never ends a promise. A voter may only *withhold* a grant, which is always safe. It does
-so while voters of quorum weight call the leader dead and a fit node is not called dead, for at most
-two promises per verdict. A second verdict within a minute of one that ended a lead only raises an
-alarm: a filtered lifecheck port must not move the lead around.
+so while a quorum reports the leader dead and some eligible node is not reported dead, for at most
+two promise lengths per verdict. A second verdict within a minute of one that deposed a leader only
+raises an alarm, because a filtered lifecheck port must not cause repeated failovers.
 """
 
 from typing import Final
@@ -19,7 +19,7 @@ WANDERING: Final = "VERDICTS_WANDER"
 
 
 class PeerHealthPolicy:
-    """The members that this node calls dead, and what it does about a leader among them."""
+    """Decides whether to withhold grants from a leader that is reported dead."""
 
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
@@ -32,7 +32,7 @@ class PeerHealthPolicy:
         self._asked: str | None = None
 
     def _callers(self, subject: str, now: Instant) -> list[str]:
-        """The reachable voters that call `subject` dead."""
+        """Return the reachable voters that report `subject` dead."""
         roster = self._ctx.roster
         callers = [self._ctx.me] if subject in self.dead else []
         for name, peer in roster.peers.items():
@@ -42,7 +42,7 @@ class PeerHealthPolicy:
         return callers
 
     def is_called_dead(self, subject: str, now: Instant) -> bool:
-        """True if voters of quorum weight call `subject` dead."""
+        """Return True if a quorum reports `subject` dead."""
         return self._ctx.roster.weights.has_quorum(self._callers(subject, now))
 
     def _has_alternative(self, leader: str, now: Instant) -> bool:
@@ -56,7 +56,7 @@ class PeerHealthPolicy:
         )
 
     def decide_to_withhold(self, leader: str, now: Instant) -> bool:
-        """True if the beacon of `leader` gets no grant. Remembers since when."""
+        """Return True if the beacon of `leader` should not be granted, and record since when."""
         if self._eligibility.maintenance.is_paused or not self.is_called_dead(leader, now):
             self._ctx.out.clear_alarm(WANDERING)
             self._withholding = None
@@ -75,7 +75,7 @@ class PeerHealthPolicy:
         return now.boot_ns - began_ns <= 2 * self._ctx.timing.promise_ns
 
     def ask_to_resign(self, leader: str, tenure: Tenure, now: Instant) -> None:
-        """Ask a leader without a grant to resign, at most once per beacon interval."""
+        """Ask a leader that is reported dead to resign, at most once per beacon interval."""
         if now.boot_ns - self._asked_ns < self._ctx.timing.beacon_ns:
             return
         self._asked_ns, self._asked = now.boot_ns, leader
@@ -83,7 +83,7 @@ class PeerHealthPolicy:
         self._ctx.send(leader, request, now)
 
     def resign_requested(self, peer: str, tenure: Tenure, now: Instant) -> bool:
-        """A voter withholds its grant from this leader; True once a quorum does."""
+        """Count a voter's request that this leader resign. Return True once a quorum has asked."""
         if self._eligibility.maintenance.is_paused:
             return False  # the voter does not know of the pause yet
         self._requests[peer] = (tenure, now.boot_ns)
@@ -95,7 +95,7 @@ class PeerHealthPolicy:
         return self._ctx.roster.weights.has_quorum(fresh | (self.dead & {self._ctx.me}))
 
     def promise_ended(self, holder: str, now: Instant) -> None:
-        """The promise to `holder` has ended. Remember whether withheld grants were the cause."""
+        """Record whether the promise to `holder` ended because grants were withheld."""
         self._ctx.out.clear_alarm(WANDERING)
         is_withheld = self._withholding is not None and self._withholding[0] == holder
         if is_withheld or self._was_asked(holder, now):
@@ -103,6 +103,6 @@ class PeerHealthPolicy:
             self._deposed_ns = now.boot_ns
 
     def _was_asked(self, holder: str, now: Instant) -> bool:
-        """True if `holder` was asked to resign a moment ago, even if the verdict is withdrawn."""
+        """Return True if `holder` was recently asked to resign, even if the verdict is gone."""
         valid_ns = REQUEST_VALID_NS + self._ctx.timing.promise_ns
         return self._asked == holder and now.boot_ns - self._asked_ns < valid_ns

@@ -1,9 +1,9 @@
-"""Machines outside of the cluster that answer for a VIP, and when it is taken anyway.
+"""Tracks hosts outside the cluster that answer for a VIP, so that they block no failover.
 
-A coordinator looks now and then which other machines answer for its VIPs, and lists them in HELLO.
-The other nodes say which of those hardware addresses are not their own. So after a silent death the
-next coordinator can tell such a machine from the old holder, which the probe must find
-(docs/election.md, "A machine outside of the cluster that has the VIP").
+The coordinator periodically probes for other hosts that answer for its VIPs, and lists them in
+HELLO. The other nodes report which of those MAC addresses are not their own. After a coordinator
+fails silently, its successor can therefore tell such a host from the old holder, which the probe
+must detect (docs/election.md, "A machine outside of the cluster that has the VIP").
 """
 
 from collections.abc import Collection
@@ -14,10 +14,10 @@ from watchdog.core.messages import Hello
 from watchdog.timing.instant import SECOND, Instant
 
 MAC_SIZE: Final = 6
-"""A claim is the hardware address of the machine that answers, then the VIP."""
+"""A claim consists of the MAC address of the answering host, followed by the VIP."""
 CLAIMS_MAX: Final = 16
 KEPT_NS: Final = 600 * SECOND
-"""How long the list of a coordinator stays valid after its last HELLO."""
+"""How long a coordinator's list of claims stays valid after its last HELLO."""
 
 
 class VipConflicts:
@@ -26,19 +26,18 @@ class VipConflicts:
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self._own: frozenset[bytes] | None = None
-        """The hardware addresses of this machine; None while they are unknown."""
+        """This host's MAC addresses; None while they are unknown."""
         self._holder = ""
         self._listed: frozenset[bytes] = frozenset()
         """The claims that `_holder` received while it held the VIPs itself."""
         self._listed_ns = 0
         self._foreign_to: dict[str, tuple[bytes, ...]] = {}
         self.others: tuple[bytes, ...] = ()
-        """Claims of other machines while this node holds the VIPs. HELLO carries them then."""
+        """Claims of other hosts while this node holds the VIPs, for HELLO."""
         self.foreign: tuple[bytes, ...] = ()
-        """Those claims of a coordinator whose hardware address this machine does not have."""
+        """The claims listed by the coordinator whose MAC address is not one of this host's."""
 
     def own_addresses_changed(self, macs: Collection[bytes]) -> None:
-        """Store the hardware addresses of this machine."""
         self._own = frozenset(macs)
         self._update_foreign()
 
@@ -46,14 +45,14 @@ class VipConflicts:
         """Store the claims in a peer's HELLO, and those that are not the peer's own."""
         if self._foreign_to.get(peer) != hello.foreign:
             self._foreign_to[peer] = hello.foreign
-        # A coordinator that went off reports no claims: its last list stays valid.
+        # A de-escalated coordinator reports no claims, so its last list stays valid.
         if hello.claimants or (peer == self._holder and hello.leader == peer):
             self._store_list(peer, frozenset(hello.claimants), now.boot_ns)
 
     def record(self, claims: Collection[bytes], now_ns: int) -> bool:
-        """Store the claims received while this node is on; True if one is of another machine.
+        """Store the claims seen while holding the VIPs. Return True if one is from another host.
 
-        A second interface of this machine in the same network answers for the VIP as well.
+        A second interface of this host in the same network also answers for the VIP.
         """
         others = [claim for claim in claims if claim[:MAC_SIZE] not in (self._own or ())]
         # While the own addresses are unknown, a claim could be of this machine.
@@ -63,14 +62,14 @@ class VipConflicts:
         return bool(others)
 
     def may_override(self, claims: Collection[bytes], now_ns: int) -> bool:
-        """True if the last coordinator held the VIPs although all these machines answered."""
+        """Return True if the last coordinator held the VIPs although these hosts answered."""
         return bool(claims) and not self.suspects(claims, now_ns)
 
     def suspects(self, claims: Collection[bytes], now_ns: int) -> list[str]:
-        """The hardware addresses that may be of the old holder, or of another member.
+        """Return the MAC addresses in `claims` that may belong to the old holder or a member.
 
-        The others are of no member: the last coordinator listed them while it held the VIPs, and
-        every other member says that the hardware address is not its own.
+        An address is known to be foreign if the last coordinator listed it while holding the VIPs,
+        and every other member reports that it is not its own.
         """
         is_current = self._own is not None and now_ns - self._listed_ns <= KEPT_NS
         others = [name for name in self._ctx.roster.peers if name != self._holder]

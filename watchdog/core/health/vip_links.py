@@ -1,7 +1,7 @@
-"""Whether the interfaces of the VIPs are usable on this machine.
+"""Debounces the state of the VIPs' network interfaces on this host.
 
-A loss counts at once, but only makes this node rank behind the others. An interface that comes back
-must stay up for a second before it counts, so that a flapping link attracts no VIP.
+A loss counts immediately, but only ranks this node behind the others. A restored interface must
+stay up for a second before it counts, so that a flapping link attracts no VIP.
 """
 
 from typing import Final
@@ -14,7 +14,7 @@ USABLE: Final = VipLinksChanged(0, is_missing=False, why="")
 
 
 class VipLinks:
-    """The state of the interfaces: as the kernel reports it, and as it counts."""
+    """The reported and the debounced state of the VIPs' interfaces."""
 
     def __init__(self) -> None:
         self._reported = USABLE
@@ -34,20 +34,19 @@ class VipLinks:
 
     @property
     def why(self) -> str:
-        """The fault as text; "" if there is none."""
+        """A description of the unusable interfaces; "" if there are none."""
         return self._accepted.why
 
     @property
     def is_down_now(self) -> bool:
-        """True if the kernel reports a fault at this moment."""
+        """True if the kernel currently reports an unusable interface, without debouncing."""
         return self._reported.down > 0
 
     def lasted_ns(self, now: Instant) -> int:
-        """How long some VIP has been down without a break; 0 if none is."""
+        """Return how long at least one VIP interface has been down continuously, or 0."""
         return 0 if self._since is None else now.boot_ns - self._since.boot_ns
 
     def changed(self, event: VipLinksChanged, now: Instant) -> None:
-        """Store the state of all interfaces, as the kernel reports it."""
         self._reported, self._changed_ns = event, now.boot_ns
         if _severity(event) >= _severity(self._accepted):
             self._accept(now)
@@ -62,7 +61,7 @@ class VipLinks:
         self._since = (self._since or now) if self._accepted.down else None
 
     def next_ns(self) -> int | None:
-        """BOOTTIME at which an interface that came back will count; None if there is none."""
+        """Return the BOOTTIME at which a restored interface will count as up, if any."""
         return None if self._reported is self._accepted else self._changed_ns + BACK_NS
 
 

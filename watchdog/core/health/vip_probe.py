@@ -1,9 +1,9 @@
-"""Asks the network whether another machine still answers for a VIP, before taking it.
+"""Checks whether another host still answers for a VIP before this node takes it.
 
-If the holder fell silent, the probe starts when its promise ends. It runs beside the election, so
-it costs next to no time. After a confirmed RELEASE the VIP goes up at once, and the probe only
-raises an alarm. It covers cases that no lease can prevent (docs/election.md, "What stays
-impossible").
+If the holder fell silent, the probe starts when the promise to it expires. It runs concurrently
+with the election, so it adds almost no delay. After a confirmed RELEASE the VIP is added
+immediately, and the probe only raises an alarm. The probe covers cases that no lease can prevent
+(docs/election.md, "What stays impossible").
 """
 
 from typing import Final
@@ -15,19 +15,18 @@ from watchdog.timing.instant import MS, SECOND, Instant
 
 LONG_PROBE_NS: Final = 1 * SECOND
 LONG_PROBES: Final = 2
-"""After so many long probes that are still answered, an elected node resigns."""
+"""An elected node resigns after this many long probes were all answered."""
 CHECK_INTERVAL_NS: Final = 5 * SECOND
-"""A leader that is on checks this often whether another machine has the VIP too."""
+"""How often the VIP holder checks whether another host has the VIP too."""
 RECHECK_INTERVAL_NS: Final = 2 * SECOND
-"""The same while there is an alarm about it, to notice the end of the conflict."""
+"""The check interval while a conflict alarm is active, to notice the end of the conflict."""
 CONFLICT: Final = "VIP_CONFLICT"
 CLAIMED: Final = "VIP_CLAIMED"
-"""Alarm of the guardian: another machine announced the VIP as its own. The guardian announced it
-again."""
+"""Guardian alarm: another host announced the VIP, and the guardian re-announced it."""
 
 
 class VipProbe:
-    """The probe of this node. At most one runs."""
+    """Schedules VIP probes, one at a time, and evaluates their results."""
 
     def __init__(self, ctx: NodeContext, claimants: VipConflicts) -> None:
         self._ctx = ctx
@@ -45,19 +44,19 @@ class VipProbe:
         self._due_ns = 0
 
     def holder_fell_silent(self, now: Instant) -> None:
-        """A promise has expired: the next leader needs a probe, so start it now."""
+        """Start a probe when a promise expires, because the next leader will need the result."""
         self._is_clear = False
         self._answered = 0
         if self._ctx.settings.has_vip and not self._ctx.roster.me.witness:
             self._start(self._ctx.timing.probe_ns, now)
 
     def holder_released(self) -> None:
-        """The holder has confirmed that it is off."""
+        """Record that the holder has removed its VIPs, so that escalation needs no probe."""
         self._is_clear = True
         self._answered = 0
 
     def allows_escalation(self, now: Instant) -> bool:
-        """True if the VIP may go up now. Starts a probe if one is missing."""
+        """Return True if the VIPs may be added now. Start a probe if one is needed."""
         settings = self._ctx.settings
         is_overridden = self._answered > 0 and (settings.takeover or self._may_override)
         if not settings.has_vip or self._is_clear or is_overridden:
@@ -67,22 +66,22 @@ class VipProbe:
         return False
 
     def is_answered(self) -> bool:
-        """True if another machine answered the newest probe of a VIP that is to be taken."""
+        """Return True if another machine answered the newest probe of a VIP that is to be taken."""
         return self._answered > 0 and not self._is_clear
 
     def is_lost(self) -> bool:
-        """True if another machine keeps answering: this node must not escalate."""
+        """Return True if another machine keeps answering: this node must not escalate."""
         is_overridden = self._ctx.settings.takeover or self._may_override
         return self._answered > LONG_PROBES and not is_overridden
 
     def follow_up(self, now: Instant) -> None:
-        """The VIP is up here: check whether another machine answers too. Only for an alarm."""
+        """Check whether another host answers for a VIP that this node holds, for an alarm."""
         if self._ctx.settings.has_vip:
             self._is_follow_up = True
             self._start(self._ctx.timing.probe_ns, now)
 
     def recheck(self, now: Instant) -> None:
-        """Repeat the check of `follow_up` from time to time while this leader is on."""
+        """Repeat the conflict check periodically while this node holds the VIPs."""
         alarms = self._ctx.out.alarms
         gap_ns = (
             RECHECK_INTERVAL_NS if CONFLICT in alarms or CLAIMED in alarms else CHECK_INTERVAL_NS
@@ -91,22 +90,21 @@ class VipProbe:
             self.follow_up(now)
 
     def answered_by(self, rid: int, claims: tuple[bytes, ...]) -> None:
-        """Store the claims that answered. The result of the probe follows."""
+        """Store the claims that a probe received. The probe's result arrives afterwards."""
         if rid == self._running:
             self._claims = claims
 
     def claimed(self, now: Instant, *, leads: bool) -> None:
-        """The guardian has received a claim of another machine: check whether it still answers."""
+        """Check whether a host that announced one of the VIPs still answers for it."""
         if not leads:
             self._ctx.out.clear_alarm(CLAIMED)
         elif self._running is None:
             self.follow_up(now)
 
     def finished(self, rid: int, *, answered: bool, detail: str, leads: bool = True) -> bool:
-        """Process a result; True if the escalation may be tried again.
+        """Process a probe result. Return True if the escalation may be retried.
 
-        If this node does not lead, the answer comes from the rightful holder and is no reason for
-        an alarm.
+        If this node does not lead, an answer comes from the legitimate holder and raises no alarm.
         """
         if rid != self._running:
             return False
@@ -140,7 +138,7 @@ class VipProbe:
         self._ctx.out.alarm(CONFLICT, text)
 
     def another_node_leads(self) -> None:
-        """Another node leads: it reports conflicts over the VIP, not this one."""
+        """Clear the VIP conflict alarms, because reporting them is now another leader's job."""
         self._ctx.out.clear_alarm(CONFLICT)
         self._ctx.out.clear_alarm(CLAIMED)
         self._answered = 0
@@ -150,6 +148,6 @@ class VipProbe:
         self._running = self._rid
         self._claims = ()
         self._began_ns = now.boot_ns
-        # If the guardian never answers, the election must go on: probe again after this time.
+        # Probe again after this time if the guardian never replies.
         self._due_ns = now.boot_ns + 2 * duration_ns + LONG_PROBE_NS
         self._ctx.out.put(ProbeVip(self._rid, duration_ns // MS))

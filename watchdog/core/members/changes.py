@@ -1,9 +1,9 @@
-"""How the coordinator changes the members while it leads.
+"""Online membership changes by joint consensus, driven by the coordinator.
 
-It makes one list after the other, and the next one only when a quorum of the present one has stored
-it and promises this tenure. Between two lists with different voters stands a joint list, which
-needs a quorum of both. So the quorums of two lists that can be in use together always share a
-voter. A new machine is first listed without a vote (docs/election.md, "Changes without a stop").
+The coordinator issues the next member list only when a quorum of the current one has stored it and
+has promised this tenure. Two lists with different voters are separated by a joint list, which needs
+a quorum of both. So the quorums of any two lists that can be in use together share a voter. A new
+node is first added without a vote (docs/election.md, "Changes without a stop").
 """
 
 from dataclasses import dataclass
@@ -39,14 +39,14 @@ UNCONFIRMED: Final = "it may still take effect: `quorumdog status` shows the mem
 
 @dataclass(slots=True)
 class _PendingChange:
-    """The change that an operator waits for."""
+    """A membership change whose result an operator is waiting for."""
 
     asker: str
     request: MembersRequest
     until_ns: int
     is_begun: bool = False
     delay: str = NOT_STORED
-    """The answer if its time ends."""
+    """The error to report if the change times out."""
 
 
 class MemberChanges:
@@ -58,12 +58,12 @@ class MemberChanges:
         self._wait_ns = WAIT_NS + 4 * parts.ctx.timing.soft_ns
         self._pending: _PendingChange | None = None
         self._forwarded: _PendingChange | None = None
-        """An order of this node that the coordinator has not answered yet."""
+        """A command that was forwarded to the coordinator and is not answered yet."""
 
-    # --- orders
+    # --- commands
 
     def ordered(self, rid: int, change: MemberChange, by: str, now: Instant) -> None:
-        """An operator has ordered a change on this node. The coordinator decides."""
+        """Handle a `quorumdog node` command given here, forwarding it to the coordinator."""
         parts, leader = self._parts, self._parts.coordinator()
         request = MembersRequest(rid, change.base, change.seats, by[:BY_MAX])
         objection = objection_to(change.seats) or objection_to(change.base)
@@ -79,7 +79,7 @@ class MemberChanges:
             parts.ctx.send(leader, request, now)
 
     def requested(self, asker: str, request: MembersRequest, now: Instant) -> None:
-        """Take an order that was given on `asker`, or refuse it."""
+        """Accept or refuse a membership change that was requested on the node `asker`."""
         leadership, order = (
             self._leadership,
             _PendingChange(asker, request, now.boot_ns + self._wait_ns),
@@ -92,7 +92,7 @@ class MemberChanges:
             self._pending = order
 
     def answered(self, reply: ResignReply, now: Instant) -> None:
-        """Return the coordinator's answer to the operator."""
+        """Relay the coordinator's reply to the operator."""
         if self._forwarded is not None and self._forwarded.request.rid == reply.rid:
             self._answer(self._forwarded, reply.reason, now, ok=reply.ok)
 
@@ -128,7 +128,7 @@ class MemberChanges:
         return ""
 
     def _with_joining(self, seats: Seats) -> Seats:
-        """Mark the machines that get a vote, and have none now."""
+        """Return `seats` with the members that are about to gain a vote marked as joining."""
         voters = _voters(self._parts.roster.membership.seats)
         return tuple(s._replace(joining=s.weight > 0 and s.machine not in voters) for s in seats)
 
@@ -144,7 +144,7 @@ class MemberChanges:
         )
 
     def tick(self, now: Instant) -> None:
-        """Make the next list if one is due. The steps for HELLO are often enough for the limits."""
+        """Advance or time out a change. HELLO wakes the node often enough for the timeouts."""
         if not (self._pending or self._forwarded or self._parts.roster.is_changing):
             self._cancel_unfinished(now)
             return
@@ -196,7 +196,7 @@ class MemberChanges:
         return membership.number > 0 and membership.term >= leadership.epoch
 
     def _is_committed(self, stored_by: set[str]) -> bool:
-        """True if no earlier list can have a quorum any more."""
+        """Return True if a quorum has stored the list, so that no earlier list can have one."""
         return self._parts.roster.weights.has_quorum(stored_by)
 
     def _begin(self, order: _PendingChange, leadership: Leadership, now: Instant) -> None:
@@ -235,14 +235,14 @@ class MemberChanges:
         return {parts.ctx.me, *(name for name in peers if resources.has_records(peers[name].hello))}
 
     def _give_votes(self, stored_by: set[str], leadership: Leadership, now: Instant) -> None:
-        """Give their votes to the new machines that have stored the list and follow this node."""
+        """Promote the joining members that have stored the list and follow this node to voters."""
         seats = self._parts.roster.membership.seats
         joined = tuple(s._replace(joining=s.joining and s.name not in stored_by) for s in seats)
         if joined != seats:
             self._make(joined, leadership, now)
 
     def _make(self, seats: Seats, leadership: Leadership, now: Instant) -> None:
-        """Make the next list: a joint one if `seats` has other voters."""
+        """Issue the next member list, which is a joint list if the voters change."""
         was = self._parts.roster.membership
         before = () if _voters(seats) == _voters(was.seats) else was.seats
         self._lists.use(Membership(was.era, leadership.term, was.number + 1, seats, before), now)

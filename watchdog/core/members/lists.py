@@ -1,7 +1,7 @@
-"""How a node takes over a newer list of members, from a peer or as its author.
+"""Adopts a newer member list, received from a peer or issued by this node.
 
-The list counts at once, and is stored with the next record. The promise of this node stays as it
-is, also if its holder is no member any more (docs/election.md, "Changes without a stop").
+The list takes effect immediately, and is stored with the next record. This node's promise is
+unaffected, even if its holder is no longer a member (docs/election.md, "Changes without a stop").
 """
 
 from typing import Final
@@ -30,7 +30,7 @@ OUTDATED_TEXT: Final = (
 
 
 class MemberLists:
-    """Brings all parts of the node to another list."""
+    """Switches all components of the node to a new member list."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class MemberLists:
         self.update_alarms()
 
     def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
-        """Take over the list of a peer if it is newer than the own one."""
+        """Adopt the member list in a peer's HELLO if it is newer than this node's."""
         parts, theirs, ours = self._parts, hello.membership, self._parts.roster.membership
         if theirs is None or not parts.roster.is_trusted(peer, hello):
             return
@@ -57,7 +57,7 @@ class MemberLists:
             self._follow(theirs, now)
 
     def _was_missed(self, theirs: Membership) -> bool:
-        """True if this node has missed a change by command, and is accepting its result."""
+        """Return True if the list being accepted results from an online change this node missed."""
         stored, accepted = self._parts.store.durable, self._parts.roster.membership.seats
         if stored is not None and stored.membership is not None and theirs <= stored.membership:
             return False
@@ -80,7 +80,7 @@ class MemberLists:
             self.use(theirs, now)
 
     def _has_left_out_since(self, theirs: Membership) -> bool:
-        """True if this node missed that list, and went on later with `form --without`."""
+        """Return True if this node missed `theirs`, and later ran `quorumdog form --without`."""
         roster = self._parts.roster
         if roster.membership.is_stored or not roster.left_out or not theirs.number:
             return False
@@ -89,7 +89,7 @@ class MemberLists:
         return bool(roster.me.weight) and is_before_left_out(theirs.term, self._parts.store.term)
 
     def _was_abandoned(self, theirs: Membership, leadership: Leadership) -> bool:
-        """True for the last list of an earlier coordinator: the voters of this one never had it."""
+        """Return True if `theirs` is an earlier coordinator's change that never committed."""
         ours = self._parts.roster.membership
         is_next = theirs.era == ours.era and theirs.number <= ours.number + 1
         return (
@@ -99,12 +99,12 @@ class MemberLists:
         )
 
     def confirm(self, leadership: Leadership, now: Instant) -> None:
-        """Make the present list newer than all that earlier coordinators have begun."""
+        """Stamp the current list with this term, superseding earlier coordinators' changes."""
         ours = self._parts.roster.membership
         self.use(ours._replace(term=leadership.term, number=max(1, ours.number)), now)
 
     def use(self, membership: Membership, now: Instant) -> None:
-        """Count by this list from now on, and store it."""
+        """Switch to a new member list, and store it."""
         parts, was = self._parts, self._parts.roster.membership
         parts.candidacy.abandon(now)
         gone = parts.roster.use(membership)
@@ -122,7 +122,7 @@ class MemberLists:
         self.update_alarms()
 
     def update_alarms(self) -> None:
-        """Raise or end the alarms about this node's place in the list, and about its file."""
+        """Raise or clear the alarms for a removed node and an outdated configuration file."""
         parts, roster = self._parts, self._parts.roster
         is_out = roster.standing in (MemberRole.LEAVING, MemberRole.REMOVED)
         if roster.standing is MemberRole.REMOVED:
@@ -137,5 +137,4 @@ class MemberLists:
 
 
 def listed(seats: Seats) -> str:
-    """The members, as text for the log."""
     return ", ".join(f"{s.name}={s.address}{' (joining)' if s.joining else ''}" for s in seats)

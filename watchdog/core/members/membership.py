@@ -1,8 +1,8 @@
-"""A list of members with their addresses, and its place in the order of all lists.
+"""The member list, with addresses and a version stamp that orders all lists.
 
-A cluster begins with the list of its files. From the first `quorumdog node` command on, the list is
-stored in the state record and sent in HELLO, and every node takes over the newest one that it sees.
-`member_changes` decides when the next list is made (docs/election.md, "Changes without a stop").
+A cluster starts with the members in its configuration files. From the first `quorumdog node`
+command on, the list is stored in the state record and sent in HELLO, and every node adopts the
+newest one it sees. `changes` issues new lists (docs/election.md, "Changes without a stop").
 """
 
 import hashlib
@@ -11,17 +11,17 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 SEATS_MAX: Final = 16
-"""The most members of a list that can change without a stop. More do not fit into a record."""
+"""The maximum number of members for online changes. More do not fit into a state record."""
 FILE_OUTDATED: Final = "FILE_OUTDATED"
 
 
 class MemberRole(Enum):
-    """What a machine is in a list. Only a MEMBER may lead."""
+    """The role of a node in a member list. Only a MEMBER may lead."""
 
     MEMBER = "member"
     JOINING = "joining"
     LEAVING = "leaving"
-    """It is only in the former list of a change, and still votes in that one."""
+    """The node is only in the old half of a joint list, and still votes in that half."""
     REMOVED = "removed"
 
 
@@ -34,7 +34,7 @@ class MemberEntry(NamedTuple):
     weight: int
     witness: bool = False
     joining: bool = False
-    """It has no vote yet, and does not lead. It gets `weight` when it follows the coordinator."""
+    """The member neither votes nor leads yet. It gets `weight` once it follows the coordinator."""
 
     @property
     def machine(self) -> tuple[str, str, int]:
@@ -46,37 +46,37 @@ Seats = tuple[MemberEntry, ...]
 
 
 class MemberChange(NamedTuple):
-    """An order of an operator: if the members are still `base`, they shall be `seats`."""
+    """An operator's request to change the members to `seats`, provided they are still `base`."""
 
     base: Seats
     seats: Seats
 
 
 class Membership(NamedTuple):
-    """A list of members. Of two lists, the one that compares as greater is the newer one."""
+    """A versioned member list. The greater of two lists is the newer one."""
 
     era: int
-    """Rises when `accept` or `form --without` replaces a stored list."""
+    """Incremented when `accept` or `form --without` replaces a stored list."""
     term: int
     """The term of the coordinator that made or confirmed the list, or of `form --without`."""
     number: int
     """Counts the lists that coordinators have made in this era."""
     seats: Seats
     before: Seats = ()
-    """During a change of the voters: the former list. A quorum of each of the two is needed."""
+    """The old list during a change of voters. A quorum of both lists is then needed."""
 
     @property
     def is_stored(self) -> bool:
-        """False for the list of the files, of which a record has only names and weights."""
+        """False for the configured list, of which the state record has only names and weights."""
         return bool(self.era or self.number)
 
     @property
     def present(self) -> Seats:
-        """The members that take part now. A change of the voters begins no new connection."""
+        """The members to communicate with. A joint list opens no new connections."""
         return self.before or self.seats
 
     def standing_of(self, own: MemberEntry) -> MemberRole:
-        """What the machine of `own` is in this list."""
+        """Return the role of the member `own` in this list."""
         for seat in self.seats:
             if seat.machine == own.machine:
                 return MemberRole.JOINING if seat.joining else MemberRole.MEMBER
@@ -84,7 +84,7 @@ class Membership(NamedTuple):
         return MemberRole.LEAVING if is_leaving else MemberRole.REMOVED
 
     def digest(self, cluster: bytes) -> bytes:
-        """A hash of the list. Without a change by a coordinator it is that of an equal file."""
+        """Return a hash of the list. Until an online change, it is that of the configuration."""
         if not self.number:
             return members_digest(cluster, votes_of(self.seats))
         both = self.seats, self.before
@@ -93,22 +93,22 @@ class Membership(NamedTuple):
         return hashlib.sha256(cluster + text.encode()).digest()
 
     def replaced_by(self, seats: Seats, term: int = 0) -> "Membership":
-        """The list that an operator puts in the place of this one, without a coordinator."""
+        """Return the list with which an operator replaces this one, without a coordinator."""
         return Membership(self.era + 1, term, 0, seats)
 
 
 def votes_of(seats: Seats) -> tuple[tuple[str, int], ...]:
-    """(name, weight) of the members that have joined."""
+    """Return (name, weight) of the members that have joined."""
     return tuple((seat.name, seat.weight) for seat in seats if not seat.joining)
 
 
 def are_same(one: Seats, other: Seats) -> bool:
-    """True if both have the same members, in any order, whether they have joined or not."""
+    """Return True if both have the same members, in any order, whether they have joined or not."""
     return {s._replace(joining=False) for s in one} == {s._replace(joining=False) for s in other}
 
 
 def objection_to(seats: Seats) -> str:
-    """Why no cluster can have these members; "" if one can."""
+    """Return why no cluster can have these members; "" if one can."""
     if len(seats) > SEATS_MAX:
         return f"more than {SEATS_MAX} members can only be changed with `quorumdog accept`"
     if len({seat.name for seat in seats}) < len(seats):
@@ -121,6 +121,6 @@ def objection_to(seats: Seats) -> str:
 
 
 def members_digest(cluster: bytes, members: Iterable[tuple[str, int]]) -> bytes:
-    """A hash of the cluster's id and the (name, weight) of all members, sorted by name."""
+    """Return a hash of the cluster's id and the (name, weight) of all members, sorted by name."""
     lines = "".join(f"{name}\0{weight}\n" for name, weight in sorted(members))
     return hashlib.sha256(cluster + lines.encode()).digest()

@@ -1,9 +1,9 @@
-"""The members, whether they are reachable, and whether they could lead.
+"""Tracks the members: whether they are reachable, and whether they could lead.
 
-It stores the last HELLO of each member, and when its last message arrived. Incarnations have no
-order: the current one of a node is that of its latest HELLO over TLS. One that was replaced or said
-farewell never becomes current again (docs/election.md, "Terms"). Only `current_inc` matters for
-safety: a grant or promise of a dead process never counts.
+The roster stores each peer's last HELLO and the arrival time of its last message. Incarnations are
+unordered: a node's current one is that of its latest HELLO over TLS. One that was replaced or
+announced its exit never becomes current again (docs/election.md, "Terms"). Only `current_inc`
+matters for safety: a grant or promise of a dead process never counts.
 """
 
 from collections import OrderedDict
@@ -22,7 +22,7 @@ INCARNATIONS_MAX: Final = 16
 
 
 class LostReason(Enum):
-    """Why a member does not count. Every lost member has a reason."""
+    """Why a peer counts as unreachable."""
 
     NEVER_SEEN = "never seen"
     SILENT = "silent"
@@ -34,8 +34,6 @@ class LostReason(Enum):
 
 
 class PeerState:
-    """What is known of one other member."""
-
     __slots__ = (
         "earlier_seq",
         "gone",
@@ -57,21 +55,22 @@ class PeerState:
         self.inc: bytes | None = None
         self.hello: Hello | None = None
         self.old_hello: Hello | None = None
-        """The HELLO from before the connection ended: the same process may still send datagrams."""
+        """The last HELLO before the connection closed. The same process may still send
+        datagrams."""
         self.heard_ns: int | None = None
-        """BOOTTIME of its last authenticated message."""
+        """BOOTTIME of the peer's last authenticated message."""
         self.reach_ns = 0
-        """How long it may be silent before it counts as lost. Set by its HELLO."""
+        """How long the peer may be silent before it counts as unreachable."""
         self.sent_ns = 0
-        """BOOTTIME at which the last BEACON or GRANT was sent to it."""
+        """BOOTTIME at which the last BEACON or GRANT was sent to the peer."""
         self.is_linked = False
         self.is_ranked = False
-        """False from the end of its tenure to its next HELLO: no node waits for it as a
-        candidate."""
+        """False from the end of the peer's tenure until its next HELLO, so that no election waits
+        for it."""
         self.remembered_seq = 0
-        """The highest `seq` of a durable record that its current incarnation has reported."""
+        """The highest durable `seq` that the peer's current incarnation has reported."""
         self.earlier_seq = 0
-        """The same for all its earlier incarnations. An old copy of its state has a lower `seq`."""
+        """The highest `seq` of its earlier incarnations. A restored old state has a lower one."""
         self.gone: OrderedDict[bytes, None] = OrderedDict()
         self.refused: LostReason | None = None
 
@@ -84,15 +83,14 @@ class PeerState:
 
 
 Order = tuple[int, int, int]
-"""(standing, priority, minus the place in the table): the greater one is preferred.
+"""A candidate's rank: (health, priority, negated position in the list). Greater is better.
 
-Standing is True for a node that neither stands down nor is vetoed, and False for one that does. If
-VIPs have a dead interface there, it is minus their number."""
+Health is 1 normally, and 0 for a node that has just resigned or is vetoed. If VIP interfaces are
+down on the node, it is minus the number of affected VIPs.
+"""
 
 
 class Roster:
-    """All members as this node sees them."""
-
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._reach_ns = settings.timing.reach_ns
@@ -101,16 +99,17 @@ class Roster:
         self._reachable = 0
         self._is_connected = self._is_covered = False
         self.counts_successors = False
-        """This node leads and would prepare its resignation, so heirs are candidates too."""
+        """This leader would stop its workloads before resigning, so peers that are waiting only for
+        that count as candidates."""
         self.priorities = {member.name: member.priority for member in settings.members}
-        """From the file. A member that is not in it says its priority in HELLO."""
+        """The configured priorities. Members that are not configured here send theirs in HELLO."""
         self.me = next(m for m in settings.members if m.name == settings.name)
         self.peers: dict[str, PeerState] = {}
         self.membership, self.digest = settings.first_list()
         self._apply_membership()
 
     def use(self, membership: Membership) -> list[str]:
-        """Count by another list. Returns the peers whose machines are not in it."""
+        """Switch to a new member list. Return the names of the removed peers."""
         self.membership, self.digest = membership, membership.digest(self._settings.cluster_id)
         machines = {seat.machine for seat in membership.present}
         gone = [n for n, peer in self.peers.items() if peer.member.seat.machine not in machines]
@@ -146,12 +145,12 @@ class Roster:
         return Weights(dict(votes_of(membership.before)), weights) if membership.before else weights
 
     def is_trusted(self, name: str, hello: Hello) -> bool:
-        """True if the HELLO is of a living process of this cluster, so that its list may count."""
+        """Return True if the HELLO is from a live process of this cluster."""
         is_ours = hello.cluster_id == self._settings.cluster_id and hello.proto == PROTOCOL
         return is_ours and hello.inc not in self.peers[name].gone
 
     def earlier_versions(self, now: Instant) -> list[str]:
-        """The reachable peers whose version cannot change the members while it runs."""
+        """Return the reachable peers whose version does not support online membership changes."""
         return [
             name
             for name, peer in self.peers.items()
@@ -159,16 +158,16 @@ class Roster:
         ]
 
     def current_inc(self, name: str) -> bytes | None:
-        """The incarnation whose promises and tenures count for `name`; None without a HELLO."""
+        """Return the peer's incarnation whose promises and tenures count, if it sent a HELLO."""
         peer = self.peers.get(name)
         return peer.inc if peer else None
 
     def link_opened(self, name: str) -> None:
-        """An authenticated connection is up. Nothing is known of the node before its HELLO."""
+        """Record that an authenticated connection to a peer is up."""
         self.peers[name].is_linked = True
 
     def link_closed(self, name: str, inc: bytes) -> bool:
-        """The connection of the current incarnation has ended. False if it was an older one's."""
+        """Record a closed connection. Return False if it belonged to an earlier incarnation."""
         peer = self.peers[name]
         if peer.inc not in (None, inc):
             return False
@@ -179,7 +178,7 @@ class Roster:
         return True
 
     def hello_received(self, name: str, hello: Hello, now: Instant) -> bool:
-        """Store a HELLO. False if its process is dead, or its cluster or list is not ours."""
+        """Store a HELLO. Return False if its process is dead, or its cluster or list differs."""
         peer = self.peers[name]
         if hello.inc in peer.gone:
             return False
@@ -217,19 +216,19 @@ class Roster:
         return True
 
     def _will_follow(self, hello: Hello) -> bool:
-        """True if the peer has an older list, and takes this node's from the next HELLO."""
+        """Return True if the peer has an older member list and will adopt this node's."""
         is_older = hello.membership is None or hello.membership < self.membership
         return bool(self.membership.number and hello.address) and is_older
 
     def _same_hello(self, peer: PeerState, now: Instant) -> bool:
-        """The same HELLO as last time: the peer is alive, and ranked again."""
+        """Handle an unchanged HELLO: mark the peer as alive, and as a candidate again."""
         peer.is_linked = peer.is_ranked = True
         peer.refused = None
         self._record_alive(peer, now.boot_ns)
         return True
 
     def message_arrived(self, name: str, now: Instant) -> None:
-        """An authenticated message of the current incarnation has arrived: the peer is alive."""
+        """Mark a peer as alive after an authenticated message from its current incarnation."""
         peer = self.peers[name]
         if peer.hello is None and peer.old_hello is not None:
             peer.hello, peer.old_hello = peer.old_hello, None  # unranked until its next HELLO
@@ -237,25 +236,25 @@ class Roster:
             self._record_alive(peer, now.boot_ns)
 
     def _record_alive(self, peer: PeerState, boot_ns: int) -> None:
-        """Store the time of the message. The weights change only if the peer had been lost."""
+        """Record a message's arrival, and invalidate the cached weights if the peer was lost."""
         if peer.heard_ns is None or boot_ns - peer.heard_ns >= peer.reach_ns:
             self._weighed_until_ns = 0
         peer.heard_ns = boot_ns
 
     def forget_hellos(self) -> None:
-        """After network trouble: forget all HELLOs, but not which incarnations are dead."""
+        """Forget all HELLOs after a network outage, but not which incarnations are dead."""
         self._weighed_until_ns = 0
         for peer in self.peers.values():
             peer.hello = peer.heard_ns = peer.old_hello = None
             peer.is_ranked = False
 
     def is_reachable(self, name: str, now: Instant) -> bool:
-        """True if a message of `name` has arrived within its `reach`."""
+        """Return True if a message of `name` has arrived within its `reach`."""
         peer = self.peers[name]
         return peer.heard_ns is not None and now.boot_ns - peer.heard_ns < peer.reach_ns
 
     def reachable_weight(self, now: Instant) -> int:
-        """The weight of all reachable voters, including this node."""
+        """Return the weight of all reachable voters, including this node."""
         if now.boot_ns >= self._weighed_until_ns:
             self._weigh(now.boot_ns)
         return self._reachable
@@ -280,13 +279,13 @@ class Roster:
         self._is_covered = self.weights.has_quorum(covering)
 
     def is_quorum_connected(self, now: Instant) -> bool:
-        """True if voters of quorum weight are reachable."""
+        """Return True if the reachable voters form a quorum."""
         if now.boot_ns >= self._weighed_until_ns:
             self._weigh(now.boot_ns)
         return self._is_connected
 
     def is_candidate(self, name: str, now: Instant) -> bool:
-        """True if `name` is reachable, eligible and connected to a quorum: worth waiting for."""
+        """Return True if the peer is reachable, eligible and connected to a quorum."""
         peer = self.peers[name]
         hello = peer.hello
         return (
@@ -301,7 +300,7 @@ class Roster:
         return hello.eligible or (hello.heir and self.counts_successors)
 
     def objection_to(self, name: str) -> str:
-        """Why a reachable peer is no candidate, as text; "" if it is one."""
+        """Return why a reachable peer is not a candidate, or ""."""
         peer = self.peers[name]
         if peer.hello is None or not peer.is_ranked:
             return "has not said HELLO since it gave up its last tenure; try again in a moment"
@@ -313,7 +312,7 @@ class Roster:
         return "" if peer.hello.quorum_connected else "does not hear a quorum"
 
     def order_of(self, name: str) -> Order:
-        """The preference of a peer, by its latest HELLO."""
+        """Return a peer's rank as a candidate, from its latest HELLO."""
         peer = self.peers[name]
         hello = peer.hello
         if hello is None:
@@ -322,23 +321,23 @@ class Roster:
         return (-hello.vips_down or standing, hello.priority, -peer.member.order)
 
     def better_than(self, order: Order, now: Instant) -> list[str]:
-        """The candidates that are preferred to `order`, the best first."""
+        """Return the candidates that are preferred to `order`, the best first."""
         names = [n for n in self.peers if self.is_candidate(n, now) and self.order_of(n) > order]
         return sorted(names, key=self.order_of, reverse=True)
 
     def best(self, now: Instant) -> str | None:
-        """The preferred candidate among the peers; None if there is none."""
+        """Return the preferred candidate among the peers; None if there is none."""
         names = [n for n in self.peers if self.is_candidate(n, now)]
         return max(names, key=self.order_of, default=None)
 
     def is_covered(self, now: Instant) -> bool:
-        """True if voters of quorum weight promise long enough for this node's hard bound."""
+        """Return True if a quorum gives promises long enough for this node's hard deadline."""
         if now.boot_ns >= self._weighed_until_ns:
             self._weigh(now.boot_ns)
         return self._is_covered
 
     def lost_reason(self, name: str, now: Instant) -> LostReason | None:
-        """Why `name` does not count; None if it does."""
+        """Return why a peer counts as unreachable, or None if it is reachable."""
         peer = self.peers[name]
         if self.is_reachable(name, now):
             return None

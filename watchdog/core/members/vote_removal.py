@@ -1,9 +1,10 @@
-"""Takes the votes of nodes that are off for good, so that the others can go on.
+"""Removes the votes of permanently lost nodes, so that the survivors regain a quorum.
 
-An operator orders this on one survivor, and is responsible for it: no node can tell a dead machine
-from one that is cut off. The survivor stores the list with weight 0 for those nodes, and its next
-process obeys it. HELLO names them. So a node that still has the earlier list (a second survivor, or
-a lost node that comes back) takes the new list over before it votes (docs/election.md, 9).
+An operator runs `quorumdog form --without` on one survivor and is responsible for it, because no
+node can tell a dead host from a partitioned one. The survivor stores the member list with weight 0
+for the lost nodes and exits; its next process uses that list, and names them in HELLO. So a node
+that still has the old list (a second survivor, or a lost node that returns) adopts the new list
+before it votes (docs/election.md, section 9).
 """
 
 from collections.abc import Collection
@@ -30,11 +31,11 @@ ACCEPTING: Final = (
     "back and restart it"
 )
 ANSWER_NS: Final = 200 * MS
-"""How long the process goes on after the list is on disk, so that the operator gets the answer."""
+"""The delay between storing the list and exiting, so that the operator gets the reply."""
 
 
 class VoteRemoval:
-    """The change to a list in which lost nodes have no vote."""
+    """Switches to a member list in which lost nodes have no vote."""
 
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
@@ -42,7 +43,7 @@ class VoteRemoval:
         self._digest: bytes | None = None
         """The digest of the list that is being stored for the next process."""
         self._agreed: set[str] = set()
-        """Peers whose own HELLO says that they have no vote."""
+        """The peers whose own HELLO reports that they have no vote."""
         self._rid: int | None = None
         self._exit_ns: int | None = None
 
@@ -54,10 +55,10 @@ class VoteRemoval:
         else:
             out.clear_alarm(LEFT_OUT)
 
-    # --- the order of an operator
+    # --- the operator's command
 
     def leave_out(self, rid: int, names: Collection[str], now: Instant) -> str:
-        """Take the votes of `names`, and answer `rid` when it is done; or return an objection."""
+        """Remove the votes of `names` and reply to `rid` when done, or return why not."""
         objection = self._objection_to(names, now)
         if not objection:
             parts = self._parts
@@ -100,17 +101,17 @@ class VoteRemoval:
     # --- the list of another node
 
     def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
-        """A member has another list: take it over if it is this node's list without lost nodes.
+        """Adopt a peer's member list if it is this node's list without the votes of lost nodes.
 
-        The list with the higher term is the newer one. A survivor takes it over only if it receives
-        nothing from the lost nodes itself, or if those that it does reach have agreed.
+        The list with the higher term is the newer one. A survivor adopts it only if it cannot reach
+        the lost nodes itself, or if those that it reaches have agreed.
         """
         self._agreed.discard(peer)
         if peer in hello.left_out:
             self._agreed.add(peer)
             return
         if hello.membership is not None:
-            return  # `member_lists` takes it over
+            return  # `MemberLists` adopts it
         if not hello.left_out or hello.term <= self._parts.store.term or self._digest is not None:
             return
         if self._digest_without(hello.left_out) != hello.digest or self._is_old_list(hello.digest):
@@ -125,13 +126,13 @@ class VoteRemoval:
         self._store(hello.left_out, hello.term, now)
 
     def allows(self, theirs: Membership, now: Instant) -> bool:
-        """True if this node may take over a stored list now, by the same rule."""
+        """Return True unless a reachable node disputes losing its vote in the list `theirs`."""
         lost = {s.name for s in theirs.seats if not s.weight} - set(self._parts.roster.left_out)
         is_disputed = any(self._disagrees(name, now) for name in lost)
         return self._digest is None and (self._parts.ctx.me in lost or not is_disputed)
 
     def _is_old_list(self, digest: bytes) -> bool:
-        """True if this is the old list of a membership change that an operator has ordered."""
+        """Return True if `digest` is that of the list that `quorumdog accept` is replacing."""
         old = self._parts.store.old_members
         return digest == members_digest(self._settings.cluster_id, old)
 
@@ -141,9 +142,10 @@ class VoteRemoval:
         return name not in self._agreed or self._parts.roster.peers[name].hello is not None
 
     def check_for_rival(self, peer: str, asked: Vote | Beacon, now: Instant) -> None:
-        """A node without a vote leads by the earlier list, or is about to: two may be on.
+        """Resign if a node whose vote was removed campaigns or leads under the old member list.
 
-        This node gives way for as long as a promise to that node would last.
+        Two nodes could then hold the VIPs, so this one stays ineligible for as long as a promise to
+        that node would last.
         """
         parts = self._parts
         if peer not in parts.roster.left_out or asked.digest == parts.roster.digest:
@@ -154,10 +156,10 @@ class VoteRemoval:
             parts.out.alarm(SPLIT_BRAIN, text)
             parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
-    # --- storing the list, and the process that obeys it
+    # --- storing the list and restarting
 
     def _without(self, names: Collection[str], term: int = 0) -> Membership:
-        """The present list without the votes of `names`. An unfinished change is dropped."""
+        """Return the current list without the votes of `names`. An unfinished change is dropped."""
         was = self._parts.roster.membership
         seats = tuple(s._replace(weight=0) if s.name in names else s for s in was.present)
         return was.replaced_by(seats, term) if was.is_stored else was._replace(seats=seats)
@@ -170,13 +172,13 @@ class VoteRemoval:
         parts.candidacy.abandon(now)
         parts.resign(Reason.of(ReasonCode.LEFT_OUT), now)
         if parts.bootstrap.recovery is RecoveryState.AMNESIAC:
-            # The promises of this node are forgotten: its next process sits out for the longest.
+            # This node's promises are unknown, so its next process sits out for the maximum.
             parts.store.promise(parts.voter.longest_ms, now)
         self._digest = self._digest_without(names)
         parts.store.replace_members(self._without(names, term), term)
 
     def tick(self, now: Instant) -> None:
-        """End this process when the list is on disk: the next one obeys it."""
+        """Exit once the new list is durable, so that the next process starts with it."""
         parts, durable = self._parts, self._parts.store.durable
         if self._digest is None:
             return
@@ -191,10 +193,7 @@ class VoteRemoval:
             parts.exit(1, "the members have changed: the next process obeys the new list")
 
     def next_ns(self) -> int | None:
-        """BOOTTIME at which this part needs the next step; None if it needs none.
-
-        The end of a tenure comes with an event.
-        """
+        """Return the BOOTTIME at which to exit, if any. A leader first ends its tenure."""
         return None if self._parts.leadership is not None else self._exit_ns
 
 
