@@ -1,4 +1,4 @@
-"""Gate: the kernel's gate of a machine in a story, with tickets and a lease that expires."""
+"""The kernel's gate of a machine in a scenario, with tickets and a lease that expires."""
 
 from collections.abc import Callable
 from typing import Protocol, assert_never
@@ -11,7 +11,7 @@ class Host(Protocol):
 
     @property
     def now_ns(self) -> int:
-        """The time of the story."""
+        """The time of the scenario."""
 
     def later(self, delay_ns: int, do: Callable[[], None]) -> None:
         """Run `do` later, unless the machine has lost its power by then."""

@@ -1,4 +1,4 @@
-"""Heap: the time of a story, and the events that are still to come."""
+"""The time of a scenario, and the events that are still to come."""
 
 import heapq
 from collections.abc import Callable
@@ -34,5 +34,5 @@ class Heap:
         raise AssertionError("the story never comes to rest")
 
     def read(self) -> Instant:
-        """The time of the story, which both clocks of every machine show."""
+        """The time of the scenario, which both clocks of every machine show."""
         return Instant(BOOT_NS + self.now_ns, BOOT_NS + self.now_ns)

@@ -1,4 +1,4 @@
-"""Story: the interpreter of the scenarios. One command per line, and comments after `#`.
+"""The interpreter of the scenarios. One command per line, and comments after `#`.
 
 `run_story(text)` runs the commands and returns what happened after each. If an expectation fails,
 it raises `StoryError` with the line. Each command is a method `do_...` below, and its docstring is
@@ -44,7 +44,7 @@ def duration_ns(word: str) -> int:
 
 
 class Story:
-    """One story while it runs."""
+    """One scenario while it runs."""
 
     def __init__(self) -> None:
         self.world = World(timing_for("default", hook=False))
@@ -67,7 +67,7 @@ class Story:
         return self.world.machines[name]
 
     def expect(self, fact: bool, what: str) -> None:
-        """Fail the story if `fact` is false."""
+        """Fail the scenario if `fact` is false."""
         if not fact:
             states = {n: _state(m) for n, m in self.world.machines.items()}
             raise StoryError(f"expected {what}; it is {states}")
@@ -144,7 +144,7 @@ class Story:
         self._members = tuple(moved)
 
     def do_members(self, at: str, *names: str) -> None:
-        """`members b a b d`: an operator orders at b that a, b and d are the members."""
+        """`members b a b d`: an operator commands at b that a, b and d are the members."""
         asked, seats = self.machine(at), tuple(m.seat for m in self._members if m.name in names)
         change = MemberChange(asked.node.membership.seats, seats)
         self._rid += 1
@@ -343,7 +343,7 @@ class Story:
         asked.post(ev.CommandReceived(self._rid, ev.Command.SWITCHOVER, target, "story"))
 
     def _plan(self, kind: str, node: str | None, how_long: str, at: str) -> None:
-        """An operator orders planned work at the holder of the VIP, or at `at`."""
+        """An operator commands maintenance at the holder of the VIP, or at `at`."""
         asked = self.machine(at or next(iter(self.world.vip_holders())))
         for_ms = {"forever": FOREVER_MS, "off": 0}.get(how_long)
         if for_ms is None:
@@ -381,12 +381,12 @@ class Story:
         self.machine(name).clock_off_ms = sign * duration_ns(by.lstrip("-")) // MS
 
     def do_form(self, name: str) -> None:
-        """`form a`: an operator orders a to form without the missing nodes."""
+        """`form a`: an operator commands a to form without the missing nodes."""
         self._rid += 1
         self.machine(name).post(ev.CommandReceived(self._rid, ev.Command.FORM))
 
     def do_leave_out(self, name: str, *lost: str) -> None:
-        """`leave-out a b c`: an operator tells a that b and c are off for good.
+        """`leave-out a b c`: an operator tells a that b and c are off permanently.
 
         By then the kernel has closed the connections to machines without power.
         """
@@ -492,7 +492,7 @@ class Story:
         self.expect(alarm in alarms, f"the alarm {alarm} at {name} (there: {alarms})")
 
     def do_expect_epoch(self, name: str, relation: str) -> None:
-        """`expect-epoch a same|higher`: compared with the last `expect-epoch` of the story."""
+        """`expect-epoch a same|higher`: compared with the last `expect-epoch` of the scenario."""
         node = self.machine(name).node
         assert node is not None
         epoch, last = int(node.status()["epoch"]), getattr(self, "_epoch", 0)
@@ -513,7 +513,7 @@ def _says(machine: Machine) -> tuple[object, object]:
 
 
 def run_story(text: str) -> str:
-    """Run a story. Returns each command, followed by what it caused."""
+    """Run a scenario. Returns each command, followed by what it caused."""
     story, told = Story(), []
     for number, line in enumerate(text.splitlines(), 1):
         words = line.partition("#")[0].strip()

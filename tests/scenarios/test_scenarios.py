@@ -1,7 +1,7 @@
-"""Scenarios: what a cluster does in a given story, compared with what it did before.
+"""What a cluster does in a given scenario, compared with what it did before.
 
 `NAME.txt` has the commands, in lines that start with `> `, and below each what it caused. `make
-golden` writes the results anew: review the difference, and explain it in the commit.
+golden` writes the results again: review the difference, and explain it in the commit.
 """
 
 import os
@@ -16,14 +16,13 @@ STORIES = sorted(FOLDER.glob("*.txt"))
 
 
 def commands_of(text: str) -> str:
-    """The commands of a story, without their results."""
+    """The commands of a scenario, without their results."""
     lines = [line for line in text.splitlines() if line.startswith(">")]
     return "\n".join(line.removeprefix(">").removeprefix(" ") for line in lines)
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda path: path.stem)
-def test_the_story_has_the_same_result_as_before(story: Path) -> None:
-    """Every change of behaviour shows as a difference that the author must explain."""
+def test_a_scenario_produces_its_recorded_output(story: Path) -> None:
     text = story.read_text(encoding="utf-8")
     assert commands_of(text), "no line of it begins with `> `: an empty story"
     told = run_story(commands_of(text))
@@ -32,13 +31,11 @@ def test_the_story_has_the_same_result_as_before(story: Path) -> None:
     assert told == story.read_text(encoding="utf-8"), "see `make golden`"
 
 
-def test_there_are_stories() -> None:
-    """An empty folder must not pass."""
+def test_scenario_files_are_found() -> None:
     assert len(STORIES) >= 16
 
 
-def test_a_story_has_the_same_result_twice() -> None:
-    """All delays and random numbers are fixed."""
+def test_a_scenario_is_deterministic() -> None:
     story = "nodes 3\nstart\nsettle\ncrash a\nsettle"
     assert run_story(story) == run_story(story)
 
@@ -56,14 +53,12 @@ def test_a_story_has_the_same_result_twice() -> None:
         "nodes 3\nstart z",
     ],
 )
-def test_an_expectation_that_does_not_hold_fails_the_story(story: str) -> None:
-    """A story that cannot fail tests nothing."""
+def test_an_unmet_expectation_fails_the_scenario(story: str) -> None:
     with pytest.raises(StoryError):
         run_story(story)
 
 
-def test_two_vips_at_once_fail_any_story() -> None:
-    """No story needs a command to check this."""
+def test_two_vip_holders_fail_any_scenario() -> None:
     from tests.scenarios.story import Story
 
     story = Story()

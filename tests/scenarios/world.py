@@ -1,9 +1,9 @@
-"""World: the cluster of a story, with its machines and the network between them.
+"""The cluster of a scenario, with its machines and the network between them.
 
-All delays are constant, so a story always has the same result: 1 ms for a message, 2 ms for a
+All delays are constant, so a scenario always has the same result: 1 ms for a message, 2 ms for a
 connection, 5 ms for a write to the disk, 50 us for a packet to or from the guardian, 200 us for the
 guardian's work on the machine. Messages pass through the shipped codec. If two nodes have the VIP
-at the same time, the story fails.
+at the same time, the scenario fails.
 """
 
 from collections.abc import Callable
@@ -35,7 +35,7 @@ class Link:
 
 
 class World:
-    """All machines, the network between them, and the lines of the story."""
+    """All machines, the network between them, and the lines of the scenario."""
 
     def __init__(self, timing: Timing) -> None:
         self.timing = timing
@@ -63,11 +63,11 @@ class World:
     # --- the lines of the story
 
     def say(self, who: str, what: str) -> None:
-        """Add a line to the story."""
+        """Add a line to the scenario."""
         self.said.append(f"{self.heap.now_ns / MS:10.2f}  {who}  {what}")
 
     def tell(self, who: str, effect: fx.Effect) -> None:
-        """Add an effect to the story, if the story shows it."""
+        """Add an effect to the scenario, if the scenario shows it."""
         text = words(effect, self.shown)
         if isinstance(effect, fx.Send) and text:
             key = (who, effect.peer, type(effect.message).__name__)

@@ -1,4 +1,4 @@
-"""Cluster: several nodes for the tests of membership, driven by the commands of the scenarios."""
+"""Several nodes for the tests of membership, driven by the commands of the scenarios."""
 
 from tests.scenarios.story import Story
 

@@ -26,7 +26,7 @@ def test_resigning_twice_asks_the_guardian_once() -> None:
     assert len([e for e in rig.parts.out.drain() if isinstance(e, packets.Deescalate)]) == 1
 
 
-def test_a_leader_that_was_never_on_releases_at_once() -> None:
+def test_a_leader_that_was_never_on_releases_immediately() -> None:
     """Its guardian is off already."""
     rig = Rig()
     rig.mute.add(packets.ProbeVip)
@@ -46,8 +46,7 @@ def test_a_leader_that_was_never_on_releases_at_once() -> None:
 
 
 @pytest.mark.parametrize("move", ["win", "end_tenure"])
-def test_a_move_without_its_subject_is_our_bug(move: str) -> None:
-    """It stops the node."""
+def test_a_transition_without_a_ballot_or_tenure_fails_an_assertion(move: str) -> None:
     with pytest.raises(AssertionError):
         getattr(fit_parts(), move)(READY)
 

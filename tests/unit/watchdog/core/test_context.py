@@ -13,7 +13,7 @@ def test_a_broadcast_goes_to_every_other_member() -> None:
     assert {peer.sent_ns for peer in parts.roster.peers.values()} == {READY.boot_ns}
 
 
-def test_other_messages_do_not_stand_for_a_hello() -> None:
+def test_other_messages_do_not_replace_a_hello() -> None:
     """Only BEACON and GRANT do."""
     parts = fit_parts()
     parts.ctx.send("b", Release(Tenure("a", b"", 1), 1, None, gone=False), READY)

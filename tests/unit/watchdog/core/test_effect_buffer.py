@@ -33,8 +33,8 @@ IN_ORDER: list[Effect] = [
 ]
 
 
-def test_effects_leave_in_the_order_off_disk_peers_guardian_log() -> None:
-    """Going off never waits for a disk or a peer."""
+def test_effects_are_ordered_deescalation_disk_peers_guardian_log() -> None:
+    """De-escalation never waits for a disk or a peer."""
     out = EffectBuffer()
     for effect in reversed(IN_ORDER):
         out.put(effect)
@@ -51,7 +51,7 @@ def test_within_a_group_effects_keep_their_order() -> None:
     assert list(out.drain()) == IN_ORDER
 
 
-def test_draining_empties() -> None:
+def test_draining_empties_the_buffer() -> None:
     """An effect is performed once."""
     out = EffectBuffer()
     assert out.drain() == ()
@@ -78,7 +78,7 @@ def test_an_alarm_is_published_once_until_it_changes_or_ends() -> None:
     assert [e.text for e in out.drain() if isinstance(e, Alarm)] == ["one", "two", "two"]
 
 
-def test_alarms_that_stand_are_bounded() -> None:
+def test_the_number_of_active_alarms_is_bounded() -> None:
     """One more is still published, but not kept."""
     out = EffectBuffer()
     for number in range(ALARMS_MAX + 1):

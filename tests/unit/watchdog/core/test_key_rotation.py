@@ -114,7 +114,7 @@ def test_no_key_is_printed() -> None:
 
 @pytest.mark.parametrize("seed", range(30))
 def test_members_accept_each_other_in_any_order_of_events(seed: int) -> None:
-    """Several rotations at once, late messages and lost connections end with one key."""
+    """Several rotations immediately, late messages and lost connections end with one key."""
     rng = Random(seed)
     rings = dict.fromkeys("abcd", SINGLE)
     wires = {pair: deque() for pair in permutations(rings, 2)}

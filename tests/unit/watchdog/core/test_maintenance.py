@@ -1,4 +1,4 @@
-"""The orders of operators about planned work, as every node stores them."""
+"""The commands of operators about maintenance, as every node stores them."""
 
 from itertools import permutations
 
@@ -32,7 +32,7 @@ MINUTE_MS = 60_000
 def order(
     kind: str = DRAIN, node: str | None = "a", stamp: int = 5, **changes: object
 ) -> MaintenanceEntry:
-    """An order of root on b, for a minute."""
+    """A command of root on b, for a minute."""
     made = MaintenanceEntry(kind, node, stamp, "b", MINUTE_MS, 0, "root", "new disk")
     return made._replace(**changes)
 
@@ -46,7 +46,7 @@ def knowing(*orders: MaintenanceEntry) -> Maintenance:
 
 
 def test_a_drain_concerns_its_node_and_a_pause_all() -> None:
-    """A node without an order has none of this."""
+    """A node without a command has none of this."""
     assert knowing().drain is None
     assert not knowing().is_paused
     assert knowing(order(node="b")).drain is None
@@ -55,7 +55,7 @@ def test_a_drain_concerns_its_node_and_a_pause_all() -> None:
     assert knowing(order(PAUSE, None)).is_paused
 
 
-def test_an_order_about_a_removed_member_is_forgotten() -> None:
+def test_a_command_about_a_removed_member_is_forgotten() -> None:
     """No command could end it, because they accept only names of members."""
     maintenance = Maintenance("a", ["a", "b"])
     for work in (order(node="c"), order(SWITCHOVER, "c"), order(PAUSE, None), order(node="b")):
@@ -66,7 +66,7 @@ def test_an_order_about_a_removed_member_is_forgotten() -> None:
     ]
 
 
-def test_an_order_ends_by_itself() -> None:
+def test_a_command_ends_by_itself() -> None:
     """The change says that its time was over."""
     maintenance = knowing(order())
     maintenance.take_changes()
@@ -80,7 +80,7 @@ def test_an_order_ends_by_itself() -> None:
     assert maintenance.take_changes() == []
 
 
-def test_an_order_without_an_end_stays() -> None:
+def test_a_command_without_an_end_stays() -> None:
     """Only an operator ends it."""
     maintenance = knowing(order(for_ms=FOREVER_MS))
     maintenance.expire(after(3_000_000_000))
@@ -91,7 +91,7 @@ def test_an_order_without_an_end_stays() -> None:
 
 
 def test_all_nodes_agree_whatever_the_order_of_arrival() -> None:
-    """The newest counts, then the higher author, and an end counts more than its order."""
+    """The higher stamp wins, then the higher author, then the tombstone."""
     orders = (
         order(stamp=5),
         order(stamp=7, reason="older author"),
@@ -106,7 +106,7 @@ def test_all_nodes_agree_whatever_the_order_of_arrival() -> None:
         assert knowing(*arrived).drain is None
 
 
-def test_an_ended_order_never_comes_back() -> None:
+def test_an_ended_command_never_comes_back() -> None:
     """A node that was off has it on its disk, perhaps with a clock that was set back."""
     maintenance = knowing(order())
     maintenance.expire(after(MINUTE_MS))
@@ -130,7 +130,7 @@ def test_the_age_counts_and_not_the_clock_of_the_sender() -> None:
     assert maintenance.drain is None
 
 
-def test_an_order_that_is_over_on_arrival_changes_nothing() -> None:
+def test_a_command_that_is_over_on_arrival_changes_nothing() -> None:
     """It was read from a disk after a long time."""
     maintenance = knowing(order(age_ms=MINUTE_MS))
     assert maintenance.drain is None
@@ -138,8 +138,8 @@ def test_an_order_that_is_over_on_arrival_changes_nothing() -> None:
     assert all(has_ended(work) for work in maintenance.announced)
 
 
-def test_a_wrong_clock_at_the_boot_ends_no_order() -> None:
-    """After a boot only the wall clock can tell the age of a stored order."""
+def test_a_wrong_clock_at_the_boot_ends_no_command() -> None:
+    """After a boot only the wall clock can tell the age of a stored command."""
     maintenance = Maintenance("a")
     maintenance.learn(order(age_ms=3 * MINUTE_MS), START, is_from_disk=True)
     assert maintenance.drain is not None
@@ -151,8 +151,8 @@ def test_a_wrong_clock_at_the_boot_ends_no_order() -> None:
     assert [work.age_ms for work in maintenance.announced] == [1000]
 
 
-def test_without_a_peer_that_knows_it_a_stored_order_ends_by_the_clock() -> None:
-    """All nodes were off, and the time of the order has passed."""
+def test_without_a_peer_that_knows_it_a_stored_command_ends_by_the_clock() -> None:
+    """All nodes were off, and the time of the command has passed."""
     maintenance = Maintenance("a")
     maintenance.learn(order(age_ms=3 * MINUTE_MS), START, is_from_disk=True)
     maintenance.expire(after(CONFIRMED_NS / MS))
@@ -162,7 +162,7 @@ def test_without_a_peer_that_knows_it_a_stored_order_ends_by_the_clock() -> None
 
 
 def test_the_ages_are_brought_up_to_date_once_a_minute() -> None:
-    """So that a restart does not begin anew, and HELLO changes rarely."""
+    """So that a restart does not begin again, and HELLO changes rarely."""
     maintenance = knowing(order(for_ms=10 * MINUTE_MS))
     told = maintenance.announced
     maintenance.expire(after(REFRESH_NS / MS - 1))
@@ -172,8 +172,8 @@ def test_the_ages_are_brought_up_to_date_once_a_minute() -> None:
     assert [work.age_ms for work in maintenance.announced] == [MINUTE_MS]
 
 
-def test_without_valid_orders_there_is_nothing_to_wait_for() -> None:
-    """An ended order costs no wake-up."""
+def test_without_valid_commands_there_is_nothing_to_wait_for() -> None:
+    """An ended command costs no wake-up."""
     assert knowing().next_ns() is None
     assert knowing(order(for_ms=0)).next_ns() is None
 
@@ -185,7 +185,7 @@ def test_what_another_version_could_send_is_ignored() -> None:
     assert maintenance.next_stamp(9) == 9
 
 
-def test_a_new_order_is_newer_than_all_that_are_known() -> None:
+def test_a_new_command_is_newer_than_all_that_are_known() -> None:
     """Even if they come from a node whose clock is ahead."""
     assert knowing(order(stamp=5)).next_stamp(9) == 9
     assert knowing(order(stamp=50), order(PAUSE, None, 70)).next_stamp(9) == 71
@@ -201,7 +201,7 @@ def test_only_tombstones_of_former_members_are_evicted():
     assert [work.node for work in maintenance.announced[:3]] == ["a", "b", "x99"]
 
 
-def test_whether_a_peer_has_an_entry():
+def test_has_entries_checks_whether_a_peer_has_an_entry():
     assert not has_entries((), [order()])
     assert not has_entries((order(stamp=4), order(PAUSE, None, 9)), [order()])
     assert has_entries((order(PAUSE, None), order(age_ms=7)), [order()])
@@ -219,12 +219,12 @@ def test_whether_a_peer_has_an_entry():
         (FOREVER_MS, "without an end"),
     ],
 )
-def test_durations_are_written_for_people(for_ms: int, text: str) -> None:
+def test_durations_are_formatted_for_display(for_ms: int, text: str) -> None:
     """In the answer to the operator, and in the log."""
     assert lasting(order(for_ms=for_ms)) == text
 
 
-def test_who_and_why() -> None:
+def test_the_attribution_names_the_user_and_the_reason() -> None:
     """The reason may be missing."""
     assert attribution(order()) == "by root: new disk"
     assert attribution(order(reason="")) == "by root"

@@ -17,7 +17,7 @@ def reload(rig: Rig, **changes: Any) -> list[Effect]:
     return rig.step(replace(unchanged(rig.parts.ctx.settings), **changes))
 
 
-def test_peers_hear_of_other_digests_at_once() -> None:
+def test_peers_hear_of_other_digests_immediately() -> None:
     """HELLO is cached, and otherwise waits for its interval."""
     rig, digests = leader(), (("check", b"12345678"),)
     hellos = sent(reload(rig, config_digests=digests), Hello)
@@ -33,7 +33,7 @@ def test_priorities_count_by_name_and_add_no_member() -> None:
     assert phase(rig) == "escalated"
 
 
-def test_a_new_check_of_the_place_stops_a_standby_but_not_the_coordinator() -> None:
+def test_a_new_location_check_stops_a_standby_but_not_the_coordinator() -> None:
     """Before its first result nothing says that the VIP is in the wrong place."""
     leading, waiting = leader(), standby()
     for rig in (leading, waiting):

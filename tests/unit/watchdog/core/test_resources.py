@@ -40,7 +40,7 @@ def test_an_alarm_lasts_while_the_runner_reports_it() -> None:
     assert not out.alarms
 
 
-def test_the_longest_note_arrives_whole() -> None:
+def test_the_longest_payload_arrives_whole() -> None:
     """A short one adds nothing to HELLO."""
     note = "0123456789abcdef" * 1024
     hello = next(message for message in FULL if isinstance(message, Hello))

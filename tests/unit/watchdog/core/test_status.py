@@ -59,7 +59,6 @@ def test_a_blank_node_reports_for_which_nodes_it_waits() -> None:
 
 
 def test_roles_are_coordinator_witness_and_member() -> None:
-    """Each member has one."""
     rig = standby(settings(members=members("abc", c={"witness": True})))
     rig.hear("b", beacon("b"))
     assert [n["role"] for n in rig.node.status()["nodes"]] == ["member", "coordinator", "witness"]
@@ -128,7 +127,6 @@ def test_trouble_of_the_own_uplink_is_named() -> None:
 
 
 def test_a_member_that_stopped_is_shown_as_stopped() -> None:
-    """Then it is not lost."""
     rig = standby()
     gone = Release(Tenure("b", inc_of("b"), 2**64 - 1), 0, None, gone=True)
     rig.hear("b", gone)
@@ -137,7 +135,7 @@ def test_a_member_that_stopped_is_shown_as_stopped() -> None:
     assert node(rig, "b")["reason"] == "stopped"
 
 
-def test_a_glance_is_the_status_in_short() -> None:
+def test_the_summary_agrees_with_the_status() -> None:
     """Subscribers get the whole status whenever the summary has changed."""
     rig = leader()
     (escalate,) = (effect for effect in rig.log if isinstance(effect, Escalate))
@@ -152,7 +150,7 @@ def test_a_glance_is_the_status_in_short() -> None:
     assert rig.node.summary() == summary._replace(states=(None, "STANDBY"))
 
 
-def test_a_glance_shows_a_candidate() -> None:
+def test_the_summary_shows_a_candidate() -> None:
     """Clients of pgpool know a state for it."""
     rig = standby()
     assert not rig.node.summary().is_candidate
@@ -162,7 +160,7 @@ def test_a_glance_shows_a_candidate() -> None:
     assert rig.node.summary().armed_epoch == 0
 
 
-def test_a_status_is_of_the_instant_of_the_question() -> None:
+def test_the_status_is_computed_at_the_time_of_the_request() -> None:
     """Otherwise a lease would look up to an interval longer than it is."""
     rig = leader()
     left_ms = rig.node.status()["lease_left_ms"]
@@ -181,8 +179,8 @@ def test_another_coordinator_is_ready_when_its_hello_says_so() -> None:
     assert seen == [False, False, True]
 
 
-def test_the_keeper_gets_the_notes_and_terms_of_the_members_that_are_reachable() -> None:
-    """An old note of a lost member must not count."""
+def test_the_keeper_gets_the_payloads_of_reachable_members() -> None:
+    """The old payload of a lost member must not count."""
     rig = standby()
     rig.hear("b", hello("b", note="line 2", term=9))
     rig.cut.add("c")
@@ -192,8 +190,8 @@ def test_the_keeper_gets_the_notes_and_terms_of_the_members_that_are_reachable()
     assert [(other.node, other.weight) for other in council.others] == [("b", 1)]
 
 
-def test_the_keeper_gets_the_epoch_of_a_lead_until_it_is_given_up() -> None:
-    """Its consent is for one epoch."""
+def test_the_keeper_gets_the_epoch_until_the_leader_resigns() -> None:
+    """Its readiness applies to one epoch."""
     rig = leader()
     assert rig.node.cluster_view()[:2] == (8, "a")
     rig.mute.add(packets.Deescalate)

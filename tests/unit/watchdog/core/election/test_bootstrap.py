@@ -76,14 +76,14 @@ def accepting() -> NodeComponents:
 
 
 def told(parts: NodeComponents, node: str, ms: float = LATE_MS, **changes: Any) -> RecoveryState:
-    """A member answers the newest question. Returns the memory of the node after that."""
+    """A member answers the newest request. Returns the memory of the node after that."""
     answer = state_reply(parts.bootstrap._rid, node, inc=inc_of(node), **changes)
     parts.bootstrap.answered(node, answer, after(ms))
     return parts.bootstrap.recovery
 
 
 def answer_of(parts: NodeComponents, seq: int = 0, ms: float = OVER_MS) -> StateReply:
-    """The answer of this node to a question of b."""
+    """The answer of this node to a request of b."""
     parts.out.drain()
     parts.bootstrap.answer("b", StateRequest(4, seq), after(ms))
     ((peer, reply),) = sent(parts.out.drain(), StateReply)
@@ -94,7 +94,7 @@ def answer_of(parts: NodeComponents, seq: int = 0, ms: float = OVER_MS) -> State
 # --- asking
 
 
-def test_an_amnesiac_asks_after_its_sit_out_and_not_before() -> None:
+def test_a_node_without_state_queries_peers_only_after_its_sit_out() -> None:
     """Only then are the promises that it has forgotten over."""
     parts = parts_of(amnesiac=True)
     assert parts.voter.is_amnesiac
@@ -107,7 +107,7 @@ def test_an_amnesiac_asks_after_its_sit_out_and_not_before() -> None:
     assert {request.seq for _, request in asked} == {0}
 
 
-def test_an_amnesiac_repeats_its_question_each_interval_with_the_same_rid() -> None:
+def test_a_node_without_state_repeats_its_query_each_interval_with_the_same_rid() -> None:
     """An answer may get lost."""
     parts = blank()
     first = sent(parts.out.drain(), StateRequest)[0][1].rid
@@ -118,8 +118,8 @@ def test_an_amnesiac_repeats_its_question_each_interval_with_the_same_rid() -> N
     assert {request.rid for _, request in sent(parts.out.drain(), StateRequest)} == {first}
 
 
-def test_an_answer_to_another_question_does_not_count() -> None:
-    """Only answers to questions sent after the sit-out count."""
+def test_an_answer_to_another_request_does_not_count() -> None:
+    """Only answers to requests sent after the sit-out count."""
     parts = blank()
     for rid in (0, 2):
         for node in "bc":
@@ -127,8 +127,7 @@ def test_an_answer_to_another_question_does_not_count() -> None:
     assert parts.bootstrap.recovery is RecoveryState.AMNESIAC
 
 
-def test_a_node_that_was_never_asked_ignores_answers() -> None:
-    """There was no question."""
+def test_replies_are_ignored_before_a_query_was_sent() -> None:
     parts = parts_of(amnesiac=True)
     parts.bootstrap.answered("b", state_reply(0), after(0))
     assert parts.bootstrap.waiting_for() == ["b", "c"]
@@ -148,7 +147,7 @@ def test_rule_i_takes_the_highest_term_of_the_answers() -> None:
     assert parts.store.term == 30
 
 
-def test_rule_ii_needs_a_quorum_of_answers_and_one_that_remembers() -> None:
+def test_rule_ii_needs_a_quorum_of_replies_and_one_with_intact_state() -> None:
     """Three of five answer, and one has intact state: the term comes from the clock."""
     parts = outlived("abcde")
     assert told(parts, "b", ALONE_MS, term=9) is RecoveryState.AMNESIAC
@@ -233,8 +232,7 @@ def test_form_recovers_without_the_missing_members() -> None:
     assert told(parts, "b", ALONE_MS, amnesiac=True, term=0) is RecoveryState.INTACT
 
 
-def test_form_does_nothing_for_a_node_that_remembers() -> None:
-    """It has its state, so there is nothing to form."""
+def test_form_does_nothing_on_a_node_with_intact_state() -> None:
     assert not intact().bootstrap.force()
 
 
@@ -269,7 +267,7 @@ def test_an_answer_that_remembers_longer_promises_prolongs_the_sit_out() -> None
 
 
 def test_answers_during_a_new_sit_out_do_not_count() -> None:
-    """The clock has jumped since the question."""
+    """The clock has jumped since the request."""
     parts = blank()
     parts.voter.restart_sitout(after(OVER_MS))
     assert told(parts, "b") is RecoveryState.AMNESIAC
@@ -305,7 +303,7 @@ def test_wall_clocks_far_apart_are_an_alarm(spread_ms: int, alarm: bool) -> None
 # --- intact state
 
 
-def test_intact_state_asks_too_during_its_sit_out_and_writes_before_it_is_over() -> None:
+def test_a_node_with_intact_state_also_queries_peers_and_writes_once_while_loading() -> None:
     """So a broken disk is noticed in time."""
     parts = intact()
     asked = sent(parts.out.drain(), StateRequest)
@@ -327,7 +325,7 @@ def test_state_stays_intact_if_no_peer_remembers_a_newer_one() -> None:
     assert parts.out.alarms == {}
 
 
-def test_a_copy_put_back_is_amnesia_while_the_node_sits_out() -> None:
+def test_a_restored_old_copy_counts_as_lost_state_during_the_sit_out() -> None:
     """A peer remembers a higher seq of this node."""
     parts = intact()
     assert told(parts, "b", ms=1, remembered_seq=6) is RecoveryState.AMNESIAC
@@ -370,7 +368,7 @@ def test_the_answer_contains_the_longest_promise_ever_made() -> None:
 
 
 def test_the_answer_contains_the_seq_of_earlier_processes_of_the_asker() -> None:
-    """What the present process of that node has reported does not count."""
+    """What the current process of that node has reported does not count."""
     parts = intact()
     parts.roster.hello_received("b", hello("b", seq=40), after(1))
     assert answer_of(parts, seq=41).remembered_seq == 0
@@ -378,7 +376,7 @@ def test_the_answer_contains_the_seq_of_earlier_processes_of_the_asker() -> None
     assert answer_of(parts, seq=30).remembered_seq == 41
 
 
-def test_unix_time_is_read_once_and_carried_on_by_boottime() -> None:
+def test_unix_time_is_read_once_and_advanced_by_boottime() -> None:
     """Because the wall clock may jump."""
     assert intact().bootstrap.unix_ms(after(5000, 10)) == WALL_MS + 5000
 

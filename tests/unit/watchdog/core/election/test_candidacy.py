@@ -59,7 +59,7 @@ def standing(parts: NodeComponents) -> NodeComponents:
 # --- when
 
 
-def test_the_best_starts_at_once_and_the_others_by_slots() -> None:
+def test_the_best_starts_immediately_and_the_others_by_slots() -> None:
     """The start is t0 + rank * slot + jitter."""
     ranks = {
         name: start_ms(free(fit_parts(name, given=settings(name)))) // SLOT_MS for name in "abc"
@@ -67,7 +67,7 @@ def test_the_best_starts_at_once_and_the_others_by_slots() -> None:
     assert ranks == {"a": 0, "b": 1, "c": 2}
 
 
-def test_the_jitter_is_drawn_anew_after_each_promise() -> None:
+def test_the_jitter_is_drawn_again_after_each_promise() -> None:
     """So two candidates that start together do not do so again."""
     parts = free(fit_parts())
     drawn = set()
@@ -85,7 +85,7 @@ def test_priority_decides_who_starts_first() -> None:
     assert start_ms(parts) >= SLOT_MS
 
 
-def test_a_node_that_stands_down_starts_after_the_window() -> None:
+def test_a_deprioritized_node_starts_after_the_window() -> None:
     """It ranks behind all others, and waits for t0 + window at least."""
     parts = free(fit_parts())
     parts.eligibility.stand_down(READY)
@@ -96,7 +96,6 @@ def test_a_node_that_stands_down_starts_after_the_window() -> None:
 
 
 def test_a_node_does_not_start_under_a_promise() -> None:
-    """Not even if the node has promised itself."""
     for node in "ab":
         parts = free(fit_parts())
         assert parts.candidacy.may_start(READY)
@@ -104,7 +103,7 @@ def test_a_node_does_not_start_under_a_promise() -> None:
         assert not parts.candidacy.may_start(READY)
 
 
-def test_a_node_does_not_start_without_a_quorum_or_if_it_is_unfit() -> None:
+def test_a_node_does_not_start_without_a_quorum_or_if_it_is_ineligible() -> None:
     """The node could not win, and would only disturb the others."""
     parts = free(fit_parts())
     parts.eligibility.is_stopping = True
@@ -156,7 +155,7 @@ def test_asking_again_waits_for_a_random_retry() -> None:
 
 
 def reply(parts: NodeComponents, peer: str, *, ok: bool, **changes: Any) -> bool:
-    """Count the answer of a peer to the present pre-vote."""
+    """Count the answer of a peer to the current pre-vote."""
     assert parts.candidacy.pre is not None
     made = PreVoteReply(parts.candidacy.pre.rid, ok, 7, "" if ok else "better", 0)
     changed = replace(made, **changes)
@@ -172,7 +171,6 @@ def test_a_quorum_of_pre_votes_wins() -> None:
 
 
 def test_a_pre_vote_that_cannot_be_won_ends() -> None:
-    """Both other nodes have refused."""
     parts = free(fit_parts())
     parts.candidacy.ask_pre_votes(READY)
     assert not reply(parts, "b", ok=False)
@@ -238,7 +236,7 @@ def test_a_voter_waits_for_a_better_candidate_within_the_window(ms: float, reaso
 
 
 def test_a_voter_that_is_better_itself_refuses_within_the_window() -> None:
-    """Node a is about to stand for election itself."""
+    """Node a is about to campaign itself."""
     parts = free(fit_parts())
     for name in "bc":
         parts.roster.hello_received(name, hello(name), READY)
@@ -247,14 +245,14 @@ def test_a_voter_that_is_better_itself_refuses_within_the_window() -> None:
     assert refusal(parts) == ""
 
 
-def test_a_reserve_wins_over_window_and_rank() -> None:
+def test_a_vote_reservation_overrides_window_and_rank() -> None:
     """The last leader has named this node."""
     parts = free(third(), 0)
     parts.voter.release(release("a", successor="b"), READY)
     assert refusal(parts) == ""
 
 
-def test_a_standing_promise_refuses_even_a_new_process_of_its_holder() -> None:
+def test_an_active_promise_refuses_even_a_new_process_of_its_holder() -> None:
     """The answer contains what is left of the promise."""
     parts = third()
     parts.voter.give(tenure("b"), 1, READY)
@@ -289,7 +287,7 @@ def test_a_candidate_refuses_others() -> None:
 
 @pytest.mark.parametrize(("better", "slots"), [("", None), ("b", 0), ("bc", 1), ("w", None)])
 def test_a_fresh_cluster_lets_its_preferred_nodes_be_first(better: str, slots: int | None) -> None:
-    """All nodes are ready at once, so priority needs a delay to work."""
+    """All nodes are ready immediately, so priority needs a delay to work."""
     changes = {name: {"priority": 5} for name in better}
     changes["w"] = {"priority": 5, "witness": True}
     given = settings(members=members("abcw", **changes))
@@ -367,7 +365,7 @@ def test_votes_do_not_win_if_the_candidate_has_not_promised_itself() -> None:
     assert not parts.candidacy.count_vote("b", grant_to(ask, "b"), ready(2))
 
 
-def test_the_silent_are_asked_again_each_interval_in_a_new_round() -> None:
+def test_silent_peers_are_asked_again_each_interval_in_a_new_round() -> None:
     """Peers that have voted are not asked again."""
     given = settings(names="abcde", members=members("abcde"))
     parts = standing(fit_parts(given=given))

@@ -34,7 +34,7 @@ def test_welcome_contains_whether_all_is_off_and_the_last_epoch() -> None:
     assert guardian.last_epoch == 7
 
 
-def test_the_node_is_not_off_from_the_moment_it_asks_to_go_on() -> None:
+def test_the_node_is_not_off_from_the_moment_it_requests_escalation() -> None:
     """The answer may take any time. Until then the node promises nothing to other nodes."""
     guardian = clean()
     command = guardian.escalate(2, 9, AT, READY)
@@ -43,8 +43,8 @@ def test_the_node_is_not_off_from_the_moment_it_asks_to_go_on() -> None:
     assert not guardian.is_on
 
 
-def test_a_node_that_is_not_off_may_not_ask_to_go_on() -> None:
-    """That is a bug of ours, and stops the node."""
+def test_a_node_that_is_not_off_may_not_request_escalation() -> None:
+    """That would be an internal error, and stops the node."""
     guardian = clean()
     guardian.escalate(2, 9, AT, READY)
     with pytest.raises(AssertionError, match="not off"):
@@ -63,8 +63,7 @@ def test_an_off_that_was_sent_before_the_escalation_is_ignored() -> None:
     assert guardian.is_off
 
 
-def test_a_failure_to_go_off_of_an_older_escalation_is_ignored() -> None:
-    """The same as for OFF."""
+def test_a_failure_to_deescalate_of_an_older_escalation_is_ignored() -> None:
     guardian = clean()
     command = guardian.escalate(2, 9, AT, READY)
     assert not guardian.failed_to_go_off(command.n - 1, "old")
@@ -76,7 +75,7 @@ def test_a_failure_to_go_off_of_an_older_escalation_is_ignored() -> None:
     assert guardian.off_failed == ""
 
 
-def test_an_escalation_that_could_not_be_taken_back_is_not_on() -> None:
+def test_an_escalation_that_could_not_be_withdrawn_is_not_on() -> None:
     """Its ESCALATED may be late: the tenure has ended, and no node is on without one."""
     guardian = clean()
     command = guardian.escalate(1, 8, AT, READY)
@@ -110,7 +109,7 @@ def test_numbers_rise_by_one() -> None:
     assert numbers == [1, 2, 3]
 
 
-def test_going_off_is_not_on_from_the_moment_it_is_asked() -> None:
+def test_the_node_is_not_on_from_the_moment_it_requests_deescalation() -> None:
     """Nothing may rely on a service that is being stopped."""
     guardian = clean()
     guardian.escalated(guardian.escalate(2, 9, AT, READY).n)
@@ -119,7 +118,7 @@ def test_going_off_is_not_on_from_the_moment_it_is_asked() -> None:
     assert not guardian.is_off
 
 
-def test_an_escalation_that_finished_after_it_was_given_up_is_not_on() -> None:
+def test_an_escalation_that_finishes_after_deescalate_does_not_count_as_on() -> None:
     """ESCALATED was sent before the guardian read DEESCALATE. The OFF that follows counts."""
     guardian = clean()
     command = guardian.escalate(2, 9, AT, READY)
@@ -129,8 +128,8 @@ def test_an_escalation_that_finished_after_it_was_given_up_is_not_on() -> None:
 
 
 @pytest.mark.parametrize("question", ["escalate", "deescalate", "open_round"])
-def test_the_oldest_unanswered_question_is_measured(question: str) -> None:
-    """So a stopped guardian is noticed, whatever the question was."""
+def test_the_oldest_unanswered_request_is_measured(question: str) -> None:
+    """So a stopped guardian is noticed, whatever the request was."""
     guardian = clean()
     assert guardian.unanswered_ns(ready(500)) == 0
     match question:

@@ -45,7 +45,7 @@ from watchdog.timing.instant import SECOND
 
 
 def ask(rig: Rig, target: str | None = "b", rid: int = 1) -> list[fx.Effect]:
-    """An operator orders a switchover."""
+    """An operator commands a switchover."""
     return rig.step(ev.CommandReceived(rid, ev.Command.SWITCHOVER, target))
 
 
@@ -57,7 +57,7 @@ def replies(rig: Rig) -> list[tuple[int, bool, str]]:
 # --- the leader
 
 
-def test_a_transfer_asks_for_ready_goes_off_and_then_names_its_successor() -> None:
+def test_a_transfer_asks_for_ready_deescalates_and_then_names_its_successor() -> None:
     """The order is TRANSFER, READY, OFF, RELEASE."""
     rig = leader()
     rig.mute.add(packets.Deescalate)
@@ -83,7 +83,6 @@ def test_a_release_is_sent_three_times() -> None:
 
 
 def test_the_leader_stays_if_the_successor_refuses() -> None:
-    """The leader stays."""
     rig = leader()
     rig.ready_reason = "hook is not executable"
     ask(rig)
@@ -93,7 +92,7 @@ def test_the_leader_stays_if_the_successor_refuses() -> None:
 
 
 def test_a_successor_that_does_not_answer_is_waited_for_two_intervals() -> None:
-    """The node leads on while it waits."""
+    """The node keeps leading while it waits."""
     rig = leader()
     rig.unanswered.add(Transfer)
     ask(rig)
@@ -215,7 +214,7 @@ def test_a_successor_says_ready_when_its_guardian_agrees() -> None:
     ]
 
 
-def test_an_unfit_successor_refuses_without_asking_its_guardian() -> None:
+def test_an_ineligible_successor_refuses_without_asking_its_guardian() -> None:
     """It could not lead in any case."""
     rig = standby()
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "disk full"))
@@ -228,8 +227,8 @@ def test_an_unfit_successor_refuses_without_asking_its_guardian() -> None:
     assert ready.reason == "its guardian is not off"
 
 
-def test_only_the_newest_question_is_answered() -> None:
-    """A late answer of the guardian belongs to an older question."""
+def test_only_the_newest_request_is_answered() -> None:
+    """A late answer of the guardian belongs to an older request."""
     rig = standby()
     rig.mute.add(packets.CheckReady)
     rig.hear("b", Transfer(tenure("b")))
@@ -246,7 +245,7 @@ def test_a_transfer_in_anothers_name_is_ignored() -> None:
     assert standby().hear("c", Transfer(tenure("b"))) == []
 
 
-def test_the_named_successor_votes_at_once_without_a_pre_vote() -> None:
+def test_the_named_successor_votes_immediately_without_a_pre_vote() -> None:
     """Its VOTE contains the RELEASE, which may arrive later."""
     rig = standby()
     rig.hear("b", beacon("b"))
@@ -270,7 +269,7 @@ def test_a_vote_that_overtakes_its_release_carries_it() -> None:
     assert rig.parts.voter.is_released(tenure("b"))
 
 
-def test_a_successor_that_is_not_fit_does_not_stand() -> None:
+def test_an_ineligible_successor_does_not_campaign() -> None:
     """The reservation ends, and an ordinary election follows."""
     rig = standby()
     rig.hear("b", beacon("b"))
@@ -304,7 +303,7 @@ def failing_back(**changes: Any) -> Rig:
 SHORT = replace(TIMING, failback_delay_ns=2 * SECOND)
 
 
-def test_failback_waits_until_a_better_node_was_fit_for_the_delay() -> None:
+def test_failback_waits_until_a_better_node_was_eligible_for_the_delay() -> None:
     """Without a break."""
     rig = failing_back(timing=SHORT)
     rig.advance(1500)
@@ -320,7 +319,6 @@ def test_failback_waits_until_a_better_node_was_fit_for_the_delay() -> None:
 
 
 def test_without_failback_a_better_node_waits() -> None:
-    """Failback is off by default."""
     rig = Rig(settings(timing=SHORT))
     better(rig, eligible=False)
     rig.advance(3000)
@@ -353,7 +351,7 @@ def test_each_failed_attempt_doubles_the_delay_up_to_an_hour() -> None:
 
 
 @pytest.mark.parametrize(("led_s", "delay_s"), [(5, 4), (90, 2)])
-def test_a_node_that_soon_loses_the_lead_again_waits_longer_for_failback(
+def test_a_node_that_soon_loses_leadership_again_waits_longer_for_failback(
     led_s: int, delay_s: int
 ) -> None:
     """Each attempt interrupts the service."""

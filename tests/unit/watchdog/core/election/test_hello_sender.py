@@ -22,7 +22,7 @@ def hellos(rig: Rig, start: int = 0) -> list[tuple[str, Hello]]:
     return sent(rig.log[start:], Hello)
 
 
-def test_a_connection_is_greeted_at_once() -> None:
+def test_a_connection_is_greeted_immediately() -> None:
     """The peer needs the incarnation of this node."""
     rig = Rig()
     (_, said) = hellos(rig)[0]
@@ -43,8 +43,7 @@ def test_hello_goes_out_every_beacon_interval() -> None:
     assert [peer for peer, _ in hellos(rig, start)] == ["b"] * 4
 
 
-def test_a_change_is_sent_at_once() -> None:
-    """It does not wait for the end of the interval."""
+def test_a_change_is_sent_immediately() -> None:
     rig = standby()
     start = len(rig.log)
     rig.step(ev.LifecheckReported("c", ev.Verdict.DEAD, "x"))
@@ -57,7 +56,7 @@ def test_a_change_is_sent_at_once() -> None:
     assert hellos(rig, start) == []
 
 
-def test_a_beacon_stands_for_a_hello_except_every_fifth_time() -> None:
+def test_a_beacon_replaces_a_hello_except_every_fifth_time() -> None:
     """Otherwise a node that is no longer ranked would stay so."""
     rig = leader()
     rig.advance(BEACON_MS)
@@ -66,7 +65,7 @@ def test_a_beacon_stands_for_a_hello_except_every_fifth_time() -> None:
     assert len(hellos(rig, start)) == 2 * 2
 
 
-def test_a_grant_stands_for_a_hello_to_its_leader_only() -> None:
+def test_a_grant_replaces_a_hello_to_the_leader_only() -> None:
     """The other members still need one."""
     rig = standby()
     rig.advance(50)
@@ -107,7 +106,7 @@ def test_digests_of_the_file_are_sent_too() -> None:
     assert hellos(rig)[-1][1].config_digests[1:] == (("hook.escalation", b"1"),)
 
 
-def test_the_note_of_the_keeper_is_sent_at_once() -> None:
+def test_the_payload_of_the_keeper_is_sent_immediately() -> None:
     """The keepers of the other nodes wait for it."""
     rig = standby()
     start = len(rig.log)

@@ -41,7 +41,7 @@ from watchdog.timing.instant import MS
 # --- winning and going on
 
 
-def test_the_first_beacon_follows_the_victory_at_once() -> None:
+def test_the_first_beacon_follows_the_victory_immediately() -> None:
     """The lease needs its grants."""
     rig = Rig()
     rig.advance(PROMISE_MS + 100)
@@ -85,7 +85,7 @@ def test_min_left_is_exact(left_ms: float) -> None:
 
 
 @pytest.mark.parametrize("lack", ["guardian", "health", "probe"])
-def test_there_is_no_escalation_without(lack: str) -> None:
+def test_there_is_no_escalation_while_a_precondition_is_unmet(lack: str) -> None:
     """The guardian must be off, the node healthy, and the VIP unanswered."""
     rig = Rig(settings(has_vip=lack == "probe"))
     rig.unanswered.add(Beacon)
@@ -100,7 +100,7 @@ def test_there_is_no_escalation_without(lack: str) -> None:
     assert all_of(rig.log, packets.Escalate) == []
 
 
-def test_an_escalation_that_does_not_come_makes_resign_and_ineligible() -> None:
+def test_an_escalation_timeout_causes_resignation_and_a_penalty() -> None:
     """The guardian has vote_wait after the victory to answer ESCALATED."""
     rig = elected(Rig(), packets.Escalate)
     assert phase(rig) == "escalating"
@@ -135,7 +135,7 @@ def test_a_refused_escalation_is_not_repeated_with_the_same_round() -> None:
     assert all_of(rig.log, packets.Escalate) == [first]
 
 
-def test_a_round_that_was_granted_meanwhile_is_tried_at_once() -> None:
+def test_a_round_that_was_granted_meanwhile_is_tried_immediately() -> None:
     """Its ticket is still valid, but not until the next round."""
     rig = elected(Rig(), packets.Escalate)
     (first,) = all_of(rig.log, packets.Escalate)
@@ -176,7 +176,6 @@ def test_the_guardians_reason_reaches_every_node() -> None:
 
 
 def test_a_round_goes_out_every_beacon_interval() -> None:
-    """To every peer."""
     rig = leader()
     start = len(rig.log)
     rig.advance(5 * BEACON_MS)
@@ -212,7 +211,7 @@ def test_vips_are_announced_again_when_a_connection_is_back() -> None:
 
 
 def test_a_slow_guardian_delays_rounds_and_never_doubles_them() -> None:
-    """Its late answer must still belong to the newest question."""
+    """Its late answer must still belong to the newest request."""
     rig = leader()
     rig.mute.add(packets.OpenRound)
     rig.advance(2.5 * BEACON_MS)
@@ -286,7 +285,7 @@ def test_a_resigning_leader_counts_nothing_any_more() -> None:
     assert leadership.reason_to_resign(rig.now) is None
 
 
-def test_a_leader_without_an_answer_of_its_guardian_for_soft_releases_nothing() -> None:
+def test_a_leader_whose_guardian_is_silent_for_soft_sends_no_release() -> None:
     """It is unknown whether anything is off."""
     rig = leader()
     rig.mute.update({packets.Extend, packets.OpenRound, packets.Deescalate})
@@ -306,8 +305,8 @@ def test_a_leader_without_an_answer_of_its_guardian_for_soft_releases_nothing() 
     assert state(rig) == "LOADING"
 
 
-def test_a_leader_whose_guardian_does_not_go_off_ends_after_hard() -> None:
-    """The node must neither wait for ever nor say that it is off."""
+def test_a_tenure_ends_after_hard_if_the_guardian_does_not_deescalate() -> None:
+    """The node must neither wait forever nor say that it is off."""
     rig = leader()
     rig.mute.update({packets.Deescalate, packets.OpenRound})
     rig.parts.guardian.answered()
@@ -387,7 +386,7 @@ def reelection(rig: Rig, *, by: str = "b", term: int = 20, **changes: Any) -> li
     return rig.hear(by, nack)
 
 
-def test_a_member_stuck_in_a_higher_term_is_voted_back_without_an_outage() -> None:
+def test_a_member_stuck_in_a_higher_term_rejoins_by_reelection_without_an_outage() -> None:
     """Tenure and epoch stay the same, only the term is new."""
     rig = leader()
     tenure = sent(rig.log, Beacon)[-1][1].tenure
@@ -403,8 +402,8 @@ def test_a_member_stuck_in_a_higher_term_is_voted_back_without_an_outage() -> No
     assert notes(rig, "reelected") == [{"term": "21", "was": "8", "epoch": "8"}]
 
 
-def test_the_old_term_leads_on_until_the_new_one_has_a_quorum() -> None:
-    """Otherwise a lost vote would cost the lead."""
+def test_the_old_term_stays_valid_until_the_new_one_has_a_quorum() -> None:
+    """Otherwise a lost vote would cost leadership."""
     rig = leader()
     rig.unanswered.add(Vote)
     reelection(rig)

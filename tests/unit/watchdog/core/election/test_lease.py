@@ -179,7 +179,7 @@ def test_an_older_grant_never_moves_a_voter_back() -> None:
     assert start_of(lease) == ready(100)
 
 
-def test_recount_tells_whether_the_lease_moved() -> None:
+def test_recount_returns_whether_the_lease_advanced() -> None:
     """Only then the guardian is asked for a later deadline."""
     _, lease = lease_of()
     lease.credit("b", grant(sent_at(lease, 0), 0), ready(1))

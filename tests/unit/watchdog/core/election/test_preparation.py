@@ -1,4 +1,4 @@
-"""A planned resignation waits until what runs on the node has ended in order."""
+"""A planned resignation waits until what runs on the node has stopped cleanly."""
 
 from typing import Any
 
@@ -27,12 +27,12 @@ def working(**given: Any) -> Rig:
 
 
 def ask(rig: Rig, target: str | None = "b") -> list[fx.Effect]:
-    """An operator orders a switchover."""
+    """An operator commands a switchover."""
     return rig.step(ev.CommandReceived(1, ev.Command.SWITCHOVER, target))
 
 
 def report(rig: Rig, **said: Any) -> list[fx.Effect]:
-    """The worker reports the end of the present preparation."""
+    """The resource manager reports the end of the current preparation."""
     done = rig.node.cluster_view().preparation
     return rig.step(PreparationReported(is_needed=True, done=done, **said))
 
@@ -42,8 +42,8 @@ def successors(rig: Rig) -> set[tuple[str | None, int]]:
     return {(r.successor, r.prepared) for _, r in sent(rig.log, Release) if r.was_on}
 
 
-def test_the_node_leads_on_until_its_work_has_ended() -> None:
-    """VIPs and lease stay, and the worker knows for whom it prepares."""
+def test_the_node_remains_coordinator_until_its_workloads_have_stopped() -> None:
+    """It keeps its VIPs and its lease, and the resource manager is given the successor."""
     rig = working()
     ask(rig)
     rig.advance(10 * PROMISE_MS)
@@ -53,7 +53,7 @@ def test_the_node_leads_on_until_its_work_has_ended() -> None:
     assert (council.preparation, council.successor, council.must) == (1, "b", False)
 
 
-def test_the_node_resigns_for_the_successor_that_is_fit_then() -> None:
+def test_the_node_resigns_once_the_successor_is_eligible() -> None:
     """The RELEASE names the epoch, so that the successor knows what it has."""
     rig = working()
     epoch = rig.node.cluster_view().epoch
@@ -66,7 +66,7 @@ def test_the_node_resigns_for_the_successor_that_is_fit_then() -> None:
     assert successors(rig) == {("b", epoch)}
 
 
-def test_without_a_name_the_worker_chooses_the_successor() -> None:
+def test_the_resource_manager_chooses_the_successor_if_none_is_named() -> None:
     """It knows which node has everything."""
     rig = working()
     ask(rig, None)
@@ -77,7 +77,7 @@ def test_without_a_name_the_worker_chooses_the_successor() -> None:
     assert {name for name, _ in successors(rig)} == {"c"}
 
 
-def test_a_failure_keeps_the_lead_and_has_a_reason() -> None:
+def test_a_failed_preparation_keeps_the_coordinator_and_raises_an_alarm() -> None:
     """The operator finds it in `status`."""
     rig = working()
     ask(rig)
@@ -92,7 +92,7 @@ def test_a_failure_keeps_the_lead_and_has_a_reason() -> None:
 
 
 def test_a_preparation_has_a_time_limit() -> None:
-    """The worker may hang, or the successor may never be fit."""
+    """The resource manager may hang, or the successor may never be eligible."""
     rig = working(preparation_ns=5 * SECOND)
     ask(rig)
     report(rig, successor="b")
@@ -116,7 +116,7 @@ def test_an_old_report_ends_no_later_preparation() -> None:
 
 
 def test_a_lost_lease_waits_for_nothing() -> None:
-    """The hard bound applies at once, and nothing counts as prepared."""
+    """The hard bound applies immediately, and nothing counts as prepared."""
     rig = working()
     ask(rig)
     rig.cut.update("bc")
@@ -126,8 +126,8 @@ def test_a_lost_lease_waits_for_nothing() -> None:
     assert rig.node.cluster_view().preparation == 0
 
 
-def test_a_daemon_that_stops_resigns_even_without_a_successor() -> None:
-    """The worker ends its work in order all the same."""
+def test_a_stopping_daemon_resigns_even_without_a_successor() -> None:
+    """The resource manager still stops its workload cleanly."""
     rig = working()
     rig.said_by = {name: {"eligible": False} for name in "bc"}
     rig.advance(2 * BEACON_MS)
@@ -183,16 +183,16 @@ def test_a_second_switchover_is_refused_meanwhile() -> None:
     assert rig.node.cluster_view().successor == "b"
 
 
-def test_work_that_dies_meanwhile_is_not_waited_for() -> None:
-    """Nothing is left that could end in order, so nothing counts as prepared."""
+def test_a_workload_that_dies_meanwhile_is_not_waited_for() -> None:
+    """Nothing is left to stop cleanly, so the handover does not count as prepared."""
     rig = working()
     ask(rig)
     rig.step(PreparationReported(is_needed=False))
     assert successors(rig) == {(None, 0)}
 
 
-def test_without_a_worker_nothing_is_prepared() -> None:
-    """A switchover keeps the lead here; a stop goes on at once."""
+def test_without_a_resource_manager_nothing_is_prepared() -> None:
+    """A switchover keeps leadership here; a stop goes on immediately."""
     rig = working()
     rig.step(ev.LifecheckLost("keeper", "gone"))
     ask(rig)
@@ -202,7 +202,7 @@ def test_without_a_worker_nothing_is_prepared() -> None:
     assert all_of(rig.log, fx.Exit)
 
 
-def test_a_worker_that_dies_while_it_prepares_is_not_waited_for() -> None:
+def test_a_manager_that_dies_while_preparing_is_not_waited_for() -> None:
     """The next one does not know what was begun."""
     rig = working()
     ask(rig)
@@ -221,7 +221,7 @@ def waiting() -> Rig:
     return rig
 
 
-def test_an_heir_is_not_eligible_but_ready_to_follow() -> None:
+def test_a_standby_that_waits_for_the_preparation_is_ineligible_but_ready() -> None:
     """HELLO says so, and TRANSFER gets a READY."""
     rig = waiting()
     said = [hello for _, hello in sent(rig.log, Hello)][-1]
@@ -230,8 +230,7 @@ def test_an_heir_is_not_eligible_but_ready_to_follow() -> None:
     assert [answer.ok for _, answer in answers] == [True]
 
 
-def test_an_heir_has_no_other_fault() -> None:
-    """Its place is only one reason of several."""
+def test_a_standby_with_another_problem_cannot_be_a_successor() -> None:
     rig = waiting()
     rig.step(ev.StandingReported("lifecheck", 0, "", elsewhere="the service is elsewhere"))
     said = [hello for _, hello in sent(rig.log, Hello)][-1]

@@ -90,7 +90,7 @@ def test_an_unchanged_record_is_not_written() -> None:
 
 
 def test_the_vote_of_a_term_is_never_given_twice() -> None:
-    """That would be a bug of ours, and stops the node."""
+    """That would be an internal error, and stops the node."""
     store = ledger_of(record(voted_for="b"))
     with pytest.raises(AssertionError, match="second vote"):
         store.vote(7, "c")
@@ -157,7 +157,7 @@ def test_a_write_that_takes_longer_than_a_promise_makes_the_disk_bad() -> None:
     assert not store.is_bad(after(PROMISE_MS))
 
 
-def test_a_node_leaves_ten_seconds_after_its_disk_failed() -> None:
+def test_a_node_exits_ten_seconds_after_its_disk_failed() -> None:
     """The next process tries the disk again before it relies on it."""
     store = ledger_of()
     assert not store.is_lost(after(99_999))

@@ -45,12 +45,11 @@ def granted(voter: Voter, no: int = 1, number: int = 1, ms: float = 0) -> Voter:
 # --- may_promise, line by line
 
 
-def test_a_fit_voter_may_promise_any_member() -> None:
-    """Each of the other tests in this group changes one thing."""
+def test_an_eligible_voter_may_promise_any_member() -> None:
     assert voter_of().may_promise(tenure("b"), 1, DIGEST)
 
 
-def test_an_amnesiac_promises_nothing() -> None:
+def test_a_node_without_state_promises_nothing() -> None:
     """It may have promised another node before."""
     voter = voter_of()
     voter.is_amnesiac = True
@@ -71,7 +70,7 @@ def test_a_voter_that_is_not_off_promises_only_itself() -> None:
 
 
 def test_a_released_tenure_gets_no_promise() -> None:
-    """It has ended for ever. A later one of the same process has not."""
+    """It has ended forever. A later one of the same process has not."""
     voter = voter_of()
     voter.release(release("b", no=3), READY)
     assert not voter.may_promise(tenure("b", 3), 9, DIGEST)
@@ -107,7 +106,7 @@ def test_rounds_granted_are_remembered_after_the_promise_expired() -> None:
     assert voter.may_promise(tenure("b"), 6, DIGEST)
 
 
-def test_a_standing_promise_refuses_everybody_else() -> None:
+def test_an_active_promise_refuses_every_other_node() -> None:
     """A voter has at most one promise at a time."""
     voter = granted(voter_of())
     assert not voter.may_promise(tenure("c"), 1, DIGEST)
@@ -169,7 +168,7 @@ def test_a_node_follows_the_holder_of_its_promise() -> None:
 # --- may_vote
 
 
-def test_a_fit_voter_votes_in_a_higher_term_and_in_its_own_if_free() -> None:
+def test_an_eligible_voter_votes_in_a_higher_term_and_in_its_own_if_free() -> None:
     """One vote per term."""
     parts = fit_parts()
     assert parts.store.term == 7
@@ -219,7 +218,7 @@ def test_no_vote_that_would_break_the_promise() -> None:
     assert not granted(voter_of()).may_vote(vote("c", 9), READY)
 
 
-def test_a_reserve_is_for_its_node_alone_and_ends() -> None:
+def test_a_vote_reservation_is_for_one_node_and_expires() -> None:
     """A named successor goes first, for a moment."""
     voter = voter_of()
     voter.release(release("b", successor="c"), READY)
@@ -233,7 +232,6 @@ def test_a_reserve_is_for_its_node_alone_and_ends() -> None:
 
 
 def test_a_beacon_of_an_equal_or_higher_term_is_granted() -> None:
-    """Each of the other tests in this group changes one thing."""
     voter = voter_of()
     assert voter.refusal_of(beacon("b", 7), READY) == ""
     assert voter.refusal_of(beacon("b", 9), READY) == ""
@@ -371,7 +369,7 @@ def test_the_sit_out_ends_by_the_slower_clock() -> None:
 
 
 def test_the_sit_out_is_as_long_as_the_longest_promise_ever_made() -> None:
-    """An earlier process may have promised more than the present file says."""
+    """An earlier process may have promised more than the current file says."""
     loaded = record()
     longer = type(loaded)(5, 7, None, 5000, loaded.digest, loaded.members)
     voter = parts_of(loaded=longer).voter
@@ -395,7 +393,7 @@ def test_a_prolonged_sit_out_that_is_over_already_is_over() -> None:
     assert not voter.is_sitting_out(after(6000))
 
 
-def test_a_suspend_starts_the_sit_out_anew() -> None:
+def test_a_suspend_starts_the_sit_out_again() -> None:
     """It is unknown how much of it the machine was suspended."""
     voter = voter_of()
     voter.restart_sitout(READY)
@@ -403,7 +401,7 @@ def test_a_suspend_starts_the_sit_out_anew() -> None:
     assert not voter.is_sitting_out(ready(PROMISE_MS))
 
 
-def test_giving_a_promise_is_noted_for_the_next_process() -> None:
+def test_the_length_of_a_promise_is_stored_for_the_next_process() -> None:
     """max_promise_ms must be durable before the first longer grant leaves."""
     parts = fit_parts(loaded=record())
     parts.store.max_promise_ms = 0
@@ -415,7 +413,7 @@ def test_giving_a_promise_is_noted_for_the_next_process() -> None:
 
 
 def test_a_release_ends_the_promise_to_its_tenure() -> None:
-    """Its holder is off, so another node can have the promise at once."""
+    """Its holder is off, so another node can have the promise immediately."""
     voter = granted(voter_of())
     assert voter.release(release("b"), ready(10))
     assert voter.promise is None
@@ -431,7 +429,7 @@ def test_a_release_of_an_older_tenure_does_not_end_a_newer_promise() -> None:
 
 
 def test_a_release_of_another_incarnation_does_not_end_the_promise() -> None:
-    """A will can only name a process that has ended."""
+    """An exit release can only name a process that has ended."""
     parts = fit_parts()
     parts.roster.hello_received("b", hello("b", life=1), READY)
     parts.voter.give(tenure("b", life=1), 1, READY)
@@ -448,7 +446,7 @@ def test_a_release_of_an_older_tenure_does_not_lower_what_is_released() -> None:
     assert voter.is_released(tenure("b", 5))
 
 
-def test_only_the_first_release_of_a_tenure_makes_a_reserve() -> None:
+def test_only_the_first_release_of_a_tenure_makes_a_reservation() -> None:
     """It is sent three times, and a late copy must not stop another election."""
     voter = granted(voter_of())
     voter.release(release("b", successor="c"), READY)
@@ -458,7 +456,7 @@ def test_only_the_first_release_of_a_tenure_makes_a_reserve() -> None:
     assert voter.reserve is None
 
 
-def test_a_release_makes_no_reserve_while_another_promise_stands() -> None:
+def test_a_release_makes_no_reservation_while_another_promise_stands() -> None:
     """The voter is not free."""
     voter = granted(voter_of())
     voter.release(release("c", successor="a"), READY)
@@ -483,7 +481,7 @@ def test_a_release_of_the_node_itself_needs_no_peer() -> None:
     assert voter.promise is None
 
 
-def test_gone_retires_the_incarnation_and_ends_its_reserve() -> None:
+def test_gone_retires_the_incarnation_and_ends_its_reservation() -> None:
     """A dead process is never current again, and takes nothing over."""
     parts = fit_parts()
     parts.voter.release(release("b", successor="c"), READY)
@@ -494,8 +492,8 @@ def test_gone_retires_the_incarnation_and_ends_its_reserve() -> None:
     assert parts.roster.hello_received("c", hello("c", life=1), READY)
 
 
-def test_a_reserve_of_another_node_is_kept() -> None:
-    """Only trouble of the successor itself ends its reserve."""
+def test_a_reservation_of_another_node_is_kept() -> None:
+    """Only trouble of the successor itself ends its reservation."""
     voter = voter_of()
     voter.release(release("b", successor="c"), READY)
     voter.cancel_reservation("b")

@@ -31,7 +31,7 @@ def until_elected(rig: Rig) -> None:
     raise AssertionError(rig.node.status())
 
 
-def test_the_will_is_armed_once_at_the_guardians_hello() -> None:
+def test_the_exit_release_is_sealed_once_when_the_guardian_connects() -> None:
     """Once per incarnation, before the node leaves LOADING."""
     rig = Rig()
     rig.step(packets.Welcome(0, off_clean=True))
@@ -47,7 +47,7 @@ def test_the_term_is_never_below_the_guardians_last_epoch() -> None:
     assert rig.parts.store.term == 40
 
 
-def test_an_amnesiac_takes_the_guardians_epoch_when_it_recovers() -> None:
+def test_a_node_without_state_adopts_the_guardians_epoch_when_it_recovers() -> None:
     """Before that its own term has no meaning."""
     rig = Rig(amnesiac=True)
     rig.step(packets.Welcome(40, off_clean=True))
@@ -86,7 +86,7 @@ def test_a_candidate_that_loses_its_guardian_releases_its_tenure() -> None:
     assert [r.was_on for _, r in sent(rig.log[start:], Release)] == [False, False]
 
 
-def test_an_escalation_hook_that_fails_makes_resign_and_ineligible() -> None:
+def test_a_failed_escalation_hook_causes_resignation_and_a_penalty() -> None:
     """The hook may succeed on another node."""
     rig = leader()
     (escalate,) = all_of(rig.log, packets.Escalate)
@@ -97,8 +97,8 @@ def test_an_escalation_hook_that_fails_makes_resign_and_ineligible() -> None:
     assert sent(rig.log, Release)
 
 
-def test_a_hook_that_succeeds_is_noted() -> None:
-    """Rounds went on while it ran. Without a hook there is no note."""
+def test_a_successful_hook_is_logged() -> None:
+    """Rounds continue while it runs. Without a hook nothing is logged."""
     rig = leader()
     (escalate,) = all_of(rig.log, packets.Escalate)
     rig.step(packets.HookEnded(escalate.n, ok=True, detail=""))
@@ -157,7 +157,6 @@ def test_an_escalated_that_was_sent_before_the_deescalate_is_ignored() -> None:
 
 
 def test_an_off_failure_of_an_older_command_changes_nothing() -> None:
-    """The same as for OFF."""
     rig = leader()
     rig.step(packets.OffFailed(0, "old"))
     assert rig.node.status()["phase"] == "escalated"
@@ -223,7 +222,7 @@ def test_a_probe_without_an_answer_lets_the_escalation_go_on() -> None:
     assert all_of(rig.log, packets.Escalate)
 
 
-def test_a_vip_that_is_answered_three_times_makes_resign() -> None:
+def test_a_vip_probe_that_is_answered_three_times_causes_resignation() -> None:
     """The first probe, and two long ones after it."""
     rig = after_a_silent_death(answered=True)
     until_elected(rig)
@@ -278,8 +277,8 @@ def test_the_release_of_a_holder_that_was_on_needs_no_probe() -> None:
 
 
 @pytest.mark.slow
-def test_an_alarm_of_the_guardian_reaches_peers_and_stands_as_long_as_its_cause() -> None:
-    """A repaired fault is history after seconds, one without a visible end after ten minutes."""
+def test_a_guardian_alarm_reaches_peers_and_lasts_as_long_as_its_cause() -> None:
+    """A repaired problem is cleared after seconds, one with no observable end after ten minutes."""
     for name, stands_ms in (
         ("vip_was_gone", REPAIRED_NS / MS),
         ("new_alarm", SELF_CLEARING_NS / MS),
@@ -299,7 +298,7 @@ def test_an_alarm_of_the_guardian_reaches_peers_and_stands_as_long_as_its_cause(
         assert ago_ms == stands_ms + 1000
 
 
-def test_a_claim_of_the_vip_stands_while_the_other_machine_answers() -> None:
+def test_a_vip_claim_alarm_lasts_while_the_other_host_answers() -> None:
     """The guardian contradicts the claim. Only a probe can show whether the machine has gone."""
     rig = leader(settings(has_vip=True))
     rig.vip_answered = True
@@ -336,7 +335,7 @@ def test_a_coordinator_without_every_vip_gives_way_to_a_node_that_can_hold_all()
 # --- would an escalation succeed?
 
 
-def test_a_standby_whose_escalation_would_fail_leaves_the_lead_to_others() -> None:
+def test_a_standby_whose_escalation_would_fail_lets_others_lead() -> None:
     """The fault (a hook, the ledger, a VIP) is found before the failover."""
     rig = standby()
     rig.ready_reason = "hook /etc/up.sh is not executable"
@@ -351,8 +350,8 @@ def test_a_standby_whose_escalation_would_fail_leaves_the_lead_to_others() -> No
     assert alarms(rig) == {}
 
 
-def test_a_standby_whose_guardian_is_stopped_is_unfit_until_it_answers() -> None:
-    """It could never go on, and would stand for election again and again."""
+def test_a_standby_whose_guardian_is_stopped_is_ineligible_until_it_answers() -> None:
+    """It could never go on, and would campaign again and again."""
     rig = standby()
     rig.mute.add(packets.CheckReady)
     rig.advance(SELF_CHECK_GAP_NS / MS + SOFT_MS + BEACON_MS)

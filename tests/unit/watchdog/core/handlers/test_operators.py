@@ -72,14 +72,12 @@ def following() -> Rig:
 
 
 def test_without_a_target_the_best_takes_over() -> None:
-    """The leader chooses it."""
     rig = leader()
     command(rig, ev.Command.SWITCHOVER)
     assert [peer for peer, _ in sent(rig.log, Transfer)] == ["b"]
 
 
-def test_without_a_fit_member_there_is_nothing_to_choose() -> None:
-    """The leader stays."""
+def test_without_an_eligible_member_there_is_nothing_to_choose() -> None:
     rig = leader()
     rig.said_by = {name: {"eligible": False} for name in "bc"}
     rig.advance(BEACON_MS)
@@ -105,7 +103,7 @@ def test_a_leader_that_resigns_hands_nothing_over() -> None:
     assert replies(rig) == [(2, False, "the coordinator is already handing over")]
 
 
-def test_a_follower_passes_a_switchover_on_and_returns_the_answer() -> None:
+def test_a_follower_forwards_a_switchover_and_relays_the_reply() -> None:
     """The operator gets exactly one reply."""
     rig = following()
     effects = command(rig, ev.Command.SWITCHOVER, 7, "a", "maintenance")
@@ -129,14 +127,12 @@ def test_a_coordinator_that_does_not_answer_is_waited_for_two_seconds() -> None:
 
 
 def test_without_a_coordinator_a_switchover_is_refused() -> None:
-    """There is no node to ask."""
     rig = standby()
     command(rig, ev.Command.SWITCHOVER)
     assert replies(rig) == [(1, False, "no coordinator is known here; try again")]
 
 
 def test_a_switchover_to_the_coordinator_itself_is_refused() -> None:
-    """Nothing would change."""
     rig = following()
     command(rig, ev.Command.SWITCHOVER, 1, "b")
     assert replies(rig) == [(1, False, "b is the coordinator already")]
@@ -159,7 +155,7 @@ def test_a_reason_is_cut_to_the_length_that_a_message_can_hold() -> None:
 
 
 def test_the_leader_answers_the_node_that_asked() -> None:
-    """The answer has the `rid` of the question."""
+    """The answer has the `rid` of the request."""
     rig = leader()
     effects = rig.hear("c", ResignRequest(31, "b", "switchover", by_verdict=False))
     assert sent(effects, ResignReply) == [
@@ -194,7 +190,6 @@ def test_a_leader_resigns_when_a_quorum_withholds() -> None:
 
 
 def test_a_request_for_an_older_tenure_is_stale() -> None:
-    """It was about an earlier tenure."""
     rig = leader()
     for peer in "bc":
         rig.hear(peer, ResignRequest(99, None, "called dead", by_verdict=True))
@@ -240,7 +235,7 @@ def test_stopping_twice_exits_once() -> None:
 
 
 def test_a_candidate_that_stops_releases_its_tenure() -> None:
-    """So that its voters are free at once."""
+    """So that its voters are free immediately."""
     rig = Rig()
     rig.mute.add(packets.OpenRound)
     rig.advance(2000)
@@ -269,7 +264,7 @@ def test_a_leader_without_a_successor_just_leaves() -> None:
 
 
 @pytest.mark.parametrize("how", ["refuses", "is silent"])
-def test_a_leader_stops_even_if_its_successor(how: str) -> None:
+def test_a_leader_stops_even_if_its_successor_does_not_take_over(how: str) -> None:
     """The operator asked for a stop, not for a handover."""
     rig = leader()
     if how == "refuses":
@@ -293,8 +288,8 @@ def test_a_stop_answers_the_operator_who_waits_for_a_handover() -> None:
     assert sorted(rid for rid, _, _ in replies(rig)) == [1, 2]
 
 
-def test_a_leader_that_is_resigning_goes_off_only_once() -> None:
-    """The guardian is told only once to go off."""
+def test_a_leader_that_is_resigning_deescalates_only_once() -> None:
+    """The guardian is told only once to de-escalate."""
     rig = leader()
     rig.mute.add(packets.Deescalate)
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "x"))
@@ -325,14 +320,14 @@ def order(
 
 
 def plan(rig: Rig, work: MaintenanceEntry, rid: int = 1) -> list[fx.Effect]:
-    """An order is typed here. All peers learn it at once and say so."""
+    """A command is typed here. All peers learn it immediately and say so."""
     effects = rig.step(ev.CommandReceived(rid, ev.Command.PLAN, work=work))
     confirm(rig)
     return effects
 
 
 def confirm(rig: Rig, names: str = "bc") -> None:
-    """These peers have the orders of this node in their HELLO from now on."""
+    """These peers have the commands of this node in their HELLO from now on."""
     for name in names:
         rig.said_by[name] = {**rig.said_by.get(name, {}), "work": rig.parts.maintenance.announced}
     rig.advance(BEACON_MS)
@@ -382,7 +377,7 @@ def test_a_drained_coordinator_asks_until_another_node_is_ready() -> None:
     assert state(rig) == "STANDBY"
 
 
-def test_a_drain_ends_a_lead_that_has_nothing_on_yet() -> None:
+def test_a_drain_ends_a_tenure_that_has_not_escalated() -> None:
     """So there is nothing to hand over."""
     rig = elected(Rig(), packets.Escalate, packets.ProbeVip)
     rig.parts.leadership.phase = LeadershipPhase.ELECTED
@@ -390,7 +385,7 @@ def test_a_drain_ends_a_lead_that_has_nothing_on_yet() -> None:
     assert notes(rig, "resigns")[-1]["successor"] == "none"
 
 
-def test_a_lead_that_is_going_on_is_left_to_its_end() -> None:
+def test_a_drain_lets_a_running_escalation_finish_first() -> None:
     """It hands over as soon as the VIPs are up."""
     rig = elected(Rig(), packets.Escalate)
     assert rig.parts.leadership.phase is LeadershipPhase.ESCALATING
@@ -407,7 +402,7 @@ def test_a_lead_that_is_going_on_is_left_to_its_end() -> None:
         (order(DRAIN, "b"), {"work": None}, "upgrade it first"),
     ],
 )
-def test_an_order_that_cannot_be_obeyed_is_refused(
+def test_an_impossible_command_is_refused(
     work: MaintenanceEntry, others: dict[str, object], text: str
 ) -> None:
     """At once, and nothing is stored."""
@@ -420,7 +415,7 @@ def test_an_order_that_cannot_be_obeyed_is_refused(
     assert rig.parts.maintenance.announced == ()
 
 
-def test_one_node_of_an_earlier_version_is_enough() -> None:
+def test_one_older_node_is_enough_to_refuse_a_command() -> None:
     """It would move the VIP in a pause."""
     rig = leader()
     rig.said_by = {"c": {"work": None}}
@@ -430,7 +425,6 @@ def test_one_node_of_an_earlier_version_is_enough() -> None:
 
 
 def test_a_witness_is_not_drained() -> None:
-    """It never leads."""
     rig = leader(settings(members=members("abc", c={"witness": True})))
     plan(rig, order(DRAIN, "c"))
     assert answer(rig) == (False, "c is a witness, and never leads")
@@ -451,8 +445,8 @@ def test_a_node_that_is_off_learns_it_later() -> None:
     confirm(rig, "c")
 
 
-def test_there_is_a_limit_of_orders(monkeypatch: pytest.MonkeyPatch) -> None:
-    """HELLO has room for so many; a cluster of three has not so many subjects."""
+def test_the_number_of_active_commands_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    """HELLO has room for only so many."""
     monkeypatch.setattr("watchdog.core.handlers.operators.WORK_MAX", 2)
     rig = leader()
     for name in "bc":
@@ -461,7 +455,7 @@ def test_there_is_a_limit_of_orders(monkeypatch: pytest.MonkeyPatch) -> None:
     assert answer(rig)[1].startswith("there are 2 orders already")
 
 
-def test_a_new_order_replaces_the_one_before_and_says_whose_it_was() -> None:
+def test_a_new_command_replaces_the_previous_one_and_names_its_author() -> None:
     """Of two operators at the same time, the second learns of the first."""
     rig = leader()
     plan(rig, order(PAUSE, None)._replace(by="eve", reason="new version"))
@@ -472,7 +466,7 @@ def test_a_new_order_replaces_the_one_before_and_says_whose_it_was() -> None:
     )
 
 
-def test_the_end_of_an_order_says_what_has_ended() -> None:
+def test_a_cancellation_reports_what_was_cancelled() -> None:
     """If there is nothing to end, this is no error for a script."""
     rig = leader()
     for kind, node, nothing, named in (
@@ -488,7 +482,7 @@ def test_the_end_of_an_order_says_what_has_ended() -> None:
     assert notes(rig, "planned_work_over")[-1]["why"] == "ended by root on a"
 
 
-def test_a_follower_passes_an_order_on() -> None:
+def test_a_follower_forwards_a_maintenance_command() -> None:
     """The coordinator decides, and its answer is returned."""
     rig = following()
     rig.step(ev.CommandReceived(3, ev.Command.PLAN, work=order(PAUSE, None)))
@@ -509,7 +503,7 @@ def test_a_coordinator_of_an_earlier_version_is_not_asked() -> None:
     assert answer(rig)[1].startswith("b runs an earlier version")
 
 
-def test_an_end_is_obeyed_under_a_coordinator_of_an_earlier_version() -> None:
+def test_a_cancellation_works_under_a_coordinator_of_an_earlier_version() -> None:
     """After a downgrade of the coordinator, a drained node would stay drained."""
     rig = following()
     rig.parts.maintenance.learn(order(DRAIN, "a"), rig.now)
@@ -522,7 +516,7 @@ def test_an_end_is_obeyed_under_a_coordinator_of_an_earlier_version() -> None:
     assert rig.parts.maintenance.drain is None
 
 
-def test_the_number_of_waiting_orders_is_limited() -> None:
+def test_the_number_of_waiting_commands_is_limited() -> None:
     """As for switchovers."""
     rig = following()
     for rid in range(WAITING_MAX + 1):
@@ -530,7 +524,7 @@ def test_the_number_of_waiting_orders_is_limited() -> None:
     assert answer(rig) == (False, "too many commands wait for the coordinator")
 
 
-def test_without_a_coordinator_only_an_end_is_obeyed() -> None:
+def test_without_a_coordinator_only_a_cancellation_is_accepted() -> None:
     """It may be what lets a node lead again."""
     rig = standby()
     rig.parts.maintenance.learn(order(DRAIN, "b"), rig.now)
@@ -541,7 +535,7 @@ def test_without_a_coordinator_only_an_end_is_obeyed() -> None:
     assert rig.parts.maintenance.valid(rig.now) == []
 
 
-def test_the_coordinator_answers_the_node_on_which_it_was_typed() -> None:
+def test_the_coordinator_replies_to_the_node_that_forwarded_the_command() -> None:
     """That node is the author."""
     rig = leader()
     rig.hear("b", WorkRequest(7, order(PAUSE, None)))
@@ -551,15 +545,15 @@ def test_the_coordinator_answers_the_node_on_which_it_was_typed() -> None:
     assert rig.parts.maintenance.announced[0].author == "b"
 
 
-def test_a_node_that_does_not_lead_gives_out_nothing() -> None:
-    """The lead has moved meanwhile."""
+def test_a_node_that_does_not_lead_refuses_a_forwarded_command() -> None:
+    """Leadership has moved meanwhile."""
     rig = standby()
     rig.hear("b", WorkRequest(7, order(PAUSE, None)))
     ((_, reply),) = sent(rig.log, ResignReply)
     assert reply == ResignReply(7, False, "this node does not lead")
 
 
-def test_stored_orders_are_obeyed_and_not_logged_again() -> None:
+def test_stored_commands_are_applied_and_not_logged_again() -> None:
     """The log of the process before has them."""
     rig = Rig()
     rig.step(ev.MaintenanceLoaded((order(DRAIN, "a", FOREVER_MS),)))
@@ -599,7 +593,7 @@ def test_a_node_that_is_the_target_or_does_not_lead_does_nothing() -> None:
         assert rig.parts.maintenance.valid(rig.now) == []
 
 
-def test_a_new_coordinator_does_not_hand_the_lead_back() -> None:
+def test_a_new_coordinator_does_not_hand_leadership_back() -> None:
     """It leads because of this very switchover, and its clock is a little slower."""
     rig = leader()
     rig.parts.maintenance.learn(order(SWITCHOVER, None, 1000), rig.now)
@@ -641,7 +635,7 @@ def test_a_drain_is_not_kept_waiting_by_an_earlier_failure() -> None:
 # --- a pause
 
 
-def test_in_a_pause_a_coordinator_leaves_for_no_verdict() -> None:
+def test_during_a_pause_no_verdict_makes_a_coordinator_resign() -> None:
     """Neither its own checks nor voters that do not know of the pause yet."""
     rig = leader(settings(failback=True, members=members("abc", c={"priority": 5})))
     rig.said_by["c"] = {"priority": 5}

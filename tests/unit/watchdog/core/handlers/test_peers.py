@@ -77,12 +77,11 @@ def test_a_message_of_a_process_that_is_not_current_is_ignored(message: Message)
 
 
 def test_a_message_before_any_hello_is_ignored() -> None:
-    """The incarnation of the sender is not known yet."""
     rig = Rig()
     assert rig.hear("b", beacon("b")) == []
 
 
-def test_a_node_that_is_no_member_is_ignored() -> None:
+def test_a_node_that_is_not_a_member_is_ignored() -> None:
     """It is in the file, but not yet in the stored list of members."""
     rig = standby()
     assert rig.hear("x", hello("x")) == []
@@ -90,7 +89,6 @@ def test_a_node_that_is_no_member_is_ignored() -> None:
 
 
 def test_any_message_is_a_sign_of_life() -> None:
-    """Every authenticated message counts."""
     rig = standby()
     rig.cut.add("b")
     rig.advance(TIMING.reach_ns / MS - 20)
@@ -136,7 +134,7 @@ def test_the_promise_stands_while_the_vote_waits_for_the_disk() -> None:
 
 
 def test_a_vote_and_a_beacon_of_one_round_wait_together() -> None:
-    """A re-election in place asks for both at once, and needs both answers."""
+    """A re-election in place asks for both immediately, and needs both answers."""
     rig = standby()
     rig.hear("b", vote("b"))
     rig.mute.add(fx.Save)
@@ -217,7 +215,7 @@ def test_the_term_of_a_refused_request_is_never_adopted() -> None:
 # --- BEACON
 
 
-def test_a_beacon_of_the_same_term_is_granted_at_once() -> None:
+def test_a_beacon_of_the_same_term_is_granted_immediately() -> None:
     """A renewal needs no write."""
     rig = standby()
     rig.hear("b", beacon("b", term=7))
@@ -290,7 +288,6 @@ def test_a_refused_beacon_gets_a_nack_with_the_voters_term_and_the_reason() -> N
 
 
 def test_a_granted_beacon_ends_the_pre_vote_of_this_node() -> None:
-    """There is a leader."""
     rig = standby()
     rig.parts.candidacy.ask_pre_votes(rig.now)
     rig.hear("b", beacon("b"))
@@ -343,7 +340,7 @@ def test_a_grant_is_withheld_while_a_quorum_calls_the_leader_dead() -> None:
 
 
 def test_a_pre_vote_reply_counts_only_while_this_node_may_stand() -> None:
-    """It may have promised another node since the question."""
+    """It may have promised another node since the request."""
     rig = standby()
     rig.parts.candidacy.ask_pre_votes(rig.now)
     pre = rig.parts.candidacy.pre
@@ -355,18 +352,16 @@ def test_a_pre_vote_reply_counts_only_while_this_node_may_stand() -> None:
 
 
 def test_a_leader_ignores_late_pre_vote_replies() -> None:
-    """It has won already."""
     assert leader().hear("b", PreVoteReply(1, ok=False, term=99, reason="", retry_ms=0)) == []
 
 
 def test_an_unexpected_grant_is_ignored() -> None:
-    """This node is no candidate."""
     rig = standby()
     assert rig.hear("b", grant_to(vote("a"), "b")) == []
 
 
-def test_a_will_counts_although_its_process_is_not_current() -> None:
-    """A will can only name an incarnation that has ended."""
+def test_an_exit_release_counts_although_its_process_is_not_current() -> None:
+    """It can only name an incarnation that has exited."""
     rig = standby()
     rig.hear("b", beacon("b"))
     rig.hear("b", hello("b", life=1), life=1)
@@ -376,7 +371,7 @@ def test_a_will_counts_although_its_process_is_not_current() -> None:
     assert rig.parts.voter.promise is None
 
 
-def test_the_reserve_ends_when_the_successor_becomes_ineligible() -> None:
+def test_the_reservation_ends_when_the_successor_becomes_ineligible() -> None:
     """The named successor cannot take over."""
     rig = standby()
     rig.hear("b", release("b", successor="c"))
@@ -385,7 +380,7 @@ def test_the_reserve_ends_when_the_successor_becomes_ineligible() -> None:
     assert rig.parts.voter.reserve is None
 
 
-def test_alarms_of_a_peer_are_noted_when_they_change() -> None:
+def test_alarms_of_a_peer_are_logged_when_they_change() -> None:
     """So the log of one node shows the whole cluster."""
     rig = standby()
     for alarms in (("X",), ("X",), ("X", "Y"), ()):
@@ -397,7 +392,6 @@ def test_alarms_of_a_peer_are_noted_when_they_change() -> None:
 
 
 def test_a_hello_of_another_list_changes_nothing_else() -> None:
-    """It is refused."""
     rig = standby()
     rig.hear("b", release("b", successor="c"))
     rig.hear("c", hello("c", eligible=False, digest=OTHER_DIGEST))
@@ -411,7 +405,7 @@ def test_a_state_request_is_answered() -> None:
     assert (peer, reply.rid, reply.term) == ("b", 9, 7)
 
 
-def test_in_network_trouble_only_releases_and_hellos_are_taken_in() -> None:
+def test_in_network_trouble_only_releases_and_hellos_are_processed() -> None:
     """They stay true after the trouble."""
     rig = standby()
     rig.hear("b", beacon("b"))
@@ -469,14 +463,13 @@ def test_a_leader_with_another_list_of_members_causes_no_resignation() -> None:
 
 
 def test_a_resigning_leader_that_meets_another_goes_on_resigning() -> None:
-    """It resigns only once."""
     rig = leader()
     rig.mute.add(packets.Deescalate)
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "x"))
     assert all_of(meet(rig, 20), packets.Deescalate) == []
 
 
-def test_a_nack_of_a_higher_leader_makes_resign_and_gets_one_answer() -> None:
+def test_a_nack_from_a_higher_leader_causes_resignation_and_gets_one_reply() -> None:
     """The other leader must learn that this lease was valid."""
     rig = leader()
     effects = rig.hear("b", Nack(20, leading=True, reason="term"))
@@ -486,7 +479,7 @@ def test_a_nack_of_a_higher_leader_makes_resign_and_gets_one_answer() -> None:
 
 
 def test_a_nack_because_of_split_brain_gets_no_answer() -> None:
-    """Otherwise two nodes would answer each other for ever."""
+    """Otherwise two nodes would answer each other forever."""
     rig = leader()
     effects = rig.hear("b", Nack(20, leading=True, reason=SPLIT_BRAIN))
     assert len(all_of(effects, packets.Deescalate)) == 1
@@ -507,7 +500,6 @@ def test_a_split_brain_nack_counts_from_the_epoch_of_the_tenure() -> None:
 
 
 def test_a_nack_at_a_resigning_leader_does_nothing() -> None:
-    """It has given up already."""
     rig = leader()
     rig.mute.add(packets.Deescalate)
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "x"))
@@ -565,7 +557,7 @@ def test_a_request_of_the_last_term_is_not_stored() -> None:
     assert rig.parts.store.term < PLAUSIBLE_MAX
 
 
-def test_a_clock_that_cannot_be_sets_no_term() -> None:
+def test_an_impossible_wall_clock_sets_no_term() -> None:
     """A node without state begins with the latest clock of all who answer."""
     rig = Rig(amnesiac=True)
     rig.unanswered.add(StateRequest)

@@ -16,7 +16,7 @@ from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS
 
 
-def test_a_fit_node_has_no_reason_against_it() -> None:
+def test_a_healthy_node_has_no_ineligibility_reason() -> None:
     """Each of the other tests changes one thing."""
     eligibility = fit_parts().eligibility
     assert eligibility.ineligibility_reason(READY) is None
@@ -25,12 +25,11 @@ def test_a_fit_node_has_no_reason_against_it() -> None:
 
 
 def test_a_witness_never_leads() -> None:
-    """It only votes."""
     given = settings(members=members("abc", a={"witness": True}))
     assert fit_parts(given=given).eligibility.ineligibility_reason(READY).code is ReasonCode.WITNESS
 
 
-def test_a_node_without_memory_or_in_its_sit_out_does_not_lead() -> None:
+def test_a_node_without_state_or_in_its_sit_out_does_not_lead() -> None:
     """It must have recovered, and its sit-out must be over."""
     parts = fit_parts()
     parts.voter.restart_sitout(READY)
@@ -56,7 +55,6 @@ def test_an_unhealthy_node_does_not_lead_until_it_was_healthy_for_a_second() -> 
 
 
 def test_health_that_never_failed_does_not_wait() -> None:
-    """A report without a change has no effect."""
     eligibility = fit_parts().eligibility
     eligibility.report_health(healthy=True, reason="", now=READY)
     assert eligibility.is_fit(READY)
@@ -104,7 +102,7 @@ def test_a_bad_disk_does_not_lead() -> None:
     assert parts.eligibility.ineligibility_reason(READY).code is ReasonCode.STORAGE_BAD
 
 
-def test_promises_too_short_for_this_nodes_hard_bound_make_it_unfit() -> None:
+def test_promises_too_short_for_this_nodes_hard_bound_make_it_ineligible() -> None:
     """HELLO says how long the other nodes promise."""
     parts = fit_parts()
     hear_all(parts, READY, promise_ms=TIMING.hard_ms)
@@ -119,15 +117,15 @@ def test_a_node_without_a_quorum_gives_this_as_its_reason() -> None:
 
 
 @pytest.mark.parametrize("field", ["is_connected", "is_off"])
-def test_a_fit_node_is_not_eligible_until_its_guardian_is_off(field: str) -> None:
-    """It may go on leading, but not stand for election."""
+def test_a_healthy_node_is_not_eligible_until_its_guardian_is_off(field: str) -> None:
+    """It may go on leading, but not campaign."""
     parts = fit_parts()
     setattr(parts.guardian, field, False)
     assert parts.eligibility.is_fit(READY)
     assert not parts.eligibility.is_eligible(READY)
 
 
-def test_a_node_that_stands_down_ranks_last_for_a_second() -> None:
+def test_a_node_that_has_resigned_ranks_last_for_a_second() -> None:
     """This happens after a lost lease or a resignation."""
     given = settings(members=members("abc", a={"priority": 9}))
     eligibility = fit_parts(given=given).eligibility

@@ -57,8 +57,8 @@ def phase(rig: Rig) -> str:
 # --- a sick coordinator
 
 
-def test_a_sick_coordinator_hands_over_to_the_best_node() -> None:
-    """The question costs a round trip, and saves an election."""
+def test_an_unhealthy_coordinator_hands_over_to_the_best_node() -> None:
+    """The request costs a round trip, and saves an election."""
     rig = leader()
     rig.said_by["c"] = {"priority": 9}
     rig.advance(BEACON_MS)
@@ -69,7 +69,7 @@ def test_a_sick_coordinator_hands_over_to_the_best_node() -> None:
     assert {message.reason for message in releases} == {"unhealthy: postgres: gone"}
 
 
-def test_a_sick_coordinator_resigns_at_once_when_no_other_node_is_fit() -> None:
+def test_an_unhealthy_coordinator_resigns_immediately_when_no_other_node_is_eligible() -> None:
     """The VIP must not stay where the service is dead."""
     rig = leader()
     rig.said_by = {name: {"eligible": False} for name in "bc"}
@@ -79,7 +79,7 @@ def test_a_sick_coordinator_resigns_at_once_when_no_other_node_is_fit() -> None:
     assert {message.successor for _, message in sent(effects, Release)} == {None}
 
 
-def test_a_sick_coordinator_resigns_when_the_best_node_is_not_ready() -> None:
+def test_an_unhealthy_coordinator_resigns_when_the_best_node_is_not_ready() -> None:
     """It asks one node only, not one after the other."""
     rig = leader()
     rig.unanswered.add(Transfer)
@@ -92,7 +92,7 @@ def test_a_sick_coordinator_resigns_when_the_best_node_is_not_ready() -> None:
     assert {message.successor for _, message in sent(effects, Release)} == {None}
 
 
-def test_a_sick_coordinator_waits_two_beacon_intervals_at_most() -> None:
+def test_an_unhealthy_coordinator_waits_two_beacon_intervals_at_most() -> None:
     """A node that does not answer is no successor."""
     rig = leader()
     rig.unanswered.add(Transfer)
@@ -103,8 +103,8 @@ def test_a_sick_coordinator_waits_two_beacon_intervals_at_most() -> None:
     assert rig.parts.leadership is None
 
 
-def test_a_sick_coordinator_resigns_at_once_when_the_best_node_does_not_grant() -> None:
-    """A node that does not answer beacons will not answer this question either."""
+def test_an_unhealthy_coordinator_resigns_immediately_when_the_best_node_does_not_grant() -> None:
+    """A node that does not answer beacons will not answer this request either."""
     rig = leader()
     rig.unanswered.add(Beacon)
     rig.advance(2 * BEACON_MS + 1)
@@ -125,7 +125,7 @@ def test_a_handover_under_way_is_waited_for_and_no_other_begun() -> None:
     assert rig.parts.leadership is None
 
 
-def test_a_sick_leader_that_is_not_on_yet_resigns_at_once() -> None:
+def test_an_unhealthy_leader_that_is_not_on_yet_resigns_immediately() -> None:
     """There is nothing to hand over."""
     rig = Rig()
     rig.mute.add(packets.Escalate)
@@ -158,7 +158,7 @@ def test_a_verdict_about_an_unknown_name_is_ignored() -> None:
 # --- other members
 
 
-def test_a_restarted_member_is_not_called_dead_by_an_operator_any_more() -> None:
+def test_a_restarted_member_is_not_reported_dead_by_an_operator_any_more() -> None:
     """The verdict was about its old process."""
     rig = standby()
     rig.step(ev.LifecheckReported("b", DEAD, "x", source=ev.INFORM))
@@ -194,7 +194,7 @@ def test_more_dead_members_than_a_hello_can_name_leave_the_coordinator_in() -> N
 # --- veto
 
 
-def test_a_node_with_a_veto_leaves_the_lead_to_another() -> None:
+def test_a_node_with_a_veto_leaves_leadership_to_another() -> None:
     """Only this node has lost its gateway, so clients can reach another one."""
     rig = leader()
     assert sent(veto(rig), Transfer) == []
@@ -204,7 +204,7 @@ def test_a_node_with_a_veto_leaves_the_lead_to_another() -> None:
     assert {message.successor for _, message in sent(effects, Release)} == {"b"}
 
 
-def test_nodes_that_share_a_dead_gateway_do_not_pass_the_lead_around() -> None:
+def test_nodes_that_share_a_dead_gateway_do_not_pass_leadership_around() -> None:
     """They notice its loss and its return at different moments."""
     rig = leader()
     veto(rig)
@@ -267,7 +267,7 @@ def handicapped(**said: Any) -> Rig:
 
 
 @pytest.mark.parametrize(("by", "moves"), [(1, False), (2, True)])
-def test_a_lowered_priority_moves_the_lead_to_a_node_with_a_higher_one(
+def test_a_lowered_priority_moves_leadership_to_a_node_with_a_higher_one(
     by: int, moves: bool
 ) -> None:
     """An equal priority is not enough."""
@@ -295,8 +295,8 @@ def test_a_lowered_priority_is_offered_once_a_second() -> None:
     assert [peer for peer, _ in sent(effects, Transfer)] == ["b"]
 
 
-def test_a_node_that_objects_or_has_less_is_not_offered_the_lead() -> None:
-    """It must be fit, and have a higher priority."""
+def test_a_node_that_objects_or_has_less_is_not_offered_leadership() -> None:
+    """It must be eligible, and have a higher priority."""
     rig = handicapped(eligible=False)
     rig.unanswered.add(Transfer)
     effects = rig.step(ev.StandingReported("lifecheck", 2, ""))
@@ -311,7 +311,7 @@ def on_epoch(rig: Rig) -> int:
     return int(rig.node.status()["epoch"])
 
 
-def test_a_dead_service_of_the_coordinator_moves_the_lead_and_is_punished() -> None:
+def test_a_dead_service_of_the_coordinator_causes_a_handover_and_a_penalty() -> None:
     """The fault may be on this node, so it waits before the next attempt, each time longer."""
     rig = leader()
     rig.step(packets.HookEnded(rig.parts.guardian._escalate_n, ok=True, detail=""))
@@ -344,7 +344,7 @@ def test_a_dead_service_does_not_count_before_the_hook_has_succeeded() -> None:
 # --- verdicts of a quorum
 
 
-def test_a_coordinator_called_dead_by_a_quorum_still_resigns() -> None:
+def test_a_coordinator_reported_dead_by_a_quorum_still_resigns() -> None:
     """The verdicts of the other nodes count as well."""
     rig = leader()
     leadership = rig.parts.leadership
@@ -389,7 +389,7 @@ def test_a_coordinator_whose_vip_interface_is_dead_hands_over() -> None:
     assert rig.parts.out.alarms[VIP_LINK_DOWN] == CUT.why
 
 
-def test_a_dead_vip_interface_of_a_standby_is_an_alarm_until_it_is_mended() -> None:
+def test_a_dead_vip_interface_of_a_standby_is_an_alarm_until_it_is_repaired() -> None:
     """It would matter at the next failover."""
     rig = standby()
     rig.step(CUT)
@@ -477,7 +477,7 @@ def test_a_coordinator_keeps_its_vip_while_no_other_node_is_ready() -> None:
     assert rig.parts.leadership is None
 
 
-def test_a_missing_interface_makes_a_node_unfit_even_if_no_other_is_better() -> None:
+def test_a_missing_interface_makes_a_node_ineligible_even_if_no_other_is_better() -> None:
     """The guardian could not add the VIP, and every escalation would fail."""
     rig = standby()
     rig.said_by = {name: {"vetoed": True, "vips_down": 2} for name in "bc"}
@@ -507,7 +507,7 @@ def elsewhere(rig: Rig, why: str | None) -> list[fx.Effect]:
 
 
 def test_a_coordinator_follows_its_service_and_stays_healthy() -> None:
-    """The VIP moves to the node with the service, and no node counts as sick."""
+    """The VIP moves to the node with the service, and no node counts as unhealthy."""
     rig = leader()
     effects = elsewhere(rig, "db: status 503")
     assert [peer for peer, _ in sent(effects, Transfer)] == ["b"]
@@ -526,14 +526,14 @@ def test_a_node_does_not_lead_before_it_knows_where_the_service_is() -> None:
 
 
 def test_status_shows_on_which_nodes_the_service_is_elsewhere() -> None:
-    """`status` uses this to tell a healthy cluster from a sick one."""
+    """`status` uses this to tell a healthy cluster from an unhealthy one."""
     rig = leader()
     rig.said_by["c"] = {"eligible": False, "unfit": "not here: db: status 503"}
     rig.advance(2 * BEACON_MS)
     assert [row["elsewhere"] for row in rig.node.status()["nodes"]] == [False, False, True]
 
 
-def test_a_winner_that_cannot_reach_its_clients_resigns_before_it_goes_on() -> None:
+def test_a_winner_that_cannot_reach_its_clients_resigns_before_it_escalates() -> None:
     """Nothing is on yet, so the move interrupts nothing, and no escalation has failed."""
     rig = elected(Rig(settings(has_vip=True)), packets.ProbeVip)
     rig.step(CUT)
@@ -550,7 +550,7 @@ def test_a_lost_lifecheck_moves_nothing_unless_so_configured() -> None:
     assert rig.node.status()["phase"] == "escalated"
 
 
-def test_a_lost_lifecheck_counts_as_sick_after_its_deadtime_if_so_configured() -> None:
+def test_a_lost_lifecheck_counts_as_unhealthy_after_its_deadtime_if_so_configured() -> None:
     """With on_loss = "release". A restart of the lifecheck within this time has no effect."""
     rig = leader(settings(on_loss_release=True, lifecheck_deadtime_ns=5 * SECOND))
     rig.step(ev.LifecheckReported("a", ALIVE, ""))
@@ -596,7 +596,7 @@ def kept() -> Rig:
     return rig
 
 
-def test_the_vips_wait_for_the_consent_of_the_keeper() -> None:
+def test_the_vips_wait_until_the_keeper_is_ready() -> None:
     """It must first know that no other node has newer data."""
     rig = kept()
     rig.advance(PROMISE_MS + 100)
@@ -608,7 +608,7 @@ def test_the_vips_wait_for_the_consent_of_the_keeper() -> None:
     assert phase(rig) == "escalated"
 
 
-def test_a_coordinator_without_consent_gives_up_the_lead() -> None:
+def test_a_coordinator_whose_keeper_is_not_ready_resigns() -> None:
     """Another node may have the data."""
     rig = kept()
     rig.advance(PROMISE_MS + 100 + VOTE_WAIT_MS)
@@ -616,7 +616,7 @@ def test_a_coordinator_without_consent_gives_up_the_lead() -> None:
     assert notes(rig, "resigns")[0]["reason"] == "not_escalated"
 
 
-def test_the_last_consent_counts_while_the_keeper_is_gone() -> None:
+def test_the_last_ready_epoch_counts_while_the_keeper_is_gone() -> None:
     """The death of a helper moves nothing."""
     rig = kept()
     rig.advance(PROMISE_MS + 100)
@@ -626,7 +626,7 @@ def test_the_last_consent_counts_while_the_keeper_is_gone() -> None:
     assert phase(rig) == "escalated"
 
 
-def test_a_node_whose_keeper_has_not_looked_yet_does_not_lead() -> None:
+def test_a_node_whose_keeper_has_not_polled_yet_does_not_lead() -> None:
     """Its server may be a standby."""
     rig = Rig(settings(has_keeper=True))
     rig.advance(10 * PROMISE_MS)

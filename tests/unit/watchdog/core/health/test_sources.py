@@ -14,7 +14,7 @@ def said(
 
 
 @pytest.mark.parametrize("verdict", [Verdict.ALIVE, Verdict.UNKNOWN])
-def test_a_source_can_take_back_its_own_verdicts(verdict: Verdict) -> None:
+def test_a_source_can_withdraw_its_own_verdicts(verdict: Verdict) -> None:
     """UNKNOWN takes back a DEAD as well."""
     sources = HealthSources("a")
     assert sources.reported(said("b"))
@@ -25,7 +25,7 @@ def test_a_source_can_take_back_its_own_verdicts(verdict: Verdict) -> None:
     assert sources.dead_peers() == set()
 
 
-def test_a_source_cannot_take_back_the_verdicts_of_another() -> None:
+def test_a_source_cannot_withdraw_the_verdicts_of_another() -> None:
     """An "alive" of an operator does not overrule the lifecheck."""
     sources = HealthSources("a")
     sources.reported(said("b"))
@@ -104,7 +104,7 @@ def place(elsewhere: str | None, source: str = "lifecheck") -> StandingReported:
     return StandingReported(source, 0, "", elsewhere=elsewhere)
 
 
-def test_the_last_place_of_the_service_stays_valid_while_the_lifecheck_is_gone() -> None:
+def test_the_last_service_location_stays_valid_while_the_lifecheck_is_gone() -> None:
     """The death of a lifecheck must move the VIP neither away nor here."""
     sources = HealthSources("a", ["lifecheck"])
     assert sources.elsewhere == NOT_SEEN
@@ -117,7 +117,7 @@ def test_the_last_place_of_the_service_stays_valid_while_the_lifecheck_is_gone()
     assert sources.elsewhere.text == "not here: db: status 503"
 
 
-def test_the_vip_waits_for_every_source_that_knows_the_place_of_the_service() -> None:
+def test_the_vip_waits_for_every_source_that_locates_the_service() -> None:
     """One of them may start later than the other, or have another answer."""
     sources = HealthSources("a", ["lifecheck", "keeper"])
     sources.standing_reported(place("", "lifecheck"))
@@ -129,7 +129,7 @@ def test_the_vip_waits_for_every_source_that_knows_the_place_of_the_service() ->
     assert sources.elsewhere is None
 
 
-def test_the_place_reported_by_an_external_source_ends_with_it() -> None:
+def test_the_location_reported_by_an_external_source_ends_with_that_source() -> None:
     """The source may never come back, and no other one could correct it."""
     sources = HealthSources("a")
     sources.standing_reported(place("moved", "mine#3"))

@@ -45,7 +45,7 @@ def test_a_loss_shorter_than_reach_is_ignored() -> None:
     assert uplink.is_up
 
 
-def test_a_repeated_report_does_not_start_the_wait_anew() -> None:
+def test_a_repeated_report_does_not_start_the_wait_again() -> None:
     """Address and carrier may both report the same loss."""
     uplink = lost()
     uplink.changed(up=False, why="address lost", now=after(REACH_MS - 1))

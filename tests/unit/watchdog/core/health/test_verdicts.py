@@ -50,7 +50,7 @@ def test_only_reachable_voters_have_a_verdict() -> None:
 
 
 def test_nothing_is_withheld_without_an_alternative() -> None:
-    """A leader that is called dead is better than none."""
+    """A leader that is reported dead is better than none."""
     parts = parts_with(own=True, c_says=True)
     parts.guardian.is_off = False
     parts.roster.hello_received("c", hello("c", verdicts=("b",), eligible=False), READY)
@@ -59,7 +59,7 @@ def test_nothing_is_withheld_without_an_alternative() -> None:
     assert parts.verdicts.decide_to_withhold("b", READY)
 
 
-def test_an_alternative_that_is_called_dead_itself_is_none() -> None:
+def test_an_alternative_that_is_reported_dead_itself_is_none() -> None:
     """By voters of quorum weight, like the leader."""
     parts = parts_with(own=True, c_says=True)
     parts.verdicts.dead.add("c")
@@ -80,7 +80,7 @@ def test_the_node_itself_is_no_alternative_when_a_quorum_calls_it_dead() -> None
 
 
 def test_withholding_lasts_at_most_two_promises_per_verdict() -> None:
-    """A filtered lifecheck port must not stop a healthy leader for ever."""
+    """A filtered lifecheck port must not stop a healthy leader forever."""
     parts = parts_with(own=True, c_says=True)
 
     def decide_to_withhold(ms: float) -> bool:
@@ -98,7 +98,7 @@ def test_withholding_lasts_at_most_two_promises_per_verdict() -> None:
 
 @pytest.mark.parametrize(("gap_ms", "withheld"), [(59_999, False), (60_000, True)])
 def test_a_second_verdict_within_a_minute_only_alarms(gap_ms: float, withheld: bool) -> None:
-    """The lead must not move from node to node."""
+    """Leadership must not move from node to node."""
     parts = parts_with(own=True, c_says=True)
     assert parts.verdicts.decide_to_withhold("b", READY)
     parts.verdicts.promise_ended("b", READY)
@@ -110,7 +110,7 @@ def test_a_second_verdict_within_a_minute_only_alarms(gap_ms: float, withheld: b
 
 
 def test_the_alarm_about_a_second_verdict_ends_with_the_leader_that_it_is_about() -> None:
-    """A node that leads next gets no beacon, and would keep the alarm for ever."""
+    """A node that leads next gets no beacon, and would keep the alarm forever."""
     parts = parts_with(own=True, c_says=True)
     assert parts.verdicts.decide_to_withhold("b", READY)
     parts.verdicts.promise_ended("b", READY)
@@ -123,7 +123,7 @@ def test_the_alarm_about_a_second_verdict_ends_with_the_leader_that_it_is_about(
 
 
 @pytest.mark.parametrize(("lag_ms", "withheld"), [(2000, False), (2000 + PROMISE_MS, True)])
-def test_a_verdict_that_was_taken_back_meanwhile_has_deposed_as_well(
+def test_a_withdrawn_verdict_still_counts_as_having_deposed_the_leader(
     lag_ms: float, withheld: bool
 ) -> None:
     """Verdicts that flap must not end a lead every second."""

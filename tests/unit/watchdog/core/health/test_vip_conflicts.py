@@ -36,7 +36,7 @@ def now_ns(ms: float = 0) -> int:
     return ready(ms).boot_ns
 
 
-def test_a_machine_that_is_certainly_no_member_may_be_defied() -> None:
+def test_a_claim_by_a_known_non_member_may_be_overridden() -> None:
     """The last coordinator held the VIP although this machine answered."""
     _, claimants = known()
     assert claimants.may_override([PRINTER], now_ns())
@@ -96,7 +96,7 @@ def test_the_list_of_a_coordinator_is_valid_for_ten_minutes() -> None:
 
 
 def test_a_coordinator_reports_which_machines_answer_beside_it() -> None:
-    """If all others disown these machines, it may also defy them itself after a loss."""
+    """If all others disown these machines, it may also override them itself after a loss."""
     _, claimants = known()
     assert claimants.record([CAMERA, claim(1), PRINTER], now_ns())
     assert claimants.others == (CAMERA, PRINTER)

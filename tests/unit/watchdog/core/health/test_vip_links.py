@@ -23,7 +23,7 @@ def test_interfaces_are_usable_until_the_kernel_says_otherwise() -> None:
     assert (links.lasted_ns(at(5000)), links.next_ns()) == (0, None)
 
 
-def test_a_loss_counts_at_once_and_a_return_after_a_second() -> None:
+def test_a_loss_counts_immediately_and_a_return_after_a_second() -> None:
     """To rank behind the others costs nothing. To attract the VIP interrupts the service."""
     links = VipLinks()
     links.changed(DOWN, at(0))
@@ -48,7 +48,7 @@ def test_a_link_that_flaps_stays_down() -> None:
     assert links.lasted_ns(at(4999)) == 4999 * MS
 
 
-def test_worse_counts_at_once_and_better_later() -> None:
+def test_worse_counts_immediately_and_better_later() -> None:
     """A second dead interface, one that is removed, and one of two that comes back."""
     links = VipLinks()
     for worse in (DOWN, BOTH, GONE):

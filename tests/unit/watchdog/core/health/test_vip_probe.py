@@ -32,7 +32,6 @@ def probes(parts: NodeComponents) -> list[ProbeVip]:
 
 
 def test_without_a_vip_nothing_is_probed() -> None:
-    """There is nothing to ask for."""
     parts = fit_parts()
     parts.probe.holder_fell_silent(READY)
     assert parts.probe.allows_escalation(READY)
@@ -40,7 +39,7 @@ def test_without_a_vip_nothing_is_probed() -> None:
     assert probes(parts) == []
 
 
-def test_a_silent_death_starts_the_probe_at_once_and_it_holds_the_escalation() -> None:
+def test_a_silent_death_starts_the_probe_immediately_and_it_holds_the_escalation() -> None:
     """It runs beside the election, so it costs no time."""
     parts = parts_with_vip()
     parts.probe.holder_fell_silent(READY)
@@ -52,7 +51,6 @@ def test_a_silent_death_starts_the_probe_at_once_and_it_holds_the_escalation() -
 
 
 def test_a_witness_probes_nothing() -> None:
-    """It never escalates."""
     parts = parts_with_vip(members=members("abc", a={"witness": True}))
     parts.probe.holder_fell_silent(READY)
     assert probes(parts) == []
@@ -66,7 +64,7 @@ def test_after_a_confirmed_release_nothing_waits() -> None:
     assert probes(parts) == []
 
 
-def test_a_new_process_looks_before_its_first_escalation() -> None:
+def test_a_new_process_probes_before_its_first_escalation() -> None:
     """It does not know whether there was a holder before."""
     parts = parts_with_vip()
     assert not parts.probe.allows_escalation(READY)
@@ -102,7 +100,7 @@ def test_an_answer_that_stops_clears_the_conflict() -> None:
     assert CONFLICT not in parts.out.alarms
 
 
-def test_takeover_goes_on_with_an_alarm() -> None:
+def test_takeover_escalates_with_an_alarm() -> None:
     """With on_conflict = takeover."""
     parts = parts_with_vip(takeover=True)
     parts.probe.holder_fell_silent(READY)
@@ -115,7 +113,6 @@ def test_takeover_goes_on_with_an_alarm() -> None:
 
 
 def test_the_probe_after_the_vip_is_up_only_alarms() -> None:
-    """Nothing waits for it."""
     parts = parts_with_vip()
     parts.probe.holder_released()
     parts.probe.follow_up(READY)
@@ -137,7 +134,7 @@ def test_a_stale_result_is_ignored() -> None:
 
 
 def test_a_probe_that_is_never_answered_is_asked_again() -> None:
-    """A guardian that lost the question must not stop the election for ever."""
+    """A guardian that lost the request must not stop the election forever."""
     parts = parts_with_vip()
     parts.probe.holder_fell_silent(READY)
     probes(parts)
@@ -166,8 +163,8 @@ def test_only_the_leader_has_the_alarm_about_a_conflict() -> None:
     assert CONFLICT not in parts.out.alarms
 
 
-def test_a_leader_with_a_conflict_looks_again_until_it_is_over() -> None:
-    """Otherwise the alarm would stay for ever."""
+def test_a_leader_with_a_conflict_probes_again_until_it_is_resolved() -> None:
+    """Otherwise the alarm would stay forever."""
     parts = parts_with_vip()
     parts.probe.holder_released()
     parts.probe.recheck(READY)
@@ -198,7 +195,7 @@ def besieged(claims: tuple[bytes, ...]) -> NodeComponents:
     return parts
 
 
-def test_a_machine_that_the_last_holder_defied_does_not_stop_the_service() -> None:
+def test_a_host_that_answered_under_the_last_holder_does_not_block_escalation() -> None:
     """It did no harm a second ago."""
     parts = besieged((STRANGER,))
     assert parts.probe.allows_escalation(READY)
@@ -214,7 +211,7 @@ def test_a_new_machine_stops_the_escalation_and_the_alarm_names_it() -> None:
     assert parts.out.alarms[CONFLICT].endswith("it has to go first: 00:00:00:00:00:00")
 
 
-def test_each_probe_reports_anew_which_machines_answer() -> None:
+def test_each_probe_reports_again_which_machines_answer() -> None:
     """A guardian of an earlier version does not list the machines: then none is known."""
     parts = besieged((STRANGER,))
     parts.probe.holder_fell_silent(READY)
@@ -223,7 +220,7 @@ def test_each_probe_reports_anew_which_machines_answer() -> None:
     assert not parts.probe.allows_escalation(READY)
 
 
-def test_a_leader_looks_whether_another_machine_has_the_vip() -> None:
+def test_a_leader_checks_whether_another_host_has_the_vip() -> None:
     """A machine with a wrong static address is silent until it is asked."""
     parts = parts_with_vip()
     parts.vip_conflicts.own_addresses_changed((bytes(6),))

@@ -40,13 +40,13 @@ def test_a_node_that_could_not_follow_is_named(address, words) -> None:
 
 
 @pytest.mark.parametrize("second", ["b", "c"])
-def test_of_two_changes_at_once_the_second_is_refused(second) -> None:
+def test_of_two_changes_immediately_the_second_is_refused(second) -> None:
     """Both together would leave one node, which neither operator wanted."""
     cluster = Cluster()
     assert BUSY in cluster.do(f"members b a b; members {second} a c; tick 2s; expect-voters a a b")
 
 
-def test_an_order_that_was_made_for_other_members_is_refused() -> None:
+def test_a_command_that_was_made_for_other_members_is_refused() -> None:
     """It would take the change in between back."""
     cluster = Cluster()
     cluster.do("deliver b->a hold MembersRequest; members b a b c d; members a a b; tick 1s")
@@ -60,13 +60,13 @@ def test_the_lease_does_not_wait_for_the_disks_that_a_change_waits_for() -> None
     assert "no quorum has stored the list in time; the members were not changed" in said
 
 
-def test_an_order_without_an_answer_is_not_called_refused() -> None:
+def test_a_command_without_an_answer_is_not_called_refused() -> None:
     """The operator must look at the result."""
     said = Cluster().do("deliver a->b drop ResignReply; members b a b; tick 10s")
     assert UNCONFIRMED in said
 
 
-def test_an_order_that_reaches_a_former_coordinator_is_refused() -> None:
+def test_a_command_that_reaches_a_former_coordinator_is_refused() -> None:
     """Only a leader may make a list."""
     cluster = Cluster()
     cluster.do("deliver b->a hold MembersRequest; members b a b; switchover c; settle")
@@ -74,13 +74,13 @@ def test_an_order_that_reaches_a_former_coordinator_is_refused() -> None:
 
 
 def test_the_quorum_is_checked_again_before_the_change_begins() -> None:
-    """A voter may die while the present list is confirmed."""
+    """A voter may die while the current list is confirmed."""
     said = Cluster().do("disk c 1s; members a a b; crash b; tick 3s; expect-voters a a b c")
     assert "b cannot vote now" in said
 
 
 def test_the_next_coordinator_finishes_a_joint_list() -> None:
-    """Otherwise the cluster would need two quorums for ever."""
+    """Otherwise the cluster would need two quorums forever."""
     cluster = Cluster("start")
     cluster.do("members a a b c")
     cluster.until_joint("b")
@@ -131,8 +131,8 @@ def test_the_voters_that_stay_must_remember_the_primary() -> None:
     cluster.do("members a a b; tick 1s; expect-voters a a b")
 
 
-def test_a_new_node_votes_only_when_it_remembers_the_primary() -> None:
-    """A keeper without a line agrees to any claim."""
+def test_a_new_node_votes_only_when_it_has_stored_the_primary() -> None:
+    """A keeper without a primary record agrees to any claim."""
     cluster = Cluster()
     remember(cluster, "abc")
     cluster.do("members a a b c d; tick 1s; start d; tick 15s; expect-voters a a b c")
@@ -140,7 +140,7 @@ def test_a_new_node_votes_only_when_it_remembers_the_primary() -> None:
     cluster.do("tick 1s; expect-voters a a b c d")
 
 
-def test_a_keeper_is_told_the_next_voters_during_a_change() -> None:
+def test_a_keeper_is_given_the_next_voters_during_a_change() -> None:
     """Its claim needs a quorum of them too."""
     cluster = Cluster()
     assert cluster.node("a").cluster_view().coming == ()
@@ -150,8 +150,8 @@ def test_a_keeper_is_told_the_next_voters_during_a_change() -> None:
     assert cluster.node("a").hello().membership.before
 
 
-def test_a_node_without_the_consent_of_its_keeper_changes_no_voters() -> None:
-    """The line that it remembers may not be the last one."""
+def test_a_node_whose_keeper_is_not_ready_changes_no_voters() -> None:
+    """Its primary record may not be the latest one."""
     cluster = Cluster()
     ctx = cluster.node("a")._parts.ctx
     ctx.use(replace(ctx.settings, has_keeper=True))
@@ -171,7 +171,7 @@ def test_the_voters_that_stay_must_have_all_holders_of_the_services() -> None:
 
 
 def test_services_without_a_fence_do_not_delay_a_change() -> None:
-    """The words in their notes are no line."""
+    """Their payloads contain no record."""
     cluster = Cluster()
     cluster.story.machine("a").post(ResourceReported('{"waiting":"until the app has started"}', 0))
     cluster.do("tick 100ms; members a a b; tick 1s; expect-voters a a b")

@@ -34,7 +34,7 @@ def test_a_node_with_an_empty_disk_does_not_trust_the_list_of_one_peer() -> None
     cluster.do("heal; tick 3s; expect b STANDBY; expect-epoch a same")
 
 
-def test_orders_and_verdicts_about_a_removed_node_end() -> None:
+def test_commands_and_verdicts_about_a_removed_node_end() -> None:
     """No command could end them later."""
     cluster = Cluster()
     cluster.do("drain c forever; verdict a c dead; members a a b; tick 2s")

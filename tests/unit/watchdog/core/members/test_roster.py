@@ -33,7 +33,6 @@ def roster_of(**said: Hello) -> Roster:
 
 
 def test_a_member_without_any_hello_counts_as_never_seen() -> None:
-    """Every lost member has a reason."""
     roster = roster_of()
     assert roster.lost_reason("b", START) is LostReason.NEVER_SEEN
     assert roster.current_inc("b") is None
@@ -42,7 +41,6 @@ def test_a_member_without_any_hello_counts_as_never_seen() -> None:
 
 
 def test_a_member_is_reachable_for_reach_after_any_message() -> None:
-    """Any authenticated message counts."""
     roster = roster_of(b=hello("b"))
     assert roster.is_reachable("b", after(REACH_MS - 1))
     assert not roster.is_reachable("b", after(REACH_MS))
@@ -52,7 +50,6 @@ def test_a_member_is_reachable_for_reach_after_any_message() -> None:
 
 
 def test_messages_before_a_hello_make_no_member_reachable() -> None:
-    """HELLO must come first."""
     roster = roster_of(b=hello("b"))
     roster.forget_hellos()
     roster.message_arrived("b", START)
@@ -69,7 +66,7 @@ def test_quorum_connected_counts_reachable_weight() -> None:
 
 
 def test_the_current_incarnation_is_that_of_the_latest_hello() -> None:
-    """Incarnations have no order, and one that was replaced never returns."""
+    """Incarnations have no command, and one that was replaced never returns."""
     roster = roster_of(b=hello("b"))
     assert roster.current_inc("b") == inc_of("b")
     assert roster.hello_received("b", hello("b", life=1), START)
@@ -114,7 +111,7 @@ def test_a_member_whose_list_changes_counts_no_more() -> None:
     assert roster.current_inc("b") == inc_of("b", 1)
 
 
-def test_a_closed_connection_drops_its_node_at_once() -> None:
+def test_a_closed_connection_drops_its_node_immediately() -> None:
     """A FIN or RST is certain. Silence is not."""
     roster = roster_of(b=hello("b"))
     assert roster.link_closed("b", inc_of("b"))
@@ -184,8 +181,7 @@ def test_a_silent_or_unranked_node_is_no_candidate() -> None:
     assert roster.is_candidate("b", START)
 
 
-def test_preference_is_priority_then_place_with_those_standing_down_last() -> None:
-    """Nodes that stand down come last, whatever their priority."""
+def test_rank_is_priority_then_position_with_resigned_nodes_last() -> None:
     roster = roster_of(b=hello("b"), c=hello("c"))
     assert roster.best(START) == "b"
     roster.hello_received("c", hello("c", priority=5), START)

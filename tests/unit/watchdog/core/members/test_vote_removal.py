@@ -1,4 +1,4 @@
-"""Nodes that are off for good lose their votes."""
+"""Nodes that are off permanently lose their votes."""
 
 from dataclasses import replace
 from typing import Any
@@ -35,7 +35,7 @@ def survivor() -> Rig:
 
 
 def leave_out(rig: Rig, *names: str) -> None:
-    """An operator orders it."""
+    """An operator commands it."""
     rig.step(ev.CommandReceived(7, ev.Command.LEAVE_OUT, nodes=names))
 
 
@@ -65,7 +65,7 @@ def test_a_survivor_stores_the_list_without_the_lost_nodes_and_restarts() -> Non
         (("a", "b"), "no other node with a vote is called a"),
     ],
 )
-def test_an_order_that_would_not_help_is_refused(names: tuple[str, ...], objection: str) -> None:
+def test_a_command_that_would_not_help_is_refused(names: tuple[str, ...], objection: str) -> None:
     """The answer says what would help."""
     rig = survivor()
     leave_out(rig, *names)
@@ -97,14 +97,14 @@ def test_a_change_of_members_is_finished_or_undone_first() -> None:
     assert "put the old file back" in made(rig, CommandReply)[0].text
 
 
-def test_a_working_cluster_refuses_the_order() -> None:
+def test_a_working_cluster_refuses_the_command() -> None:
     """There is a quorum, or a coordinator."""
     rig = standby()
     leave_out(rig, "b", "c")
     assert "the cluster needs no help" in made(rig, CommandReply)[0].text
 
 
-def test_a_node_without_a_network_refuses_the_order() -> None:
+def test_a_node_without_a_network_refuses_the_command() -> None:
     """Its own cable is out, and the others work."""
     rig = standby()
     rig.step(ev.UplinkChanged(up=False, why="eth0 has no carrier"))
@@ -121,7 +121,7 @@ def shrunk(*left_out: str, term: int = 99) -> Any:
     return hello("c", digest=digest, left_out=left_out, term=term)
 
 
-def test_a_lost_node_that_is_back_takes_the_newer_list_over() -> None:
+def test_a_lost_node_that_returns_adopts_the_newer_list() -> None:
     """Together with the other lost node it would be a quorum of the old list."""
     rig = standby()
     rig.hear("c", shrunk("a", "b"))
@@ -131,7 +131,7 @@ def test_a_lost_node_that_is_back_takes_the_newer_list_over() -> None:
 
 
 @pytest.mark.parametrize("said", [shrunk("a", "b", term=1), shrunk("b"), shrunk("a", "c")])
-def test_an_older_or_wrong_list_is_not_taken_over(said: Any) -> None:
+def test_an_older_or_wrong_list_is_not_adopted(said: Any) -> None:
     """An old process comes back; b is reachable here; or the sender itself has no vote."""
     rig = standby()
     rig.hear("c", said)
@@ -159,7 +159,7 @@ def test_a_node_that_gives_votes_back_does_not_take_them_away_again() -> None:
 
 
 @pytest.mark.parametrize("ask", [vote, beacon])
-def test_a_coordinator_gives_up_when_a_node_without_a_vote_stands_or_leads(ask: Any) -> None:
+def test_a_coordinator_resigns_when_a_node_without_a_vote_campaigns_or_leads(ask: Any) -> None:
     """A node of the first release cannot know that it was left out, and two must never lead."""
     rig = leader(settings(members=members(b={"weight": 0})))
     rig.hear("b", replace(ask("b"), digest=b"1" * 32))
