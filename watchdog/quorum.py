@@ -11,6 +11,8 @@ from enum import Enum
 
 
 class VoteResult(Enum):
+    """The outcome of an election, given the votes counted so far."""
+
     WON = "won"
     LOST = "lost"
     PENDING = "pending"

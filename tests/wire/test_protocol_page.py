@@ -88,7 +88,7 @@ def test_every_limit_on_the_page_is_the_one_in_the_code(words: str) -> None:
 
 def test_the_transport_table_on_the_page_matches_the_code() -> None:
     """Every message is in one row. GRANT is in two, because it answers two kinds of message."""
-    table = PAGE.partition("## Rounds by UDP")[2].partition("## Wills")[0]
+    table = PAGE.partition("## Rounds by UDP")[2].partition("## Exit releases")[0]
     rows = re.findall(r"^\| ([A-Z]\w+.*?) \| (.+?) \|$", table, re.MULTILINE)
     found = [
         (set(re.findall(r"[A-Z]\w+", re.sub(r"\(.*?\)", "", kinds))), to) for kinds, to in rows

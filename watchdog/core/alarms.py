@@ -66,6 +66,8 @@ class AlarmHistory:
 
 
 class Alarms:
+    """The active alarms, their expiry times, and the history of cleared ones."""
+
     def __init__(self) -> None:
         self.now_ns = 0
         """BOOTTIME of the current step."""

@@ -39,6 +39,8 @@ PROMISE_REFUSED = "PROMISE_REFUSED"
 
 
 class NodeComponents:
+    """The components that make up one node's election state."""
+
     def __init__(
         self, settings: Settings, loaded: HardState | None, rng: random.Random, inc: bytes
     ) -> None:

@@ -63,6 +63,8 @@ def _format_value(value: object) -> str:
 
 
 class EffectBuffer:
+    """The effects of the current step, and the active alarms."""
+
     def __init__(self) -> None:
         self.effects: list[Effect] = []
         self.all_alarms = Alarms()

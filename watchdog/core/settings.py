@@ -44,6 +44,8 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
+    """The node's name, its cluster's members, the timing and the election options."""
+
     name: str
     cluster_id: bytes
     members: tuple[Member, ...]

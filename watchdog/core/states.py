@@ -37,6 +37,8 @@ class Trigger(Enum):
 
 
 class StateInputs(NamedTuple):
+    """The four conditions from which the node state is derived."""
+
     uplink_up: bool
     loaded: bool
     """The stored state is intact, the sit-out is over, and the guardian is connected. The guardian

@@ -55,6 +55,8 @@ class Ballot:
 
 
 class Candidacy:
+    """This node's pre-vote or election, and the time at which the next one may start."""
+
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
         self._eligibility = eligibility

@@ -67,6 +67,8 @@ class _Repeat:
 
 
 class Handover:
+    """The pending leadership transfer, resignation and failback of this node."""
+
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
         self._eligibility = eligibility

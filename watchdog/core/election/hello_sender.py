@@ -53,6 +53,8 @@ Digests = tuple[tuple[str, bytes], ...]
 
 
 class HelloSender:
+    """Decides when a HELLO is sent, and to which peers."""
+
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._count = 0

@@ -167,7 +167,7 @@ class HandoverPreparation:
     def _fail(self, reason: Reason, why: str, now: Instant) -> None:
         self._paused_until_ns = now.boot_ns + self._pause_ns
         self._pause_ns = min(2 * self._pause_ns, PAUSE_MAX_NS)
-        text = f"this node leads on, though it should hand over ({reason.text}): {why}"
+        text = f"this node remains coordinator, but should hand over ({reason.text}): {why}"
         self._ctx.out.alarm(HANDOVER_FAILED, text)
 
     def obey_pause(self) -> None:

@@ -18,6 +18,8 @@ BAD_DISK_EXIT_NS: Final = 10 * SECOND
 
 
 class StableStore:
+    """The term, vote and longest promise, in memory and on disk."""
+
     def __init__(self, settings: Settings, loaded: HardState | None, now: Instant) -> None:
         self._settings = settings
         self._longest_at = now

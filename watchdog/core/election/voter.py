@@ -40,6 +40,8 @@ class VoteReservation:
 
 
 class Voter:
+    """This node's promise, and the rules for giving it."""
+
     def __init__(
         self,
         settings: Settings,

@@ -53,6 +53,8 @@ Answer = (
 
 
 class GuardianHandler:
+    """Updates the election state from the guardian's packets."""
+
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._has_sealed_exit_release = False
@@ -166,7 +168,7 @@ class GuardianHandler:
         parts = self._parts
         if not parts.guardian.failed_to_go_off(event.n, event.why):
             return
-        parts.out.alarm(OFF_FAILED, f"this node cannot go off: {event.why}")
+        parts.out.alarm(OFF_FAILED, f"this node cannot de-escalate: {event.why}")
         if parts.leadership is not None:
             parts.end_without_release(now)
 
@@ -209,7 +211,7 @@ class GuardianHandler:
 
     def _guardian_lost(self, now: Instant) -> None:
         parts = self._parts
-        parts.out.alarm("GUARDIAN_LOST", "the guardian is gone; this process ends")
+        parts.out.alarm("GUARDIAN_LOST", "the guardian is gone; this process exits")
         parts.candidacy.abandon(now)
         parts.resign(Reason.of(ReasonCode.GUARDIAN_LOST), now, releases=False)
         parts.guardian.lost()

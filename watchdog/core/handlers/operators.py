@@ -35,8 +35,8 @@ from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
 NOTHING_TO_FORM: Final = (
-    "this node has its state; nothing to form. When so many nodes are off for good that the others "
-    "are no quorum: `quorumdog form --help` says how these go on"
+    "this node has its state; nothing to form. If so many nodes are permanently down that the "
+    "others have no quorum, see `quorumdog form --help`"
 )
 ANSWER_WAIT_NS: Final = 2 * SECOND
 WAITING_MAX: Final = 32
@@ -160,7 +160,7 @@ class OperatorHandler:
         if leadership is None or leadership.phase is LeadershipPhase.RESIGNING:
             return "the coordinator is already handing over"
         if target is None:
-            return "no other member is fit to lead (see `quorumdog status`)"
+            return "no other member is eligible to lead (see `quorumdog status`)"
         if target == parts.ctx.me:
             return f"{target} is the coordinator already"
         if parts.handover.offer is not None:
@@ -228,7 +228,7 @@ class OperatorHandler:
                 return
             text = self._describe_effect(work, now)
             if before is not None:
-                text += f"; this replaces the order {attribution(before)}"
+                text += f"; this replaces the command {attribution(before)}"
         elif before is not None:
             text = f"{_named(before)} is over now; it was ordered {attribution(before)}"
         else:
@@ -277,7 +277,9 @@ class OperatorHandler:
         if old := self._earlier_versions(now):
             return _too_old(old)
         if len(parts.maintenance.valid(now)) >= WORK_MAX:
-            return f"there are {WORK_MAX} orders already; end one first (see `quorumdog status`)"
+            return (
+                f"there are {WORK_MAX} active commands; cancel one first (see `quorumdog status`)"
+            )
         if work.node is not None and work.node not in members:
             return f"no node is called {work.node}; the nodes are: {', '.join(members)}"
         if work.node is not None and members[work.node].witness:
@@ -513,7 +515,7 @@ def _too_old(names: list[str]) -> str:
     """Return the error for a maintenance command that these older nodes would ignore."""
     verb = "runs" if len(names) == 1 else "run"
     return (
-        f"{', '.join(names)} {verb} an earlier version, which would not obey: upgrade it first; "
+        f"{', '.join(names)} {verb} an earlier version, which cannot do this: upgrade it first; "
         f"nothing was done"
     )
 

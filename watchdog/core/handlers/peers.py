@@ -56,6 +56,8 @@ PLAUSIBLE_MAX: Final = 2**63
 
 
 class PeerHandler:
+    """Updates the election state from the messages of peers."""
+
     def __init__(
         self,
         parts: NodeComponents,
@@ -88,7 +90,7 @@ class PeerHandler:
         if inc != roster.peers[peer].inc and not is_exit_release:
             return
         if _highest_in(message) > PLAUSIBLE_MAX:
-            self._ctx.out.put(CloseLink(peer, "it speaks of a term or seq that cannot be"))
+            self._ctx.out.put(CloseLink(peer, "it sent an impossible term or sequence number"))
             return
         if not is_exit_release:
             roster.message_arrived(peer, now)
@@ -287,7 +289,7 @@ class PeerHandler:
 
     def _rival_nacked(self, peer: str, nack: Nack, now: Instant) -> None:
         """Handle a NACK from a second leader during a valid lease: notify it once, and resign."""
-        self._ctx.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {nack.term}: both give up")
+        self._ctx.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {nack.term}: both resign")
         if nack.reason != SPLIT_BRAIN:
             answer = Nack(nack.term + 1, leading=True, reason=SPLIT_BRAIN)
             self._ctx.send(peer, answer, now)
@@ -317,7 +319,7 @@ class PeerHandler:
             self._ctx.send(peer, Nack(leadership.term, leading=True, reason="term"), now)
         elif leadership.phase is not LeadershipPhase.RESIGNING:
             text = f"{peer} leads term {beacon.term} while this node leads {leadership.term}"
-            self._ctx.out.alarm(SPLIT_BRAIN, f"{text}: both give up")
+            self._ctx.out.alarm(SPLIT_BRAIN, f"{text}: both resign")
             nack = Nack(beacon.term + 1, leading=True, reason=SPLIT_BRAIN)
             self._ctx.send(peer, nack, now)
             store.adopt(max(store.term, beacon.term + 1))

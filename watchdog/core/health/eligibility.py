@@ -105,7 +105,7 @@ class Eligibility:
         elif elsewhere and ctx.settings.has_keeper:
             return elsewhere  # it would be elected, but never allowed to escalate
         if now.boot_ns - self._healthy_since_ns < HEALTHY_FOR_NS:
-            return Reason(ReasonCode.RECOVERING, "healthy again only just now")
+            return Reason(ReasonCode.RECOVERING, "healthy for less than a second")
         if self.vip_links.is_missing:
             return Reason(ReasonCode.VIP_LINK_DOWN, self.vip_links.why)
         if self.is_vetoed and (veto := self.effective_veto(now)):

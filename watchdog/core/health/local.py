@@ -46,6 +46,8 @@ LOST: Final = "the lifecheck is gone ([lifecheck] on_loss)"
 
 
 class LocalHealth:
+    """Applies the reports of this node's health sources."""
+
     def __init__(self, parts: NodeComponents, now: Instant) -> None:
         self._parts = parts
         self._sources = parts.sources
@@ -253,7 +255,7 @@ class LocalHealth:
     def _alarm(self, now: Instant, *, has_better_peer: bool) -> None:
         eligibility, out = self._parts.eligibility, self._parts.out
         if eligibility.veto and not has_better_peer and (veto := self._sources.check_veto):
-            text = f"{veto}; no other fit node is better off, so nothing moves"
+            text = f"{veto}; no eligible node is healthier, so the VIPs stay"
             out.alarm(TARGETS_SILENT, text)
         else:
             out.clear_alarm(TARGETS_SILENT)

@@ -39,6 +39,8 @@ class _Source:
 
 
 class HealthSources:
+    """The current verdicts of all health sources."""
+
     def __init__(self, me: str, deciding: Collection[str] = ()) -> None:
         """`deciding`: the sources that must all report before this node may hold the VIPs."""
         self._me = me

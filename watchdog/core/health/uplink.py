@@ -14,6 +14,8 @@ BACK_MIN_NS: Final = 500 * MS
 
 
 class Uplink:
+    """The debounced state of the interface through which peers reach this node."""
+
     def __init__(self, timing: Timing) -> None:
         self._lost_ns = timing.reach_ns
         self._back_ns = max(timing.promise_ns, BACK_MIN_NS)

@@ -131,10 +131,12 @@ class VipProbe:
     def _alarm(self, claims: tuple[bytes, ...], detail: str, *, is_follow_up: bool) -> None:
         text = f"another machine answers for the VIP: {detail}"
         if not is_follow_up and self._may_override:
-            self._ctx.out.log("vip_contested", why=f"{detail}; the last holder defied it, too")
+            self._ctx.out.log(
+                "vip_contested", why=f"{detail}; it also answered while the last holder had the VIP"
+            )
         elif not is_follow_up and not self._ctx.settings.takeover:
             macs = self._vip_conflicts.suspects(claims, self._began_ns)
-            text += f"; it has to go first: {', '.join(macs)}" if macs else ""
+            text += f"; remove the VIP from {', '.join(macs)}" if macs else ""
         self._ctx.out.alarm(CONFLICT, text)
 
     def another_node_leads(self) -> None:

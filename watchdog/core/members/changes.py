@@ -33,7 +33,7 @@ NO_LEADER: Final = (
 )
 NOT_STORED: Final = "no quorum has stored the list in time"
 BUSY: Final = "another change of the members is under way; try again in a moment"
-OUTDATED: Final = "the members have changed in the meantime; look at them, and try again"
+OUTDATED: Final = "the members have changed in the meantime; check them, and try again"
 UNCONFIRMED: Final = "it may still take effect: `quorumdog status` shows the members"
 
 

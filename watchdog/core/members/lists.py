@@ -21,7 +21,7 @@ from watchdog.timing.instant import Instant
 
 NOT_A_MEMBER: Final = "NOT_A_MEMBER"
 REMOVED_TEXT: Final = (
-    "this machine is no member of the cluster: stop and disable its service, or add it with "
+    "this machine is not a cluster member: stop and disable its service, or add it with "
     "`quorumdog node add` on a member"
 )
 OUTDATED_TEXT: Final = (

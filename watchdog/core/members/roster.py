@@ -34,6 +34,8 @@ class LostReason(Enum):
 
 
 class PeerState:
+    """The connection state and latest HELLO of one peer."""
+
     __slots__ = (
         "earlier_seq",
         "gone",
@@ -91,6 +93,8 @@ down on the node, it is minus the number of affected VIPs.
 
 
 class Roster:
+    """The current member list, and the state of each peer."""
+
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._reach_ns = settings.timing.reach_ns
@@ -303,7 +307,7 @@ class Roster:
         """Return why a reachable peer is not a candidate, or ""."""
         peer = self.peers[name]
         if peer.hello is None or not peer.is_ranked:
-            return "has not said HELLO since it gave up its last tenure; try again in a moment"
+            return "has not reported its state since it last resigned; try again in a moment"
         if not self._may_lead(peer.hello):
             why = peer.hello.unfit
             if why:

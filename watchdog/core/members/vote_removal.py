@@ -23,7 +23,7 @@ LEFT_OUT: Final = "LEFT_OUT"
 SPLIT_BRAIN: Final = "SPLIT_BRAIN"
 BACK: Final = "when they run again, `quorumdog node replace NAME=ADDRESS` gives it back"
 NO_VOTE: Final = (
-    "this node has no vote itself: say it on one that has; when none is left, see "
+    "this node has no vote itself: run this on one that has; if none is left, see "
     'docs/operations.md, "Permanent loss of quorum"'
 )
 ACCEPTING: Final = (
@@ -83,12 +83,12 @@ class VoteRemoval:
         if leader := parts.coordinator():
             return f"{leader} leads: the cluster needs no help"
         if parts.roster.is_quorum_connected(now):
-            return "a quorum is here: the cluster needs no help, or `quorumdog form` alone"
+            return "a quorum is here: the cluster needs no help, or only `quorumdog form`"
         alive = {name for name in others if self._is_alive(name, now)}
         if running := set(names) & alive:
-            return f"{_listed(running)} can be reached, and so is not off"
+            return f"{_listed(running)} can be reached, and so is not down"
         if silent := others - set(names) - alive:
-            return f"{_listed(silent)} cannot be reached either: name it too, when it is off"
+            return f"{_listed(silent)} cannot be reached either: name it too, once it is shut down"
         if all(voter.witness for voter in voters if voter.name not in names):
             return "only witnesses would have a vote, and a witness never leads"
         return ""
@@ -152,7 +152,7 @@ class VoteRemoval:
             return
         parts.eligibility.give_way(peer, now.boot_ns + parts.voter.length_ms(asked.hard_ms) * MS)
         if parts.leadership is not None:
-            text = f"{peer} leads, though it was left out: this node gives up"
+            text = f"{peer} leads although its vote was removed; this node resigns"
             parts.out.alarm(SPLIT_BRAIN, text)
             parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
@@ -184,13 +184,13 @@ class VoteRemoval:
             return
         is_stored = durable is not None and durable.digest == self._digest
         if self._rid is not None and (is_stored or parts.store.failed_at is not None):
-            text = "done: the election begins anew" if is_stored else "the list cannot be written"
+            text = "done: the election restarts" if is_stored else "the list cannot be written"
             parts.out.put(CommandReply(self._rid, is_stored, text))
             self._rid = None
         if is_stored and self._exit_ns is None:
             self._exit_ns = now.boot_ns + ANSWER_NS
         if self._exit_ns is not None and now.boot_ns >= self._exit_ns and parts.leadership is None:
-            parts.exit(1, "the members have changed: the next process obeys the new list")
+            parts.exit(1, "the members have changed: restarting with the new member list")
 
     def next_ns(self) -> int | None:
         """Return the BOOTTIME at which to exit, if any. A leader first ends its tenure."""

@@ -110,7 +110,7 @@ def test_a_hook_that_fails_is_exit_1_with_the_reason(tmp_path: Path) -> None:
 
 def test_wait_fails_with_the_reason_when_the_handover_fails(tmp_path: Path) -> None:
     """PostgreSQL could not shut down cleanly, or no standby could take over."""
-    why = "this node leads on, though it should hand over (operator): beta lacks WAL"
+    why = "this node remains coordinator, but should hand over (operator): beta lacks WAL"
     stays = {
         "coordinator": "alpha",
         "nodes": [{"name": "alpha", "alarms": ["HANDOVER_FAILED"]}],

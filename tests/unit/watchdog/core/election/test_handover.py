@@ -135,7 +135,7 @@ def test_an_unexpected_ready_starts_nothing() -> None:
         ("alone", "b does not hear a quorum"),
         (
             "gave up",
-            "b has not said HELLO since it gave up its last tenure; try again in a moment",
+            "b has not reported its state since it last resigned; try again in a moment",
         ),
         ("no grants", "b has not granted a beacon within two intervals"),
         ("itself", "a is the coordinator already"),

@@ -166,7 +166,7 @@ def test_an_off_failure_without_a_tenure_is_an_alarm() -> None:
     """The guardian keeps trying."""
     rig = standby()
     rig.step(packets.OffFailed(0, "a hook resists"))
-    assert alarms(rig)["OFF_FAILED"] == "this node cannot go off: a hook resists"
+    assert alarms(rig)["OFF_FAILED"] == "this node cannot de-escalate: a hook resists"
 
 
 def test_a_repeated_hook_that_failed_is_forgotten_when_the_node_is_off() -> None:

@@ -82,7 +82,9 @@ def test_without_an_eligible_member_there_is_nothing_to_choose() -> None:
     rig.said_by = {name: {"eligible": False} for name in "bc"}
     rig.advance(BEACON_MS)
     command(rig, ev.Command.SWITCHOVER)
-    assert replies(rig) == [(1, False, "no other member is fit to lead (see `quorumdog status`)")]
+    assert replies(rig) == [
+        (1, False, "no other member is eligible to lead (see `quorumdog status`)")
+    ]
 
 
 def test_a_second_switchover_waits_for_the_first() -> None:
@@ -452,7 +454,7 @@ def test_the_number_of_active_commands_is_limited(monkeypatch: pytest.MonkeyPatc
     for name in "bc":
         rig.parts.maintenance.learn(order(DRAIN, name), rig.now)
     plan(rig, order(PAUSE, None))
-    assert answer(rig)[1].startswith("there are 2 orders already")
+    assert answer(rig)[1].startswith("there are 2 active commands")
 
 
 def test_a_new_command_replaces_the_previous_one_and_names_its_author() -> None:
@@ -462,7 +464,7 @@ def test_a_new_command_replaces_the_previous_one_and_names_its_author() -> None:
     plan(rig, order(PAUSE, None, 120_000))
     assert answer(rig) == (
         True,
-        "paused for 2 min; this replaces the order by eve: new version",
+        "paused for 2 min; this replaces the command by eve: new version",
     )
 
 

@@ -208,7 +208,7 @@ def test_a_new_machine_stops_the_escalation_and_the_alarm_names_it() -> None:
     """It may be the old holder."""
     parts = besieged((STRANGER, bytes(22)))
     assert not parts.probe.allows_escalation(READY)
-    assert parts.out.alarms[CONFLICT].endswith("it has to go first: 00:00:00:00:00:00")
+    assert parts.out.alarms[CONFLICT].endswith("remove the VIP from 00:00:00:00:00:00")
 
 
 def test_each_probe_reports_again_which_machines_answer() -> None:

@@ -53,7 +53,7 @@ def test_a_survivor_stores_the_list_without_the_lost_nodes_and_restarts() -> Non
     assert record.members == ALONE
     assert record.digest == members_digest(CLUSTER, ALONE)
     assert record.voted_for == BLOCKED
-    assert CommandReply(7, True, "done: the election begins anew") in rig.log
+    assert CommandReply(7, True, "done: the election restarts") in rig.log
     assert made(rig, Exit)[0].code == 1
 
 
@@ -79,7 +79,7 @@ def test_a_node_that_is_reached_is_not_off() -> None:
     rig = survivor()
     rig.step(ev.LinkOpened("b"))
     leave_out(rig, "b", "c")
-    assert "b can be reached, and so is not off" in made(rig, CommandReply)[0].text
+    assert "b can be reached, and so is not down" in made(rig, CommandReply)[0].text
 
 
 def test_a_node_without_a_vote_cannot_take_the_last_one_away() -> None:
