@@ -24,7 +24,7 @@ from watchdog.core.health.verdicts import PeerHealthPolicy
 from watchdog.core.health.vip_conflicts import VipConflicts
 from watchdog.core.health.vip_probe import VipProbe
 from watchdog.core.members.roster import Roster
-from watchdog.core.messages import Release, Tenure
+from watchdog.core.messages import Release
 from watchdog.core.resources import ResourceManagers
 from watchdog.core.settings import Settings
 from watchdog.core.states import NodeState
@@ -91,9 +91,6 @@ class NodeComponents:
         self.resources = ResourceManagers(self.ctx)
 
     # --- transitions
-
-    def stand(self, now: Instant, transfer: Tenure | None = None) -> None:
-        self.candidacy.stand(now, transfer)
 
     def win(self, now: Instant) -> None:
         """Become leader after winning the election, and send the first BEACON immediately."""
@@ -191,8 +188,12 @@ class NodeComponents:
             self.has_exited = True
             self.out.put(Exit(code, why))
 
+    @property
+    def active(self) -> Leadership | None:
+        """The leader state, or None if this node does not lead or is resigning."""
+        held = self.leadership
+        return None if held is None or held.phase is LeadershipPhase.RESIGNING else held
+
     def coordinator(self) -> str | None:
         """Return the name of the coordinator, or None if it is unknown."""
-        if self.leadership is not None and self.leadership.phase is not LeadershipPhase.RESIGNING:
-            return self.ctx.me
-        return self.voter.follows()
+        return self.ctx.me if self.active else self.voter.follows()

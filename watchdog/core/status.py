@@ -102,11 +102,7 @@ def summary(parts: NodeComponents, now: Instant) -> StatusSummary:
 def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterView:
     """Return the view for one resource manager. It is compared after every step."""
     roster, leadership, settings = parts.roster, parts.leadership, parts.ctx.settings
-    epoch = (
-        leadership.epoch
-        if leadership is not None and leadership.phase is not LeadershipPhase.RESIGNING
-        else 0
-    )
+    epoch = parts.active.epoch if parts.active else 0
     plan = parts.preparation.plan_for(manager)
     is_runner = manager == RUNNER or (settings.has_services and not settings.has_two_managers)
     peers = roster.peers if is_runner else {}

@@ -156,8 +156,8 @@ class OperatorHandler:
         )
 
     def _objection(self, target: str | None, now: Instant) -> str:
-        parts, leadership = self._parts, self._parts.leadership
-        if leadership is None or leadership.phase is LeadershipPhase.RESIGNING:
+        parts, leadership = self._parts, self._parts.active
+        if leadership is None:
             return "the coordinator is already handing over"
         if target is None:
             return "no other member is eligible to lead (see `quorumdog status`)"
@@ -171,15 +171,11 @@ class OperatorHandler:
 
     def resign_requested(self, peer: str, request: ResignRequest, now: Instant) -> None:
         """Handle a forwarded switchover, or a peer that considers this coordinator unhealthy."""
-        parts, leadership = self._parts, self._parts.leadership
+        parts, leadership = self._parts, self._parts.active
         if not request.by_verdict:
             self._hand_over(request.target, request.reason, peer, request.rid, now)
             return
-        if (
-            leadership is None
-            or leadership.phase is LeadershipPhase.RESIGNING
-            or request.rid != leadership.tenure.no
-        ):
+        if leadership is None or request.rid != leadership.tenure.no:
             return
         if parts.verdicts.resign_requested(peer, leadership.tenure, now):
             parts.resign(Reason.of(ReasonCode.CALLED_DEAD), now)
@@ -349,7 +345,7 @@ class OperatorHandler:
             if leadership is not None and leadership.phase is not LeadershipPhase.RESIGNING:
                 self._leave_for_drain(leadership, parts.maintenance.drain, now)
         if self._due is not None:
-            self._run_scheduled_switchover(leadership, *self._due, now)
+            self._run_scheduled_switchover(*self._due, now)
         is_leaving = parts.maintenance.drain is not None and leadership is not None
         self._wake_ns = max(self._try_ns, now.boot_ns + TRY_GAP_NS // 4)
         if self._due is None and not is_leaving:
@@ -383,15 +379,11 @@ class OperatorHandler:
             self._offer(leadership, drain, None, reason, now)
 
     def _run_scheduled_switchover(
-        self, leadership: Leadership | None, work: MaintenanceEntry, until_ns: int, now: Instant
+        self, work: MaintenanceEntry, until_ns: int, now: Instant
     ) -> None:
         """Attempt a scheduled switchover that is due, if this node is the coordinator."""
-        parts = self._parts
-        if (
-            leadership is None
-            or leadership.phase is LeadershipPhase.RESIGNING
-            or work.node == parts.ctx.me
-        ):
+        parts, leadership = self._parts, self._parts.active
+        if leadership is None or work.node == parts.ctx.me:
             self._due = None
             return
         on_ns = leadership.on_since_ns
@@ -405,9 +397,8 @@ class OperatorHandler:
             reason = Reason(
                 ReasonCode.SCHEDULED_SWITCHOVER, legacy.SCHEDULED_SWITCHOVER + attribution(work)
             )
-            self._last_error = (
-                self._offer(leadership, work, work.node, reason, now) or self._last_error
-            )
+            error = self._offer(leadership, work, work.node, reason, now)
+            self._last_error = error or self._last_error
 
     def _offer(
         self,
@@ -462,8 +453,8 @@ class OperatorHandler:
             return
         parts.eligibility.is_stopping = True
         parts.candidacy.abandon(now)
-        leadership = parts.leadership
-        if leadership is None or leadership.phase is LeadershipPhase.RESIGNING:
+        leadership = parts.active
+        if leadership is None:
             return
         best = parts.roster.best(now)
         if best is None or parts.handover.objection_to(best, leadership, now):
@@ -484,8 +475,8 @@ class OperatorHandler:
         if self._replicating:
             self._reply_when_replicated(now)
         self._apply_maintenance(now)
-        leadership = parts.leadership
-        if leadership is None or leadership.phase is LeadershipPhase.RESIGNING:
+        leadership = parts.active
+        if leadership is None:
             return
         if parts.eligibility.is_stopping and parts.handover.offer is None:
             parts.leave(Reason.of(ReasonCode.STOP), now, must=True)

@@ -242,7 +242,7 @@ class PeerHandler:
         parts = self._parts
         is_won = parts.leadership is None and parts.candidacy.count_pre_vote(peer, reply, now)
         if is_won and parts.candidacy.may_start(now):
-            parts.stand(now)
+            parts.candidacy.stand(now)
 
     def _grant(self, peer: str, grant: Grant, now: Instant) -> None:
         parts = self._parts
@@ -340,16 +340,12 @@ class PeerHandler:
             return
         is_idle = parts.leadership is None and parts.candidacy.ballot is None
         if is_idle and parts.state.now is State.STANDBY and parts.candidacy.may_start(now):
-            parts.stand(now, release.tenure)
+            parts.candidacy.stand(now, release.tenure)
 
     def _ready(self, peer: str, ready: Ready, now: Instant) -> None:
-        parts, leadership = self._parts, self._parts.leadership
-        offer = parts.handover.ready_received(peer, ready, leadership, now)
-        if (
-            offer is not None
-            and leadership is not None
-            and leadership.phase is not LeadershipPhase.RESIGNING
-        ):
+        parts = self._parts
+        offer = parts.handover.ready_received(peer, ready, parts.leadership, now)
+        if offer is not None and parts.active is not None:
             is_asked = offer.asker is not None or offer.is_ordered
             must = parts.eligibility.is_stopping
             chosen = peer if offer.is_named or not parts.preparation.is_needed else None

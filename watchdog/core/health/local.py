@@ -161,11 +161,7 @@ class LocalHealth:
 
     def tick(self, now: Instant) -> None:
         """Abandon a candidacy or hand over leadership if this node's health requires it."""
-        parts, leadership, eligibility = (
-            self._parts,
-            self._parts.leadership,
-            self._parts.eligibility,
-        )
+        parts, leadership, eligibility = self._parts, self._parts.active, self._parts.eligibility
         if self._lost is not None and self._is_long_lost(now) and eligibility.is_healthy:
             self._update_eligibility(now)
         eligibility.vip_links.tick(now)
@@ -176,7 +172,7 @@ class LocalHealth:
         is_ineligible = bool(eligibility.elsewhere) or not eligibility.is_healthy
         if is_vetoed or eligibility.vip_links.is_missing or (is_ineligible and not is_paused):
             parts.candidacy.abandon(now)
-        if leadership is None or leadership.phase is LeadershipPhase.RESIGNING:
+        if leadership is None:
             return
         if is_paused and leadership.phase is not LeadershipPhase.ELECTED:
             return

@@ -80,10 +80,8 @@ class MemberChanges:
 
     def requested(self, asker: str, request: MembersRequest, now: Instant) -> None:
         """Accept or refuse a membership change that was requested on the node `asker`."""
-        leadership, order = (
-            self._leadership,
-            _PendingChange(asker, request, now.boot_ns + self._wait_ns),
-        )
+        leadership = self._parts.active
+        order = _PendingChange(asker, request, now.boot_ns + self._wait_ns)
         if leadership is None:
             self._answer(order, "the coordinator has changed; try again", now, ok=False)
         elif objection := BUSY if self._pending else self._objection_to(request, leadership, now):
@@ -134,21 +132,12 @@ class MemberChanges:
 
     # --- the steps of a change
 
-    @property
-    def _leadership(self) -> Leadership | None:
-        leadership = self._parts.leadership
-        return (
-            None
-            if leadership is None or leadership.phase is LeadershipPhase.RESIGNING
-            else leadership
-        )
-
     def tick(self, now: Instant) -> None:
         """Advance or time out a change. HELLO wakes the node often enough for the timeouts."""
         if not (self._pending or self._forwarded or self._parts.roster.is_changing):
             self._cancel_unfinished(now)
             return
-        leadership, order = self._leadership, self._pending
+        leadership, order = self._parts.active, self._pending
         if self._forwarded is not None and now.boot_ns >= self._forwarded.until_ns:
             text = f"the coordinator did not answer; {UNCONFIRMED}"
             self._answer(self._forwarded, text, now, ok=False)
@@ -165,13 +154,9 @@ class MemberChanges:
         Otherwise the unfinished change of a dead coordinator could take effect when it returns.
         """
         leadership, membership = self._parts.leadership, self._parts.roster.membership
-        if (
-            leadership is None
-            or leadership.phase is not LeadershipPhase.ESCALATED
-            or not membership.number
-        ):
+        if leadership is None or leadership.phase is not LeadershipPhase.ESCALATED:
             return
-        if not self._is_confirmed(membership, leadership):
+        if membership.number and not self._is_confirmed(membership, leadership):
             self._lists.confirm(leadership, now)
 
     def _advance(self, leadership: Leadership, now: Instant) -> None:

@@ -74,7 +74,7 @@ def test_the_phase_names_what_is_negotiated() -> None:
     rig = standby()
     assert rig.node.status()["phase"] == "prevote"
     rig.unanswered.add(Vote)
-    rig.parts.stand(rig.now)
+    rig.parts.candidacy.stand(rig.now)
     assert rig.node.status()["phase"] == "candidate"
     rig = standby()
     rig.hear("b", beacon("b"))
@@ -155,7 +155,7 @@ def test_the_summary_shows_a_candidate() -> None:
     rig = standby()
     assert not rig.node.summary().is_candidate
     rig.unanswered.add(Vote)
-    rig.parts.stand(rig.now)
+    rig.parts.candidacy.stand(rig.now)
     assert rig.node.summary().is_candidate
     assert rig.node.summary().armed_epoch == 0
 

@@ -49,7 +49,7 @@ def start_ms(parts: NodeComponents, ms: float = 0) -> float:
 
 def standing(parts: NodeComponents) -> NodeComponents:
     """The same node as a candidate: its vote is durable, and its first round is sent."""
-    parts.stand(READY)
+    parts.candidacy.stand(READY)
     save_all(parts, READY)
     parts.candidacy.vote_is_durable(READY)
     parts.candidacy.round_opened(1, 1, READY)
@@ -187,7 +187,7 @@ def test_a_refusal_with_a_higher_term_is_a_hint_for_the_next() -> None:
     reply(parts, "c", ok=False, term=30)
     assert parts.candidacy.next_term() == 41
     assert parts.store.term == 7
-    parts.stand(READY)
+    parts.candidacy.stand(READY)
     assert parts.store.term == 41
     assert parts.candidacy.next_term() == 42
 
@@ -278,7 +278,7 @@ def test_a_pre_vote_needs_everything_that_a_vote_needs(change: dict[str, Any]) -
 def test_a_candidate_refuses_others() -> None:
     """It has promised itself."""
     parts = third()
-    parts.stand(READY)
+    parts.candidacy.stand(READY)
     assert refusal(parts) == "candidate"
 
 
@@ -307,7 +307,7 @@ def test_a_fresh_cluster_lets_its_preferred_nodes_be_first(better: str, slots: i
 def test_a_candidate_promises_itself_and_spends_its_vote_first() -> None:
     """A ballot without the node's own promise breaks an invariant."""
     parts = fit_parts()
-    parts.stand(READY)
+    parts.candidacy.stand(READY)
     ballot = parts.candidacy.ballot
     assert ballot is not None
     assert parts.voter.is_promised_to(ballot.tenure)
@@ -318,7 +318,7 @@ def test_a_candidate_promises_itself_and_spends_its_vote_first() -> None:
 def test_votes_are_requested_only_when_the_candidates_own_vote_is_durable() -> None:
     """After a restart the node could otherwise vote a second time in this term."""
     parts = fit_parts()
-    parts.stand(READY)
+    parts.candidacy.stand(READY)
     parts.out.drain()
     parts.candidacy.vote_is_durable(READY)
     assert parts.out.drain() == ()
@@ -412,7 +412,7 @@ def test_an_abandoned_candidacy_waits_before_the_next() -> None:
 def test_a_candidacy_whose_disk_hangs_ends_with_its_promise() -> None:
     """No VOTE was ever sent."""
     parts = fit_parts()
-    parts.stand(READY)
+    parts.candidacy.stand(READY)
     parts.candidacy.tick(ready(PROMISE_MS - 1))
     assert parts.candidacy.ballot is not None
     parts.candidacy.tick(ready(PROMISE_MS))
@@ -442,7 +442,7 @@ def test_every_candidacy_has_a_tenure_of_its_own() -> None:
     """`no` rises with every candidacy."""
     parts = standing(fit_parts())
     parts.candidacy.abandon(READY)
-    parts.stand(ready(100))
+    parts.candidacy.stand(ready(100))
     assert parts.candidacy.ballot is not None
     assert parts.candidacy.ballot.tenure.no == 2
 
@@ -457,7 +457,7 @@ def test_the_next_step_is_due_at_the_start_the_round_or_the_end() -> None:
     parts.voter.release(release("b", successor="c"), READY)
     assert parts.candidacy.next_ns(READY) is None
     parts.voter.reserve = None
-    parts.stand(READY)
+    parts.candidacy.stand(READY)
     assert parts.candidacy.next_ns(READY) == ready(PROMISE_MS).boot_ns
     save_all(parts, READY)
     parts.candidacy.vote_is_durable(READY)
