@@ -37,9 +37,9 @@ class FakeNode:
         self.gate.set()
         self.asked: list[bytes] = []
         self._server: asyncio.Server | None = None
-        self.says(samples.body())
+        self.detail(samples.body())
 
-    def says(self, body: dict[str, Any], kind: str = "7") -> None:
+    def detail(self, body: dict[str, Any], kind: str = "7") -> None:
         """Set the reply to `status`."""
         self.reply = pack_reply(kind, body)
 

@@ -39,13 +39,13 @@ def _history(name: str, answer: object) -> NodeHistory:
             try:
                 found = unpacked(base64.b64decode(page, validate=True))
             except (PageError, ValueError) as error:
-                return NodeHistory(name, fault=f"its answer cannot be read: {error}")
+                return NodeHistory(name, error=f"its answer cannot be read: {error}")
             ahead_ms = 0 if abs(ahead_ms) <= NOISE_MS else ahead_ms
             return NodeHistory(name, found.entries, ahead_ms, "", found.damaged, found.newer)
-        case {"fault": str(fault)}:
-            return NodeHistory(name, fault=fault or "it gave no reason")
+        case {"fault": str(error)}:
+            return NodeHistory(name, error=error or "it gave no reason")
         case _:
-            return NodeHistory(name, fault="its answer has another form")
+            return NodeHistory(name, error="its answer has another form")
 
 
 def why_json(found: Explanation) -> dict[str, object]:
@@ -58,7 +58,7 @@ def why_json(found: Explanation) -> dict[str, object]:
         "allowed_ms": found.allowed_ms or None,
         "besides": list(found.besides),
         "unknown": list(found.unknown),
-        "look_at": found.look,
+        "look_at": found.hint,
     }
 
 
@@ -66,8 +66,8 @@ def move_json(move: Move) -> dict[str, object]:
     return {
         "at": clock.timestamp(move.at_ms),
         "term": move.term,
-        "from": move.giver or None,
-        "to": move.taker,
+        "from": move.former or None,
+        "to": move.winner,
         "reason": move.reason.text,
         "reason_code": move.reason.code,
     }
@@ -88,6 +88,6 @@ def event_json(event: NodeEvent) -> dict[str, object]:
     }
 
 
-def faults_json(histories: Sequence[NodeHistory]) -> dict[str, str]:
+def errors_json(histories: Sequence[NodeHistory]) -> dict[str, str]:
     """Return the error for each node whose history is unavailable."""
-    return {history.name: history.fault for history in histories if history.fault}
+    return {history.name: history.error for history in histories if history.error}

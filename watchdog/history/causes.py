@@ -27,17 +27,17 @@ from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
 BEFORE_MS: Final = 15_000
 """An event can explain a move only if it precedes it by at most this time."""
 AFTER_MS: Final = 5_000
-STEP_MS: Final = 30_000
+CLOCK_STEP_MAX_MS: Final = 30_000
 """A wall clock is rarely set by more than this while the daemon is started again."""
-DOUBT_MS: Final = 1_000
+CLOCK_OFFSET_MAX_MS: Final = 1_000
 """Clock offsets above this are reported."""
 OPENED: Final = "history_opened"
 AT_START: Final = "start"
 """The field `why` when a starting guardian cleans up after its predecessor."""
 
 
-KILLED: Final = "the guardian of {giver} was killed or crashed; the machine kept running"
-KILLED_LOOK: Final = "what killed it: `journalctl -k` and the unit's log on {giver}"
+KILLED: Final = "the guardian of {former} was killed or crashed; the machine kept running"
+KILLED_HINT: Final = "what killed it: `journalctl -k` and the unit's log on {former}"
 
 
 class ResignationReason(NamedTuple):
@@ -46,75 +46,75 @@ class ResignationReason(NamedTuple):
     events: tuple[str, ...]
     """Events that explain it, the best first."""
     text: str
-    """The text to use if none of the events was recorded; a template with `giver` and `rest`."""
-    look: str
+    """The text to use if none of the events was recorded; a template with `former` and `rest`."""
+    hint: str
 
 
-_SERVICE: Final = "the service on {giver}, and `quorumdog status` there"
-_GUARDIAN: Final = "the lines of the guardian in the log of {giver}"
-_NETWORK: Final = "the network between {giver} and the other nodes"
-_CLOCK: Final = "what the machine {giver} was doing, or its hypervisor: `scheduling` in its status"
+_SERVICE: Final = "the service on {former}, and `quorumdog status` there"
+_GUARDIAN: Final = "the lines of the guardian in the log of {former}"
+_NETWORK: Final = "the network between {former} and the other nodes"
+_CLOCK: Final = "what the machine {former} was doing, or its hypervisor: `scheduling` in its status"
 REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ReasonCode.UNHEALTHY: ResignationReason(
-        ("check_down", "inform_received"), "{giver} was called unhealthy: {rest}", _SERVICE
+        ("check_down", "inform_received"), "{former} was called unhealthy: {rest}", _SERVICE
     ),
     ReasonCode.ELSEWHERE: ResignationReason(
         ("check_elsewhere",),
-        "the service was on another node than {giver}: {rest}",
+        "the service was on another node than {former}: {rest}",
         "what moves the service",
     ),
     ReasonCode.POSTGRESQL: ResignationReason(
-        (), "PostgreSQL on {giver} was unavailable: {rest}", "the log of PostgreSQL on {giver}"
+        (), "PostgreSQL on {former} was unavailable: {rest}", "the log of PostgreSQL on {former}"
     ),
     ReasonCode.FENCE_FAILED: ResignationReason(
         (),
-        "fencing failed on {giver}: {rest}",
-        "the output of the fence agent in the log of {giver}",
+        "fencing failed on {former}: {rest}",
+        "the output of the fence agent in the log of {former}",
     ),
     ReasonCode.PRIORITY_LOWERED: ResignationReason(
         ("check_down",),
-        "a check lowered the priority of {giver}, and another node was better",
+        "a check lowered the priority of {former}, and another node was better",
         _SERVICE,
     ),
     ReasonCode.CALLED_DEAD: ResignationReason(
         ("inform_received",),
-        "nodes of quorum weight called {giver} dead",
+        "nodes of quorum weight called {former} dead",
         "`event=verdict` in the logs of the other nodes",
     ),
     ReasonCode.STOP: ResignationReason(
         ("stop_requested",),
-        "the daemon of {giver} was stopped",
-        "who stopped it: an upgrade, a shutdown, `journalctl -u quorumdog` on {giver}",
+        "the daemon of {former} was stopped",
+        "who stopped it: an upgrade, a shutdown, `journalctl -u quorumdog` on {former}",
     ),
     ReasonCode.NETWORK_LOST: ResignationReason(
         ("network_lost",),
-        "{giver} lost its network",
-        "`ip link`, cable and switch port of {giver}",
+        "{former} lost its network",
+        "`ip link`, cable and switch port of {former}",
     ),
     ReasonCode.VIP_LINK_DOWN: ResignationReason(
-        (), "the interface of a VIP was down on {giver}: {rest}", "`ip link`, cable and switch"
+        (), "the interface of a VIP was down on {former}: {rest}", "`ip link`, cable and switch"
     ),
     ReasonCode.LEASE_LOST: ResignationReason(
         ("guardian_stalled", "node_stalled"),
-        "{giver} lost contact with a quorum, although its own interface was up{votes}",
+        "{former} lost contact with a quorum, although its own interface was up{votes}",
         _NETWORK,
     ),
     ReasonCode.GUARDIAN_WENT_OFF: ResignationReason(
         ("guardian_stalled", "node_stalled", "vip_failed", "watchdog_failed", "sentinel_lost"),
-        "the guardian of {giver} gave up the VIPs: {rest}",
+        "the guardian of {former} gave up the VIPs: {rest}",
         _GUARDIAN,
     ),
     ReasonCode.GUARDIAN_SILENT: ResignationReason(
-        ("guardian_stalled",), "the guardian of {giver} did not answer any more", _GUARDIAN
+        ("guardian_stalled",), "the guardian of {former} did not answer any more", _GUARDIAN
     ),
-    ReasonCode.GUARDIAN_LOST: ResignationReason((), KILLED, KILLED_LOOK),
+    ReasonCode.GUARDIAN_LOST: ResignationReason((), KILLED, KILLED_HINT),
     ReasonCode.HOOK_FAILED: ResignationReason(
         ("hook_ended",),
-        "the escalation hook of {giver} failed",
-        "`quorumdog hook test escalation` on {giver}",
+        "the escalation hook of {former} failed",
+        "`quorumdog hook test escalation` on {former}",
     ),
     ReasonCode.NOT_ESCALATED: ResignationReason(
-        ("ledger_failed", "vip_failed"), "{giver} could not take the VIPs in time", _GUARDIAN
+        ("ledger_failed", "vip_failed"), "{former} could not take the VIPs in time", _GUARDIAN
     ),
     ReasonCode.VIP_CONFLICT: ResignationReason(
         ("vip_claimed", "alarm"),
@@ -125,19 +125,19 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
         (), "two coordinators met, and both gave up", "report it with the logs of all nodes"
     ),
     ReasonCode.STORAGE_BAD: ResignationReason(
-        ("alarm",), "{giver} could not save its state", "`df` and `dmesg` on {giver}"
+        ("alarm",), "{former} could not save its state", "`df` and `dmesg` on {former}"
     ),
     ReasonCode.MEMBERS_CHANGED: ResignationReason(
-        ("members_changed",), "{giver} received a newer member list", "`quorumdog status`"
+        ("members_changed",), "{former} received a newer member list", "`quorumdog status`"
     ),
     ReasonCode.CLOCK_JUMPED: ResignationReason(
         ("clock_jumped",),
-        "the machine {giver} was suspended or paused",
-        "suspend, live migration or snapshots of {giver}",
+        "the machine {former} was suspended or paused",
+        "suspend, live migration or snapshots of {former}",
     ),
     ReasonCode.FAILBACK: ResignationReason(
         (),
-        "{giver} gave the VIPs back to a node of higher priority",
+        "{former} gave the VIPs back to a node of higher priority",
         "`failback` in the configuration file",
     ),
 }
@@ -161,7 +161,7 @@ class Explanation(NamedTuple):
     """What else happened at about the same time."""
     unknown: tuple[str, ...]
     """What could not be found out, and why."""
-    look: str
+    hint: str
     """Where the operator should investigate."""
 
 
@@ -169,7 +169,7 @@ class _Cause(NamedTuple):
     """The cause, and the entries that are part of its chain."""
 
     text: str
-    look: str
+    hint: str
     used: tuple[HistoryEntry, ...] = ()
     node: str = ""
     """The node whose entries in `used` the text quotes."""
@@ -179,8 +179,8 @@ class _MoveContext(NamedTuple):
     """The histories that are relevant to one move."""
 
     move: Move
-    giver: NodeHistory
-    taker: NodeHistory
+    former: NodeHistory
+    winner: NodeHistory
     histories: Sequence[NodeHistory]
     entries: tuple[HistoryEntry, ...]
     """The former coordinator's entries during its last period as coordinator."""
@@ -190,94 +190,98 @@ class _MoveContext(NamedTuple):
 
 def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
     by_name = {history.name: history for history in histories}
-    giver = by_name.get(move.giver, NodeHistory(move.giver))
-    taker = by_name.get(move.taker, NodeHistory(move.taker))
+    former = by_name.get(move.former, NodeHistory(move.former))
+    winner = by_name.get(move.winner, NodeHistory(move.winner))
     since_ms = max((one.at_ms for one in find(histories) if one.term < move.term), default=0)
-    scene = _MoveContext(move, giver, taker, histories, tenure(giver, move.term), since_ms)
-    found = _cause(scene)
+    context = _MoveContext(move, former, winner, histories, tenure(former, move.term), since_ms)
+    result = _cause(context)
     return Explanation(
         move,
-        found.text,
-        _then(scene),
-        _away_ms(scene),
+        result.text,
+        _then(context),
+        _away_ms(context),
         _allowed_ms(histories),
-        _besides(scene, found),
-        _unknown(scene, found),
-        found.look,
+        _besides(context, result),
+        _unknown(context, result),
+        result.hint,
     )
 
 
 # --- the cause
 
 
-def _cause(scene: _MoveContext) -> _Cause:
-    move = scene.move
-    if not move.giver:
+def _cause(context: _MoveContext) -> _Cause:
+    move = context.move
+    if not move.former:
         return _Cause("there was no previous coordinator, as when a cluster starts", "")
-    is_whole = bool(scene.entries) and scene.entries[0].event == WON
-    for index, entry in enumerate(scene.entries):
-        if not is_whole and not _is_near(scene, entry):
+    is_complete = bool(context.entries) and context.entries[0].event == WON
+    for index, entry in enumerate(context.entries):
+        if not is_complete and not _is_near(context, entry):
             continue  # the history does not reach back to the beginning of the tenure
         match entry.event:
             case "resigns":
-                return _resigned(scene, reason_of(entry), entry)
+                return _resigned(context, reason_of(entry), entry)
             case "node_exited":
-                text = f"on {move.giver}, {finding(entry)}"
-                look = f"`event=crashed` or the kernel's log on {move.giver}: what ended it?"
-                return _Cause(text, look, (entry,), move.giver)
+                text = f"on {move.former}, {finding(entry)}"
+                hint = f"`event=crashed` or the kernel's log on {move.former}: what ended it?"
+                return _Cause(text, hint, (entry,), move.former)
             case "sentinel_acted" if reason_of(entry, "why").code is ReasonCode.GUARDIAN_LOST:
-                look = KILLED_LOOK.format(giver=move.giver)
-                return _Cause(KILLED.format(giver=move.giver), look, (entry,))
-            case "guardian_started" if _last_before(scene.entries, index) is not None:
-                return _restarted(scene, index)
-    return _seen_from_outside(scene)
+                hint = KILLED_HINT.format(former=move.former)
+                return _Cause(KILLED.format(former=move.former), hint, (entry,))
+            case "guardian_started" if _last_before(context.entries, index) is not None:
+                return _restarted(context, index)
+    return _observed_by_peers(context)
 
 
-def _resigned(scene: _MoveContext, reason: Reason, end: HistoryEntry | None) -> _Cause:
+def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -> _Cause:
     """Explain the reason that the coordinator gave when it stepped down."""
-    giver, command = scene.move.giver, _command_with(scene, reason.text)
-    if legacy.is_member_removal(reason.text, giver):
-        text = f"an operator removed or replaced {giver} with `quorumdog node`"
+    former, command = context.move.former, _command_with(context, reason.text)
+    if legacy.is_member_removal(reason.text, former):
+        text = f"an operator removed or replaced {former} with `quorumdog node`"
         return _Cause(text, "", (command.entry,) if command else ())
     if command:
         text = f"on {command.history.name}, {finding(command.entry)}"
         return _Cause(text, "", (command.entry,), command.history.name)
     if reason.code in SERVICE_CODES:
-        failures = tuple(entry for entry in scene.entries if entry.event == "service_failed")
-        look = f"the log of the service on {giver}; after the repair: `quorumdog service reset`"
+        failures = tuple(entry for entry in context.entries if entry.event == "service_failed")
+        hint = f"the log of the service on {former}; after the repair: `quorumdog service reset`"
         return _Cause(
-            f"on {giver}, the service {legacy.detail(reason.text)}", look, failures, giver
+            f"on {former}, the service {legacy.detail(reason.text)}", hint, failures, former
         )
     if reason.code is ReasonCode.DRAINED:
-        return _Cause(f"{giver} was {reason.text}", "", _planned(scene, "drain"))
+        return _Cause(f"{former} was {reason.text}", "", _maintenance_entries(context, "drain"))
     if reason.code is ReasonCode.SCHEDULED_SWITCHOVER:
-        return _Cause(f"it was the time of the {reason.text}", "", _planned(scene, "switchover"))
+        return _Cause(
+            f"it was the time of the {reason.text}", "", _maintenance_entries(context, "switchover")
+        )
     why = REASONS.get(reason.code)
     if why is None:
-        return _Cause(f"{giver} gave up the lead: {reason.text}", f"the log of {giver}")
+        return _Cause(f"{former} gave up the lead: {reason.text}", f"the log of {former}")
     events, delay = why.events, legacy.scheduling_delay(reason.text)
     if reason.code in REPORT_DELAYS and not delay:
         events = tuple(name for name in events if not name.endswith("_stalled"))
-    near = [e for e in _near(scene) if e.entry.event in events and finding(e.entry)]
+    near = [e for e in _near(context) if e.entry.event in events and finding(e.entry)]
     near.sort(key=lambda event: (why.events.index(event.entry.event), -event.entry.no))
-    own = [event for event in near if event.history.name == giver]
+    own = [event for event in near if event.history.name == former]
     best = next(iter(own or (near if reason.code is ReasonCode.CALLED_DEAD else [])), None)
-    look = why.look.format(giver=giver)
+    hint = why.hint.format(former=former)
     if best is not None:
         node, is_late = best.history.name, best.entry.event.endswith("_stalled")
-        text = f"on {node}, {finding(best.entry)}{_last_output(best)}{_how_ended(best)}"
-        return _Cause(text, _CLOCK.format(giver=giver) if is_late else look, (best.entry,), node)
+        text = f"on {node}, {finding(best.entry)}{_last_output(best)}{_exit_status(best)}"
+        return _Cause(text, _CLOCK.format(former=former) if is_late else hint, (best.entry,), node)
     if delay:
-        return _Cause(f"{giver} did not run in time: it woke {delay}", _CLOCK.format(giver=giver))
-    votes = next((e.text("why") for e in scene.entries if e.event == "lease_lost"), "")
+        return _Cause(
+            f"{former} did not run in time: it woke {delay}", _CLOCK.format(former=former)
+        )
+    votes = next((e.text("why") for e in context.entries if e.event == "lease_lost"), "")
     votes = f" ({votes})" if votes else ""
-    text = why.text.format(giver=giver, rest=legacy.detail(reason.text), votes=votes)
-    return _Cause(text, look, (end,) if end else ())
+    text = why.text.format(former=former, rest=legacy.detail(reason.text), votes=votes)
+    return _Cause(text, hint, (end,) if end else ())
 
 
-def _planned(scene: _MoveContext, kind: str) -> tuple[HistoryEntry, ...]:
+def _maintenance_entries(context: _MoveContext, kind: str) -> tuple[HistoryEntry, ...]:
     """Return the maintenance commands of this kind that were logged near the move."""
-    entries = (event.entry for event in _near(scene))
+    entries = (event.entry for event in _near(context))
     return tuple(e for e in entries if e.event == "planned_work" and e.text("kind") == kind)
 
 
@@ -285,17 +289,17 @@ def _last_output(event: NodeEvent) -> str:
     """Return the last line of output if the event reports a failed hook."""
     if event.entry.event != "hook_ended":
         return ""
-    said = [
+    texts = [
         entry.text("text")
         for entry in event.history.entries
         if entry.event == "hook_output"
         and entry.text("hook") == event.entry.text("hook")
         and abs(entry.at_ms - event.entry.at_ms) < BEFORE_MS
     ]
-    return f"; its last output: {said[-1]}" if said else ""
+    return f"; its last output: {texts[-1]}" if texts else ""
 
 
-def _how_ended(event: NodeEvent) -> str:
+def _exit_status(event: NodeEvent) -> str:
     """Return how the watched process exited if the event reports a failed process check."""
     if event.entry.event != "check_down":
         return ""
@@ -307,33 +311,35 @@ def _how_ended(event: NodeEvent) -> str:
     return ""
 
 
-def _restarted(scene: _MoveContext, index: int) -> _Cause:
+def _restarted(context: _MoveContext, index: int) -> _Cause:
     """Explain a guardian start that is not preceded by a shutdown of the previous guardian."""
-    giver, entries = scene.move.giver, scene.entries
+    former, entries = context.move.former, context.entries
     used = (entries[index],)
     last = _last_before(entries, index)
     if last is not None and _is_other_boot(last, entries[index]):
-        text = f"the machine {giver} started again without a shutdown: its power was cut, it was"
+        text = f"the machine {former} started again without a shutdown: its power was cut, it was"
         text += " reset, or its kernel crashed"
-        return _Cause(text, f"power supply, remote console and kernel log of {giver}", used)
-    if scene.move.reason.code is ReasonCode.NODE_DIED:
-        return _Cause(KILLED.format(giver=giver), KILLED_LOOK.format(giver=giver), used)
-    text = f"all processes of the daemon on {giver} died at the same time, without a clean shutdown"
-    return _Cause(text, f"what killed them: `journalctl -k` and the unit's log on {giver}", used)
+        return _Cause(text, f"power supply, remote console and kernel log of {former}", used)
+    if context.move.reason.code is ReasonCode.NODE_DIED:
+        return _Cause(KILLED.format(former=former), KILLED_HINT.format(former=former), used)
+    text = (
+        f"all processes of the daemon on {former} died at the same time, without a clean shutdown"
+    )
+    return _Cause(text, f"what killed them: `journalctl -k` and the unit's log on {former}", used)
 
 
-def _seen_from_outside(scene: _MoveContext) -> _Cause:
+def _observed_by_peers(context: _MoveContext) -> _Cause:
     """Explain a move from the reason that the other nodes recorded."""
-    giver, reason = scene.move.giver, scene.move.reason
+    former, reason = context.move.former, context.move.reason
     if reason.code is ReasonCode.NODE_DIED:
-        text = f"the daemon of {giver} died: its guardian or its node process exited unexpectedly"
-        return _Cause(text, f"the unit's log and `journalctl -k` on {giver}")
+        text = f"the daemon of {former} died: its guardian or its node process exited unexpectedly"
+        return _Cause(text, f"the unit's log and `journalctl -k` on {former}")
     if reason.code is ReasonCode.SILENT:
-        text = f"{giver} fell silent: it lost power or its network, or its processes hung"
-        return _Cause(text, f"power, cable and console of {giver}")
+        text = f"{former} fell silent: it lost power or its network, or its processes hung"
+        return _Cause(text, f"power, cable and console of {former}")
     if reason.code not in (ReasonCode.NONE, ReasonCode.FIRST_SEEN):
-        return _resigned(scene, reason, None)
-    return _Cause("", f"the log of {giver}")
+        return _resigned(context, reason, None)
+    return _Cause("", f"the log of {former}")
 
 
 def _last_before(entries: Sequence[HistoryEntry], index: int) -> HistoryEntry | None:
@@ -353,12 +359,12 @@ def _is_other_boot(last: HistoryEntry, first: HistoryEntry) -> bool:
     value, so the boot times are compared as well.
     """
     booted_ms = [entry.at_ms - entry.boot_ms for entry in (last, first)]
-    return first.boot_ms < last.boot_ms or abs(booted_ms[1] - booted_ms[0]) > STEP_MS
+    return first.boot_ms < last.boot_ms or abs(booted_ms[1] - booted_ms[0]) > CLOCK_STEP_MAX_MS
 
 
-def _command_with(scene: _MoveContext, reason: str) -> NodeEvent | None:
+def _command_with(context: _MoveContext, reason: str) -> NodeEvent | None:
     """Return the switchover command, on any node, that was given this reason."""
-    for event in reversed(_near(scene)):
+    for event in reversed(_near(context)):
         entry = event.entry
         is_command = entry.event == "command_received" and entry.text("command") == "switchover"
         if is_command and entry.text("reason")[: len(reason)] == reason:
@@ -369,79 +375,85 @@ def _command_with(scene: _MoveContext, reason: str) -> NodeEvent | None:
 # --- what is near
 
 
-def _is_near(scene: _MoveContext, entry: HistoryEntry) -> bool:
-    at_ms = scene.giver.at_ms(entry)
-    return scene.move.at_ms - BEFORE_MS <= at_ms <= scene.move.at_ms + AFTER_MS
+def _is_near(context: _MoveContext, entry: HistoryEntry) -> bool:
+    at_ms = context.former.at_ms(entry)
+    return context.move.at_ms - BEFORE_MS <= at_ms <= context.move.at_ms + AFTER_MS
 
 
-def _near(scene: _MoveContext) -> list[NodeEvent]:
+def _near(context: _MoveContext) -> list[NodeEvent]:
     """The entries of all nodes around the move, in the order of their times."""
-    since_ms = max(scene.since_ms, scene.move.at_ms - BEFORE_MS)
-    found = [
-        NodeEvent(history, entry, scene.move.term)
-        for history in scene.histories
+    since_ms = max(context.since_ms, context.move.at_ms - BEFORE_MS)
+    result = [
+        NodeEvent(history, entry, context.move.term)
+        for history in context.histories
         for entry in history.entries
-        if since_ms <= history.at_ms(entry) <= scene.move.at_ms + AFTER_MS
+        if since_ms <= history.at_ms(entry) <= context.move.at_ms + AFTER_MS
     ]
-    return sorted(found, key=lambda event: event.at_ms)
+    return sorted(result, key=lambda event: event.at_ms)
 
 
 # --- what followed
 
 
-def _then(scene: _MoveContext) -> tuple[str, ...]:
-    move = scene.move
-    said = []
-    if _gave_up(scene) is not None:
-        said.append(f"{move.giver} gave up the VIPs")
-    by_name = {history.name: history for history in scene.histories}
+def _then(context: _MoveContext) -> tuple[str, ...]:
+    move = context.move
+    texts = []
+    if _teardown(context) is not None:
+        texts.append(f"{move.former} gave up the VIPs")
+    by_name = {history.name: history for history in context.histories}
     for term, name in move.tried:
         entries = tenure(by_name.get(name, NodeHistory(name)), term + 1)
         reason = next((reason_of(e) for e in entries if e.event == "resigns"), NO_REASON)
-        said.append(f"{name} was elected, but did not take the VIPs{_in_words(reason, name)}")
-    won = next((e for e in _won(scene) if e.event == "elected"), None)
+        texts.append(
+            f"{name} was elected, but did not take the VIPs{_step_down_suffix(reason, name)}"
+        )
+    won = next((e for e in _winner_entries(context) if e.event == "elected"), None)
     votes = won.text("votes").replace(",", " and ") if won else ""
-    said.append(f"{move.taker} was elected{f' with the votes of {votes}' if votes else ''}")
-    orders = (
+    texts.append(f"{move.winner} was elected{f' with the votes of {votes}' if votes else ''}")
+    promotions = (
         e
-        for e in _won(scene)
+        for e in _winner_entries(context)
         if e.event == "order_done" and legacy.is_promotion(e.text("action"), e.text("order"))
     )
-    if promoted := next(orders, None):
+    if promoted := next(promotions, None):
         why = f", because {promoted.text('why')}" if promoted.text("why") else ""
-        said.append(f"PostgreSQL on {move.taker} was promoted{why}")
-        lost = promoted.whole("lost")
+        texts.append(f"PostgreSQL on {move.winner} was promoted{why}")
+        lost = promoted.integer("lost")
         if not promoted.text("lost"):
-            said.append("the loss is unknown")
+            texts.append("the loss is unknown")
         else:
-            said.append(f"{'at least ' if lost else ''}{lost} bytes were lost")
-    said += [f"{move.taker} fenced {e.text('target')}" for e in _won(scene) if e.event == "fenced"]
-    up = _vips_up(scene)
-    hook = next((e for e in _won(scene) if e.event == "hook_exited"), None)
+            texts.append(f"{'at least ' if lost else ''}{lost} bytes were lost")
+    texts += [
+        f"{move.winner} fenced {e.text('target')}"
+        for e in _winner_entries(context)
+        if e.event == "fenced"
+    ]
+    up = _vips_up(context)
+    hook = next((e for e in _winner_entries(context) if e.event == "hook_exited"), None)
     if up is not None:
-        said.append(f"{move.taker} took the VIPs")
-    elif scene.taker.entries:
-        said.append(f"{move.taker} did not take the VIPs")
+        texts.append(f"{move.winner} took the VIPs")
+    elif context.winner.entries:
+        texts.append(f"{move.winner} did not take the VIPs")
     if hook is not None and hook.text("hook") == "escalation":
-        said.append(
-            f"its escalation hook ended after {_seconds(hook.whole('ms'))}: {hook.text('why')}"
+        texts.append(
+            f"its escalation hook ended after {_seconds(hook.integer('ms'))}: {hook.text('why')}"
         )
-    return (*said, *_services(scene))
+    return (*texts, *_services(context))
 
 
-def _services(scene: _MoveContext) -> tuple[str, ...]:
+def _services(context: _MoveContext) -> tuple[str, ...]:
     """The first start of each service on the new coordinator; later ones are restarts."""
-    said: dict[str, str] = {}
-    for entry in _won(scene):
+    texts: dict[str, str] = {}
+    for entry in _winner_entries(context):
         if entry.event in ("service_started", "service_promoted"):
             what = f"{entry.event.removeprefix('service_')} the service {entry.text('service')}"
-            said.setdefault(
-                what, f"{scene.move.taker} {what} in {_seconds(entry.whole('took_ms'))}"
+            texts.setdefault(
+                what, f"{context.move.winner} {what} in {_seconds(entry.integer('took_ms'))}"
             )
-    return tuple(said.values())
+    return tuple(texts.values())
 
 
-def _in_words(reason: Reason, giver: str) -> str:
+def _step_down_suffix(reason: Reason, former: str) -> str:
     """Return why an elected node stepped down, as the end of a sentence."""
     if reason.code is ReasonCode.NOT_ESCALATED:
         return " in time"
@@ -449,15 +461,16 @@ def _in_words(reason: Reason, giver: str) -> str:
     if reason.code in SERVICE_CODES:
         return f": the service {rest}"
     why = REASONS.get(reason.code)
-    text = why.text.format(giver=giver, rest=rest, votes="") if why else reason.text
+    text = why.text.format(former=former, rest=rest, votes="") if why else reason.text
     return f": {text}" if text else ""
 
 
-def _won(scene: _MoveContext) -> tuple[HistoryEntry, ...]:
+def _winner_entries(context: _MoveContext) -> tuple[HistoryEntry, ...]:
     """The entries of the new coordinator, from just before its election until its next one."""
-    entries, term = scene.taker.entries, scene.move.term
+    entries, term = context.winner.entries, context.move.term
     start = next(
-        (n for n, e in enumerate(entries) if e.event == "elected" and e.whole("term") == term), None
+        (n for n, e in enumerate(entries) if e.event == "elected" and e.integer("term") == term),
+        None,
     )
     if start is None:
         return ()
@@ -466,42 +479,42 @@ def _won(scene: _MoveContext) -> tuple[HistoryEntry, ...]:
     return entries[start : start + 1 + end]
 
 
-def _vips_up(scene: _MoveContext) -> HistoryEntry | None:
+def _vips_up(context: _MoveContext) -> HistoryEntry | None:
     """Return the entry for the VIPs coming up.
 
     The guardian's is preferred, because with services the node process logs the event earlier.
     """
-    found = [e for e in _won(scene) if e.event == "escalated"]
-    return next((e for e in found if e.part == "guardian"), found[0] if found else None)
+    result = [e for e in _winner_entries(context) if e.event == "escalated"]
+    return next((e for e in result if e.part == "guardian"), result[0] if result else None)
 
 
-def _gave_up(scene: _MoveContext) -> HistoryEntry | None:
+def _teardown(context: _MoveContext) -> HistoryEntry | None:
     """The removal of the VIPs on the former coordinator; not the clean-up at its next start."""
     kinds = ("going_off", "sentinel_acted")
-    off = (e for e in scene.entries if e.event in kinds and e.text("why") != AT_START)
-    return next((entry for entry in off if _is_near(scene, entry)), None)
+    off = (e for e in context.entries if e.event in kinds and e.text("why") != AT_START)
+    return next((entry for entry in off if _is_near(context, entry)), None)
 
 
-def _away_ms(scene: _MoveContext) -> int | None:
+def _away_ms(context: _MoveContext) -> int | None:
     """Return how long no node held the VIPs, or None if unknown.
 
     After a silent failure, the time is measured from the last message of the failed node.
     """
-    up = _vips_up(scene)
-    off = _gave_up(scene)
-    if up is None or (_has_left(scene) and scene.move.reason.code is not ReasonCode.SILENT):
+    up = _vips_up(context)
+    off = _teardown(context)
+    if up is None or (_has_left(context) and context.move.reason.code is not ReasonCode.SILENT):
         return None
-    off_ms = _last_heard_ms(scene) if off is None else scene.giver.at_ms(off)
-    return None if off_ms is None else max(0, scene.taker.at_ms(up) - off_ms)
+    off_ms = _last_heard_ms(context) if off is None else context.former.at_ms(off)
+    return None if off_ms is None else max(0, context.winner.at_ms(up) - off_ms)
 
 
-def _last_heard_ms(scene: _MoveContext) -> int | None:
+def _last_heard_ms(context: _MoveContext) -> int | None:
     """When the last message of the former coordinator came to any node."""
     heard = [
-        event.at_ms - event.entry.whole("silent_ms")
-        for event in _near(scene)
+        event.at_ms - event.entry.integer("silent_ms")
+        for event in _near(context)
         if event.entry.event == CHANGED
-        and event.entry.text("was") == scene.move.giver
+        and event.entry.text("was") == context.move.former
         and event.entry.text("silent_ms")
     ]
     return max(heard, default=None)
@@ -509,66 +522,70 @@ def _last_heard_ms(scene: _MoveContext) -> int | None:
 
 def _allowed_ms(histories: Sequence[NodeHistory]) -> int:
     opened = [e for h in histories for e in h.entries if e.event == OPENED]
-    return max((entry.whole("outage_ms") for entry in opened), default=0)
+    return max((entry.integer("outage_ms") for entry in opened), default=0)
 
 
 # --- what else is to be said
 
 
-def _besides(scene: _MoveContext, found: _Cause) -> tuple[str, ...]:
+def _besides(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
     """Describe the other notable events near the move, without duplicates."""
-    said: dict[str, None] = {}
-    for event in _near(scene):
+    texts: dict[str, None] = {}
+    for event in _near(context):
         text = finding(event.entry)
         if event.entry.text("on") not in ("", event.history.name):
             continue  # planned work, which every node logs: it is said for the node where it began
-        if text and event.entry not in found.used and not _is_same(event, found):
-            said.setdefault(f"on {event.history.name}, {text}")
-    return tuple(said)
+        if text and event.entry not in result.used and not _is_same(event, result):
+            texts.setdefault(f"on {event.history.name}, {text}")
+    return tuple(texts)
 
 
-def _is_same(event: NodeEvent, found: _Cause) -> bool:
+def _is_same(event: NodeEvent, result: _Cause) -> bool:
     """Return whether the cause already covers this event, as logged by another process."""
     kind = event.entry.event.removeprefix("guardian_").removeprefix("node_")
-    kinds = [one.event.removeprefix("guardian_").removeprefix("node_") for one in found.used]
-    return kind in kinds and event.history.name == found.node
+    kinds = [one.event.removeprefix("guardian_").removeprefix("node_") for one in result.used]
+    return kind in kinds and event.history.name == result.node
 
 
-def _unknown(scene: _MoveContext, found: _Cause) -> tuple[str, ...]:
-    said = []
-    if not found.text:
-        said.append(f"why {scene.move.giver} is no longer the coordinator: no history records it")
-    if _has_left(scene):
-        said.append(f"what happened on {scene.move.giver}: it is no longer a member")
-    for history in scene.histories:
-        if history.fault:
-            said.append(f"what happened on {history.name}: {history.fault}")
+def _unknown(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
+    texts = []
+    if not result.text:
+        texts.append(
+            f"why {context.move.former} is no longer the coordinator: no history records it"
+        )
+    if _has_left(context):
+        texts.append(f"what happened on {context.move.former}: it is no longer a member")
+    for history in context.histories:
+        if history.error:
+            texts.append(f"what happened on {history.name}: {history.error}")
             continue
-        if history.name == scene.move.giver and not _reaches_back(scene):
-            said.append(f"what happened on {history.name}: its history begins after the move")
-        lost = sum(e.whole("count") for e in history.entries if e.event == "history_lost")
+        if history.name == context.move.former and not _reaches_back(context):
+            texts.append(f"what happened on {history.name}: its history begins after the move")
+        lost = sum(e.integer("count") for e in history.entries if e.event == "history_lost")
         if lost:
-            said.append(f"{lost} entries of {history.name}, which could not be written")
+            texts.append(f"{lost} entries of {history.name}, which could not be written")
         if history.damaged:
-            said.append(f"{history.damaged} entries of {history.name}, which are damaged")
+            texts.append(f"{history.damaged} entries of {history.name}, which are damaged")
         if history.newer:
-            said.append(f"{history.newer} entries of {history.name} by a newer version")
-        if abs(history.ahead_ms) > DOUBT_MS:
-            way = "ahead" if history.ahead_ms > 0 else "behind"
+            texts.append(f"{history.newer} entries of {history.name} by a newer version")
+        if abs(history.ahead_ms) > CLOCK_OFFSET_MAX_MS:
+            direction = "ahead" if history.ahead_ms > 0 else "behind"
             text = f"exact times: the clock of {history.name} is {_seconds(abs(history.ahead_ms))}"
-            said.append(f"{text} {way} now")
-    return tuple(said)
+            texts.append(f"{text} {direction} now")
+    return tuple(texts)
 
 
-def _has_left(scene: _MoveContext) -> bool:
+def _has_left(context: _MoveContext) -> bool:
     """Return whether the former coordinator is no longer a member, and so was not queried."""
-    return bool(scene.move.giver) and all(one.name != scene.move.giver for one in scene.histories)
+    return bool(context.move.former) and all(
+        one.name != context.move.former for one in context.histories
+    )
 
 
-def _reaches_back(scene: _MoveContext) -> bool:
+def _reaches_back(context: _MoveContext) -> bool:
     """True if the history of the former coordinator begins before the move."""
-    entries = scene.giver.entries
-    return bool(entries) and scene.giver.at_ms(entries[0]) <= scene.move.at_ms
+    entries = context.former.entries
+    return bool(entries) and context.former.at_ms(entries[0]) <= context.move.at_ms
 
 
 def _seconds(ms: int) -> str:

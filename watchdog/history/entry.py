@@ -19,7 +19,7 @@ TEXT_MAX: Final = 600
 """Characters of one value. The end of a long text says more than its middle."""
 SHORT_TEXT_MAX: Final = 60
 """The limit per value if the entry would otherwise exceed SIZE_MAX."""
-WORDS: Final = 4
+COLUMNS: Final = 4
 FIELDS: Final = 6
 
 
@@ -44,7 +44,7 @@ class HistoryEntry(NamedTuple):
         value = self.fields.get(name)
         return "" if value is None or value == "none" else str(value)
 
-    def whole(self, name: str) -> int:
+    def integer(self, name: str) -> int:
         """A field as an integer; 0 if it is missing or something else."""
         value = self.fields.get(name)
         if isinstance(value, str) and value.isdecimal():
@@ -66,8 +66,8 @@ def pack(
     part: str, level: str, event: str, fields: Mapping[str, Value], at_ms: int, boot_ms: int
 ) -> bytes:
     """The JSON array of an entry, at most SIZE_MAX bytes."""
-    for most in (TEXT_MAX, SHORT_TEXT_MAX):
-        short = {name: _cut(value, most) for name, value in fields.items()}
+    for size_max in (TEXT_MAX, SHORT_TEXT_MAX):
+        short = {name: _cut(value, size_max) for name, value in fields.items()}
         data = _json([at_ms, boot_ms, part, level, event, short])
         if len(data) <= SIZE_MAX:
             return data
@@ -82,26 +82,26 @@ def line(no: int, packed: bytes) -> bytes:
 
 def head(data: bytes) -> tuple[int, int] | None:
     """Number and wall clock of a line, without a check of the rest; None if it has none."""
-    words = data.split(b" ", WORDS - 1)
-    if len(words) != WORDS or words[0] != VERSION:
+    columns = data.split(b" ", COLUMNS - 1)
+    if len(columns) != COLUMNS or columns[0] != VERSION:
         return None
-    number, at = words[2], words[3][1:].partition(b",")[0]
+    number, at = columns[2], columns[3][1:].partition(b",")[0]
     return (int(number), int(at)) if number.isdigit() and at.isdigit() else None
 
 
 def read(data: bytes) -> HistoryEntries:
     """All entries in `data`, which are whole lines."""
-    whole: list[tuple[int, bytes]] = []
+    valid: list[tuple[int, bytes]] = []
     damaged = newer = 0
     for text in data.splitlines():
         if (checked := _checked(text)) is not None:
-            whole.append(checked)
+            valid.append(checked)
         elif _is_newer(text):
             newer += 1
         elif text:
             damaged += 1
     found = [
-        _entry(number, array) for (number, _), array in zip(whole, _arrays(whole), strict=True)
+        _entry(number, array) for (number, _), array in zip(valid, _arrays(valid), strict=True)
     ]
     entries = tuple(entry for entry in found if entry is not None)
     return HistoryEntries(entries, damaged + len(found) - len(entries), newer)
@@ -117,15 +117,15 @@ def _checked(text: bytes) -> tuple[int, bytes] | None:
     return (int(number), packed) if number.isdigit() else None
 
 
-def _arrays(whole: list[tuple[int, bytes]]) -> list[object]:
+def _arrays(valid: list[tuple[int, bytes]]) -> list[object]:
     """The arrays of all lines. One call for all of them takes half the time."""
     try:
-        arrays = json.loads(b"[%s]" % b",".join(packed for _, packed in whole))
+        arrays = json.loads(b"[%s]" % b",".join(packed for _, packed in valid))
     except (ValueError, RecursionError):
         arrays = None
-    if arrays is not None and len(arrays) == len(whole):
+    if arrays is not None and len(arrays) == len(valid):
         return list(arrays)
-    return [_array(packed) for _, packed in whole]
+    return [_array(packed) for _, packed in valid]
 
 
 def _array(packed: bytes) -> object:
@@ -144,13 +144,13 @@ def _entry(number: int, array: object) -> HistoryEntry | None:
 
 def _is_newer(text: bytes) -> bool:
     version = text.partition(b" ")[0]
-    return version.isdigit() and len(version) < WORDS and int(version) > int(VERSION)
+    return version.isdigit() and len(version) < COLUMNS and int(version) > int(VERSION)
 
 
-def _cut(value: Value, most: int) -> Value:
-    if not isinstance(value, str) or len(value) <= most:
+def _cut(value: Value, size_max: int) -> Value:
+    if not isinstance(value, str) or len(value) <= size_max:
         return value
-    return f"{value[: most // 3]} ... {value[-most * 2 // 3 :]}"
+    return f"{value[: size_max // 3]} ... {value[-size_max * 2 // 3 :]}"
 
 
 def _json(value: object) -> bytes:

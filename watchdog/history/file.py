@@ -154,27 +154,29 @@ def _find_moves(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> Histor
     end = _end_of_matches(parts, query)
     lowest = max(0, end - SCAN_MAX)
     found: list[bytes] = []
-    room = query.size
-    while end > lowest and room > 0:
+    bytes_left = query.size
+    while end > lowest and bytes_left > 0:
         start, lines = _lines_before(parts, end, SCAN)
         data = b"".join(lines)
-        places = {data.rfind(b"\n", 0, at) + 1 for mark in _MARKS for at in _places(data, mark)}
-        for begin in sorted(places, reverse=True):
+        offsets = {
+            data.rfind(b"\n", 0, at) + 1 for marker in _MARKERS for at in _offsets(data, marker)
+        }
+        for begin in sorted(offsets, reverse=True):
             found.append(data[begin : data.find(b"\n", begin) + 1])
-            room -= len(found[-1])
+            bytes_left -= len(found[-1])
         end = start
     last = _first_line(parts, end, end + SCAN) if end > 0 else None
     return HistoryPage(b"".join(reversed(found)), last.number if last else 0)
 
 
-_MARKS: Final = tuple(b'"%s",{' % event.encode() for event in MOVES)
+_MARKERS: Final = tuple(b'"%s",{' % event.encode() for event in MOVES)
 
 
-def _places(data: bytes, mark: bytes) -> Iterator[int]:
-    at = data.find(mark)
+def _offsets(data: bytes, marker: bytes) -> Iterator[int]:
+    at = data.find(marker)
     while at >= 0:
         yield at
-        at = data.find(mark, at + 1)
+        at = data.find(marker, at + 1)
 
 
 def _end_of_matches(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> int:

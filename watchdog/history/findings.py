@@ -11,8 +11,8 @@ from watchdog.history.entry import HistoryEntry
 
 def finding(entry: HistoryEntry) -> str:
     """Describe the entry; return "" if it cannot explain a move."""
-    say = _SAY.get(entry.event)
-    return say(entry) if say else ""
+    describe = _DESCRIBERS.get(entry.event)
+    return describe(entry) if describe else ""
 
 
 def ending(how: str) -> str:
@@ -62,10 +62,10 @@ def _network_lost(entry: HistoryEntry) -> str:
 
 def _alarm(entry: HistoryEntry) -> str:
     name, text = entry.text("name"), entry.text("text")
-    return "" if name in _SAID_BY_OTHERS else f"there was the alarm {name}: {text}"
+    return "" if name in _REDUNDANT_ALARMS else f"there was the alarm {name}: {text}"
 
 
-_SAID_BY_OTHERS: Final = ("HOOK_FAILED", "GUARDIAN_LOST", "SERVICE_FAILED")
+_REDUNDANT_ALARMS: Final = ("HOOK_FAILED", "GUARDIAN_LOST", "SERVICE_FAILED")
 """Alarms that another entry explains better."""
 
 
@@ -76,7 +76,7 @@ def _hook_ended(entry: HistoryEntry) -> str:
 
 
 def _stalled(entry: HistoryEntry) -> str:
-    late_ms, stolen_ms = entry.whole("late_ms"), entry.whole("stolen_ms")
+    late_ms, stolen_ms = entry.integer("late_ms"), entry.integer("stolen_ms")
     what = "guardian" if entry.part == "guardian" else "node process"
     text = f"the {what} did not run for {late_ms} ms"
     if stolen_ms:
@@ -90,14 +90,14 @@ def _command(entry: HistoryEntry) -> str:
     target, reason = entry.text("to"), entry.text("reason")
     to = f" to {target}" if target else ""
     why = f', with the reason "{reason}"' if reason not in ("", "operator") else ""
-    return f"user {entry.whole('uid')} ran the command {entry.text('command')}{to}{why}"
+    return f"user {entry.integer('uid')} ran the command {entry.text('command')}{to}{why}"
 
 
 def _inform(entry: HistoryEntry) -> str:
     if entry.text("verdict") != "dead":
         return ""
     reason = f": {entry.text('reason')}" if entry.text("reason") else ""
-    return f"user {entry.whole('uid')} called {entry.text('subject')} dead{reason}"
+    return f"user {entry.integer('uid')} called {entry.text('subject')} dead{reason}"
 
 
 def _planned(entry: HistoryEntry) -> str:
@@ -139,7 +139,7 @@ _GUARDIAN_ALARMS: Final = (
     "watchdog_failed",
 )
 
-_SAY: Final[Mapping[str, Callable[[HistoryEntry], str]]] = {
+_DESCRIBERS: Final[Mapping[str, Callable[[HistoryEntry], str]]] = {
     "node_exited": _node_exited,
     "check_down": _check_down,
     "check_elsewhere": _check_elsewhere,

@@ -23,7 +23,7 @@ class NodeHistory(NamedTuple):
     entries: tuple[HistoryEntry, ...] = ()
     ahead_ms: int = 0
     """How far its wall clock is ahead of that of the node that was asked."""
-    fault: str = ""
+    error: str = ""
     """Why the node's history is unavailable; "" if it is available."""
     damaged: int = 0
     newer: int = 0
@@ -34,11 +34,11 @@ class NodeHistory(NamedTuple):
 
 
 class Move(NamedTuple):
-    """A change of coordinator from `giver` ("" if there was none) to `taker`."""
+    """A change of coordinator from `former` ("" if there was none) to `winner`."""
 
     term: int
-    giver: str
-    taker: str
+    former: str
+    winner: str
     at_ms: int
     reason: Reason
     """Why the former coordinator stepped down, as the other nodes saw it."""
@@ -64,7 +64,7 @@ class _Election(NamedTuple):
     at_ms: int
     has_vips: bool
     """The winner took the VIPs, as far as is known."""
-    givers: Counter[str]
+    formers: Counter[str]
     reasons: Counter[Reason]
 
 
@@ -81,24 +81,24 @@ def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
     elections: dict[tuple[int, str], _Election] = {}
     for history in histories:
         for entry, has_vips in _won(history):
-            key = entry.whole("term"), history.name
+            key = entry.integer("term"), history.name
             elections[key] = _Election(history.at_ms(entry), has_vips, Counter(), Counter())
     for history in histories:
         for entry in history.entries:
             if entry.event == CHANGED:
-                _note(elections, history, entry)
+                _add_observation(elections, history, entry)
     moves: list[Move] = []
     had_vips = True
-    for (term, taker), (at_ms, has_vips, givers, reasons) in sorted(elections.items()):
-        seen = max(givers, key=lambda name: givers[name], default="")
-        giver = seen or (moves[-1].taker if moves else "")
+    for (term, winner), (at_ms, has_vips, formers, reasons) in sorted(elections.items()):
+        seen = max(formers, key=lambda name: formers[name], default="")
+        former = seen or (moves[-1].winner if moves else "")
         reason = max(reasons, key=lambda one: reasons[one], default=NO_REASON)
         if moves and not had_vips:
             failed = moves.pop()
-            tried = (*failed.tried, (failed.term, failed.taker))
-            moves.append(Move(term, failed.giver, taker, at_ms, failed.reason, tried))
+            tried = (*failed.tried, (failed.term, failed.winner))
+            moves.append(Move(term, failed.former, winner, at_ms, failed.reason, tried))
         else:
-            moves.append(Move(term, giver, taker, at_ms, reason))
+            moves.append(Move(term, former, winner, at_ms, reason))
         had_vips = has_vips
     return tuple(moves)
 
@@ -118,21 +118,21 @@ def _won(history: NodeHistory) -> Iterator[tuple[HistoryEntry, bool]]:
         yield won, has_vips
 
 
-def _note(
+def _add_observation(
     elections: dict[tuple[int, str], _Election], history: NodeHistory, entry: HistoryEntry
 ) -> None:
     """Record an election that a node observed, because the winner's history may be unavailable."""
-    taker, giver, term = entry.text("coordinator"), entry.text("was"), entry.whole("term")
-    known = [key for key in elections if key[1] == taker and key[0] <= term]
+    winner, former, term = entry.text("coordinator"), entry.text("was"), entry.integer("term")
+    known = [key for key in elections if key[1] == winner and key[0] <= term]
     if known:
         election = elections[max(known)]
-    elif giver:
+    elif former:
         election = _Election(history.at_ms(entry), True, Counter(), Counter())
-        elections[term, taker] = election
+        elections[term, winner] = election
     else:
         return  # this node has just started, and sees a coordinator that has led for long
-    if giver:
-        election.givers[giver] += 1
+    if former:
+        election.formers[former] += 1
         election.reasons[reason_of(entry)] += 1
 
 
@@ -140,8 +140,8 @@ def tenure(history: NodeHistory, term: int) -> tuple[HistoryEntry, ...]:
     """The entries of a node from its last election before `term` until its next one."""
     entries = history.entries
     won = [n for n, entry in enumerate(entries) if entry.event == WON]
-    before = [n for n in won if entries[n].whole("term") < term]
-    after = [n for n in won if entries[n].whole("term") >= term]
+    before = [n for n in won if entries[n].integer("term") < term]
+    after = [n for n in won if entries[n].integer("term") >= term]
     return entries[before[-1] if before else 0 : after[0] if after else len(entries)]
 
 
@@ -155,7 +155,7 @@ def _with_terms(history: NodeHistory) -> Iterator[tuple[tuple[int, int], NodeEve
     """Yield each entry with a (term, time) sort key that never decreases within a node."""
     term = at_ms = 0
     for entry in history.entries:
-        if (seen := entry.whole("term")) > term:
+        if (seen := entry.integer("term")) > term:
             term, at_ms = seen, 0
         at_ms = max(at_ms, history.at_ms(entry))
         yield (term, at_ms), NodeEvent(history, entry, term)
@@ -163,7 +163,7 @@ def _with_terms(history: NodeHistory) -> Iterator[tuple[tuple[int, int], NodeEve
 
 def joined(pages: Sequence[NodeHistory]) -> NodeHistory:
     """Merge pages of one node's history, dropping duplicate entries."""
-    good = [page for page in pages if not page.fault]
+    good = [page for page in pages if not page.error]
     if not good:
         return pages[0]
     entries = {entry.no: entry for page in good for entry in page.entries}

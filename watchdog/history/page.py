@@ -50,10 +50,10 @@ class HistoryPage(NamedTuple):
     """`HistoryQuery.before` for the next older page; 0 if there is none."""
 
 
-def packed(page: HistoryPage, most: int = PACKED_MAX) -> HistoryPage:
-    """The page, compressed. Above `most` bytes, its oldest lines are left for the next page."""
+def packed(page: HistoryPage, size_max: int = PACKED_MAX) -> HistoryPage:
+    """The page, compressed. Above `size_max` bytes, its oldest lines are left for the next page."""
     lines, before = page
-    while len(data := zlib.compress(lines, LEVEL)) > most:
+    while len(data := zlib.compress(lines, LEVEL)) > size_max:
         lines = lines[lines.find(b"\n", len(lines) // 2) + 1 :]
         first = next((found for one in lines.splitlines() if (found := head(one))), None)
         before = first[0] if first else before

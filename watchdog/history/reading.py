@@ -56,7 +56,7 @@ def last_move(last: int = 1) -> Steps[MoveDetails]:
         return MoveDetails(first.moves[-last], len(first.moves), False, first.all)
     index = yield from _index(lambda found: len(found.moves) >= last, first.all)
     move = index.moves[-last] if len(index.moves) >= last else None
-    return (yield from _surrounded(move, index))
+    return (yield from _with_context(move, index))
 
 
 def nearest_move(at_ms: int) -> Steps[MoveDetails]:
@@ -65,7 +65,7 @@ def nearest_move(at_ms: int) -> Steps[MoveDetails]:
         lambda found: not found.older(at_ms) and any(one.at_ms <= at_ms for one in found.moves), ()
     )
     move = min(index.moves, key=lambda one: abs(one.at_ms - at_ms), default=None)
-    return (yield from _surrounded(move, index))
+    return (yield from _with_context(move, index))
 
 
 def newest() -> Steps[list[NodeHistory]]:
@@ -95,16 +95,16 @@ def near(histories: list[NodeHistory], move: Move) -> list[NodeHistory]:
 
 
 def _index(
-    is_enough: "Callable[[PageCache], bool]", asked: Sequence[NodeHistory]
+    is_enough: "Callable[[PageCache], bool]", replies: Sequence[NodeHistory]
 ) -> "Steps[PageCache]":
     """Only the entries that show moves, of all nodes, as far back as needed.
 
-    `asked`: the answers so far. A node that has not answered would cost the time limit again.
+    `replies`: the answers so far. A node that has not answered would cost the time limit again.
     """
     pages = PageCache()
-    if any(node.fault for node in asked):
-        for node in asked:
-            if node.fault:
+    if any(node.error for node in replies):
+        for node in replies:
+            if node.error:
                 pages.keep(node)
             else:
                 pages.add((yield {"node": node.name, "moves": True}))
@@ -116,20 +116,20 @@ def _index(
     return pages
 
 
-def _surrounded(move: Move | None, index: "PageCache") -> Steps[MoveDetails]:
+def _with_context(move: Move | None, index: "PageCache") -> Steps[MoveDetails]:
     """Read what all nodes that answer have written around `move`."""
     if move is None:
         return MoveDetails(None, len(index.moves), False, index.all)
-    around = PageCache()
+    pages = PageCache()
     for node in index.all:
-        if node.fault:
-            around.keep(node)
+        if node.error:
+            pages.keep(node)
             continue
         until_ms = move.at_ms + node.ahead_ms + MARGIN_MS
-        around.add((yield {"node": node.name, "until_ms": until_ms}))
-        while fields := around.older(move.at_ms - BEFORE_MS, node.name):
-            around.add((yield fields[0]))
-    return MoveDetails(move, len(index.moves), move == index.moves[0], around.all)
+        pages.add((yield {"node": node.name, "until_ms": until_ms}))
+        while fields := pages.older(move.at_ms - BEFORE_MS, node.name):
+            pages.add((yield fields[0]))
+    return MoveDetails(move, len(index.moves), move == index.moves[0], pages.all)
 
 
 class PageCache:

@@ -28,17 +28,17 @@ class PageReply(NamedTuple):
 
     no: int
     page: HistoryPage
-    fault: str
+    error: str
     """Why there is no page; "" if there is one."""
     state: str
     """Why the last entry could not be written; "" if it was."""
 
 
-def pack_question(question: PageRequest) -> bytes:
-    return json.dumps([question.no, question.asked_ms, *question.query]).encode()
+def pack_request(request: PageRequest) -> bytes:
+    return json.dumps([request.no, request.asked_ms, *request.query]).encode()
 
 
-def read_question(data: bytes) -> PageRequest | None:
+def read_request(data: bytes) -> PageRequest | None:
     """Decode a request; return None if the packet is malformed."""
     match _json(data):
         case [int(no), int(asked_ms), int(size), int(before), int(until_ms), bool(moves)]:
@@ -46,17 +46,17 @@ def read_question(data: bytes) -> PageRequest | None:
     return None
 
 
-def pack_answer(answer: PageReply) -> bytes:
-    head = [answer.no, answer.page.before, answer.fault, answer.state]
-    return json.dumps(head).encode() + b"\n" + answer.page.lines
+def pack_reply(reply: PageReply) -> bytes:
+    head = [reply.no, reply.page.before, reply.error, reply.state]
+    return json.dumps(head).encode() + b"\n" + reply.page.lines
 
 
-def read_answer(data: bytes) -> PageReply | None:
+def read_reply(data: bytes) -> PageReply | None:
     """Decode a reply; return None if the packet is malformed."""
     head, _, lines = data.partition(b"\n")
     match _json(head):
-        case [int(no), int(before), str(fault), str(state)]:
-            return PageReply(no, HistoryPage(lines, before), fault, state)
+        case [int(no), int(before), str(error), str(state)]:
+            return PageReply(no, HistoryPage(lines, before), error, state)
     return None
 
 

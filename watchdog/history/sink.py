@@ -41,13 +41,16 @@ class HistorySink:
     def __init__(self, writable: socket.socket, part: str) -> None:
         self._socket = writable
         self._part = part
-        self._floods = EventRateLimiter(PER_S)
+        self._rate_limiter = EventRateLimiter(PER_S)
         self.lost = 0
         """Entries that did not fit and are not reported yet."""
 
     def put(self, level: str, event: str, fields: Mapping[str, Value]) -> None:
         """Send one entry, or count it as lost."""
-        if event in LEFT_OUT or (held_back := self._floods.admit(event, clock.boot_s())) is None:
+        if (
+            event in LEFT_OUT
+            or (held_back := self._rate_limiter.admit(event, clock.boot_s())) is None
+        ):
             return
         if held_back:
             fields = {**fields, "held_back": held_back}

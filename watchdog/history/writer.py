@@ -21,8 +21,8 @@ from watchdog.history.requests import (
     STATE,
     PageReply,
     PageRequest,
-    pack_answer,
-    read_question,
+    pack_reply,
+    read_request,
 )
 from watchdog.history.sink import FLAGS, LOST
 from watchdog.timing import clock
@@ -31,56 +31,56 @@ BATCH_MAX: Final = 256
 SYNC_MS: Final = 1000
 PATIENCE_MS: Final = 500
 """Older requests are dropped, because their sender has already timed out."""
-EARLIER: Final = "the history process of an earlier daemon still waits for the disk"
+LOCK_BUSY: Final = "the history process of an earlier daemon still waits for the disk"
 NO_PAGE: Final = HistoryPage(b"", 0)
 
 
 class HistoryWriter:
-    """Appends the entries from the socket `entries`, and serves the requests from `questions`."""
+    """Appends the entries from the socket `entries`, and serves the requests from `requests`."""
 
     def __init__(
         self,
         file: HistoryFile,
         entries: socket.socket,
-        questions: socket.socket,
+        requests: socket.socket,
         outage_ms: int = 0,
     ) -> None:
         """`outage_ms`: the longest outage that this configuration allows, for the first entry."""
         self._first: dict[str, Value] = {"version": __version__, "outage_ms": outage_ms}
         self._file = file
         self._entries = entries
-        self._questions = questions
+        self._requests = requests
         self._poll = select.poll()
         self._has_writers = True
         """A process that could send entries is alive."""
-        self._has_askers = True
-        """The guardian or the node process is alive: both have the other end of `questions`."""
+        self._has_clients = True
+        """The guardian or the node process is alive: both have the other end of `requests`."""
         self._lost = 0
         self._state = ""
         """Why the last entry could not be written; "" if it was."""
 
     def run(self) -> None:
         """Write entries and serve requests until every sending process has exited."""
-        for one in (self._entries, self._questions):
+        for one in (self._entries, self._requests):
             one.setblocking(False)
             self._poll.register(one, select.POLLIN)
         if not self._file.lock(wait=False):
-            self._set_state(EARLIER)
+            self._set_state(LOCK_BUSY)
             self._file.lock(wait=True)
         self._write([_packed("history_opened", self._first)])
         is_synced = False
         while self._has_writers:
-            if self._poll.poll(None if is_synced and self._has_askers else SYNC_MS):
-                question = self._asked()  # first: the answer has all that was sent before it
+            if self._poll.poll(None if is_synced and self._has_clients else SYNC_MS):
+                request = self._next_request()  # first: the answer has all that was sent before it
                 if entries := self._received():
                     self._write(entries)
                     is_synced = False
-                if question is not None:
-                    self._answer(question)
+                if request is not None:
+                    self._serve(request)
             elif not is_synced:
                 is_synced = True
                 self._sync()
-            elif not self._has_askers:
+            elif not self._has_clients:
                 break  # what is left of a dead daemon has nothing more to say
         self._file.close()
         self._file.unlock()
@@ -123,27 +123,27 @@ class HistoryWriter:
             self._state = state
             self._send(PageReply(STATE, NO_PAGE, "", state))
 
-    def _asked(self) -> PageRequest | None:
+    def _next_request(self) -> PageRequest | None:
         """Return the next pending request, unless it has expired."""
-        if not self._has_askers:
+        if not self._has_clients:
             return None
         try:
-            data = self._questions.recv(PACKET_MAX)
+            data = self._requests.recv(PACKET_MAX)
         except BlockingIOError:
             return None
         except OSError:
             data = b""
         if not data:
-            self._has_askers = False
-            self._poll.unregister(self._questions)
+            self._has_clients = False
+            self._poll.unregister(self._requests)
             return None
-        question = read_question(data)
-        is_old = question is not None and clock.now_ms() - question.asked_ms > PATIENCE_MS
-        return None if is_old else question
+        request = read_request(data)
+        is_old = request is not None and clock.now_ms() - request.asked_ms > PATIENCE_MS
+        return None if is_old else request
 
-    def _answer(self, question: PageRequest) -> None:
-        page, fault = self._page(question.query)
-        self._send(PageReply(question.no, page, fault, self._state))
+    def _serve(self, request: PageRequest) -> None:
+        page, error = self._page(request.query)
+        self._send(PageReply(request.no, page, error, self._state))
 
     def _page(self, query: HistoryQuery) -> tuple[HistoryPage, str]:
         """The page, compressed, or why there is none."""
@@ -154,9 +154,9 @@ class HistoryWriter:
         except OSError as error:
             return NO_PAGE, f"its history cannot be read: {error.strerror or error}"
 
-    def _send(self, answer: PageReply) -> None:
+    def _send(self, reply: PageReply) -> None:
         try:
-            self._questions.send(pack_answer(answer), FLAGS)
+            self._requests.send(pack_reply(reply), FLAGS)
         except OSError:
             return  # the node process has ended, or does not read; it asks again
 

@@ -380,11 +380,11 @@ class NodeDaemon:
         if move is not None:
             self._log.info(
                 "coordinator_changed",
-                coordinator=move.taker,
-                was=move.giver,
+                coordinator=move.winner,
+                was=move.former,
                 reason=move.reason.text,
                 term=status["term"],
-                silent_ms=self._paths.silent_ms(move.giver or ""),
+                silent_ms=self._paths.silent_ms(move.former or ""),
                 reason_code=move.reason.code.value,
             )
 

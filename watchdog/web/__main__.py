@@ -16,11 +16,11 @@ from watchdog.child.startup import die_with_the_guardian, make_undumpable, read
 from watchdog.plan.feed import PlanFeed, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
 from watchdog.web.log import WebLog
-from watchdog.web.run import START_FAULTS, run
+from watchdog.web.run import START_ERRORS, run
 
 NAME: Final = "watchdog.web"
 TRACEBACK_SIZE_MAX: Final = 1900
-EXIT_FAULT: Final = 1
+EXIT_CRASHED: Final = 1
 EXIT_REFUSED: Final = 2
 MEMORY_MAX: Final = 192 << 20
 """Limit of data memory in bytes: hundreds of clients must not use up the machine's memory."""
@@ -45,11 +45,11 @@ def serve(node: NodePlan, log: WebLog, feed: PlanFeed | None) -> int:
     try:
         asyncio.run(run(node, log, feed))
         return 0
-    except START_FAULTS as fault:
+    except START_ERRORS as fault:
         event, why, code = "web_cannot_start", str(fault), EXIT_REFUSED
     except Exception as error:  # noqa: BLE001 a crash is logged and ends the process
         why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
-        event, code = "web_crashed", EXIT_FAULT
+        event, code = "web_crashed", EXIT_CRASHED
     log.error(event, why=why)
     return code
 
@@ -57,8 +57,8 @@ def serve(node: NodePlan, log: WebLog, feed: PlanFeed | None) -> int:
 def limit_memory() -> None:
     """Limit the memory of this process; an allocation above MEMORY_MAX fails."""
     _, hard = resource.getrlimit(resource.RLIMIT_DATA)
-    most = MEMORY_MAX if hard == resource.RLIM_INFINITY else min(MEMORY_MAX, hard)
-    resource.setrlimit(resource.RLIMIT_DATA, (most, most))
+    limit = MEMORY_MAX if hard == resource.RLIM_INFINITY else min(MEMORY_MAX, hard)
+    resource.setrlimit(resource.RLIMIT_DATA, (limit, limit))
 
 
 if __name__ == "__main__":

@@ -27,28 +27,28 @@ class AgentServer:
     full = b""
     """Without an answer HAProxy keeps the state that it knows."""
 
-    def __init__(self, node: NodeClient, visitors: ConnectionLimiter) -> None:
+    def __init__(self, node: NodeClient, limiter: ConnectionLimiter) -> None:
         self._node = node
-        self._visitors = visitors
+        self._limiter = limiter
 
-    async def receive(self, connection: socket.socket, visitor: ClientConnection) -> None:
+    async def receive(self, connection: socket.socket, client: ClientConnection) -> None:
         """Send the answer, and wait until the client closes the connection."""
         loop = asyncio.get_running_loop()
-        visitor.end = partial(_end, connection)
+        client.end = partial(_end, connection)
         with connection, suppress(OSError):
             await loop.sock_sendall(connection, await self._answer())
             connection.shutdown(socket.SHUT_WR)
             for _ in range(READS_MAX):
                 if not await loop.sock_recv(connection, CHUNK):
                     break
-        self._visitors.leave(visitor)
+        self._limiter.leave(client)
 
     async def _answer(self) -> bytes:
         latest = await self._node.latest()
-        words = f"down #{latest.why}"
+        line = f"down #{latest.why}"
         if latest.status is not None:
-            words = agent(latest.status, latest.age_s(clock.boot_s()))
-        return f"{words}\n".encode()
+            line = agent(latest.status, latest.age_s(clock.boot_s()))
+        return f"{line}\n".encode()
 
 
 def _end(connection: socket.socket) -> None:

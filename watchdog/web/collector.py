@@ -56,10 +56,10 @@ class PageCollector:
         async with self._lock:
             if self._now_s() >= self._until_s:
                 until_s = self._now_s() + FRESH_S
-                self._page, self._until_s = await self._make(), until_s
+                self._page, self._until_s = await self._render(), until_s
             return self._page
 
-    async def _make(self) -> bytes:
+    async def _render(self) -> bytes:
         latest = await self._node.latest()
         if latest.status is not None and latest.status["local"] == self._local:
             self._names = self._others.follow(latest.status)
@@ -85,15 +85,15 @@ class PageCollector:
             self._silent = f"The histories cannot be read: {histories}"
             return
         await self._explain(histories)
-        silent = [f"{one.name}: {one.fault}" for one in histories if one.fault]
+        silent = [f"{one.name}: {one.error}" for one in histories if one.error]
         self._silent = f"Without the history of {'; '.join(silent)}" if silent else ""
 
     async def _explain(self, histories: list[NodeHistory]) -> None:
         """Explain the newest moves. What was known when more nodes answered is kept."""
         found = dict(self._moves)
         for move in find(histories)[-MOVES_MAX:]:
-            made, old = explain(move, histories), found.get(move.term)
-            if old is None or len(made.unknown) <= len(old.unknown):
-                found[move.term] = made
+            explanation, old = explain(move, histories), found.get(move.term)
+            if old is None or len(explanation.unknown) <= len(old.unknown):
+                found[move.term] = explanation
             await asyncio.sleep(0)  # health checks are answered between two explanations
         self._moves = dict(sorted(found.items(), reverse=True)[:MOVES_MAX])

@@ -28,10 +28,10 @@ class ClientConnection:
     """One connection."""
 
     source: str
-    quiet_since_s: float
-    is_answered: bool = False
+    idle_since_s: float
+    is_busy: bool = False
     """True while a request is being answered."""
-    is_over: bool = False
+    is_closed: bool = False
     end: Callable[[], None] = field(default=_nothing, repr=False)
     """Closes the connection at once."""
 
@@ -40,42 +40,42 @@ class ConnectionLimiter:
     """All open connections of the health port."""
 
     def __init__(self) -> None:
-        self._visitors: set[ClientConnection] = set()
+        self._clients: set[ClientConnection] = set()
         self.ended: Counter[str] = Counter()
 
     def __len__(self) -> int:
-        return len(self._visitors)
+        return len(self._clients)
 
     def enter(self, address: str, now_s: float) -> ClientConnection | None:
         """Register a connection from `address`; return None if the limit is reached."""
         source = source_of(address)
-        same = [visitor for visitor in self._visitors if visitor.source == source]
-        is_full = len(self._visitors) >= TOTAL_MAX
-        crowd = same if len(same) >= PER_SOURCE_MAX else list(self._visitors) if is_full else []
-        if crowd:
-            quiet = [visitor for visitor in crowd if not visitor.is_answered]
-            if not quiet:
+        same = [client for client in self._clients if client.source == source]
+        is_full = len(self._clients) >= TOTAL_MAX
+        competing = same if len(same) >= PER_SOURCE_MAX else list(self._clients) if is_full else []
+        if competing:
+            idle = [client for client in competing if not client.is_busy]
+            if not idle:
                 self.ended["refused"] += 1
                 return None
-            self._end(min(quiet, key=lambda visitor: visitor.quiet_since_s), "displaced")
-        visitor = ClientConnection(source, now_s)
-        self._visitors.add(visitor)
-        return visitor
+            self._end(min(idle, key=lambda client: client.idle_since_s), "displaced")
+        client = ClientConnection(source, now_s)
+        self._clients.add(client)
+        return client
 
-    def leave(self, visitor: ClientConnection) -> None:
-        visitor.is_over = True
-        self._visitors.discard(visitor)
+    def leave(self, client: ClientConnection) -> None:
+        client.is_closed = True
+        self._clients.discard(client)
 
     def sweep(self, now_s: float) -> None:
         """Close connections that have been idle for too long."""
-        for visitor in list(self._visitors):
-            if not visitor.is_answered and now_s - visitor.quiet_since_s >= QUIET_S:
-                self._end(visitor, "idle")
+        for client in list(self._clients):
+            if not client.is_busy and now_s - client.idle_since_s >= QUIET_S:
+                self._end(client, "idle")
 
-    def _end(self, visitor: ClientConnection, reason: str) -> None:
+    def _end(self, client: ClientConnection, reason: str) -> None:
         self.ended[reason] += 1
-        self.leave(visitor)
-        visitor.end()
+        self.leave(client)
+        client.end()
 
 
 def source_of(address: str) -> str:

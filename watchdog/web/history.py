@@ -12,7 +12,7 @@ from typing import Final, Generic, TypeVar
 
 from ipc.framing import FramingError, pack_request, parse_body
 from ipc.words import AUTH_KEY_FIELD, NATIVE, OK
-from watchdog.history.answers import event_json, faults_json, why_json
+from watchdog.history.answers import errors_json, event_json, why_json
 from watchdog.history.causes import explain
 from watchdog.history.moves import NodeHistory, in_order
 from watchdog.history.reading import Fields, MoveDetails, Steps, last_move, newest
@@ -68,12 +68,12 @@ class HistoryClient:
         """Return the last move and what is known around it, read at most FRESH_S ago."""
         return await self._once(self._last_move, last_move())
 
-    async def _once(self, kept: "CachedHistory[T | str]", steps: Steps[T]) -> T | str:
+    async def _once(self, cache: "CachedHistory[T | str]", steps: Steps[T]) -> T | str:
         async with self._lock:
-            if kept.value is None or self._now_s() >= kept.until_s:
-                kept.until_s = self._now_s() + FRESH_S
-                kept.value = await self._result(steps)
-            return kept.value
+            if cache.value is None or self._now_s() >= cache.until_s:
+                cache.until_s = self._now_s() + FRESH_S
+                cache.value = await self._result(steps)
+            return cache.value
 
     async def _result(self, steps: Steps[T]) -> T | str:
         """As `reading.run`."""
@@ -96,29 +96,29 @@ class HistoryClient:
 
     async def _ask(self, fields: Fields) -> Mapping[str, object]:
         """Ask the node process. Both methods begin with the same question, which is asked once."""
-        kept = CachedHistory[Mapping[str, object]]() if fields else self._newest
-        if kept.value is None or self._now_s() >= kept.until_s:
+        cache = CachedHistory[Mapping[str, object]]() if fields else self._newest
+        if cache.value is None or self._now_s() >= cache.until_s:
             until_s = self._now_s() + FRESH_S
             request = pack_request(NATIVE, {"verb": "history", **fields, **self._key})
             frame = await exchange(self._path, request)
             body = parse_body(frame.data)
             if frame.kind != OK:
                 raise HistoryRefusedError(str(body.get("MESSAGE")))
-            kept.value, kept.until_s = body, until_s
-        return kept.value
+            cache.value, cache.until_s = body, until_s
+        return cache.value
 
 
 def why_page(found: MoveDetails) -> bytes:
     """Return the explanation of a move as JSON."""
     move, histories = found.move, found.histories
     text = why_json(explain(move, histories)) if move else {"schema": SCHEMA, "to": None}
-    return _json({**text, "silent": faults_json(histories)})
+    return _json({**text, "silent": errors_json(histories)})
 
 
 def history_page(histories: list[NodeHistory]) -> bytes:
     """Return the newest events of all nodes as JSON."""
     events = [event_json(event) for event in in_order(histories)[-EVENTS_MAX:]]
-    return _json({"schema": SCHEMA, "events": events, "silent": faults_json(histories)})
+    return _json({"schema": SCHEMA, "events": events, "silent": errors_json(histories)})
 
 
 def _json(body: dict[str, object]) -> bytes:

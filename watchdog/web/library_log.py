@@ -21,7 +21,7 @@ class LibraryLog(logging.Handler):
     def __init__(self, log: WebLog) -> None:
         super().__init__(logging.DEBUG)
         self._log = log
-        self._faults = 0
+        self._errors = 0
         self.bad_requests = 0
 
     def install(self) -> None:
@@ -35,12 +35,12 @@ class LibraryLog(logging.Handler):
         logging.getLogger(HTTP).setLevel(logging.NOTSET)
 
     def emit(self, record: logging.LogRecord) -> None:
-        fault = record.exc_info[1] if record.exc_info else None
-        if isinstance(fault, HttpProcessingError):
+        error = record.exc_info[1] if record.exc_info else None
+        if isinstance(error, HttpProcessingError):
             self.bad_requests += 1
             return
         if record.levelno < logging.WARNING:
             return
-        self._faults += 1
-        if self._faults & (self._faults - 1) == 0:
-            self._log.error("web_fault", why=self.format(record), count=self._faults)
+        self._errors += 1
+        if self._errors & (self._errors - 1) == 0:
+            self._log.error("web_fault", why=self.format(record), count=self._errors)

@@ -43,7 +43,7 @@ class WebCounters:
     ended: Mapping[str, int]
     """Number of connections that we ended, by reason."""
     bad_requests: int
-    questions: int
+    status_requests: int
 
 
 def page(status: StatusReply | None, age_s: float, counts: WebCounters) -> bytes:
@@ -72,11 +72,11 @@ class _Page:
         """Yield each metric that has a sample, in the order of SERIES."""
         for name, series in SERIES.items():
             family = CounterMetricFamily if series.kind == "counter" else GaugeMetricFamily
-            made = family(f"quorumdog_{name}", series.text, labels=series.labels)
+            metric = family(f"quorumdog_{name}", series.text, labels=series.labels)
             for labels, value in self._values.get(name, {}).items():
-                made.add_metric(labels, value)
-            if made.samples:
-                yield made
+                metric.add_metric(labels, value)
+            if metric.samples:
+                yield metric
 
 
 def _own(is_up: bool, counts: WebCounters) -> Iterator[Sample]:
@@ -88,7 +88,7 @@ def _own(is_up: bool, counts: WebCounters) -> Iterator[Sample]:
         yield Sample("http_connections_ended_total", (reason,), count)
     yield Sample("http_connections", (), counts.connections)
     yield Sample("http_bad_requests_total", (), counts.bad_requests)
-    yield Sample("http_questions_total", (), counts.questions)
+    yield Sample("http_questions_total", (), counts.status_requests)
 
 
 def _node(status: StatusReply, age_s: float) -> Iterator[Sample]:
@@ -114,10 +114,10 @@ def _node(status: StatusReply, age_s: float) -> Iterator[Sample]:
     yield Sample("uplink_ok", (), not status["uplink"])
     yield Sample("memory_intact", (), status["memory"] == "intact")
     yield Sample("sitout_left_seconds", (), _scaled(status["sitout_left_ms"], 0.001))
-    yield from _told(status)
+    yield from _operations(status)
 
 
-def _told(body: StatusReply) -> Iterator[Sample]:
+def _operations(body: StatusReply) -> Iterator[Sample]:
     for vip in body["vips"]:
         yield Sample("vip_held", (vip["name"], vip["address"]), vip["held"])
     alarms = body["alarms"]
@@ -133,10 +133,10 @@ def _told(body: StatusReply) -> Iterator[Sample]:
         weight = 0 if member["joining"] else member["weight"]
         yield Sample("member_weight", (member["name"],), weight)
     if move := body["last_move"]:
-        yield Sample("last_move_timestamp_seconds", (), _moment(move["at"]))
+        yield Sample("last_move_timestamp_seconds", (), _unix_time(move["at"]))
         yield Sample("last_move_info", (move["from"] or "", move["to"]), 1)
     if last := body["last_reload"]:
-        yield Sample("last_reload_timestamp_seconds", (), _moment(last["at"]))
+        yield Sample("last_reload_timestamp_seconds", (), _unix_time(last["at"]))
         yield Sample("last_reload_successful", (), last["ok"])
         yield Sample("restart_needed", (), bool(last["restart"]))
     stalls = body["stalls"]
@@ -244,7 +244,7 @@ def _scaled(value: float | None, factor: float) -> float | None:
     return None if value is None else value * factor
 
 
-def _moment(timestamp: str) -> float | None:
+def _unix_time(timestamp: str) -> float | None:
     """Convert an RFC 3339 timestamp to Unix time; return None if it is invalid."""
     try:
         return datetime.fromisoformat(timestamp).timestamp()

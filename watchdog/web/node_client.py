@@ -56,8 +56,8 @@ class NodeClient:
         self._tasks = tasks
         self._now_s = now_s
         self._last: StatusResult | None = None
-        self._question: asyncio.Task[StatusResult] | None = None
-        self.questions = 0
+        self._pending: asyncio.Task[StatusResult] | None = None
+        self.status_requests = 0
 
     def use_key(self, key: str | None) -> None:
         """Send this key with the next requests."""
@@ -71,16 +71,16 @@ class NodeClient:
         last = self._last
         if last is not None and 0 <= last.age_s(self._now_s()) < FRESH_S:
             return last
-        if self._question is None:
-            self._question = self._tasks.create_task(self._ask())
+        if self._pending is None:
+            self._pending = self._tasks.create_task(self._ask())
         # shield: if one caller is cancelled, the others still get the answer.
-        latest = await asyncio.shield(self._question)
+        latest = await asyncio.shield(self._pending)
         if latest.age_s(self._now_s()) > TIMEOUT_S:
             return StatusResult(latest.asked_s, None, f"{SILENT} within {TIMEOUT_S:g} s")
         return latest
 
     async def _ask(self) -> StatusResult:
-        self.questions += 1
+        self.status_requests += 1
         asked_s = self._now_s()
         try:
             async with asyncio.timeout(TIMEOUT_S):
@@ -93,7 +93,7 @@ class NodeClient:
             latest = StatusResult(asked_s, None, f"{SILENT} as it should: {error}")
         except OSError as error:
             latest = StatusResult(asked_s, None, f"{SILENT}: {error.strerror or error}")
-        self._last, self._question = latest, None
+        self._last, self._pending = latest, None
         return latest
 
 

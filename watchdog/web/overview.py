@@ -23,7 +23,7 @@ STATES: Final = {
     "IN_NW_TROUBLE": "Network trouble",
 }
 """The states of a node, as words for people."""
-NO_LEADER: Final = "Standby, may not lead"
+INELIGIBLE: Final = "Standby, may not lead"
 SETTLED: Final = ("COORDINATOR", "STANDBY")
 WITNESS: Final = "witness"
 ELSEWHERE: Final = "elsewhere"
@@ -65,7 +65,7 @@ class CheckRow(NamedTuple):
     level: Severity
     name: str
     verdict: str
-    says: str
+    detail: str
 
 
 class MaintenanceRow(NamedTuple):
@@ -128,7 +128,7 @@ class Overview:
     """What a failover of PostgreSQL would lose now; None without it, or if it is not known."""
     problems: tuple[ProblemRow, ...]
     """The worst first."""
-    works: tuple[MaintenanceRow, ...]
+    maintenance: tuple[MaintenanceRow, ...]
     vips: tuple[VipRow, ...]
     nodes: tuple[NodeRow, ...]
     links: Mapping[tuple[str, str], LinkRow]
@@ -170,7 +170,7 @@ def overview(
         quorum=_quorum(base) if base else "",
         loss_bytes=_loss_bytes(views),
         problems=tuple(sorted(dict.fromkeys(problems), key=lambda one: -one.level)),
-        works=tuple(_works(base)) if base else (),
+        maintenance=tuple(_maintenance(base)) if base else (),
         vips=tuple(_vips(base, by_name)) if base else (),
         nodes=tuple(_nodes(base, by_name)) if base else (),
         links=links if base else {},
@@ -213,18 +213,18 @@ def _problems(
     for one in postgresql.in_status(base):
         yield ProblemRow(Severity.CARE, f"PostgreSQL on {one.node}: {one.cause}", one.remedy)
     yield from _link_problems(links, missing)
-    yield from _remarks(views.values())
+    yield from _warnings(views.values())
 
 
-def _remarks(views: Iterable[NodeReport]) -> Iterator[ProblemRow]:
+def _warnings(views: Iterable[NodeReport]) -> Iterator[ProblemRow]:
     """Yield each distinct warning that is not an alarm, with the nodes that report it."""
     alarms = {alarm["name"] for view in views for alarm in _alarms(view)}
-    said: dict[str, list[str]] = {}
+    reporters: dict[str, list[str]] = {}
     for view in views:
         for warning in view.status["warnings"] if view.status else ():
             if warning and not legacy.repeats_alarm(warning, alarms):
-                said.setdefault(warning, []).append(view.name)
-    for warning, names in said.items():
+                reporters.setdefault(warning, []).append(view.name)
+    for warning, names in reporters.items():
         yield ProblemRow(Severity.NOTE, warning, ", ".join(names))
 
 
@@ -271,13 +271,13 @@ def _absent_vips(leader: NodeReport | None) -> Iterator[ProblemRow]:
 def _node_problems(base: StatusReply, row: NodeStatus, view: NodeReport) -> Iterator[ProblemRow]:
     name, state, reason = row["name"], row["state"] or "", row["reason"]
     failed = [check for check in _checks(view) if check.level is Severity.CARE]
-    is_said = any(check.says and check.says in reason for check in failed)
+    is_shown = any(check.detail and check.detail in reason for check in failed)
     is_alone = name == base["local"] and not base["quorum"]["ok"]
     if not row["reachable"]:
         yield ProblemRow(Severity.CARE, f"{name} is not reachable", reason)
     elif state not in SETTLED and not is_alone:
         word = STATES.get(state, "state not known").lower()
-        yield ProblemRow(Severity.CARE, f"{name}: {word}", "" if is_said else reason)
+        yield ProblemRow(Severity.CARE, f"{name}: {word}", "" if is_shown else reason)
     for alarm in _alarms(view):
         title = f"Alarm on {name}: {alarm['name']}"
         yield ProblemRow(Severity.CARE, title, alarm["text"])
@@ -287,7 +287,7 @@ def _node_problems(base: StatusReply, row: NodeStatus, view: NodeReport) -> Iter
                 Severity.CARE, f"Alarm on {name}: {code}", f"`quorumdog status` on {name}"
             )
     for check in failed:
-        yield ProblemRow(Severity.CARE, f"The check {check.name} is down on {name}", check.says)
+        yield ProblemRow(Severity.CARE, f"The check {check.name} is down on {name}", check.detail)
     if row["healthy"] is False and not failed:
         yield ProblemRow(Severity.CARE, f"{name} is unhealthy", reason)
     if accusers := row["called_dead_by"]:
@@ -332,27 +332,29 @@ def _nodes(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[NodeR
         name, role, state = row["name"], row["role"], row["state"] or ""
         view = views.get(name, NodeReport(name, None, "it is no member in this node's file"))
         checks, is_reached = (*_services(base, name), *_checks(view)), row["reachable"]
-        is_well = is_reached and state in SETTLED and row["healthy"] is not False
+        is_ok = is_reached and state in SETTLED and row["healthy"] is not False
         has_alarms = bool(row["alarms"] or _alarms(view))
         failed = [check for check in checks if check.level is Severity.CARE]
         reason = row["reason"]
-        is_said = reason == role or any(check.says and check.says in reason for check in failed)
+        is_shown = reason == role or any(
+            check.detail and check.detail in reason for check in failed
+        )
         word = STATES.get(state, "Not known")
         if not is_reached:
             word = "Not reachable"
         elif state == "STANDBY" and role == WITNESS:
             word = "Witness"
         elif state == "STANDBY" and not row["eligible"] and not row["drained"]:
-            word = NO_LEADER
-        level = Severity.NOTE if row["drained"] or word == NO_LEADER else Severity.WELL
-        if not row["drained"] and (not is_well or has_alarms or failed or name in unready):
+            word = INELIGIBLE
+        level = Severity.NOTE if row["drained"] or word == INELIGIBLE else Severity.WELL
+        if not row["drained"] and (not is_ok or has_alarms or failed or name in unready):
             level = Severity.CARE
         yield NodeRow(
             level=level,
             name=name,
             address=row["address"],
             state=f"Drained: {word.lower()}" if row["drained"] else word,
-            note="" if is_said else reason,
+            note="" if is_shown else reason,
             checks=checks,
             checks_why=_no_checks(view) if is_reached and not checks and role != WITNESS else "",
             is_drained=row["drained"],
@@ -362,12 +364,12 @@ def _nodes(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[NodeR
 def _services(base: StatusReply, node: str) -> Iterator[CheckRow]:
     """The services of a node, which are shown like its checks."""
     for service in services.services(base):
-        if place := service["nodes"].get(node):
-            level = Severity.WELL if place["state"] in services.UP else Severity.NOTE
-            level = Severity.CARE if place["state"] in services.BROKEN else level
-            failures = f"fail count {place['fail_count']}" if place["fail_count"] else ""
-            says = "; ".join(filter(None, (place["why"], failures))) or service["agent"]
-            yield CheckRow(level, service["name"], place["state"].replace("_", " "), says)
+        if instance := service["nodes"].get(node):
+            level = Severity.WELL if instance["state"] in services.UP else Severity.NOTE
+            level = Severity.CARE if instance["state"] in services.BROKEN else level
+            failures = f"fail count {instance['fail_count']}" if instance["fail_count"] else ""
+            detail = "; ".join(filter(None, (instance["why"], failures))) or service["agent"]
+            yield CheckRow(level, service["name"], instance["state"].replace("_", " "), detail)
 
 
 def _no_checks(view: NodeReport) -> str:
@@ -380,10 +382,10 @@ def _checks(view: NodeReport) -> Iterator[CheckRow]:
         is_elsewhere = verdict == "down" and row["on_fail"] == ELSEWHERE
         is_bad = bool(row["overdue"]) or (verdict == "down" and not is_elsewhere)
         level = Severity.CARE if is_bad else Severity.WELL if verdict == "up" else Severity.NOTE
-        says = row["pending"] or row["reason"]
+        detail = row["pending"] or row["reason"]
         if changed := row["changed"]:
-            says = f"{says} (manual override: {changed})"
-        yield CheckRow(level, row["name"], "not here" if is_elsewhere else verdict, says)
+            detail = f"{detail} (manual override: {changed})"
+        yield CheckRow(level, row["name"], "not here" if is_elsewhere else verdict, detail)
 
 
 # --- who hears whom, and the rest
@@ -407,7 +409,7 @@ def _loss_bytes(views: Iterable[NodeReport]) -> float | None:
     return next((one["loss_bytes"] for one in servers if one and one["role"] == "primary"), None)
 
 
-def _works(base: StatusReply) -> Iterator[MaintenanceRow]:
+def _maintenance(base: StatusReply) -> Iterator[MaintenanceRow]:
     for row in base["planned_work"]:
         node, until = row["node"] or "", row["until"] or ""
         yield MaintenanceRow(row["kind"], node, row["by"], row["reason"], until)

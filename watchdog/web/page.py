@@ -73,15 +73,15 @@ DETAILS_MAX: Final = 12
 SEEN: Final = {True: "yes", False: "no", None: "unknown"}
 
 
-def render(seen: Overview) -> bytes:
+def render(view: Overview) -> bytes:
     """Return the whole page."""
-    worst = CLASSES[seen.problems[0].level] if seen.problems else "well"
+    worst = CLASSES[view.problems[0].level] if view.problems else "well"
     worst = "well" if worst == "note" else worst
     head = (
         element("meta", charset="utf-8"),
         element("meta", name="viewport", content="width=device-width, initial-scale=1"),
         element("meta", name="color-scheme", content="light dark"),
-        element("title", f"{_headline(seen)} - {seen.cluster or 'quorumdog'}"),
+        element("title", f"{_headline(view)} - {view.cluster or 'quorumdog'}"),
         element("link", rel="icon", href=_icon(worst)),
         element("noscript", element("meta", http_equiv="refresh", content="5")),
         Markup(f"<style>{STYLE}</style>"),
@@ -91,23 +91,23 @@ def render(seen: Overview) -> bytes:
         element("p", id="lost", role="alert", hidden=""),
         element(
             "main",
-            _top(seen, worst),
-            _works(seen),
-            _facts(seen),
-            _nodes(seen),
-            _links(seen),
-            _moves(seen),
-            _notes(seen),
+            _top(view, worst),
+            _maintenance(view),
+            _facts(view),
+            _nodes(view),
+            _links(view),
+            _moves(view),
+            _notes(view),
             id="page",
         ),
-        _foot(seen),
+        _foot(view),
         Markup(f"<script>{SCRIPT}</script>"),
     )
     html = element("html", element("head", *head), element("body", *body), lang="en").html
     return f"<!doctype html>{html}\n".encode()
 
 
-def _sign(name: str) -> Markup:
+def _symbol(name: str) -> Markup:
     """The shape of a level. The text beside it says the same, so screen readers skip it."""
     return element(
         "svg", element("use", href=f"#{name}"), class_=f"sign {name}", aria_hidden="true"
@@ -133,40 +133,40 @@ def _icon(level: str) -> str:
 # --- the top
 
 
-def _headline(seen: Overview) -> str:
-    problems = _urgent(seen)
-    return problems[0].title if problems else f"{seen.leader} leads"
+def _headline(view: Overview) -> str:
+    problems = _urgent(view)
+    return problems[0].title if problems else f"{view.leader} leads"
 
 
-def _urgent(seen: Overview) -> list[ProblemRow]:
-    return [problem for problem in seen.problems if problem.level >= Severity.CARE]
+def _urgent(view: Overview) -> list[ProblemRow]:
+    return [problem for problem in view.problems if problem.level >= Severity.CARE]
 
 
-def _top(seen: Overview, level: str) -> Markup:
-    problems = _urgent(seen)
-    working = [node for node in seen.nodes if not node.is_drained]
+def _top(view: Overview, level: str) -> Markup:
+    problems = _urgent(view)
+    working = [node for node in view.nodes if not node.is_drained]
     first = problems[0].text if problems else f"All is well on {count(len(working), 'node')}"
     others = [
-        element("li", _sign(CLASSES[one.level]), _problem(one), class_=CLASSES[one.level])
+        element("li", _symbol(CLASSES[one.level]), _problem(one), class_=CLASSES[one.level])
         for one in problems[1:]
     ]
     return element(
         "header",
-        element("p", element("b", seen.cluster or "quorumdog"), f" seen from {seen.local}"),
-        element("h1", _sign(level), element("span", _headline(seen)), aria_live="polite"),
+        element("p", element("b", view.cluster or "quorumdog"), f" seen from {view.local}"),
+        element("h1", _symbol(level), element("span", _headline(view)), aria_live="polite"),
         element("p", *_sentence(first), class_="first") if first else None,
-        element("p", _still(seen), class_="first") if problems else None,
+        element("p", _reassurance(view), class_="first") if problems else None,
         element("ul", *others) if others else None,
         class_=f"top {level}",
     )
 
 
-def _still(seen: Overview) -> str | None:
+def _reassurance(view: Overview) -> str | None:
     """Return a sentence that confirms the coordinator if the problems do not affect the VIPs."""
-    is_away = any(problem.level is Severity.FAULT for problem in seen.problems)
-    if is_away or not seen.leader or not seen.is_ready:
+    is_away = any(problem.level is Severity.FAULT for problem in view.problems)
+    if is_away or not view.leader or not view.is_ready:
         return None
-    return f"{seen.leader} leads{' and has the VIPs' if seen.vips else ''}."
+    return f"{view.leader} leads{' and has the VIPs' if view.vips else ''}."
 
 
 def _problem(problem: ProblemRow) -> Markup:
@@ -174,40 +174,42 @@ def _problem(problem: ProblemRow) -> Markup:
     return element("div", element("strong", problem.title), why)
 
 
-def _works(seen: Overview) -> Markup | None:
-    if not seen.works:
+def _maintenance(view: Overview) -> Markup | None:
+    if not view.maintenance:
         return None
-    works = (element("li", *_work(work, seen)) for work in seen.works)
+    maintenance = (element("li", *_maintenance_item(entry, view)) for entry in view.maintenance)
     title = element("h2", "Planned work", id="work")
-    return element("section", title, element("ul", *works), class_="work", aria_labelledby="work")
+    return element(
+        "section", title, element("ul", *maintenance), class_="work", aria_labelledby="work"
+    )
 
 
-def _work(work: MaintenanceRow, seen: Overview) -> Iterator[Inside]:
-    until = _moment(work.until, seen.at_ms) if work.until else ""
+def _maintenance_item(entry: MaintenanceRow, view: Overview) -> Iterator[Inside]:
+    until = _moment(entry.until, view.at_ms) if entry.until else ""
     title = {
-        "drain": f"{work.node} is drained",
-        "service": f"The service {work.node} is stopped",
+        "drain": f"{entry.node} is drained",
+        "service": f"The service {entry.node} is stopped",
         "pause": "A pause: no check moves the VIPs",
-        "switchover": f"The VIPs move to {work.node or 'another node'} at {until}",
-    }.get(work.kind, f"{work.kind} {work.node}")
+        "switchover": f"The VIPs move to {entry.node or 'another node'} at {until}",
+    }.get(entry.kind, f"{entry.kind} {entry.node}")
     yield element("strong", title)
-    if work.kind != "switchover":
+    if entry.kind != "switchover":
         yield f" until {until}" if until else ", without an end"
-    details = [work.reason, f"ordered by {work.by}" if work.by else ""]
+    details = [entry.reason, f"ordered by {entry.by}" if entry.by else ""]
     yield element("span", ", ".join(filter(None, details)))
 
 
-def _facts(seen: Overview) -> Markup | None:
-    if not seen.seen_by:
+def _facts(view: Overview) -> Markup | None:
+    if not view.seen_by:
         return None
     facts = [
-        ("Coordinator", _known(seen.leader, "none")),
-        *((f"VIP {vip.address}", _known(vip.holder, "on no node")) for vip in seen.vips),
-        ("Could take over", _listed(seen.successors) or "no node"),
-        ("Quorum", seen.quorum),
+        ("Coordinator", _known(view.leader, "none")),
+        *((f"VIP {vip.address}", _known(vip.holder, "on no node")) for vip in view.vips),
+        ("Could take over", _listed(view.successors) or "no node"),
+        ("Quorum", view.quorum),
     ]
-    if seen.loss_bytes is not None:
-        loss = f"{max(1, seen.loss_bytes / 1000):,.0f} kB" if seen.loss_bytes else "nothing"
+    if view.loss_bytes is not None:
+        loss = f"{max(1, view.loss_bytes / 1000):,.0f} kB" if view.loss_bytes else "nothing"
         facts.append(("A failover would lose", loss))
     return element(
         "dl",
@@ -228,25 +230,25 @@ def _listed(names: Sequence[str]) -> str:
 # --- the nodes
 
 
-def _nodes(seen: Overview) -> Markup | None:
-    if not seen.nodes:
+def _nodes(view: Overview) -> Markup | None:
+    if not view.nodes:
         return None
-    nodes = (element("li", _node(node, seen), class_=_rank(node, seen)) for node in seen.nodes)
+    nodes = (element("li", _node(node, view), class_=_rank(node, view)) for node in view.nodes)
     return _section("nodes", "Nodes", element("ul", *nodes, class_="nodes"))
 
 
-def _rank(node: NodeRow, seen: Overview) -> str:
-    leads = " leads" if node.name == seen.leader else ""
+def _rank(node: NodeRow, view: Overview) -> str:
+    leads = " leads" if node.name == view.leader else ""
     return f"{CLASSES[node.level]}{leads}"
 
 
-def _node(node: NodeRow, seen: Overview) -> Markup:
+def _node(node: NodeRow, view: Overview) -> Markup:
     checks = [element("li", *_check(check), class_=CLASSES[check.level]) for check in node.checks]
     why = element("p", *_sentence(node.checks_why), class_="none") if node.checks_why else None
-    vips = [vip.address for vip in seen.vips if vip.holder == node.name]
+    vips = [vip.address for vip in view.vips if vip.holder == node.name]
     return joined(
         element("h3", node.name, " ", element("small", node.address)),
-        element("p", _sign(CLASSES[node.level]), node.state, class_="state"),
+        element("p", _symbol(CLASSES[node.level]), node.state, class_="state"),
         element("p", f"has {_listed(vips)}") if vips else None,
         element("p", node.note) if node.note else None,
         element("ul", *checks, class_="checks") if checks else why,
@@ -254,18 +256,20 @@ def _node(node: NodeRow, seen: Overview) -> Markup:
 
 
 def _check(check: CheckRow) -> Iterator[Inside]:
-    yield _sign(CLASSES[check.level])
-    yield element("div", element("b", check.name), f" {check.verdict}", element("span", check.says))
+    yield _symbol(CLASSES[check.level])
+    yield element(
+        "div", element("b", check.name), f" {check.verdict}", element("span", check.detail)
+    )
 
 
 # --- who hears whom
 
 
-def _links(seen: Overview) -> Markup | None:
-    if len(seen.nodes) < 2:
+def _links(view: Overview) -> Markup | None:
+    if len(view.nodes) < 2:
         return None
-    names = [node.name for node in seen.nodes]
-    drained = {node.name for node in seen.nodes if node.is_drained}
+    names = [node.name for node in view.nodes]
+    drained = {node.name for node in view.nodes if node.is_drained}
     head = element(
         "tr",
         element("td"),
@@ -277,7 +281,7 @@ def _links(seen: Overview) -> Markup | None:
             element("th", name, element("small", " hears"), scope="row"),
             *(
                 _cell(
-                    seen.links.get((name, other)), is_planned=not drained.isdisjoint((name, other))
+                    view.links.get((name, other)), is_planned=not drained.isdisjoint((name, other))
                 )
                 for other in names
             ),
@@ -294,7 +298,7 @@ def _links(seen: Overview) -> Markup | None:
         aria_labelledby="links",
         tabindex="0",
     )
-    return _section("links", "Connectivity", element("p", _summary(seen), class_="lead"), frame)
+    return _section("links", "Connectivity", element("p", _summary(view), class_="lead"), frame)
 
 
 def _cell(link: LinkRow | None, *, is_planned: bool) -> Markup:
@@ -311,16 +315,16 @@ def _cell(link: LinkRow | None, *, is_planned: bool) -> Markup:
     return element("td", word, *small, class_="unknown" if is_planned and word == "no" else word)
 
 
-def _summary(seen: Overview) -> str:
-    deaf: dict[str, list[str]] = {}
-    for (listener, speaker), link in seen.links.items():
+def _summary(view: Overview) -> str:
+    unheard: dict[str, list[str]] = {}
+    for (listener, speaker), link in view.links.items():
         if link.is_heard is False:
-            deaf.setdefault(speaker, []).append(listener)
-    if not deaf:
-        is_whole = all(link.is_heard for link in seen.links.values())
+            unheard.setdefault(speaker, []).append(listener)
+    if not unheard:
+        is_whole = all(link.is_heard for link in view.links.values())
         return "All nodes can reach each other." if is_whole else "No link is known to be down."
     silent: dict[tuple[str, ...], list[str]] = {}
-    for speaker, listeners in deaf.items():
+    for speaker, listeners in unheard.items():
         silent.setdefault(tuple(listeners), []).append(speaker)
     return " ".join(
         f"{_listed(nodes)} {'do' if nodes[1:] else 'does'} not hear {_listed(speakers)}."
@@ -331,30 +335,30 @@ def _summary(seen: Overview) -> str:
 # --- the last moves
 
 
-def _moves(seen: Overview) -> Markup:
-    moves = [element("li", *_move(move, seen)) for move in seen.moves]
-    none = element("p", seen.silent or "No move is known.", class_="none")
+def _moves(view: Overview) -> Markup:
+    moves = [element("li", *_move(move, view)) for move in view.moves]
+    none = element("p", view.silent or "No move is known.", class_="none")
     return _section(
         "moves",
         "Last moves",
         element("ol", *moves, class_="moves") if moves else none,
-        element("p", seen.silent, class_="none") if moves and seen.silent else None,
+        element("p", view.silent, class_="none") if moves and view.silent else None,
     )
 
 
-def _move(found: Explanation, seen: Overview) -> Iterator[Inside]:
+def _move(found: Explanation, view: Overview) -> Iterator[Inside]:
     move = found.move
     at = clock.timestamp(move.at_ms)
-    yield element("time", _moment(at, seen.at_ms), datetime=at)
-    way = f"{move.giver} to {move.taker}" if move.giver else f"to {move.taker}"
-    if move.giver == move.taker:
-        way = f"away from {move.taker} and back to it"
+    yield element("time", _moment(at, view.at_ms), datetime=at)
+    route = f"{move.former} to {move.winner}" if move.former else f"to {move.winner}"
+    if move.former == move.winner:
+        route = f"away from {move.winner} and back to it"
     away = None
     if found.away_ms is not None:
         away = element("small", f"no node had the VIPs for {found.away_ms / 1000:.2f} s")
     more = [
         *((text, "") for text in found.then),
-        *([(found.look, "Look at: ")] if found.look else []),
+        *([(found.hint, "Look at: ")] if found.hint else []),
         *((text, "Not known: ") for text in found.unknown),
         *((text, "Besides: ") for text in found.besides),
     ]
@@ -363,7 +367,7 @@ def _move(found: Explanation, seen: Overview) -> Iterator[Inside]:
         more = [*more[:DETAILS_MAX], (left, "")]
     yield element(
         "div",
-        element("h3", way, " ", away),
+        element("h3", route, " ", away),
         element("p", *_sentence(found.cause or "The cause is not known")),
         element(
             "details",
@@ -395,18 +399,18 @@ def _moment(at: str, now_ms: int) -> str:
 # --- the rest
 
 
-def _notes(seen: Overview) -> Markup | None:
+def _notes(view: Overview) -> Markup | None:
     notes = [
         element("li", element("b", one.text), f": {one.title}")
-        for one in seen.problems
+        for one in view.problems
         if one.level == Severity.NOTE
     ]
     return _section("notes", "Remarks", element("ul", *notes, class_="notes")) if notes else None
 
 
-def _foot(seen: Overview) -> Markup:
+def _foot(view: Overview) -> Markup:
     paths: Sequence[str] = ("/v1/cluster", "/v1/why", "/v1/history", "/metrics")
-    now = clock.timestamp(seen.at_ms)
+    now = clock.timestamp(view.at_ms)
     return element(
         "footer",
         element("p", "As of ", element("time", now[11:19], datetime=now), " UTC. Times are UTC."),

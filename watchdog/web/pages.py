@@ -45,16 +45,16 @@ class HttpRoutes:
         node: NodeClient,
         history: HistoryClient,
         collector: PageCollector,
-        visitors: ConnectionLimiter,
-        faults: LibraryLog,
+        limiter: ConnectionLimiter,
+        library_log: LibraryLog,
     ) -> None:
-        """`visitors` and `faults` are used only for their counters."""
+        """`limiter` and `library_log` are used only for their counters."""
         self._collector = collector
         self._node = node
         self._history = history
-        self._visitors = visitors
+        self._limiter = limiter
         self._requests: Counter[tuple[str, int]] = Counter()
-        self._faults = faults
+        self._library_log = library_log
 
     async def respond(self, method: str, path: str, accept: str = "") -> web.Response:
         """Return the response to one request. `accept`: its header of this name."""
@@ -102,10 +102,10 @@ class HttpRoutes:
     def _counts(self) -> metrics.WebCounters:
         return metrics.WebCounters(
             requests=self._requests,
-            connections=len(self._visitors),
-            ended=self._visitors.ended,
-            bad_requests=self._faults.bad_requests,
-            questions=self._node.questions,
+            connections=len(self._limiter),
+            ended=self._limiter.ended,
+            bad_requests=self._library_log.bad_requests,
+            status_requests=self._node.status_requests,
         )
 
 

@@ -26,7 +26,7 @@ class KeyFileError(Exception):
     """The key of the control socket cannot be read; the text says why."""
 
 
-START_FAULTS: Final = (WebListenError, KeyFileError)
+START_ERRORS: Final = (WebListenError, KeyFileError)
 
 
 class PortListener:
@@ -37,17 +37,17 @@ class PortListener:
     ) -> None:
         self._tasks = tasks
         self._serve = serve
-        self._place: Listen | None = None
+        self._endpoint: Listen | None = None
         self._task: asyncio.Task[None] | None = None
 
-    def move(self, place: Listen | None) -> None:
-        """Listen on `place` from now on, or stop listening if it is None."""
-        if place == self._place:
+    def move(self, endpoint: Listen | None) -> None:
+        """Listen on `endpoint` from now on, or stop listening if it is None."""
+        if endpoint == self._endpoint:
             return
         if self._task is not None:
             self._task.cancel()
-        self._place = place
-        self._task = None if place is None else self._tasks.create_task(self._serve(place))
+        self._endpoint = endpoint
+        self._task = None if endpoint is None else self._tasks.create_task(self._serve(endpoint))
 
 
 async def run(plan: NodePlan, log: WebLog, feed: PlanFeed | None = None) -> None:
@@ -64,9 +64,9 @@ async def run(plan: NodePlan, log: WebLog, feed: PlanFeed | None = None) -> None
         return  # SIGTERM
 
 
-async def _open(place: Listen, log: WebLog) -> socket.socket:
-    listener = await listen(place, "listen", log)
-    log.info("listening", address=place.address, port=place.port)
+async def _open(endpoint: Listen, log: WebLog) -> socket.socket:
+    listener = await listen(endpoint, "listen", log)
+    log.info("listening", address=endpoint.address, port=endpoint.port)
     return listener
 
 
@@ -79,7 +79,7 @@ async def serve(
 ) -> None:
     """Answer requests on `listener` with the status of the node."""
     assert plan.http is not None, "started without [http]"
-    visitors, logs = ConnectionLimiter(), LibraryLog(log)
+    limiter, logs = ConnectionLimiter(), LibraryLog(log)
     logs.install()
     try:
         async with asyncio.TaskGroup() as tasks:
@@ -88,17 +88,17 @@ async def serve(
             others = OtherNodes(plan.http, plan.peers)
             names = tuple(member.name for member in plan.members)
             collector = PageCollector(names, plan.name, node, others, history)
-            pages = HttpRoutes(node, history, collector, visitors, logs)
-            tasks.create_task(sweep(visitors))
-            server = HttpServer(pages, visitors)
+            pages = HttpRoutes(node, history, collector, limiter, logs)
+            tasks.create_task(sweep(limiter))
+            server = HttpServer(pages, limiter)
             opened = [listener]
 
-            async def serve_pages(place: Listen) -> None:
-                with opened.pop() if opened else await _open(place, log) as at:
-                    await accept(at, server, visitors, log)
+            async def serve_pages(endpoint: Listen) -> None:
+                with opened.pop() if opened else await _open(endpoint, log) as at:
+                    await accept(at, server, limiter, log)
 
             port = PortListener(tasks, serve_pages)
-            agent = PortListener(tasks, lambda place: serve_agent(place, node, log))
+            agent = PortListener(tasks, lambda endpoint: serve_agent(endpoint, node, log))
 
             def use(http: HttpPlan | None) -> None:
                 assert http is not None, "a plan without [http]"
@@ -106,36 +106,36 @@ async def serve(
                 port.move(Listen(http.address, http.port))
                 agent.move(http.agent)
 
-            def take_plan(delivery: PlanUpdate) -> None:
-                new = delivery.plan.node
+            def apply_plan(update: PlanUpdate) -> None:
+                new = update.plan.node
                 log.use_json(is_json=new.log_json)
-                for asker in (node, history):
-                    asker.use_key(delivery.ipc_key)
+                for client in (node, history):
+                    client.use_key(update.ipc_key)
                 use(new.http)
 
             use(plan.http)
             if feed is not None:
-                feed.listen(asyncio.get_running_loop(), take_plan)
-    except* WebListenError as faults:
-        raise faults.exceptions[0] from None
+                feed.listen(asyncio.get_running_loop(), apply_plan)
+    except* WebListenError as errors:
+        raise errors.exceptions[0] from None
     finally:
         logs.remove()
         listener.close()
 
 
-async def serve_agent(place: Listen, node: NodeClient, log: WebLog) -> None:
+async def serve_agent(endpoint: Listen, node: NodeClient, log: WebLog) -> None:
     """Answer the agent check of HAProxy. Its faults do not end the health port."""
     try:
-        listener = await listen(place, "agent_check", log)
+        listener = await listen(endpoint, "agent_check", log)
     except WebListenError as error:
         log.warning("agent_check_failed", why=str(error))
         return
-    log.info("listening", address=place.address, port=place.port, what="agent_check")
-    visitors = ConnectionLimiter()
+    log.info("listening", address=endpoint.address, port=endpoint.port, what="agent_check")
+    limiter = ConnectionLimiter()
     with listener:
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(sweep(visitors))
-            await accept(listener, AgentServer(node, visitors), visitors, log)
+            tasks.create_task(sweep(limiter))
+            await accept(listener, AgentServer(node, limiter), limiter, log)
 
 
 def read_key(path: str | None) -> str | None:

@@ -28,7 +28,7 @@ SWEEP_S: Final = 1.0
 ACCEPT_PAUSE_S: Final = 0.1
 RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
-NOT_NOW: Final = (errno.EADDRINUSE, errno.EADDRNOTAVAIL)
+TRANSIENT_ERRORS: Final = (errno.EADDRINUSE, errno.EADDRNOTAVAIL)
 """Transient errors: the port may become free, or the address may be added."""
 _FULL_WHY: Final = b"no: too many connections, try again\n"
 FULL: Final = (
@@ -41,19 +41,19 @@ class WebListenError(Exception):
     """The port cannot be opened, now or later; the text says why and what to do."""
 
 
-async def listen(place: Listen, option: str, log: WebLog) -> socket.socket:
+async def listen(endpoint: Listen, option: str, log: WebLog) -> socket.socket:
     """Return the listening socket; waits while the port is taken. Raises ListenError.
 
     `option`: the key in [http] that has the place.
     """
-    where, pause_s, attempt = f"{place.address} port {place.port}", RETRY_MIN_S, 0
+    where, pause_s, attempt = f"{endpoint.address} port {endpoint.port}", RETRY_MIN_S, 0
     while True:
         attempt += 1
         try:
-            return _bind(place.address, place.port)
+            return _bind(endpoint.address, endpoint.port)
         except (OSError, OverflowError) as error:
             why = getattr(error, "strerror", None) or str(error)
-            if not isinstance(error, OSError) or error.errno not in NOT_NOW:
+            if not isinstance(error, OSError) or error.errno not in TRANSIENT_ERRORS:
                 raise WebListenError(
                     f"cannot listen on {where}: {why}; see [http] {option}"
                 ) from error
@@ -80,11 +80,11 @@ def _bind(address: str, port: int) -> socket.socket:
 
 
 class HttpServer(web.Server):
-    """aiohttp's server; it also remembers the entry in `visitors` for each connection."""
+    """aiohttp's server; it also remembers the entry in `limiter` for each connection."""
 
     full = FULL
 
-    def __init__(self, pages: HttpRoutes, visitors: ConnectionLimiter) -> None:
+    def __init__(self, pages: HttpRoutes, limiter: ConnectionLimiter) -> None:
         super().__init__(
             self._answer,
             access_log=None,
@@ -95,13 +95,13 @@ class HttpServer(web.Server):
             max_headers=HEADERS_MAX,
         )
         self._pages = pages
-        self._visitors = visitors
+        self._limiter = limiter
         self._by_handler: dict[web.RequestHandler, ClientConnection] = {}
 
-    async def receive(self, connection: socket.socket, visitor: ClientConnection) -> None:
+    async def receive(self, connection: socket.socket, client: ClientConnection) -> None:
         """Serve an accepted connection."""
         handler = self()
-        self._by_handler[handler] = visitor
+        self._by_handler[handler] = client
         try:
             await asyncio.get_running_loop().connect_accepted_socket(lambda: handler, connection)
         except OSError:
@@ -111,24 +111,24 @@ class HttpServer(web.Server):
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
         """The connection can be closed from now on; close it if that was requested before."""
         super().connection_made(handler, transport)
-        visitor = self._by_handler[handler]
-        visitor.end = transport.abort
-        if visitor.is_over:
+        client = self._by_handler[handler]
+        client.end = transport.abort
+        if client.is_closed:
             transport.abort()
 
     def connection_lost(
         self, handler: web.RequestHandler, exc: BaseException | None = None
     ) -> None:
-        """Remove the connection from `visitors`."""
+        """Remove the connection from `limiter`."""
         super().connection_lost(handler, exc)
-        if (visitor := self._by_handler.pop(handler, None)) is not None:
-            self._visitors.leave(visitor)
+        if (client := self._by_handler.pop(handler, None)) is not None:
+            self._limiter.leave(client)
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
-        visitor = self._by_handler.get(request.protocol)
-        if visitor is None:  # the client has gone before its request was handled
+        client = self._by_handler.get(request.protocol)
+        if client is None:  # the client has gone before its request was handled
             return web.Response()
-        visitor.is_answered = True
+        client.is_busy = True
         if request.transport is not None:
             # Further data of the client stays in the kernel until this request is answered.
             request.transport.pause_reading()
@@ -136,7 +136,7 @@ class HttpServer(web.Server):
             accept = request.headers.get("Accept", "")
             return await self._pages.respond(request.method, request.path, accept)
         finally:
-            visitor.is_answered, visitor.quiet_since_s = False, clock.boot_s()
+            client.is_busy, client.idle_since_s = False, clock.boot_s()
             request.protocol.resume_reading(resume_parser=False)
 
 
@@ -146,43 +146,43 @@ class ConnectionAcceptor(Protocol):
     full: bytes
     """The response to send when the connection limit is reached."""
 
-    async def receive(self, connection: socket.socket, visitor: ClientConnection) -> None:
+    async def receive(self, connection: socket.socket, client: ClientConnection) -> None:
         """Serve a connection."""
 
 
 async def accept(
-    listener: socket.socket, front: ConnectionAcceptor, visitors: ConnectionLimiter, log: WebLog
+    listener: socket.socket, acceptor: ConnectionAcceptor, limiter: ConnectionLimiter, log: WebLog
 ) -> None:
     """Accept connections until cancelled."""
-    loop, faults = asyncio.get_running_loop(), 0
+    loop, errors = asyncio.get_running_loop(), 0
     async with asyncio.TaskGroup() as tasks:
         while True:
             try:
                 connection, address = await loop.sock_accept(listener)
             except OSError as error:
                 # No free descriptor, or the client has already gone: try again after a pause.
-                faults += 1
-                if faults & (faults - 1) == 0:
-                    log.warning("accept_failed", why=error.strerror or str(error), count=faults)
+                errors += 1
+                if errors & (errors - 1) == 0:
+                    log.warning("accept_failed", why=error.strerror or str(error), count=errors)
                 await asyncio.sleep(ACCEPT_PAUSE_S)
                 continue
-            visitor = visitors.enter(address[0], clock.boot_s())
-            if visitor is None:
-                _turn_away(connection, front.full)
+            client = limiter.enter(address[0], clock.boot_s())
+            if client is None:
+                _reject(connection, acceptor.full)
             else:
-                tasks.create_task(front.receive(connection, visitor))
+                tasks.create_task(acceptor.receive(connection, client))
             # If connections are waiting, accept does not pause: let other tasks run in between.
             await asyncio.sleep(0)
 
 
-async def sweep(visitors: ConnectionLimiter) -> None:
+async def sweep(limiter: ConnectionLimiter) -> None:
     """Close idle connections until cancelled."""
     while True:
         await asyncio.sleep(SWEEP_S)
-        visitors.sweep(clock.boot_s())
+        limiter.sweep(clock.boot_s())
 
 
-def _turn_away(connection: socket.socket, answer: bytes) -> None:
+def _reject(connection: socket.socket, answer: bytes) -> None:
     with connection:
         try:
             connection.send(answer)

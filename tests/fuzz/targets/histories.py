@@ -13,14 +13,14 @@ from watchdog.history.answers import event_json, why_json
 from watchdog.history.causes import REASONS, explain
 from watchdog.history.entry import line, read
 from watchdog.history.file import HistoryFile
-from watchdog.history.findings import _SAY
+from watchdog.history.findings import _DESCRIBERS
 from watchdog.history.moves import NodeHistory, find, in_order
 from watchdog.history.page import MOVES, HistoryQuery, PageError, unpacked
 
 EVENTS: Final = (
     *MOVES,
     *(event for event in MOVES for _ in range(8)),
-    *_SAY,
+    *_DESCRIBERS,
     *("resigns", "going_off", "elected", "guardian_started", "history_opened", "hook_exited"),
 )
 NAMES: Final = ("a", "b", "c", "none", "", None, 7, "x" * 300)
@@ -70,7 +70,7 @@ def _judge_page(data: bytes) -> int:
     nodes = [
         NodeHistory("a", entries[:half], 5, "", lost, newer),
         NodeHistory("b", entries[half:]),
-        NodeHistory("c", fault="hangs"),
+        NodeHistory("c", error="hangs"),
     ]
     for event in in_order(nodes):
         json.dumps(event_json(event))

@@ -61,7 +61,7 @@ class FakeTransport(asyncio.Transport):
     def __init__(self) -> None:
         super().__init__()
         self.said = bytearray()
-        self.is_over = False
+        self.is_closed = False
 
     def write(self, data: Any) -> None:
         """Record the bytes."""
@@ -74,15 +74,15 @@ class FakeTransport(asyncio.Transport):
 
     def close(self) -> None:
         """Record the end."""
-        self.is_over = True
+        self.is_closed = True
 
     def abort(self) -> None:
         """Record the end."""
-        self.is_over = True
+        self.is_closed = True
 
     def is_closing(self) -> bool:
         """True if the connection was closed."""
-        return self.is_over
+        return self.is_closed
 
     def pause_reading(self) -> None:
         """Do nothing: no more data is sent anyway."""
@@ -98,7 +98,7 @@ class FakeTransport(asyncio.Transport):
 class FakeNode:
     """A node that answers at once."""
 
-    questions = 0
+    status_requests = 0
 
     def __init__(self) -> None:
         self._look = StatusResult(0.0, parse(samples.body()), raw=samples.body())
@@ -157,7 +157,7 @@ class Port:
         handler.connection_made(transport)
         half = len(data) // 2 if data[-1:] < b"\x20" else len(data)
         for piece in (data[:half], data[half:]):
-            if piece and not transport.is_over:
+            if piece and not transport.is_closed:
                 handler.data_received(piece)
             for _ in range(3):
                 await asyncio.sleep(0)
@@ -209,7 +209,7 @@ def port() -> Target:
     def judge(data: bytes) -> int:
         said = served.ask(data)
         assert not served.escaped, f"escaped into the event loop: {served.escaped}"
-        assert not served.faults._faults, "a fault of ours was logged"
+        assert not served.faults._errors, "a fault of ours was logged"
         first = said[9:12]
         assert said == b"" or first.isdigit(), f"an answer that is no HTTP: {said[:40]!r}"
         assert first != b"500", "a fault of ours was answered"

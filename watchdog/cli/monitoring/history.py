@@ -20,7 +20,7 @@ from watchdog.history.reading import everything, near, run
 
 DEFAULT_SINCE: Final = "24h"
 POLL_S: Final = 1.0
-TOGETHER: Final = 1000
+BATCH_LINES: Final = 1000
 """Lines that are printed at once, which is much faster."""
 STDOUT: Final = 1
 
@@ -49,11 +49,11 @@ def command(
     if only_moves and follow:
         raise click.UsageError("--follow shows events; leave --moves out")
     since_ms = read_moment(since)
-    asker = HistoryFetcher(*where)
-    histories = run(everything(since_ms), asker)
+    fetch = HistoryFetcher(*where)
+    histories = run(everything(since_ms), fetch)
     for one in histories:
-        if one.fault:
-            click.echo(printable(f"{one.name}: {one.fault}"), err=True)
+        if one.error:
+            click.echo(printable(f"{one.name}: {one.error}"), err=True)
     if only_moves:
         _print_moves(histories, since_ms, as_json=as_json)
         return
@@ -61,7 +61,7 @@ def command(
     _print_events(events, as_json=as_json)
     if follow:
         with contextlib.suppress(KeyboardInterrupt):
-            _follow(asker, histories, as_json=as_json)
+            _follow(fetch, histories, as_json=as_json)
 
 
 def _print_moves(histories: list[NodeHistory], since_ms: int, *, as_json: bool) -> None:
@@ -72,18 +72,18 @@ def _print_moves(histories: list[NodeHistory], since_ms: int, *, as_json: bool) 
             click.echo(json.dumps(move_json(move)))
             continue
         cause = explain(move, near(histories, move)).cause or "the cause is not known"
-        line = f"{moment(move.at_ms)}  {move.giver or '-'} -> {move.taker}  {cause}"
+        line = f"{moment(move.at_ms)}  {move.former or '-'} -> {move.winner}  {cause}"
         click.echo(printable(line))
 
 
 def _print_events(events: list[NodeEvent], *, as_json: bool) -> None:
-    for start in range(0, len(events), TOGETHER):
-        part = events[start : start + TOGETHER]
-        texts = (json.dumps(event_json(e)) if as_json else " ".join(_words(e)) for e in part)
+    for start in range(0, len(events), BATCH_LINES):
+        part = events[start : start + BATCH_LINES]
+        texts = (json.dumps(event_json(e)) if as_json else " ".join(_format(e)) for e in part)
         click.echo("\n".join(map(printable, texts)))
 
 
-def _words(event: NodeEvent) -> Iterator[str]:
+def _format(event: NodeEvent) -> Iterator[str]:
     entry = event.entry
     yield f"{moment(event.at_ms)}  {event.history.name}  {entry.part}  {entry.event}"
     for name, value in entry.fields.items():
@@ -91,12 +91,12 @@ def _words(event: NodeEvent) -> Iterator[str]:
         yield f"{name}={json.dumps(text, ensure_ascii=False) if ' ' in text or not text else text}"
 
 
-def _follow(asker: HistoryFetcher, histories: list[NodeHistory], *, as_json: bool) -> None:
+def _follow(fetch: HistoryFetcher, histories: list[NodeHistory], *, as_json: bool) -> None:
     """Print new entries until the reader is gone. Each poll reads one page of each node."""
     last = {one.name: one.entries[-1].no if one.entries else 0 for one in histories}
     while has_reader(STDOUT):
         time.sleep(POLL_S)
-        found = histories_in(asker({}))
+        found = histories_in(fetch({}))
         events = [e for e in in_order(found) if e.entry.no > last.get(e.history.name, 0)]
         _print_events(events, as_json=as_json)
         last |= {one.name: one.entries[-1].no for one in found if one.entries}

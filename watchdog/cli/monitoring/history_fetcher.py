@@ -17,7 +17,7 @@ from watchdog.history.file import NAME, HistoryFile
 from watchdog.history.page import LOCAL_SIZE, HistoryQuery, packed
 from watchdog.history.reading import Fields
 
-NOT_ASKED: Final = "not asked, because the daemon on this machine does not answer"
+NOT_QUERIED: Final = "not asked, because the daemon on this machine does not answer"
 
 
 class HistoryFetcher:
@@ -54,13 +54,13 @@ class HistoryFetcher:
         try:
             loaded = load(config, env=os.environ, flags=flags_of(settings))
             name = local_node(loaded, node)
-            folder = loaded.config.cluster.data_dir
-            Path(folder, NAME).open("rb").close()
+            directory = loaded.config.cluster.data_dir
+            Path(directory, NAME).open("rb").close()
         except (ConfigError, OSError):
             self._daemon.fail_unreachable(error)
         self._nodes = [name, *(one for one in loaded.config.nodes if one != name)]
         click.echo(f"quorumdog: {printable(error)}; only the history of {name} is read", err=True)
-        return HistoryFile(folder)
+        return HistoryFile(directory)
 
     def _stored(self, file: HistoryFile, fields: Fields) -> Mapping[str, Any]:
         """The same body as the daemon would return."""
@@ -74,5 +74,5 @@ class HistoryFetcher:
         page = packed(file.page(query), query.packed_max)
         data = base64.b64encode(page.lines).decode()
         found = {name: {"ahead_ms": 0, "before": page.before, "page": data}}
-        silent = {other: {"fault": NOT_ASKED} for other in others}
+        silent = {other: {"fault": NOT_QUERIED} for other in others}
         return {"schema": 1, "local": name, "nodes": found | ({} if "node" in fields else silent)}

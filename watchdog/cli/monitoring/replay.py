@@ -38,7 +38,7 @@ ROUTINE: Final = (
 """Events that come all the time; they are shown only if something new follows."""
 RENEWAL: Final = (effects.Save, packets.OpenRound, packets.Extend, packets.CheckReady)
 """Effects that renew the lease of a healthy cluster."""
-CHATTER: Final = (messages.Hello, messages.Beacon, messages.Nack)
+ROUTINE_MESSAGES: Final = (messages.Hello, messages.Beacon, messages.Nack)
 """Messages that healthy nodes exchange all the time, with the grants that answer a Beacon."""
 HELLO: Final = ("state", "leader", "term", "unfit", "alarms")
 """The fields of a HELLO that are shown."""
@@ -74,10 +74,10 @@ def _replay(recording: Recording, *, shows_all: bool) -> None:
         count, last = count + 1, step.now
         if step.effects != step.recorded:
             difference = step
-        if shows_all or _is_news(step):
-            click.echo(f"{_time(start, step.now)} {_words(step.event)}")
+        if shows_all or _is_notable(step):
+            click.echo(f"{_time(start, step.now)} {_format(step.event)}")
             for effect in step.recorded:
-                click.echo(f"    {_words(effect)}")
+                click.echo(f"    {_format(effect)}")
     if difference is not None:
         _differs(recording, difference)
     seconds = (last.boot_ns - start.now.boot_ns) / MS / 1000
@@ -86,10 +86,10 @@ def _replay(recording: Recording, *, shows_all: bool) -> None:
         click.echo("the recording ends too early: the disk was full or too slow", err=True)
 
 
-def _is_news(step: ReplayedStep) -> bool:
+def _is_notable(step: ReplayedStep) -> bool:
     match step.event:
         case events.MessageReceived(message=message):
-            is_routine = _is_chatter(message)
+            is_routine = _is_routine(message)
         case event:
             is_routine = isinstance(event, ROUTINE)
     return not is_routine or any(_matters(effect) for effect in step.recorded)
@@ -97,22 +97,22 @@ def _is_news(step: ReplayedStep) -> bool:
 
 def _matters(effect: effects.Effect) -> bool:
     if isinstance(effect, effects.Send):
-        return not _is_chatter(effect.message)
+        return not _is_routine(effect.message)
     return not isinstance(effect, RENEWAL)
 
 
-def _is_chatter(message: messages.Message) -> bool:
+def _is_routine(message: messages.Message) -> bool:
     is_renewal = isinstance(message, messages.Grant) and not message.is_vote
-    return is_renewal or isinstance(message, CHATTER)
+    return is_renewal or isinstance(message, ROUTINE_MESSAGES)
 
 
 def _differs(recording: Recording, step: ReplayedStep) -> None:
-    when = f"{_time(recording.start, step.now)} {_words(step.event)}"
-    made_by = f"the recording is of version {recording.version}, this is {__version__}"
-    recorded = "; ".join(_words(effect) for effect in step.recorded) or "nothing"
-    now = "; ".join(_words(effect) for effect in step.effects) or "nothing"
+    when = f"{_time(recording.start, step.now)} {_format(step.event)}"
+    versions = f"the recording is of version {recording.version}, this is {__version__}"
+    recorded = "; ".join(_format(effect) for effect in step.recorded) or "nothing"
+    now = "; ".join(_format(effect) for effect in step.effects) or "nothing"
     what = f"this version decides otherwise at {when}"
-    fail(DIFFERS_CODE, what, f"recorded: {recorded}", f"now: {now}", made_by)
+    fail(DIFFERS_CODE, what, f"recorded: {recorded}", f"now: {now}", versions)
 
 
 def _time(start: RecordedStart, now: Instant) -> str:
@@ -120,7 +120,7 @@ def _time(start: RecordedStart, now: Instant) -> str:
     return clock.timestamp(start.wall_ms + (now.boot_ns - start.now.boot_ns) // MS)
 
 
-def _words(value: object) -> str:
+def _format(value: object) -> str:
     """Return an event, effect or message as one line: its name and its fields."""
     return printable(" ".join([recorded_name(type(value)), *_fields(value)]))
 

@@ -44,7 +44,7 @@ SPARE: Final = ("LOSS", "RTT", "ROLE", "HEARD", "PRI", "ADDRESS")
 """Columns that are left out on a narrow screen, in this order."""
 CHECK_HEADINGS: Final = ("CHECK", "VERDICT", "FOR", "LOOKED", "FAILED", "ON FAIL", "SAYS")
 CHECK_SPARE: Final = ("FAILED", "LOOKED", "ON FAIL", "FOR")
-SAYS_WIDTH_MIN: Final = 30
+DETAIL_WIDTH_MIN: Final = 30
 """Width in characters to which the last column may shrink before another column is left out."""
 ELSEWHERE: Final = "elsewhere"
 """With this on_fail, DOWN means that the VIP belongs to another node; it is not a fault."""
@@ -71,18 +71,18 @@ def command(*, where: DaemonOptions, as_json: bool, watch: bool) -> None:
     body = normalize(raw)
     try:
         while watch:
-            click.echo(CLEAR + _shown(body))
+            click.echo(CLEAR + _screen(body))
             time.sleep(REFRESH_S)
             if not has_reader(1):
                 sys.exit(exit_code(body))
             body = daemon.status()
     except KeyboardInterrupt:
         sys.exit(exit_code(body))
-    click.echo(json.dumps(raw, indent=2) if as_json else _shown(body))
+    click.echo(json.dumps(raw, indent=2) if as_json else _screen(body))
     sys.exit(exit_code(body))
 
 
-def _shown(body: StatusReply) -> str:
+def _screen(body: StatusReply) -> str:
     """Return the text; on a terminal it begins with what is wrong.
 
     Programs that read the text get it without these lines, as in earlier versions.
@@ -211,7 +211,7 @@ def _check_table(body: StatusReply, width: int) -> Iterator[str]:
     lifecheck = body["lifecheck"]
     if lifecheck["checks"]:
         rows = [row for check in lifecheck["checks"] for row in _check_rows(check)]
-        yield from fitted(CHECK_HEADINGS, rows, width, CHECK_SPARE, least=SAYS_WIDTH_MIN)
+        yield from fitted(CHECK_HEADINGS, rows, width, CHECK_SPARE, least=DETAIL_WIDTH_MIN)
 
 
 def _check_rows(check: CheckStatus) -> Iterator[tuple[str, ...]]:
@@ -222,26 +222,26 @@ def _check_rows(check: CheckStatus) -> Iterator[tuple[str, ...]]:
         check["name"] or NONE,
         "not here" if is_elsewhere else check["verdict"] or NONE,
         rough_duration(check["age_s"]),
-        _last_look(check),
+        _last_run(check),
         _count(check["fail_count"]),
         check["on_fail"] or NONE,
-        _says(check),
+        _check_detail(check),
     )
     for probe in [] if is_single else probes:
         failures = _count(probe["failures"])
-        says = ": ".join(filter(None, (probe["pending"], probe["reason"])))
+        detail = ": ".join(filter(None, (probe["pending"], probe["reason"])))
         yield (
             f"- {probe['kind'] or NONE}",
             probe["verdict"] or NONE,
             "",
-            _last_look(probe),
+            _last_run(probe),
             failures,
             "",
-            says,
+            detail,
         )
 
 
-def _last_look(row: CheckStatus | ProbeStatus) -> str:
+def _last_run(row: CheckStatus | ProbeStatus) -> str:
     last = row["last_s"]
     return "never" if last is None else f"{rough_duration(last)} ago"
 
@@ -258,7 +258,7 @@ def rough_duration(seconds: float | None) -> str:
     return f"{int(seconds)} s"
 
 
-def _says(check: CheckStatus) -> str:
+def _check_detail(check: CheckStatus) -> str:
     """Return the pending result of a check, or else the reason for its verdict."""
     pending, reason = check["pending"], check["reason"]
     if pending and reason and check["verdict"] == "down":
@@ -276,7 +276,7 @@ def _footer(body: StatusReply) -> Iterator[str]:
         return  # the advice for a member without a quorum would be wrong here
     yield from options.lines(body)
     for row in body["nodes"]:
-        if row["reason"] and not _is_said_elsewhere(row, body):
+        if row["reason"] and not _is_reason_shown(row, body):
             place = "" if row["reachable"] else "not reachable: "
             yield f"{row['name']}: {place}{_reason(row)}"
     yield from service_lines.lines(body)
@@ -293,17 +293,17 @@ def _footer(body: StatusReply) -> Iterator[str]:
     lease = body["lease_left_ms"]
     lease_text = f"; lease left {lease} ms" if lease else ""
     votes = f"{quorum['have']} present, {quorum['need']} needed"
-    yield f"quorum{lost}: {votes}{lease_text}; {_machine(body)}"
+    yield f"quorum{lost}: {votes}{lease_text}; {_host_summary(body)}"
     if body["memory"] != "intact":
         yield f"memory: {MEMORY.get(body['memory'], body['memory'])}"
     if body["waiting_for"]:
         missing = ", ".join(body["waiting_for"])
-        yield f"waiting for: {missing}{_way_on(body)}"
+        yield f"waiting for: {missing}{_recovery_hint(body)}"
     elif not quorum["ok"] and not body["uplink"]:
         yield "if the missing nodes are permanently down, see `quorumdog form --help`"
     if move := body["last_move"]:
-        giver = move["from"] or "nobody"
-        what = f"{giver} -> {move['to']}, seen by {body['local']} at {move['at']}"
+        former = move["from"] or "nobody"
+        what = f"{former} -> {move['to']}, seen by {body['local']} at {move['at']}"
         yield f"last move: {what}: {move['reason']}"
     if last := body["last_reload"]:
         result = "succeeded" if last["ok"] else "failed"
@@ -324,12 +324,12 @@ def _reason(row: NodeStatus) -> str:
     return f"starting: {STARTING.get(row['reason_code'], row['reason'])}"
 
 
-def _is_said_elsewhere(row: NodeStatus, body: StatusReply) -> bool:
+def _is_reason_shown(row: NodeStatus, body: StatusReply) -> bool:
     """Return whether another line or column of the output already shows the node's reason."""
-    is_forgetful = row["name"] == body["local"] and body["memory"] != "intact"
+    has_lost_state = row["name"] == body["local"] and body["memory"] != "intact"
     repeated: dict[ReasonCode, bool] = {
         ReasonCode.WITNESS: True,
-        ReasonCode.STATE_LOST: is_forgetful,
+        ReasonCode.STATE_LOST: has_lost_state,
         ReasonCode.DRAINED: row["drained"],
     }
     return repeated.get(row["reason_code"], False)
@@ -349,8 +349,8 @@ def _health(body: StatusReply) -> Iterator[str]:
     for row in body["nodes"]:
         if row["called_dead_by"]:
             yield f"{row['name']}: called dead by {', '.join(row['called_dead_by'])}"
-    for source, words in body["called_dead"].items():
-        for subject, reason in words.items():
+    for source, verdicts in body["called_dead"].items():
+        for subject, reason in verdicts.items():
             is_own = subject == body["local"]
             if is_own and source == LIFECHECK:
                 continue  # the line of the lifecheck has this already
@@ -408,8 +408,8 @@ def _lifecheck(lifecheck: LifecheckStatus, known: Sequence[str]) -> Iterator[str
         yield "lifecheck: starting; nothing is checked yet"
     elif lifecheck["running"]:
         verdict = lifecheck["verdict"] or "nothing yet"
-        is_news = lifecheck["reason"] and lifecheck["reason"] not in known
-        why = f" ({lifecheck['reason']})" if is_news else ""
+        is_new = lifecheck["reason"] and lifecheck["reason"] not in known
+        why = f" ({lifecheck['reason']})" if is_new else ""
         stale = "" if lifecheck["answering"] else "; it does not answer, so this may be stale"
         used = ", ".join(lifecheck["accelerators"]) or "none"
         yield f"lifecheck: says {verdict}{why}; accelerators: {used}{stale}"
@@ -422,7 +422,7 @@ def _lifecheck(lifecheck: LifecheckStatus, known: Sequence[str]) -> Iterator[str
         yield f"other lifechecks: {', '.join(others)}"
 
 
-def _machine(body: StatusReply) -> str:
+def _host_summary(body: StatusReply) -> str:
     fingerprint = body["authkey_fingerprint"]
     key = f"; authkey {fingerprint}" if fingerprint else ""
     # A witness never holds a VIP, so it has no gate.
@@ -431,7 +431,7 @@ def _machine(body: StatusReply) -> str:
     return f"scheduling {body['scheduling']}{gate}{key}"
 
 
-def _way_on(body: StatusReply) -> str:
+def _recovery_hint(body: StatusReply) -> str:
     """Return what the operator can do instead of waiting, if it would have an effect."""
     if body["may_form"]:
         return " (new cluster: `quorumdog form`; to join: `quorumdog node add`)"

@@ -26,7 +26,7 @@ from watchdog.cli.common.times import Duration
 
 NAME: Final = "wait"
 USAGE_CODE: Final = 2
-AGAIN_S: Final = 0.2
+RETRY_S: Final = 0.2
 STATES: Final = {
     "LOADING": (1,),
     "WAITING_FOR_QUORUM": (3,),
@@ -128,21 +128,23 @@ def wait(
             with subscription:
                 return _watch(subscription, conditions, deadline_s)
         except UnreachableError as error:
-            gone = error
-        subscription = _reconnect(daemon, gone, deadline_s)
+            last_error = error
+        subscription = _reconnect(daemon, last_error, deadline_s)
 
 
-def _reconnect(daemon: DaemonSocket, gone: UnreachableError, deadline_s: float) -> Subscription:
+def _reconnect(
+    daemon: DaemonSocket, last_error: UnreachableError, deadline_s: float
+) -> Subscription:
     """Connect to the daemon again; ends the program (3) if that fails until the deadline."""
     while (left_s := deadline_s - time.monotonic()) > 0:
-        time.sleep(min(AGAIN_S, left_s))
+        time.sleep(min(RETRY_S, left_s))
         try:
             return daemon.resubscribe(NAME)
         except UnreachableError as error:
-            gone = error
+            last_error = error
         except RefusedError as error:
-            gone = UnreachableError(str(daemon.socket), error.message)
-    return daemon.fail_unreachable(gone)
+            last_error = UnreachableError(str(daemon.socket), error.message)
+    return daemon.fail_unreachable(last_error)
 
 
 def _watch(subscription: Subscription, conditions: Sequence[Condition], deadline_s: float) -> Nodes:

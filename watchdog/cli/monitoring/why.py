@@ -43,7 +43,7 @@ def command(*, where: DaemonOptions, last: int, at: str | None, as_json: bool) -
     move, known, is_first, histories = run(steps, HistoryFetcher(*where))
     if move is None:
         text = f"the histories of all nodes have {known} moves"
-        silent = [f"{one.name}: {one.fault}" for one in histories if one.fault]
+        silent = [f"{one.name}: {one.error}" for one in histories if one.error]
         fail(REFUSED_CODE, "no such move is known", text, *map(printable, silent))
     if at_ms is not None and is_first and move.at_ms > at_ms:
         text = f"quorumdog: no move is known before {moment(at_ms)}; this is the first one after it"
@@ -61,15 +61,15 @@ def command(*, where: DaemonOptions, last: int, at: str | None, as_json: bool) -
 def lines(found: Explanation) -> Iterator[str]:
     """Yield the explanation as lines of text."""
     move = found.move
-    where = f"from {move.giver} to {move.taker}" if move.giver else f"to {move.taker}"
-    if move.giver == move.taker:
-        where = f"away from {move.taker} and back to it"
+    where = f"from {move.former} to {move.winner}" if move.former else f"to {move.winner}"
+    if move.former == move.winner:
+        where = f"away from {move.winner} and back to it"
     yield f"{moment(move.at_ms)}: the VIPs moved {where}"
     yield f"  first:    {found.cause or 'not known'}"
     yield f"  then:     {'; '.join(found.then)}"
     yield f"  away:     {_away(found)}"
-    if found.look:
-        yield f"  look at:  {found.look}"
+    if found.hint:
+        yield f"  look at:  {found.hint}"
     for text in found.besides:
         yield f"  besides:  {text}"
     for text in found.unknown:

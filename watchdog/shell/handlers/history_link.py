@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from watchdog.history.page import HistoryPage, HistoryQuery
-from watchdog.history.requests import PACKET_MAX, PageRequest, pack_question, read_answer
+from watchdog.history.requests import PACKET_MAX, PageRequest, pack_request, read_reply
 from watchdog.history.sink import FLAGS
 from watchdog.timing import clock
 
@@ -49,7 +49,7 @@ class HistoryLink:
         self._request_id += 1
         try:
             self._connection.send(
-                pack_question(PageRequest(self._request_id, clock.now_ms(), query)), FLAGS
+                pack_request(PageRequest(self._request_id, clock.now_ms(), query)), FLAGS
             )
         except OSError:
             callback(BUSY)
@@ -69,11 +69,11 @@ class HistoryLink:
             asyncio.get_running_loop().remove_reader(self._connection)
             self._connection, self.state = None, NOT_THERE
             return
-        answer = read_answer(data)
+        answer = read_reply(data)
         if answer is None:
             return
         self.state = answer.state
-        self._settle(answer.no, answer.fault or answer.page)
+        self._settle(answer.no, answer.error or answer.page)
 
     def _settle(self, no: int, found: HistoryPage | str) -> None:
         callback = self._waiting.pop(no, None)

@@ -14,10 +14,10 @@ from watchdog.status.reasons import Reason, ReasonCode
 
 @dataclass(frozen=True, slots=True)
 class LastMove:
-    """A change of the coordinator. `giver` is None for the first one that this process has seen."""
+    """A change of coordinator. `former` is None for the first one that this process has seen."""
 
-    giver: str | None
-    taker: str
+    former: str | None
+    winner: str
     at: str
     reason: Reason
 
@@ -31,22 +31,22 @@ class MoveTracker:
 
     def look(self, core: CoreStatus, clock: Callable[[], str]) -> LastMove | None:
         """The move, if `core` (Node.status()) shows a new coordinator. `clock` returns the time."""
-        taker, giver = core["coordinator"], self.coordinator
-        if taker is None or taker == giver:
+        winner, former = core["coordinator"], self.coordinator
+        if winner is None or winner == former:
             return None
-        self.coordinator = taker
-        self.last = LastMove(giver, taker, clock(), self._reason(core, giver))
+        self.coordinator = winner
+        self.last = LastMove(former, winner, clock(), self._reason(core, former))
         return self.last
 
     @staticmethod
-    def _reason(core: CoreStatus, giver: str | None) -> Reason:
-        if giver is None:
+    def _reason(core: CoreStatus, former: str | None) -> Reason:
+        if former is None:
             return Reason(ReasonCode.FIRST_SEEN, legacy.FIRST_SEEN)
         end = core["last_end"]
-        if end and end[0] == giver:
+        if end and end[0] == former:
             return end[1]
-        rows = (row for row in core["nodes"] if row["name"] == giver and not row["reachable"])
+        rows = (row for row in core["nodes"] if row["name"] == former and not row["reachable"])
         lost = next((row["reason"] for row in rows), "")
         if lost:
-            return Reason(ReasonCode.SILENT, f"{giver}{legacy.IS_LOST}{lost}")
-        return Reason(ReasonCode.OTHER, f"{giver} handed over")
+            return Reason(ReasonCode.SILENT, f"{former}{legacy.IS_LOST}{lost}")
+        return Reason(ReasonCode.OTHER, f"{former} handed over")

@@ -77,14 +77,14 @@ class ProcessState:
 def view(
     plan: Plan,
     core: CoreStatus,
-    around: ProcessState,
+    process: ProcessState,
     move: LastMove | None,
 ) -> StatusReply:
     """Build a `status` reply. What helper processes have reported is passed on unchecked."""
     rows = {row["name"]: row for row in core["nodes"]}
     is_on, hook_ms = core["escalated"], core["hook_runs_ms"]
     election = {key: value for key, value in core.items() if key in ElectionStatus.__annotations__}
-    beats = heartbeat(plan, rows, around.links, around.paths)
+    beats = heartbeat(plan, rows, process.links, process.paths)
     return {
         "schema": SCHEMA,
         "cluster": plan.node.cluster,
@@ -93,48 +93,52 @@ def view(
         "hook_runs_s": None if hook_ms is None else round(hook_ms / 1000, 1),
         "hook_timeout_s": plan.timing.escalation_timeout_ns / SECOND + plan.node.start_ms / 1000,
         "handover_timeout_s": plan.node.handover_ms / 1000,
-        "lifecheck": health_view.lifecheck(plan.node.lifecheck, around.health, around.now_s, beats),
-        "services": cast("ServicesStatus | None", around.services),
-        "postgresql": cast("PostgresqlStatus | None", dict(around.server) or None),
-        "postgresql_problems": _problems(rows, around) if plan.node.postgresql else None,
+        "lifecheck": health_view.lifecheck(
+            plan.node.lifecheck, process.health, process.now_s, beats
+        ),
+        "services": cast("ServicesStatus | None", process.services),
+        "postgresql": cast("PostgresqlStatus | None", dict(process.server) or None),
+        "postgresql_problems": _problems(rows, process) if plan.node.postgresql else None,
         "membership": core["membership"],
-        "planned_work": [_maintenance(row, around.wall_ms) for row in core["planned_work"]],
+        "planned_work": [_maintenance(row, process.wall_ms) for row in core["planned_work"]],
         "nodes": [
-            _node(plan, number, rows, around) for number, member in enumerate(plan.node.members)
+            _node(plan, number, rows, process) for number, member in enumerate(plan.node.members)
         ],
         "vips": [
             {
                 "name": vip.name,
                 "address": f"{vip.address}/{vip.prefix}",
-                "held": is_on and vip.name not in around.absent,
+                "held": is_on and vip.name not in process.absent,
             }
             for vip in plan.vips
         ],
         "last_move": None if move is None else _move(move),
-        "last_reload": cast("ReloadStatus | None", around.last_reload),
-        "scheduling": around.scheduling,
-        "authkey_fingerprint": around.key["used"] if around.key else plan.node.authkey_fingerprint,
-        "key": around.key,
-        "stalls": dict(around.stalls),
-        "datagrams": _datagrams(around),
-        "refusals": dict(around.refusals),
+        "last_reload": cast("ReloadStatus | None", process.last_reload),
+        "scheduling": process.scheduling,
+        "authkey_fingerprint": process.key["used"]
+        if process.key
+        else plan.node.authkey_fingerprint,
+        "key": process.key,
+        "stalls": dict(process.stalls),
+        "datagrams": _datagrams(process),
+        "refusals": dict(process.refusals),
         "alarms": [{"name": name, "text": text} for name, text in core["alarms"]],
         "past_alarms": [
-            {**alarm, "at": timestamp(around.wall_ms - ago_ms), "times": times}
+            {**alarm, "at": timestamp(process.wall_ms - ago_ms), "times": times}
             for alarm, ago_ms, times in core["past_alarms"]
         ],
-        "warnings": warnings(plan, core, around),
+        "warnings": warnings(plan, core, process),
     }
 
 
-def _problems(nodes: Mapping[str, CoreNodeStatus], around: ProcessState) -> list[dict[str, str]]:
+def _problems(nodes: Mapping[str, CoreNodeStatus], process: ProcessState) -> list[dict[str, str]]:
     """The PostgreSQL problems of all nodes, except drained ones: their server may be off."""
-    found = set(around.problems).union(*map(postgresql.in_note, around.notes))
+    found = set(process.problems).union(*map(postgresql.in_note, process.notes))
     working = {name for name, row in nodes.items() if not row["drained"]}
     return [problem._asdict() for problem in sorted(found) if problem.node in working]
 
 
-def warnings(plan: Plan, core: CoreStatus, around: ProcessState) -> list[str]:
+def warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
     """Return the warnings of a status reply."""
     found = [f"{name}: {text}" for name, text in core["alarms"]]
     for row in core["nodes"]:
@@ -148,31 +152,31 @@ def warnings(plan: Plan, core: CoreStatus, around: ProcessState) -> list[str]:
                 f"{row['name']} has other contents in the file of its hook: {', '.join(hooks)} "
                 f"(copy the file, unless they are meant to differ)"
             )
-    if around.scheduling != plan.node.scheduling:
+    if process.scheduling != plan.node.scheduling:
         found.append(
-            f"scheduling class is {around.scheduling}, "
+            f"scheduling class is {process.scheduling}, "
             f"the configuration says {plan.node.scheduling}"
         )
-    found += _blocked(plan, core, around)
-    return [*found, *around.warnings]
+    found += _blocked(plan, core, process)
+    return [*found, *process.warnings]
 
 
-def _blocked(plan: Plan, core: CoreStatus, around: ProcessState) -> list[str]:
+def _blocked(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
     """Return a warning for each reachable peer that acknowledges no UDP datagrams."""
     reachable = {row["name"] for row in core["nodes"] if row["reachable"]}
     return [
         f"UDP to {peer.name} ({peer.address} port {peer.port}) does not get through: is there a "
         f"firewall? TCP alone carries the rounds, and packet loss may move the VIP"
         for peer in plan.node.peers
-        if peer.name in reachable and around.paths.get(peer.name, {}).get("is_blocked")
+        if peer.name in reachable and process.paths.get(peer.name, {}).get("is_blocked")
     ]
 
 
-def _datagrams(around: ProcessState) -> dict[str, int]:
+def _datagrams(process: ProcessState) -> dict[str, int]:
     """The counters of all peers together."""
-    paths = around.paths.values()
+    paths = process.paths.values()
     sums = {key: sum(path[key] for path in paths) for key in ("received", "sent", "copies")}
-    return {**sums, **around.datagrams}
+    return {**sums, **process.datagrams}
 
 
 def _maintenance(entry: MaintenanceEntry, wall_ms: int) -> MaintenanceStatus:
@@ -192,8 +196,8 @@ def _maintenance(entry: MaintenanceEntry, wall_ms: int) -> MaintenanceStatus:
 
 def _move(move: LastMove) -> MoveStatus:
     return {
-        "from": move.giver,
-        "to": move.taker,
+        "from": move.former,
+        "to": move.winner,
         "at": move.at,
         "reason": move.reason.text,
         "reason_code": move.reason.code,
@@ -201,12 +205,12 @@ def _move(move: LastMove) -> MoveStatus:
 
 
 def _node(
-    plan: Plan, number: int, rows: Mapping[str, CoreNodeStatus], around: ProcessState
+    plan: Plan, number: int, rows: Mapping[str, CoreNodeStatus], process: ProcessState
 ) -> NodeStatus:
     member = plan.node.members[number]
     row = rows[member.name]
-    link = around.links.get(member.name, {})
-    path = around.paths.get(member.name, {})
+    link = process.links.get(member.name, {})
+    path = process.paths.get(member.name, {})
     reachable = bool(row["reachable"])
     heard_ms = row["last_heard_ms"]
     is_local = member.name == plan.node.name
@@ -231,7 +235,7 @@ def _node(
         "rtt_ms": link.get("rtt_ms"),
         "udp": path.get("udp"),
         "last_round": path.get("last_round"),
-        "checks": health_view.checks(around.health, around.now_s) if is_local else {},
+        "checks": health_view.checks(process.health, process.now_s) if is_local else {},
         "called_dead_by": [
             m.name for m in plan.node.members if member.name in rows[m.name]["verdicts"]
         ],

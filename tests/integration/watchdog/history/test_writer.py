@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.integration.history_stage import Stage, started, stored
 from watchdog.history.file import HistoryFile
 from watchdog.history.page import HistoryPage, HistoryQuery
-from watchdog.history.writer import EARLIER
+from watchdog.history.writer import LOCK_BUSY
 from watchdog.shell.handlers.history_link import BUSY, PATIENCE_S
 
 
@@ -99,7 +99,7 @@ def test_the_next_daemon_waits_for_the_last_entries_of_the_one_before(tmp_path: 
     before.found()
     with started(HistoryFile(tmp_path)) as after:
         after.outlet.put("info", "guardian_started", {})
-        assert after.ask() == (BUSY, EARLIER)
+        assert after.ask() == (BUSY, LOCK_BUSY)
         before.outlet.put("info", "guardian_ended", {})
         before.end()
     expected = ["history_opened", "guardian_ended", "history_opened", "guardian_started"]

@@ -47,7 +47,7 @@ def test_any_other_node_is_down_with_the_reason() -> None:
     """HAProxy shows what follows the sign # on its page."""
 
     async def story(stage: Stage) -> None:
-        stage.node.says(samples.body(state="STANDBY", coordinator="beta"))
+        stage.node.detail(samples.body(state="STANDBY", coordinator="beta"))
         assert await ask(stage) == b"down #alpha is STANDBY; the coordinator is beta\n"
         stage.node.stop()
         await asyncio.sleep(0.2)

@@ -21,7 +21,7 @@ def test_programs_get_the_explanation_and_the_events() -> None:
     """The same as on the command line."""
 
     async def story(stage: Stage) -> None:
-        stage.node.says(told(c="timed out"))
+        stage.node.detail(told(c="timed out"))
         why = json.loads((await stage.ask("/v1/why")).body)
         assert why["cause"] == "on a, the daemon received SIGTERM"
         assert why["silent"] == {"c": "timed out"}
@@ -35,7 +35,7 @@ def test_many_clients_cause_one_question() -> None:
     """It costs something on every node."""
 
     async def story(stage: Stage) -> None:
-        stage.node.says(told())
+        stage.node.detail(told())
         paths = ("/v1/why", "/v1/history") * 10
         found = await asyncio.gather(*(stage.ask(path) for path in paths))
         assert {response.code for response in found} == {200}
@@ -48,7 +48,7 @@ def test_without_an_answer_it_is_503_with_the_reason() -> None:
     """The node process is dead, refuses, or is of an earlier version."""
 
     async def story(stage: Stage) -> None:
-        stage.node.says({"MESSAGE": "unknown verb"}, kind="6")
+        stage.node.detail({"MESSAGE": "unknown verb"}, kind="6")
         found = await stage.ask("/v1/why")
         assert (found.code, json.loads(found.body)) == (503, {"error": "it refused: unknown verb"})
         stage.node.stop()
@@ -62,7 +62,7 @@ def test_a_cluster_without_a_move_has_an_empty_explanation() -> None:
     """It has just been installed."""
 
     async def story(stage: Stage) -> None:
-        stage.node.says({"nodes": {}})
+        stage.node.detail({"nodes": {}})
         assert json.loads((await stage.ask("/v1/why")).body) == {
             "schema": 1,
             "to": None,

@@ -62,7 +62,7 @@ def test_a_crowd_makes_one_question(tmp_path: Path) -> None:
         looks = await asyncio.gather(*(stage.node.latest() for _ in range(1000)))
         assert {latest.status["local"] for latest in looks if latest.status} == {"alpha"}
         await stage.node.latest()
-        assert len(stage.fake.asked) == stage.node.questions == 1
+        assert len(stage.fake.asked) == stage.node.status_requests == 1
 
     play(tmp_path, story)
 
@@ -85,7 +85,7 @@ def test_an_answer_is_never_older_than_its_freshness(tmp_path: Path) -> None:
 
     async def story(stage: Stage) -> None:
         before = await stage.node.latest()
-        stage.fake.says(samples.body(state="STANDBY"))
+        stage.fake.detail(samples.body(state="STANDBY"))
         stage.clock.ahead_s += FRESH_S
         after = await stage.node.latest()
         assert before.status
@@ -121,7 +121,7 @@ def test_a_node_that_is_gone_is_asked_ten_times_a_second_too(tmp_path: Path) -> 
         for _ in range(1000):
             latest = await stage.node.latest()
             assert latest.why == "the node process does not answer: No such file or directory"
-        assert stage.node.questions <= 1 + (clock.boot_s() - begin) / FRESH_S
+        assert stage.node.status_requests <= 1 + (clock.boot_s() - begin) / FRESH_S
 
     play(tmp_path, story)
 
@@ -154,7 +154,7 @@ def test_an_invalid_status_is_reported_with_the_reason(
 
 def test_a_node_that_trickles_is_given_up_in_time(tmp_path: Path) -> None:
     """The second is for the whole answer, not for each byte."""
-    is_over = asyncio.Event()
+    is_closed = asyncio.Event()
 
     async def trickle(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for byte in pack_reply("7", samples.body()):
@@ -163,7 +163,7 @@ def test_a_node_that_trickles_is_given_up_in_time(tmp_path: Path) -> None:
             if writer.is_closing():
                 break
         await closed(writer)
-        is_over.set()
+        is_closed.set()
 
     async def story(stage: Stage) -> None:
         stage.fake.stop()
@@ -171,7 +171,7 @@ def test_a_node_that_trickles_is_given_up_in_time(tmp_path: Path) -> None:
         begin = clock.boot_s()
         assert "within 1 s" in (await stage.node.latest()).why
         assert clock.boot_s() - begin < 10
-        await is_over.wait()
+        await is_closed.wait()
         server.close()
 
     play(tmp_path, story)

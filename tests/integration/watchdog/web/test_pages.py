@@ -81,7 +81,7 @@ def test_the_cluster_is_the_nodes_own_status() -> None:
 
     async def story(stage: Stage) -> None:
         body = samples.body(later={"a": [1, "ü"]})
-        stage.node.says(body)
+        stage.node.detail(body)
         found = await stage.ask("/v1/cluster")
         assert found.headers["content-type"].startswith("application/json")
         assert json.loads(found.body) == body
@@ -182,7 +182,7 @@ def test_a_status_of_another_shape_is_no_answer() -> None:
     """An important field has a wrong type."""
 
     async def story(stage: Stage) -> None:
-        stage.node.says(samples.body(escalated="yes"))
+        stage.node.detail(samples.body(escalated="yes"))
         found = await stage.ask("/leader")
         assert (found.code, found.body) == (
             503, "no: the node process does not answer as it should: its status lacks escalated\n",

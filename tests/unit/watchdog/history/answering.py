@@ -25,8 +25,8 @@ class FakeDaemon:
         return {"schema": 1, "local": next(iter(self.histories)), "nodes": nodes}
 
     def _answer(self, history: NodeHistory, fields: dict[str, Any]) -> dict[str, Any]:
-        if history.fault:
-            return {"fault": history.fault}
+        if history.error:
+            return {"fault": history.error}
         before, until_ms = fields.get("before", 0), fields.get("until_ms", 0)
         wanted = [
             entry

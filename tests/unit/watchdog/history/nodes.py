@@ -61,27 +61,29 @@ class Cluster:
         self.clock = Clock(start_ms)
         self.nodes = {n: Node(n, self.clock, ahead_ms.get(n, 0)) for n in ("a", "b", "c")}
         self.a, self.b, self.c = self.nodes.values()
-        self.elect("a", 5, giver=None, reason="first seen")
+        self.elect("a", 5, former=None, reason="first seen")
         self.clock.wait(60_000)
 
-    def elect(self, taker: str, term: int, giver: str | None, reason: str, hook: str = "") -> None:
-        """`taker` wins in `term` and takes the VIPs; the others see it."""
-        node = self.nodes[taker]
+    def elect(
+        self, winner: str, term: int, former: str | None, reason: str, hook: str = ""
+    ) -> None:
+        """`winner` wins in `term` and takes the VIPs; the others see it."""
+        node = self.nodes[winner]
         node.say("stands", term=str(term), tenure="1")
-        node.say("elected", term=str(term), votes="c" if taker != "c" else "b")
-        node.say("election_won", state="COORDINATOR", term=term, coordinator=taker, reason="")
+        node.say("elected", term=str(term), votes="c" if winner != "c" else "b")
+        node.say("election_won", state="COORDINATOR", term=term, coordinator=winner, reason="")
         for one in self.nodes.values():
-            if one.name != giver:
-                fields = {"coordinator": taker, "was": giver, "reason": reason, "term": term}
+            if one.name != former:
+                fields = {"coordinator": winner, "was": former, "reason": reason, "term": term}
                 one.say("coordinator_changed", **fields)
         node.say("escalated", part="guardian", why=f"epoch {term}")
         node.say("escalated", epoch=str(term), term=str(term))
         if hook:
             node.say("hook_exited", hook="escalation", why=hook, ms=40)
 
-    def resign(self, giver: str, term: int, reason: str, successor: str = "none") -> None:
-        """`giver` gives up in order."""
-        node = self.nodes[giver]
+    def resign(self, former: str, term: int, reason: str, successor: str = "none") -> None:
+        """`former` gives up in order."""
+        node = self.nodes[former]
         node.say("resigns", term=str(term), reason=reason, successor=successor)
         node.say("going_off", why=reason)
         node.say("off", why=reason)
@@ -89,6 +91,6 @@ class Cluster:
     def histories(self, **faults: str) -> list[NodeHistory]:
         """What all nodes tell; a node in `faults` tells nothing."""
         return [
-            NodeHistory(name, fault=faults[name]) if name in faults else node.history()
+            NodeHistory(name, error=faults[name]) if name in faults else node.history()
             for name, node in self.nodes.items()
         ]

@@ -8,8 +8,8 @@ from tests.unit.watchdog.history.answering import FakeDaemon
 from tests.unit.watchdog.history.nodes import Cluster
 from watchdog.history.answers import (
     before_in,
+    errors_json,
     event_json,
-    faults_json,
     histories_in,
     move_json,
     why_json,
@@ -31,7 +31,7 @@ def test_histories_are_read_as_the_nodes_wrote_them() -> None:
     histories = cluster().histories(c="timed out")
     body = FakeDaemon(histories).history({})
     assert histories_in(body) == histories
-    assert faults_json(histories) == {"c": "timed out"}
+    assert errors_json(histories) == {"c": "timed out"}
 
 
 def test_a_small_difference_of_clocks_is_the_time_of_the_answer() -> None:
@@ -50,7 +50,7 @@ def test_older_pages_are_asked_for_by_number() -> None:
 
 
 @pytest.mark.parametrize(
-    ("answer", "fault"),
+    ("answer", "error"),
     [
         (None, "its answer has another form"),
         ({"page": 7, "ahead_ms": 0}, "its answer has another form"),
@@ -59,11 +59,11 @@ def test_older_pages_are_asked_for_by_number() -> None:
         ({"fault": ""}, "it gave no reason"),
     ],
 )
-def test_a_bad_answer_is_a_fault_of_its_node(answer: object, fault: str) -> None:
+def test_a_bad_answer_is_a_fault_of_its_node(answer: object, error: str) -> None:
     """The others still count."""
     good = FakeDaemon(cluster().histories()).history({})["nodes"]["b"]
     bad, other = histories_in({"nodes": {"a": answer, "b": good}})
-    assert bad.fault.startswith(fault)
+    assert bad.error.startswith(error)
     assert other.entries
 
 

@@ -28,7 +28,7 @@ def test_a_service_that_died() -> None:
         "b was elected with the votes of c",
         "b took the VIPs",
     )
-    assert found.look == "the service on a, and `quorumdog status` there"
+    assert found.hint == "the service on a, and `quorumdog status` there"
     assert (found.besides, found.unknown) == ((), ())
 
 
@@ -82,7 +82,7 @@ def test_planned_work(reason: str, cause: str) -> None:
     cluster.resign("a", 5, reason, "b")
     cluster.elect("b", 6, "a", reason)
     found = why(cluster)
-    assert (found.cause, found.look) == (cause, "")
+    assert (found.cause, found.hint) == (cause, "")
     assert found.besides == () or kind == "switchover"
 
 
@@ -191,7 +191,7 @@ def test_a_cable_that_was_pulled() -> None:
     cluster.elect("b", 6, "a", "fell silent")
     found = why(cluster)
     assert found.cause == "on a, the network was lost: eth0 is down or has no carrier"
-    assert found.look == "`ip link`, cable and switch port of a"
+    assert found.hint == "`ip link`, cable and switch port of a"
 
 
 def test_a_leader_that_was_cut_from_its_peers() -> None:
@@ -205,7 +205,7 @@ def test_a_leader_that_was_cut_from_its_peers() -> None:
         "a lost contact with a quorum, although its own interface was up "
         "(last round 50 ms ago; b: silent; c: silent)"
     )
-    assert found.look == "the network between a and the other nodes"
+    assert found.hint == "the network between a and the other nodes"
 
 
 def test_what_a_standby_did_earlier_is_no_cause() -> None:
@@ -284,7 +284,7 @@ def test_a_machine_that_got_no_processor() -> None:
     assert found.cause.endswith(
         "did not run for 950 ms, because the hypervisor withheld the CPU for 900 ms"
     )
-    assert "hypervisor" in found.look
+    assert "hypervisor" in found.hint
     assert found.besides == ()
 
 
@@ -296,7 +296,7 @@ def test_a_short_delay_long_before_the_cut_explains_nothing() -> None:
     cluster.elect("b", 6, "a", "fell silent")
     found = why(cluster)
     assert found.cause.startswith("a lost contact with a quorum")
-    assert found.look == "the network between a and the other nodes"
+    assert found.hint == "the network between a and the other nodes"
     assert any("84 ms" in text for text in found.besides)
 
 
@@ -337,7 +337,7 @@ def test_a_successor_that_could_not_take_over_is_a_part_of_the_move() -> None:
     cluster.clock.wait(300)
     cluster.elect("c", 7, "b", "not_escalated")
     found = why(cluster)
-    assert (found.move.giver, found.move.taker) == ("a", "c")
+    assert (found.move.former, found.move.winner) == ("a", "c")
     assert found.cause == "on a, the daemon received SIGTERM"
     assert found.then[:2] == (
         "a gave up the VIPs",

@@ -20,7 +20,7 @@ def test_fields_are_read_as_text_or_as_a_number() -> None:
     """The core writes all its values as text, the guardian has numbers."""
     packed = pack("node", "info", "x", {"a": "12", "b": 3, "c": "none", "d": None}, 1, 1)
     ((found,), _, _) = read(line(1, packed))
-    assert [found.whole(name) for name in "abcd"] == [12, 3, 0, 0]
+    assert [found.integer(name) for name in "abcd"] == [12, 3, 0, 0]
     assert [found.text(name) for name in "abcde"] == ["12", "3", "", "", ""]
 
 

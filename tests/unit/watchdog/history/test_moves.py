@@ -16,7 +16,7 @@ def moved(**ahead_ms: int) -> Cluster:
 
 def names(moves: tuple[Move, ...]) -> list[tuple[str, str, str]]:
     """Giver, taker and reason of each move."""
-    return [(move.giver, move.taker, move.reason.code) for move in moves]
+    return [(move.former, move.winner, move.reason.code) for move in moves]
 
 
 def test_all_nodes_together_give_each_move_once() -> None:
@@ -91,5 +91,5 @@ def test_pages_that_overlap_give_each_entry_once() -> None:
     whole = moved().a.history()
     newer, older = (whole._replace(entries=part) for part in (whole.entries[3:], whole.entries[:5]))
     assert joined([newer, older]) == whole
-    assert joined([whole, NodeHistory("a", fault="gone")]) == whole
-    assert joined([NodeHistory("a", fault="gone"), whole]) == whole
+    assert joined([whole, NodeHistory("a", error="gone")]) == whole
+    assert joined([NodeHistory("a", error="gone"), whole]) == whole

@@ -62,7 +62,7 @@ def test_a_newer_move_is_not_missed_because_of_a_node_that_was_down() -> None:
     daemon = FakeDaemon([*cluster.histories()[:2], c], size=20)
     found = run(last_move(), daemon.history)
     assert found.move is not None
-    assert (found.move.term, found.move.taker) == (7, "a")
+    assert (found.move.term, found.move.winner) == (7, "a")
 
 
 def test_a_node_that_does_not_answer_is_asked_once() -> None:
@@ -70,7 +70,7 @@ def test_a_node_that_does_not_answer_is_asked_once() -> None:
     daemon = FakeDaemon(noisy().histories(c="it did not answer in time"), size=20)
     found = run(last_move(), daemon.history)
     assert sum(fields.get("node") in (None, "c") for fields in daemon.asked) == 1
-    assert found.histories[2].fault == "it did not answer in time"
+    assert found.histories[2].error == "it did not answer in time"
 
 
 def test_reading_everything_reaches_the_first_entry() -> None:

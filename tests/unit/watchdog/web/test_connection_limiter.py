@@ -59,7 +59,7 @@ def test_a_busy_connection_is_never_closed() -> None:
     """The one that was idle second longest is closed instead."""
     crowd = Crowd()
     visits = [crowd.must_enter("192.0.2.1", number) for number in range(PER_SOURCE_MAX)]
-    visits[0].is_answered = True
+    visits[0].is_busy = True
     crowd.must_enter("192.0.2.1", 1000)
     assert crowd.ended == [visits[1]]
 
@@ -68,7 +68,7 @@ def test_when_all_are_being_answered_the_next_is_refused() -> None:
     """The client gets an answer at once and may try again."""
     crowd = Crowd()
     for _ in range(PER_SOURCE_MAX):
-        crowd.must_enter("192.0.2.1").is_answered = True
+        crowd.must_enter("192.0.2.1").is_busy = True
     assert crowd.enter("192.0.2.1") is None
     assert crowd.visitors.ended == {"refused": 1}
     assert crowd.ended == []
@@ -78,10 +78,10 @@ def test_only_idle_connections_time_out() -> None:
     """The same rule applies to idle clients, slow writers and slow readers."""
     crowd = Crowd()
     old, busy = crowd.must_enter("192.0.2.1", 0.0), crowd.must_enter("192.0.2.2", 0.0)
-    busy.is_answered = True
+    busy.is_busy = True
     fresh = crowd.must_enter("192.0.2.3", 5.0)
     crowd.visitors.sweep(QUIET_S)
-    assert (old.is_over, busy.is_over, fresh.is_over) == (True, False, False)
+    assert (old.is_closed, busy.is_closed, fresh.is_closed) == (True, False, False)
     assert crowd.ended == [old]
     assert crowd.visitors.ended == {"idle": 1}
 
@@ -93,7 +93,7 @@ def test_a_closed_connection_makes_room() -> None:
     crowd.visitors.leave(visitor)
     crowd.visitors.leave(visitor)
     assert len(crowd.visitors) == 0
-    assert visitor.is_over
+    assert visitor.is_closed
 
 
 @pytest.mark.parametrize(

@@ -24,25 +24,25 @@ def record(error: Exception | None = None) -> logging.LogRecord:
 def lines_of(*records: logging.LogRecord) -> tuple[LibraryLog, list[str]]:
     """Return the lines that these records cause."""
     read, write = os.pipe()
-    taker = LibraryLog(WebLog("alpha", fd=write))
+    winner = LibraryLog(WebLog("alpha", fd=write))
     for one in records:
-        taker.emit(one)
+        winner.emit(one)
     os.close(write)
     with os.fdopen(read) as pipe:
-        return taker, pipe.read().splitlines()
+        return winner, pipe.read().splitlines()
 
 
 def test_a_clients_nonsense_is_only_counted() -> None:
     """Otherwise any client of the port could fill the log."""
-    taker, lines = lines_of(*[record(BadHttpMessage("x"))] * 100)
-    assert taker.bad_requests == 100
+    winner, lines = lines_of(*[record(BadHttpMessage("x"))] * 100)
+    assert winner.bad_requests == 100
     assert lines == []
 
 
 def test_an_internal_error_is_logged_with_its_traceback() -> None:
     """A warning without a traceback is logged too."""
-    taker, lines = lines_of(record(ValueError("broken")), record())
-    assert taker.bad_requests == 0
+    winner, lines = lines_of(record(ValueError("broken")), record())
+    assert winner.bad_requests == 0
     assert len(lines) == 2
     assert all(line.startswith("event=web_fault level=error") for line in lines)
     assert "ValueError: broken" in lines[0]

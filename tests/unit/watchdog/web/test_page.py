@@ -97,9 +97,11 @@ def test_the_loss_of_a_failover_is_among_the_facts() -> None:
 def test_planned_work_is_a_sentence() -> None:
     """With its end, so that the next operator knows whether it has been forgotten."""
     work = {"by": "eve", "reason": "disk", "until": "1970-01-12T15:00:00.000Z", "node": "beta"}
-    works = [work | {"kind": kind} for kind in ("drain", "pause", "switchover", "later")]
-    works.append({"kind": "pause"})
-    texts = " ".join(Reader(render(seen_with(well(planned_work=works), of("beta", well())))).texts)
+    maintenance = [work | {"kind": kind} for kind in ("drain", "pause", "switchover", "later")]
+    maintenance.append({"kind": "pause"})
+    texts = " ".join(
+        Reader(render(seen_with(well(planned_work=maintenance), of("beta", well())))).texts
+    )
     assert "beta is drained  until 15:00:00 disk, ordered by eve" in texts
     assert "The VIPs move to beta at 15:00:00" in texts
     assert "A pause: no check moves the VIPs , without an end" in texts

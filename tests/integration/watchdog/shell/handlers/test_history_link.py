@@ -4,7 +4,7 @@ import asyncio
 import socket
 
 from watchdog.history.page import HistoryPage, HistoryQuery
-from watchdog.history.requests import PageReply, pack_answer, read_question
+from watchdog.history.requests import PageReply, pack_reply, read_request
 from watchdog.shell.handlers.history_link import BUSY, NOT_THERE, HistoryLink
 
 
@@ -17,15 +17,15 @@ def test_answers_to_an_earlier_node_process_are_ignored() -> None:
     """They may wait in the socket when the next one starts."""
 
     async def scene(ours: socket.socket, theirs: socket.socket) -> None:
-        theirs.send(pack_answer(PageReply(5, HistoryPage(b"old", 0), "", "")))
+        theirs.send(pack_reply(PageReply(5, HistoryPage(b"old", 0), "", "")))
         link = HistoryLink(ours)
         link.open()
         answer = asyncio.get_running_loop().create_future()
         link.ask(HistoryQuery(), answer.set_result)
         theirs.recv(1000)
-        question = read_question(theirs.recv(1000))
+        question = read_request(theirs.recv(1000))
         assert question is not None
-        theirs.send(pack_answer(PageReply(question.no, HistoryPage(b"new", 0), "", "full")))
+        theirs.send(pack_reply(PageReply(question.no, HistoryPage(b"new", 0), "", "full")))
         assert await answer == HistoryPage(b"new", 0)
         assert link.state == "full"
 

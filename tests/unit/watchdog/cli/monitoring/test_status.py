@@ -21,19 +21,19 @@ verdict = normalizing(status_module.verdict)
 
 LINK = {"connected": True, "rtt_ms": 0.42, "error": ""}
 PATH = {"received": 9, "sent": 9, "copies": 0, "loss_in_percent": 0}
-AROUND = ProcessState({"beta": LINK, "gamma": LINK}, {}, "rt", paths={"beta": PATH})
+PROCESS = ProcessState({"beta": LINK, "gamma": LINK}, {}, "rt", paths={"beta": PATH})
 MOVE = LastMove(
     "beta", "alpha", "2026-01-02T03:04:05.678Z", Reason(ReasonCode.SWITCHOVER, "kernel update")
 )
 
 
 def body(
-    around: ProcessState = AROUND,
+    process: ProcessState = PROCESS,
     move: LastMove | None = MOVE,
     **core: Any,
 ) -> dict[str, Any]:
     """Return a status reply of a healthy cluster, with these changes to the core's part."""
-    return view(plan(), core_status() | core, around, move)
+    return view(plan(), core_status() | core, process, move)
 
 
 def test_healthy_cluster_is_one_look() -> None:
@@ -84,10 +84,10 @@ def test_silent_member_is_explained_below_the_table() -> None:
 def test_all_problems_are_listed() -> None:
     """A lost quorum, missing nodes, refusals, alarms and warnings."""
     refusals = {"wrong_key": {"count": 3, "last_address": "10.0.0.99"}}
-    around = ProcessState({}, refusals, "rt", ["running as root"])
+    process = ProcessState({}, refusals, "rt", ["running as root"])
     lines = render(
         body(
-            around,
+            process,
             None,
             quorum={"have": 1, "need": 2, "ok": False},
             coordinator=None,
@@ -271,8 +271,8 @@ WEB: dict[str, Any] = {
 def health_body(core: dict[str, Any] | None = None, **health: Any) -> dict[str, Any]:
     """Return a status with this health."""
     well = LifecheckState({}, is_running=True, is_answering=True, own=("alive", ""))
-    around = ProcessState(AROUND.links, {}, "rt", health=replace(well, **health), now_s=10_000.0)
-    return view(plan(), core or core_status(), around, None)
+    process = ProcessState(PROCESS.links, {}, "rt", health=replace(well, **health), now_s=10_000.0)
+    return view(plan(), core or core_status(), process, None)
 
 
 def test_every_check_has_its_age() -> None:
@@ -369,8 +369,8 @@ def test_a_cluster_whose_checks_count_for_nothing_is_degraded(
     expected = LifecheckPlan(
         is_expected=True, method="heartbeat", on_loss="ignore", deadtime_ms=10_000
     )
-    around = ProcessState(AROUND.links, {}, "rt", health=health, now_s=10_000.0)
-    assert exit_code(view(plan(lifecheck=expected), core_status(), around, None)) == code
+    process = ProcessState(PROCESS.links, {}, "rt", health=health, now_s=10_000.0)
+    assert exit_code(view(plan(lifecheck=expected), core_status(), process, None)) == code
 
 
 def test_a_daemon_of_an_earlier_version_is_understood() -> None:

@@ -11,7 +11,7 @@ from watchdog.shell.views.health import LifecheckState
 from watchdog.shell.views.status import ProcessState, heartbeat, view, warnings
 from watchdog.status.reasons import Reason, ReasonCode
 
-AROUND = ProcessState(
+PROCESS = ProcessState(
     links={
         "beta": {
             "connected": False,
@@ -27,7 +27,7 @@ AROUND = ProcessState(
 
 def test_reply_has_every_field_that_is_documented() -> None:
     """docs/ipc.md and scripts of users use these names."""
-    body = view(plan(), core_status(), AROUND, None)
+    body = view(plan(), core_status(), PROCESS, None)
     assert set(body) == {
         "unfit_code",
         "schema", "cluster", "local", "state", "phase", "quorum", "coordinator", "term", "epoch",
@@ -54,7 +54,7 @@ def test_nodes_keep_the_order_of_the_file_and_get_their_numbers() -> None:
     """The number is the place in [nodes], whatever order the core has."""
     core = core_status()
     core["nodes"].reverse()
-    rows: Any = view(plan(), core, AROUND, None)["nodes"]
+    rows: Any = view(plan(), core, PROCESS, None)["nodes"]
     assert [(row["id"], row["name"], row["role"]) for row in rows] == [
         (0, "alpha", "coordinator"),
         (1, "beta", "member"),
@@ -67,7 +67,7 @@ def test_silent_member_is_explained_by_its_connection() -> None:
     core = core_status()
     core["nodes"][1] |= {"reachable": False, "reason": "never heard", "last_heard_ms": None}
     core["nodes"][2] |= {"reachable": False, "reason": "silent", "last_heard_ms": 2345}
-    rows: Any = view(plan(), core, AROUND, None)["nodes"]
+    rows: Any = view(plan(), core, PROCESS, None)["nodes"]
     assert rows[1]["reason"] == "connection refused by 10.0.0.12:9000"
     assert rows[1]["last_heard_s"] is None
     assert rows[2]["reason"] == "silent"
@@ -77,14 +77,14 @@ def test_silent_member_is_explained_by_its_connection() -> None:
 def test_vips_are_held_by_an_escalated_node_only() -> None:
     """`held` is only about this node."""
     for is_on in (True, False):
-        body = view(plan(), core_status() | {"escalated": is_on}, AROUND, None)
+        body = view(plan(), core_status() | {"escalated": is_on}, PROCESS, None)
         assert body["vips"] == [{"name": "db", "address": "10.0.0.100/24", "held": is_on}]
 
 
 def test_a_vip_that_is_left_out_is_not_held() -> None:
     """This node holds the other VIPs."""
-    around = replace(AROUND, absent=frozenset({"db"}))
-    body = view(plan(), core_status() | {"escalated": True}, around, None)
+    process = replace(PROCESS, absent=frozenset({"db"}))
+    body = view(plan(), core_status() | {"escalated": True}, process, None)
     assert body["vips"] == [{"name": "db", "address": "10.0.0.100/24", "held": False}]
 
 
@@ -92,7 +92,7 @@ def test_hooks_that_differ_are_named_apart_from_the_file() -> None:
     """Different hooks may be intended; different configurations are not."""
     core = core_status()
     core["nodes"][1] |= {"config_differs": ["hook.escalation", "hook.state_change", "vip"]}
-    found = warnings(plan(), core, AROUND)
+    found = warnings(plan(), core, PROCESS)
     assert found[0] == "beta has another configuration in: vip"
     assert "beta has other contents in the file of its hook: escalation, state_change" in found[1]
 
@@ -101,8 +101,8 @@ def test_alarms_and_a_wrong_scheduling_class_become_warnings() -> None:
     """`warnings` has all that an operator should look at."""
     core = core_status() | {"alarms": [["SPLIT_BRAIN", "two leaders met"]]}
     core["nodes"][1] |= {"alarms": ["STORAGE_BAD"], "config_differs": ["timing", "vip"]}
-    around = ProcessState({}, {}, "normal", ["running as root"])
-    assert warnings(plan(), core, around) == [
+    process = ProcessState({}, {}, "normal", ["running as root"])
+    assert warnings(plan(), core, process) == [
         "SPLIT_BRAIN: two leaders met",
         "beta has alarms: STORAGE_BAD",
         "beta has another configuration in: timing, vip",
@@ -114,8 +114,8 @@ def test_alarms_and_a_wrong_scheduling_class_become_warnings() -> None:
 def test_an_alarm_that_is_over_has_the_time_at_which_it_was_raised() -> None:
     """The core counts from the start of the machine. The status shows wall clock time."""
     past = ({"name": "GATE_WAS_GONE", "text": "flushed"}, 61_000, 2)
-    around = ProcessState({}, {}, "rt", wall_ms=1_770_000_061_000)
-    body = view(plan(), core_status() | {"past_alarms": [past]}, around, None)
+    process = ProcessState({}, {}, "rt", wall_ms=1_770_000_061_000)
+    body = view(plan(), core_status() | {"past_alarms": [past]}, process, None)
     at = "2026-02-02T02:40:00.000Z"
     assert body["past_alarms"] == [
         {"name": "GATE_WAS_GONE", "text": "flushed", "at": at, "times": 2}
@@ -128,7 +128,7 @@ def test_last_move_is_shown_with_its_four_facts() -> None:
     body = view(
         plan(),
         core_status(),
-        AROUND,
+        PROCESS,
         LastMove("beta", "alpha", "2026-01-02", Reason.of(ReasonCode.SWITCHOVER)),
     )
     assert body["last_move"] == {
@@ -145,7 +145,7 @@ def test_each_node_shows_the_nodes_that_call_it_dead() -> None:
     core = core_status() | {"called_dead": {"inform": {"beta": "smoke"}}}
     core["nodes"][0] |= {"verdicts": ["beta"]}
     core["nodes"][2] |= {"verdicts": ["alpha", "beta"]}
-    body = view(plan(), core, AROUND, None)
+    body = view(plan(), core, PROCESS, None)
     rows: Any = body["nodes"]
     assert [row["called_dead_by"] for row in rows] == [["gamma"], ["alpha", "gamma"], []]
     assert body["called_dead"] == {"inform": {"beta": "smoke"}}
@@ -154,8 +154,8 @@ def test_each_node_shows_the_nodes_that_call_it_dead() -> None:
 def test_checks_are_those_of_the_node_that_answers() -> None:
     """For the checks of another node, ask that node."""
     row = {"name": "db", "verdict": "up", "since_boot_s": 90.0, "last_boot_s": 99.9}
-    around = ProcessState({}, {}, "rt", health=LifecheckState({"checks": [row]}), now_s=100.0)
-    rows: Any = view(plan(), core_status(), around, None)["nodes"]
+    process = ProcessState({}, {}, "rt", health=LifecheckState({"checks": [row]}), now_s=100.0)
+    rows: Any = view(plan(), core_status(), process, None)["nodes"]
     assert rows[0]["checks"]["db"] == {
         "name": "db", "verdict": "up", "age_s": 10.0, "last_s": 0.1, "probes": [],
     }  # fmt: skip
@@ -172,8 +172,8 @@ def path(*, udp: bool | None, is_blocked: bool = False) -> dict[str, object]:
 def test_each_node_shows_how_its_rounds_come() -> None:
     """Datagrams are summed over all peers. This node sends none to itself."""
     paths = {"beta": path(udp=False), "gamma": path(udp=True)}
-    around = replace(AROUND, paths=paths, datagrams={"wills": 2, "unsent": 0})
-    body: Any = view(plan(), core_status(), around, None)
+    process = replace(PROCESS, paths=paths, datagrams={"wills": 2, "unsent": 0})
+    body: Any = view(plan(), core_status(), process, None)
     ways = [(row["udp"], row["last_round"]) for row in body["nodes"]]
     assert ways == [(None, None), (False, "tcp"), (True, "udp")]
     assert body["datagrams"] == {"received": 10, "sent": 14, "copies": 2, "wills": 2, "unsent": 0}
@@ -186,7 +186,9 @@ def test_a_firewall_for_datagrams_is_worth_a_warning_while_the_node_is_heard() -
     core = core_status()
     for row in core["nodes"]:
         row["reachable"] = row["name"] != "gamma"
-    found = [text for text in warnings(plan(), core, replace(AROUND, paths=paths)) if "UDP" in text]
+    found = [
+        text for text in warnings(plan(), core, replace(PROCESS, paths=paths)) if "UDP" in text
+    ]
     (text,) = found
     assert text == (
         "UDP to beta (10.0.0.12 port 9000) does not get through: is there a firewall? "
