@@ -1,4 +1,4 @@
-"""Figures of real daemons on this machine: what a fault costs a client, what a quiet node costs.
+"""Benchmarks of real daemons: the outage that a fault causes, and the cost of an idle node.
 
-Nothing here is asserted by a test; docs/benchmarks.md says what is measured and how to read it.
+No test asserts these results. docs/benchmarks.md explains the measurements.
 """

@@ -1,6 +1,6 @@
-"""`make bench`: measure, write the raw figures to bench/results, print tables. Needs root.
+"""`make bench`: run the benchmarks, save raw results in bench/results, and print tables.
 
-One part that fails does not keep the others from being measured.
+Needs root. If one benchmark fails, the others still run.
 """
 
 import argparse
@@ -42,14 +42,14 @@ COUNTS: Final = ",".join(map(str, detection.COUNTS))
 
 
 class Part(NamedTuple):
-    """One thing to measure, and its table."""
+    """One benchmark and the function that formats its results."""
 
     measure: Callable[[argparse.Namespace], dict[str, Any]]
     table: Callable[[Mapping[str, Any]], str]
 
 
 def reps(chosen: argparse.Namespace, name: str) -> int:
-    """How often a fault is done."""
+    """Return how many times to inject a fault."""
     return int(chosen.reps or REPS.get(name, REPS_OTHERS))
 
 
@@ -89,7 +89,6 @@ PARTS: Final = (*failover.FAULTS, "idle", "status", *MORE)
 
 
 def options() -> argparse.Namespace:
-    """The command line."""
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     parser.add_argument("--reps", type=int, help="of each fault (20 of the kills, 10 of others)")
     parser.add_argument("--kills", type=int, default=KILLS, help="procd 2008 (%(default)s)")
@@ -123,7 +122,7 @@ def options() -> argparse.Namespace:
 
 
 def parts(chosen: argparse.Namespace) -> dict[str, Part]:
-    """What is wanted, by the name of its file; a piece of a part does not replace the whole."""
+    """Return the selected benchmarks by result file name. A partial run keeps the full results."""
     wanted = tuple(chosen.only or PARTS)
     found: dict[str, Part] = {}
     faults = {name: reps(chosen, name) for name in failover.FAULTS if name in wanted}
@@ -149,10 +148,7 @@ def _outages(profile: str, faults: Mapping[str, int], release: str) -> Part:
 
 
 def main() -> int:
-    """Entry: exit code 1 when two nodes ever held the VIP, 2 when something was not measured.
-
-    Of the peers only ours is judged: `holders_most` is of our rows. 130: interrupted.
-    """
+    """Return 1 if two quorumdog nodes ever held the VIP, 2 if a benchmark failed, 130 on Ctrl-C."""
     chosen = options()
     if os.geteuid() != 0:
         print("make bench needs root: it makes network namespaces", file=sys.stderr)
@@ -178,7 +174,7 @@ def _measure(chosen: argparse.Namespace, name: str, part: Part) -> int:
 
 
 def write(folder: Path, name: str, results: dict[str, Any]) -> None:
-    """Keep raw figures as JSON, where somebody else can read them."""
+    """Save raw results as JSON."""
     folder.mkdir(parents=True, exist_ok=True)
     (folder / f"{name}.json").write_text(json.dumps(results, indent=1) + "\n", encoding="utf-8")
 

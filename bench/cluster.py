@@ -1,4 +1,4 @@
-"""The cluster fixture of the tests, set up for measurements."""
+"""The cluster fixture of the system tests, configured for benchmarks."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,8 +1,7 @@
-"""How soon the death of a watched process is told, and what watching costs when nothing happens.
+"""Measures how quickly the process watch detects an exit, and its CPU cost when idle.
 
-`python -m bench.detection` (root). The latency is from the kill, made by another process, to the
-callback `changed` of the process watch; both read the same clock. Everything runs on this
-machine, in its first namespaces; nothing is left behind.
+Run `python -m bench.detection` as root. Latency is the time from a kill, sent by another process,
+to the watch's `changed` callback. Everything runs in the host's initial namespaces.
 """
 
 import argparse
@@ -41,7 +40,7 @@ IDLE_S: Final = 20.0
 PAUSE_S: Final = 0.01
 SCANS: Final = 5
 OLD_S: Final = 4.0
-"""After this nobody is young."""
+"""After this time no process counts as newly started."""
 BIG_MIB: Final = 1024
 BIG_TIMES: Final = 5
 VARIANTS: Final[dict[str, Sequence[str]]] = {"plain": (), "accelerated": NAMES}
@@ -63,7 +62,6 @@ sys.stdin.read()
 
 
 def options() -> argparse.Namespace:
-    """The command line."""
     parser = argparse.ArgumentParser(prog="python -m bench.detection", description=__doc__)
     parser.add_argument("--kills", type=int, default=KILLS, help="of each row (%(default)s)")
     parser.add_argument("--idle", type=float, default=IDLE_S, help="seconds (%(default)s)")
@@ -74,7 +72,7 @@ def options() -> argparse.Namespace:
 
 @contextlib.asynccontextmanager
 async def killer() -> AsyncIterator[asyncio.subprocess.Process]:
-    """Another process, which kills whom it is told and says when."""
+    """Start a process that kills the pids it is sent and reports the time."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-I", "-S", "-c", KILLER, stdin=-1, stdout=-1
     )
@@ -86,7 +84,7 @@ async def killer() -> AsyncIterator[asyncio.subprocess.Process]:
 
 
 async def kill(process: asyncio.subprocess.Process, pid: int) -> int:
-    """Have it killed; return when, in ns."""
+    """Kill through the helper process, and return the time in ns."""
     assert process.stdin
     assert process.stdout
     process.stdin.write(f"{pid}\n".encode())
@@ -94,7 +92,7 @@ async def kill(process: asyncio.subprocess.Process, pid: int) -> int:
 
 
 async def latency(count: int, kills: int, names: Sequence[str], idle_s: float) -> dict[str, Any]:
-    """One row: so many watched, so many killed one after the other."""
+    """Measure one table row: kill some of the watched processes, one at a time."""
     name = title("bench")
     with nursery() as parent:
         pids = parent.spawn(count, name)
@@ -112,7 +110,7 @@ async def latency(count: int, kills: int, names: Sequence[str], idle_s: float) -
 
 
 async def settled(pids: Sequence[int]) -> None:
-    """Wait until all have finished their own start, and nobody is young any more."""
+    """Wait until all processes have started and none counts as new any more."""
     for _ in range(600):
         if all(state(pid) == "S" for pid in pids):
             break
@@ -121,7 +119,7 @@ async def settled(pids: Sequence[int]) -> None:
 
 
 async def one(watched: RunningWatch, assassin: asyncio.subprocess.Process, victim: int) -> int:
-    """Nanoseconds from the kill until the watch says that a process is gone."""
+    """Return the nanoseconds from a kill until the watch reports the exit."""
     heard_ns: list[int] = []
     before = watched.alive()
 
@@ -146,7 +144,7 @@ async def idle(seconds: float) -> float:
 
 
 def cpu_s() -> float:
-    """What this process has used."""
+    """Return the CPU seconds that this process has used."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     return used.ru_utime + used.ru_stime
 
@@ -163,7 +161,7 @@ def spread(taken_ns: Sequence[int]) -> dict[str, Any]:
 
 
 async def scans(count: int) -> dict[str, Any]:
-    """CPU milliseconds of one look at every process, and of a look at the new ones."""
+    """Return the CPU milliseconds of a full process scan, and of a scan of new processes."""
     name = title("bench")
     with nursery() as parent:
         parent.spawn(count, name)
@@ -190,7 +188,7 @@ async def scans(count: int) -> dict[str, Any]:
 
 
 async def big(names: Sequence[str]) -> dict[str, Any]:
-    """A process with much memory: when its death is foreseen, and when it is over."""
+    """Measure when a process with much memory is reported as dying, and as exited."""
     early_ns, ended_ns = [], []
     async with killer() as assassin:
         for _ in range(BIG_TIMES):
@@ -213,7 +211,7 @@ async def big(names: Sequence[str]) -> dict[str, Any]:
 
 
 def stamped(watched: RunningWatch) -> dict[str, int]:
-    """When the watch first says that the process is dying, and that it has ended."""
+    """Return when the watch first reports the process as dying, and as exited."""
     stamps: dict[str, int] = {}
 
     def changed() -> None:
@@ -228,7 +226,6 @@ def stamped(watched: RunningWatch) -> dict[str, int]:
 
 
 async def measure(chosen: argparse.Namespace) -> dict[str, Any]:
-    """Everything."""
     counts = [int(word) for word in chosen.counts.split(",")]
     rows = []
     for count in counts:
@@ -244,7 +241,6 @@ async def measure(chosen: argparse.Namespace) -> dict[str, Any]:
 
 
 def head() -> str:
-    """Titles of the table."""
     return (
         f"{'':12}{'watched':>8}{'kills':>7}{'median ms':>11}{'p99 ms':>9}{'worst ms':>10}"
         f"{'idle CPU %':>12}"
@@ -252,7 +248,6 @@ def head() -> str:
 
 
 def line(row: dict[str, Any]) -> str:
-    """One row of the table."""
     return (
         f"{row['variant']:12}{row['watched']:>8}{row['kills']:>7}{row['median_ms']:>11.3f}"
         f"{row['p99_ms']:>9.3f}{row['worst_ms']:>10.3f}{row['idle_cpu_percent']:>12.3f}"
@@ -260,7 +255,7 @@ def line(row: dict[str, Any]) -> str:
 
 
 def rest(results: dict[str, Any]) -> str:
-    """What is not a row of the table."""
+    """Format the results that are not table rows."""
     scan = results["scan"]
     costs = f"{scan['scan_cpu_ms']} ms of CPU; one look at the new: {scan['look_cpu_ms']} ms"
     lines = [f"one scan of {scan['watched']} processes: {costs}"]
@@ -273,7 +268,7 @@ def rest(results: dict[str, Any]) -> str:
 
 
 def main() -> int:
-    """Entry: exit code 2 when nothing can be measured."""
+    """Return exit code 2 if nothing can be measured."""
     chosen = options()
     if os.geteuid() != 0:
         print("bench.detection needs root: the accelerators do", file=sys.stderr)

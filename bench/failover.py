@@ -1,8 +1,7 @@
-"""What each fault costs a client: the longest time in which the VIP did not answer it.
+"""Measures the outage per fault: the longest time for which a client got no answer from the VIP.
 
-Faults are done in turn to whoever leads, in one cluster for each timing, so that each meets a
-cluster that has a history. The figures come from the observing process outside; what the nodes
-say of themselves only tells when to go on.
+The faults are injected in turn into the current coordinator, in one long-lived cluster per timing
+profile. All results come from the external observer. Node status only decides when to continue.
 """
 
 import os
@@ -50,14 +49,14 @@ def graceful_stop(cluster: SystemCluster, coordinator: str) -> None:
 
 
 def kill(cluster: SystemCluster, coordinator: str) -> None:
-    """SIGKILL the node process; its guardian is there."""
+    """SIGKILL the node process, leaving its guardian running."""
     pid = cluster.node_pid(coordinator)
     cluster.mark("node killed")
     os.kill(pid, signal.SIGKILL)
 
 
 def kill_service(cluster: SystemCluster, coordinator: str) -> None:
-    """SIGKILL the watched service; the node is well, and hands over."""
+    """SIGKILL the watched service, so that its node hands over."""
     cluster.mark("service killed")
     cluster.services.kill(coordinator)
     cluster.wait_coordinator(other_than=coordinator)
@@ -82,7 +81,7 @@ FAULTS: Final[dict[str, Fault]] = {
 
 
 def measure(profile: str, reps: Mapping[str, int], release: str = "") -> dict[str, Any]:
-    """Do each fault so many times; the outages in ms by fault, and what was to be expected."""
+    """Inject each fault repeatedly. Return the measured and expected outages in ms."""
     rounds = max(reps.values())
     with running(ASK_EVERY_MS, timing=profile, has_service=True, release=release) as cluster:
         for number in range(rounds):

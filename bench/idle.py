@@ -1,7 +1,7 @@
-"""What a quiet node costs: memory and CPU time of its processes, and an operator's `status`.
+"""Measures the memory and CPU time of an idle node, and the cost of `quorumdog status`.
 
-Memory is USS (pages that nobody else maps: what ending the process would give back) and PSS.
-CPU time is that of the scheduler in nanoseconds, of all threads; wake-ups are what causes it.
+Memory is reported as USS (private pages) and PSS. CPU time is the scheduler's count for all
+threads; most of it is caused by wake-ups.
 """
 
 import resource
@@ -24,14 +24,14 @@ Costs = dict[str, dict[str, float]]
 
 
 class Usage(NamedTuple):
-    """What a process has used until now."""
+    """The cumulative resource usage of a process."""
 
     cpu_s: float
     wake_ups: int
 
 
 def measure(seconds: float) -> dict[str, Any]:
-    """Watch a quiet cluster for so long (not at all when 0), then ask it for its status."""
+    """Measure an idle cluster for the given time (0: skip), then time `status`."""
     with running(has_service=True) as cluster:
         coordinator = cluster.wait_healthy()
         cluster.pause(SETTLE_S)
@@ -107,7 +107,7 @@ def _status(cluster: SystemCluster, name: str) -> dict[str, list[float]]:
     wall_ms, cpu_ms = [], []
     for _ in range(STATUS_TIMES):
         started, spent_s = time.monotonic(), _children_s()
-        # Its end is the end of its output: without a pipe, a wait with a bound looks every 50 ms.
+        # Detect its exit by EOF: without a pipe, a wait with a timeout polls every 50 ms.
         subprocess.run(command, capture_output=True, check=True, timeout=20)
         wall_ms.append(round((time.monotonic() - started) * 1000, 1))
         cpu_ms.append(round((_children_s() - spent_s) * 1000, 1))

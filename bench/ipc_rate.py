@@ -1,7 +1,7 @@
-"""How many questions the control socket answers while the cluster runs, and how late the last ones.
+"""Measures the throughput and tail latency of the control socket in a running cluster.
 
-One client asks for the node list, one connection a question as pgpool's own clients do; then
-several ask at once. Nobody may notice: the coordinator is the same afterwards.
+One client requests the node list with a connection per request, as pgpool's clients do; then
+several do so concurrently. The coordinator must not change.
 """
 
 import statistics
@@ -19,7 +19,7 @@ ASK_EVERY_MS: Final = 1000
 
 
 def measure(questions: int = QUESTIONS) -> dict[str, Any]:
-    """Ask so many questions alone, and as many by several clients at once."""
+    """Send the requests from one client, then from several at once."""
     with running(ASK_EVERY_MS, has_service=True) as cluster:
         coordinator = cluster.wait_healthy()
         socket = cluster.cluster.socket(coordinator)

@@ -1,4 +1,4 @@
-"""What the figures were measured on; a figure without its machine and its load says nothing."""
+"""Describes the machine and its load, for the header of benchmark results."""
 
 import os
 import platform
@@ -10,7 +10,7 @@ from watchdog.cli.setup.privileges import best_scheduling
 
 
 def facts() -> dict[str, object]:
-    """The machine, and how busy it is now."""
+    """Describe the machine and its current load."""
     return {
         "at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
         "cpus": os.cpu_count(),

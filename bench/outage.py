@@ -1,8 +1,7 @@
-"""How long the service of a fault was away: the longest time between two answers to the client.
+"""Computes the outage after a fault: the longest gap between two answers to the client.
 
-Pure. A question that was queued and answered when the service came back shortens nothing, since
-answers count when they come. But only a time in which the client asked again and again is an
-outage: on a busy machine the observer itself may have to wait, and then nobody asked.
+Answers count when they arrive, so a queued request does not shorten an outage. A gap counts only if
+the client kept sending requests, because on a busy machine the observer itself may stall.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,7 +18,7 @@ UNANSWERED_MAX: Final = 20
 
 
 class Outage(NamedTuple):
-    """The longest one between this fault and the next; None when the service stayed away."""
+    """The longest outage between one fault and the next; None if the service did not return."""
 
     title: str
     gap_ns: int | None

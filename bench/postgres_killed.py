@@ -1,7 +1,7 @@
-"""SIGKILL of the coordinator's PostgreSQL: when is a query answered by the next node.
+"""Measures the time from SIGKILL of the coordinator's PostgreSQL to an answer from another node.
 
-Each node has a PostgreSQL of its own that runs all the time (as with replication), and a process
-check of it. The time is from the kill to the first answer over the VIP, on a fresh connection.
+Each node runs its own server continuously, with a process check. Every query uses a new connection
+to the VIP.
 """
 
 from collections.abc import Sequence
@@ -31,7 +31,7 @@ NS_PER_MS: Final = 1_000_000
 
 
 def measure(reps: int) -> dict[str, Any]:
-    """Kill it so often."""
+    """Kill the server repeatedly, and return the measurements."""
     check = f'[check.postgres]\nprocess = "{postgresql("postgres")} -D {{home}}/pg"\n'
     with running(tables=check, start=False) as cluster, closing(QueryClient(cluster)) as asker:
         servers = Databases(cluster, settings=SETTINGS)
@@ -103,7 +103,7 @@ def rss_mib(status: str) -> float:
 
 
 def kill(old: str, found: Timestamps, changes: Sequence[HolderChange]) -> dict[str, Any]:
-    """One kill: when the VIP had come to the next node, and when its first answer came."""
+    """Kill the server once. Measure when the VIP moves and when the first answer arrives."""
     up_ns = (
         change.t
         for change in changes

@@ -1,9 +1,9 @@
-"""The experiment of procd (2008) again: three ways of noticing that PostgreSQL was killed.
+"""Repeats the procd experiment (2008): three ways to detect that PostgreSQL was killed.
 
-Two nodes and a witness. PostgreSQL is started by the escalation hook on data that both nodes
-share, so the next node starts it only when the one before is off. Clients ask it (`pgbench -S`)
-at about 70 % of what this machine can answer. The time is from the SIGKILL of the postmaster to
-the first query answered over the VIP. Kills are spread evenly over the period of the noticing.
+The cluster has two nodes and a witness. The escalation hook starts PostgreSQL on shared data, so
+the next node starts it only after the previous one has de-escalated. `pgbench -S` runs at about 70
+% of this machine's capacity. The result is the time from SIGKILL of the postmaster to the first
+query answered through the VIP. Kills are spread evenly over the polling interval.
 """
 
 import os
@@ -41,14 +41,14 @@ WITNESS: Final = {NODES[-1]: 'role = "witness"'}
 
 
 class DetectionMethod(NamedTuple):
-    """How the death is noticed; `every_s` is 0 when it is told at once."""
+    """A way to detect the exit. `every_s` is the polling interval, or 0 if event-driven."""
 
     every_s: float
     check: str
 
 
 def ways() -> dict[str, DetectionMethod]:
-    """The three; `{data}` stands for the data."""
+    """Return the three detection methods. `{data}` stands for the data directory."""
     ready = [postgresql("pg_isready"), "-q", "-t", "10", "-h", "127.0.0.1", "-p", str(PORT)]
     look = ["/usr/bin/pgrep", "-f", f"^{postgresql('postgres')} -D {{data}}"]
     pace = "fails = 1\nrises = 1\ntimeout = "
@@ -60,7 +60,7 @@ def ways() -> dict[str, DetectionMethod]:
 
 
 def measure(kills: int) -> dict[str, Any]:
-    """Kill it so often for each way; the load is found once and is the same for all."""
+    """Kill the server repeatedly for each method, under the same calibrated load."""
     rate, found, most = 0, {}, 0
     for name, way in ways().items():
         with (
@@ -166,7 +166,7 @@ def _calibrate(cluster: SystemCluster) -> int:
 
 
 def queries_per_s(printed: str) -> float:
-    """What pgbench says at its end."""
+    """Parse the query rate from pgbench's summary."""
     found = re.search(r"^tps = ([0-9.]+)", printed, re.MULTILINE)
     if found is None:
         raise RuntimeError(f"pgbench printed no rate: {printed[-500:]}")
@@ -175,7 +175,7 @@ def queries_per_s(printed: str) -> float:
 
 @contextmanager
 def _load(cluster: SystemCluster, rate: int) -> Iterator[None]:
-    """Clients that come back whenever they have lost their PostgreSQL."""
+    """Run clients that reconnect whenever they lose the server."""
     again = 'while :; do "$@"; sleep 0.2; done'
     words = ("-S", "-n", "-c", str(CLIENTS), "-T", "3600", "--rate", str(rate))
     with (cluster.cluster.folder / "pgbench.log").open("wb") as log:
@@ -213,7 +213,7 @@ def _kills(
 def _calm(
     cluster: SystemCluster, way: DetectionMethod, number: int, kills: int
 ) -> tuple[str, float]:
-    """Wait for the moment of the n-th kill; who leads then, and how busy everything was."""
+    """Wait until the n-th kill is due. Return the coordinator and the CPU load."""
     for _ in range(TRIES):
         coordinator = cluster.wait_healthy(WAIT_S)
         pause_s = wait_s(way.every_s, _age_s(cluster, coordinator), number, kills)
@@ -224,7 +224,7 @@ def _calm(
 
 
 def _age_s(cluster: SystemCluster, coordinator: str) -> float:
-    """How long ago the check looked."""
+    """Return the seconds since the check last polled."""
     (check,) = cluster.status(coordinator)["lifecheck"]["checks"]
     return float(check["last_s"] or 0.0)
 
@@ -240,7 +240,7 @@ def wait_s(every_s: float, age_s: float, number: int, kills: int) -> float:
 
 
 def _busy_percent(cluster: SystemCluster, seconds: float) -> float:
-    """Let time pass; how busy all processors were."""
+    """Sleep, and return the CPU utilization during that time."""
     before = _ticks()
     cluster.pause(seconds)
     after = _ticks()

@@ -1,9 +1,9 @@
-"""A client of PostgreSQL that kills it, and asks until another node answers.
+"""A client that kills PostgreSQL and then sends queries until another node answers.
 
-`python -m bench.query_client` in the network's namespace: one JSON object a line in (`Request`),
-one out. It kills itself, so that both times come from one clock in one process. Each question goes
-over a connection of its own, and a new one is begun every few milliseconds whatever became of those
-before: a connection that was sent to a machine without the VIP is never answered.
+`python -m bench.query_client` runs in the client's namespace, reads one JSON `Request` per line and
+writes one result. It sends the kill itself so that both timestamps come from one process. Every few
+milliseconds it starts a query on a new connection, without waiting for earlier ones: a connection
+to a host that has lost the VIP is never answered.
 """
 
 import errno
@@ -26,7 +26,7 @@ from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.observer_loop import NICE
 
 ASK: Final = "SELECT 1, current_setting('cluster_name')"
-"""One, and who says so."""
+"""A trivial query that also identifies the server."""
 OPEN_MAX: Final = 200
 ANSWER_MAX: Final = 64 * 1024
 _ASKED: Final = pgwire.start_up(USER, USER) + pgwire.question(ASK)
@@ -35,7 +35,7 @@ _NS: Final = 1_000_000_000
 
 
 class Request(NamedTuple):
-    """Kill `pid` (nobody when 0), then ask `host` until a node other than `old` answers."""
+    """Kill `pid` (0: none), then query `host` until a node other than `old` answers."""
 
     host: str
     pid: int
@@ -45,7 +45,7 @@ class Request(NamedTuple):
 
 
 class Timestamps(NamedTuple):
-    """When (CLOCK_BOOTTIME, ns) it was killed and answered; `by` is empty when nobody did."""
+    """The times of the kill and the answer (CLOCK_BOOTTIME, ns). `by` is empty if none came."""
 
     killed_ns: int
     answered_ns: int
@@ -54,7 +54,7 @@ class Timestamps(NamedTuple):
 
 
 class Attempt:
-    """One connection with one question: `asked` has the start-up packet, too."""
+    """One query on its own connection. `asked` includes the start-up packet."""
 
     def __init__(self, host: str, asked: bytes = _ASKED) -> None:
         self._asked = asked
@@ -66,11 +66,10 @@ class Attempt:
         self.is_over = self._socket.connect_ex((host, PORT)) not in {0, errno.EINPROGRESS}
 
     def fileno(self) -> int:
-        """For poll."""
         return self._socket.fileno()
 
     def step(self) -> str | None:
-        """Go on where the socket permits it; the name in the answer."""
+        """Make progress without blocking. Return the node name once the answer has arrived."""
         try:
             if not self.is_asked:
                 self._socket.send(self._asked)
@@ -85,7 +84,7 @@ class Attempt:
             return None
 
     def close(self) -> None:
-        """Leave, saying so where somebody listens."""
+        """Close the connection, with a Terminate message if possible."""
         if self.is_asked and not self.is_over:
             with suppress(OSError):
                 self._socket.send(pgwire.GOODBYE)
@@ -93,7 +92,7 @@ class Attempt:
 
 
 class QueryLoop:
-    """The attempts that are open, and the loop over them."""
+    """The event loop over the open query attempts."""
 
     def __init__(self, wanted: Request) -> None:
         self._wanted = wanted
@@ -102,7 +101,6 @@ class QueryLoop:
         self.asked = 0
 
     def run(self) -> Timestamps:
-        """Do what is wanted."""
         wanted = self._wanted
         killed_ns = now_ns()
         if wanted.pid:
@@ -153,13 +151,13 @@ class QueryLoop:
 
 
 class QueryClient:
-    """The other side: the process that asks; ends with `close`."""
+    """Starts and controls the client process."""
 
     def __init__(self, hosts: Hosts) -> None:
         self._process = HelperProcess("bench.query_client", enter=hosts.as_client())
 
     def ask(self, wanted: Request) -> Timestamps:
-        """Have it done; RuntimeError when no other node answered in time."""
+        """Run a request. Raise RuntimeError if no other node answers in time."""
         self._process.send(json.dumps(wanted))
         found = Timestamps(*json.loads(self._process.receive()))
         if not found.by:
@@ -168,16 +166,14 @@ class QueryClient:
         return found
 
     def wait(self, host: str, within_s: float = 60.0, old: str = "") -> str:
-        """Wait until somebody answers there; his name."""
+        """Wait until a server answers at the address, and return its name."""
         return self.ask(Request(host, 0, old, 20.0, within_s)).by
 
     def close(self) -> None:
-        """End it."""
         self._process.close()
 
 
 def main() -> None:
-    """Entry of the process."""
     with suppress(OSError):  # not permitted: times may be a little later, never earlier
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
         least = os.sched_get_priority_min(os.SCHED_RR)

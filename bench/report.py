@@ -1,4 +1,4 @@
-"""The figures as text: each beside its goal and beside what theory expects. Pure."""
+"""Formats benchmark results next to their targets and the theoretical values."""
 
 import statistics
 from collections.abc import Iterator, Mapping, Sequence
@@ -42,7 +42,7 @@ def verdict(seen: float, goal: float) -> str:
 
 
 def costs(quiet: Mapping[str, Any]) -> str:
-    """What a quiet node costs, and how long `status` takes."""
+    """Format the cost of an idle node and the duration of `status`."""
     return "\n".join(["", *_processes(quiet["idle"]), *_status(quiet)])
 
 

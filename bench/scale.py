@@ -1,8 +1,7 @@
-"""What more nodes cost: the outage when the coordinator vanishes, and a quiet node's share.
+"""Measures failover time and idle cost as the number of nodes grows.
 
-Real daemons, each in a namespace of its own, all on one machine: what 31 of them want at the same
-instant, one machine has to do, so that these are upper bounds. The election itself at 101 nodes is
-simulated (tests.simulation.scale), which no machine of ours could run for real.
+All daemons run on one machine and compete for its CPUs, so the results are upper bounds. Elections
+with 101 nodes are simulated instead (tests.simulation.scale).
 """
 
 import json

@@ -39,7 +39,7 @@ restarts = 1
 
 
 class QuorumdogCluster:
-    """Three nodes of quorumdog with default timing, and the agent's own interval."""
+    """A three-node quorumdog cluster with default timing and the agent's monitor interval."""
 
     def __init__(self, where: PeerTestbed) -> None:
         self._stage = where
@@ -57,7 +57,6 @@ class QuorumdogCluster:
             cluster.running[node] = RunningNode([*private, *run], cluster.log(node), {})
 
     def is_ready(self) -> bool:
-        """True if every node says that all is well."""
         return self._cluster.is_healthy()
 
     def restore_service(self, node: str) -> None:

@@ -1,6 +1,6 @@
 """A cluster of real daemons, for system tests, the nemesis and benchmarks.
 
-Claims are checked with the observing process. It reads the address events of all kernels in one
+Assertions rely on an external observer process. It reads the address events of all kernels in one
 queue, so it finds any overlap of two holders, however short. The status of the nodes is only used
 to see when to continue.
 """
@@ -32,12 +32,12 @@ LOG_LINES: Final = 40
 
 
 def names_of(count: int) -> tuple[str, ...]:
-    """So many names: Greek letters, then numbers."""
+    """Return node names: Greek letters, then numbers."""
     return (*NAMES[:count], *(f"n{number:02}" for number in range(len(NAMES) + 1, count + 1)))
 
 
 class SystemCluster(Hosts):
-    """The daemons, their faults, and the observations from outside."""
+    """A cluster of daemons, with fault injection and an external observer."""
 
     def __init__(self, hosts: Hosts, cluster: DemoCluster) -> None:
         super().__init__(**vars(hosts))
@@ -161,7 +161,7 @@ class SystemCluster(Hosts):
         return self.cluster.wait_healthy(seconds)
 
     def wait_coordinator(self, other_than: str | None = None, seconds: float = 20.0) -> str:
-        """Wait until there is a coordinator that is on."""
+        """Wait until a coordinator has escalated."""
         return self.cluster.wait_coordinator(other_than, seconds)
 
     # --- observations from outside

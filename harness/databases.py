@@ -32,7 +32,7 @@ synchronous_standby_names = '{synchronous}'
 
 
 class Databases:
-    """The first node has the primary. The last ones may be witnesses, without a server."""
+    """One server per host, with the primary on the first. Trailing witness nodes have none."""
 
     def __init__(
         self,

@@ -1,9 +1,10 @@
 """Missed deadlines: the only failures that a busy machine can cause, and the only ones retried.
 
-A test misses a deadline by raising TooLateError, or through a timeout of the standard library.
-A daemon can miss one too: it cannot renew a lease while the machine is stalled, so the VIP rightly
-moves under a test that expects it to stay. That takes two pieces of evidence: a stall that was
-measured during the test, and a line in which the daemon reports the missed deadline.
+A test misses a deadline by raising TooLateError, or through a timeout of the standard library. A
+daemon can miss one too: it cannot renew a lease while the machine is stalled, so the VIP rightly
+moves under a test that expects it to stay. Such a failure is retried only with two pieces of
+evidence: a stall that was measured during the test, and a line in which the daemon reports the
+missed deadline.
 """
 
 import re

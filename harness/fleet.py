@@ -17,7 +17,7 @@ Mend = Callable[[], None]
 
 
 class Fleet:
-    """A program on each node. `ask(address)`: the node whose program answers there, or ""."""
+    """Runs a program on each node. `ask(address)` returns the node that answers there, or ""."""
 
     def __init__(self, hosts: Hosts, argv: Argv, ask: Ask) -> None:
         self._hosts = hosts
@@ -26,7 +26,7 @@ class Fleet:
         self._running: dict[str, subprocess.Popen[bytes]] = {}
 
     def start(self, name: str) -> None:
-        """Start it on a node, in a session of its own.
+        """Start the program on a node, in its own session.
 
         A thread reaps it, because PostgreSQL mistakes a zombie for a running server.
         """
@@ -43,7 +43,7 @@ class Fleet:
         threading.Thread(target=self._running[name].wait, daemon=True).start()
 
     def wait(self, name: str) -> None:
-        """Wait until it answers."""
+        """Wait until the node's program answers."""
         address = self._hosts.address(name)
         self._hosts.wait(f"the service of {name}", lambda: self.ask(address) == name, PATIENCE_S)
 

@@ -1,8 +1,8 @@
-"""The little of PostgreSQL's protocol (version 3) that one question on a fresh connection takes.
+"""The minimum of the PostgreSQL protocol (version 3) for one query on a new connection.
 
-Pure. With trust authentication nothing has to be waited for: the start-up packet and the question
-are sent together, and the answer is the first DataRow. It counts with CommandComplete: then an
-INSERT is committed. Frontend/Backend Protocol, chapter 55.7.
+With trust authentication the start-up packet and the query can be sent together. The result is the
+first DataRow, and is valid after CommandComplete, when an INSERT has committed. See the PostgreSQL
+manual, "Frontend/Backend Protocol", 55.7.
 """
 
 import struct

@@ -1,7 +1,7 @@
-"""Real processes for tests and benches of the process watch, and functions to wait for it.
+"""Real processes and wait helpers for tests and benchmarks of the process watch.
 
-Every process is killed by its pidfd when its context ends. Sleepers also end by themselves, in case
-that this fails.
+Each process is killed through its pidfd when its context exits. As a fallback, sleepers also exit
+by themselves.
 """
 
 import asyncio
@@ -109,7 +109,7 @@ def set_last_pid(number: int) -> None:
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Wait for something that sends no event."""
+    """Poll for a condition that sends no event."""
     for _ in range(round(PATIENCE_S * 1000)):
         if condition():
             return
@@ -118,7 +118,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 class SleeperPool:
-    """The parent of very many sleepers. It waits for each one that dies."""
+    """A parent process that spawns and reaps many sleeping processes."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self._process = process
@@ -158,7 +158,7 @@ def accelerators(names: Sequence[str]) -> Accelerators:
 
 
 class Log:
-    """Stores the log lines."""
+    """A fake logger that stores its lines."""
 
     def __init__(self) -> None:
         self.events: list[str] = []
@@ -166,11 +166,9 @@ class Log:
         self.told: dict[str, dict[str, str | float | bool | None]] = {}
 
     def info(self, event: str, /, **fields: str | float | bool | None) -> None:
-        """As the real one."""
         self.told[event] = fields
 
     def warning(self, event: str, /, **fields: str | float | bool | None) -> None:
-        """As the real one."""
         self.events.append(event)
 
 
@@ -223,7 +221,7 @@ class RunningWatch:
 async def watching(
     *rules: ProcessRule, names: Sequence[str] = (), given: Accelerators | None = None
 ) -> AsyncIterator[RunningWatch]:
-    """Watch these rules. The `with` block begins after the first look."""
+    """Watch these rules. The `with` block starts after the first scan."""
     watched = RunningWatch(rules, given or accelerators(names))
     async with asyncio.TaskGroup() as group:
         task = group.create_task(watched.watch.run())
@@ -240,7 +238,7 @@ def prefix(*names: str, min_count: int = 1) -> ProcessRule:
 
 
 class Stopped:
-    """Traces a process, and stops it at the moment when it is about to end."""
+    """Traces a process and holds it just before it exits."""
 
     _SEIZE, _CONT, _DETACH = 0x4206, 7, 17
     _TRACE_EXIT: Final = 0x40

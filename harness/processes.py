@@ -1,4 +1,4 @@
-"""Programs that the fixtures start."""
+"""Helpers for finding and starting the programs that fixtures need."""
 
 import shutil
 import subprocess

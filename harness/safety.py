@@ -77,7 +77,7 @@ def _broken(check: Check) -> SafetyViolation | None:
         check()
     except SafetyViolation as found:
         return found
-    except Exception as error:  # noqa: BLE001 whatever it is: nobody has counted
+    except Exception as error:  # noqa: BLE001 any error leaves the property unchecked
         return SafetyViolation(f"safety could not be checked: {error}")
     return None
 

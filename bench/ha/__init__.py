@@ -1,4 +1,4 @@
-"""PostgreSQL with two standbys, behind quorumdog and behind Patroni, broken the same way.
+"""Compares quorumdog and Patroni on PostgreSQL with two standbys, under the same faults.
 
-Each cluster has three nodes in namespaces of its own, and a client that inserts rows all the time.
+Each cluster has three nodes in their own namespaces and a client that inserts rows continuously.
 """

@@ -1,10 +1,9 @@
-"""The client: begins an INSERT every few milliseconds, and notes each one that was committed.
+"""A client that starts an INSERT every few milliseconds and records each commit.
 
-`python -m bench.ha.insert_client JOURNAL HOST...` in the network's namespace; each line of its
-input is the new time between two INSERTs, in milliseconds. Each INSERT has a connection of its own,
-whatever became of those before, so nothing waits for a machine that is lost. With several hosts it
-writes to the one that took the last row. If that took none lately, it asks all of them, and only a
-primary takes the row. The process ends when its standard input is closed.
+`python -m bench.ha.insert_client JOURNAL HOST...` runs in the client's namespace. Each input line
+sets the interval in milliseconds. Every INSERT has its own connection, so none waits for a lost
+host. Given several hosts, the client uses the one that committed last, and tries all of them if
+that one has not committed recently. It exits when its standard input is closed.
 """
 
 import json
@@ -36,7 +35,7 @@ _ASKED: Final = pgwire.start_up(USER, USER) + pgwire.question(INSERT)
 
 
 class Commit(NamedTuple):
-    """A row: when its INSERT was begun and confirmed (CLOCK_BOOTTIME, ns), and by which server."""
+    """A committed row: its start and commit times (CLOCK_BOOTTIME, ns), and the server."""
 
     begun_ns: int
     done_ns: int
@@ -44,7 +43,7 @@ class Commit(NamedTuple):
 
 
 class InsertLoop:
-    """The attempts that are open, and the loop over them."""
+    """The event loop over the open INSERT attempts."""
 
     def __init__(self, journal: Path, hosts: Sequence[str]) -> None:
         self._journal = journal.open("a", encoding="utf-8", buffering=1)
@@ -103,30 +102,28 @@ class InsertLoop:
 
 
 class Writer:
-    """The other side: the process, and what it has noted."""
+    """Starts the client process and reads its journal."""
 
     def __init__(self, enter: Sequence[str], journal: Path, hosts: Sequence[str]) -> None:
         self._journal = journal
         self._process = HelperProcess("bench.ha.insert_client", str(journal), *hosts, enter=enter)
 
     def every(self, ms: float) -> None:
-        """Begin an INSERT so often."""
+        """Set the interval between INSERTs."""
         self._process.send(str(ms))
 
     def commits(self, since_ns: int) -> list[Commit]:
-        """The rows confirmed since then."""
+        """Return the rows committed since the given time."""
         whole = self._journal.read_text(encoding="utf-8") if self._journal.exists() else ""
         lines = whole[: whole.rfind("\n") + 1].splitlines()
         found = (Commit(*json.loads(line)) for line in lines)
         return [one for one in found if one.done_ns >= since_ns]
 
     def close(self) -> None:
-        """End it."""
         self._process.close()
 
 
 def main() -> None:
-    """Entry of the process."""
     with suppress(OSError):  # not permitted: times may be a little later, never earlier
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
     journal, *hosts = sys.argv[1:]

@@ -1,9 +1,8 @@
-"""`make bench ARGS='--only "postgres ha"'`: seconds without a committed INSERT.
+"""`make bench ARGS='--only "postgres ha"'`: measure the time without a committed INSERT.
 
-Each cluster is broken in three ways, again and again; each time it gets the time to become whole:
-both standbys follow, and the cluster itself says that all is well. Ours is measured first. The
-clusters of Patroni run beside each other, because they wait most of the time; but only one of them
-at a time has load and a fault, for as long as that takes less than `ALONE_S`.
+Three kinds of fault are injected repeatedly. After each, the cluster recovers until both standbys
+stream and it reports itself healthy. quorumdog is measured first. The Patroni clusters mostly wait,
+so they run concurrently, but only one at a time has load and a fault, for up to `ALONE_S`.
 """
 
 import shutil
@@ -39,17 +38,17 @@ CLUSTERS_MAX: Final = 3
 
 
 class Peer(Protocol):
-    """A cluster manager on a site."""
+    """The interface of a PostgreSQL cluster manager under test."""
 
     packages: Sequence[str]
     hosts: Sequence[str]
     """Where a client writes."""
 
     def start(self) -> None:
-        """Start it, and the servers."""
+        """Start the cluster manager and the servers."""
 
     def is_ready(self) -> bool:
-        """Whether it says that all is well."""
+        """Return whether the cluster reports itself healthy."""
 
     def switchover(self, node: str) -> None:
         """Move the primary away from a node, as an operator does."""
@@ -59,7 +58,7 @@ class Peer(Protocol):
 
 
 class Variant(NamedTuple):
-    """A peer with its settings."""
+    """A cluster manager with one set of settings."""
 
     peer: str
     name: str
@@ -89,7 +88,7 @@ WAVES: Final = (
 
 
 class Work:
-    """One variant: its faults, taken by its clusters, and what was found."""
+    """The pending faults and the results of one variant, shared by its clusters."""
 
     def __init__(self, variant: Variant, reps: int) -> None:
         self.variant = variant
@@ -105,14 +104,14 @@ class Work:
         }
 
     def is_on(self) -> bool:
-        """Whether there are faults, and the time to begin one."""
+        """Return whether faults remain and there is time to start one."""
         return bool(self.tasks) and time.monotonic() < self.until
 
 
 def measure(
     reps: int, buffers_mib: int, wanted: frozenset[str] = frozenset(), release: str = ""
 ) -> dict[str, Any]:
-    """Measure all variants, or those of the wanted peers. `release` adds a commit of ours."""
+    """Measure all variants, or those of the selected peers. `release` adds an older commit."""
     waves = [[one for one in wave if not wanted or one.peer in wanted] for wave in WAVES]
     if release:
         make = partial(quorumdog.Quorumdog, timing="default", release=release)
@@ -175,7 +174,7 @@ def _version(package: str) -> str:
 
 
 def _clusters(work: Work, template: Path, alone: threading.Lock, interrupt: Interrupt) -> None:
-    """One cluster after the other: one that does not recover is thrown away."""
+    """Run clusters one after another, replacing any that does not recover."""
     began = time.monotonic()
     for _ in range(CLUSTERS_MAX):
         if not work.is_on():
@@ -206,7 +205,7 @@ def _faults(work: Work, site: DatabaseTestbed, peer: Peer, alone: threading.Lock
 
 
 def _fault(site: DatabaseTestbed, peer: Peer, fault: str, alone: threading.Lock) -> dict[str, Any]:
-    """Wait until all is well, break it once, and undo it."""
+    """Wait until the cluster is healthy, inject one fault, and undo it."""
     waited = time.monotonic()
     site.wait("whole cluster", lambda: site.has_followers() and peer.is_ready(), READY_S)
     ready_s = round(time.monotonic() - waited, 1)
@@ -232,7 +231,7 @@ def _fault(site: DatabaseTestbed, peer: Peer, fault: str, alone: threading.Lock)
 
 
 def _break(site: DatabaseTestbed, peer: Peer, fault: str, old: str) -> int:
-    """Do it. Returns when the primary was lost, or asked to move."""
+    """Inject the fault. Return the time at which the primary was lost or asked to move."""
     if fault == "server killed":
         return site.kill_server(old)
     if fault == "silent machine":
@@ -266,7 +265,7 @@ def _outage(
 
 
 def table(run: Mapping[str, Any]) -> str:
-    """The figures for people."""
+    """Format the results as a table."""
     lines = [
         "",
         f"PostgreSQL with two standbys: seconds without a committed INSERT, {run['reps']} times",

@@ -1,4 +1,4 @@
-"""From the rows of the client to seconds without a committed INSERT. Pure."""
+"""Computes the time without a committed INSERT from the client's journal. No I/O."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -9,7 +9,7 @@ NS_PER_S = 1_000_000_000
 
 
 class Outage(NamedTuple):
-    """How long no row was committed, and the data directory of the server that took the next."""
+    """The time without a commit, and the data directory of the server that committed next."""
 
     seconds: float
     by: str

@@ -1,8 +1,8 @@
-"""Patroni with a member of etcd on each node, as its manual describes it.
+"""Patroni with an etcd member on each node, set up as its manual describes.
 
-Its own way to the leader is a client with several hosts, or HAProxy or vip-manager, which ask its
-REST API every few seconds. The client here asks all three servers at the same time, and only the
-primary takes the row. No real way is faster, so every figure is in favour of Patroni.
+In production, clients find the leader through a host list, or through HAProxy or vip-manager, which
+poll the REST API. Here the client tries all three servers at once, and only the primary accepts the
+row. No real setup is faster, so the results favour Patroni.
 """
 
 import json
@@ -26,7 +26,7 @@ ANSWER_S: Final = 40
 
 
 class Settings(NamedTuple):
-    """Seconds: of the leader's key, between two rounds, for retries, and for a crashed primary."""
+    """Patroni's timing in seconds: leader key TTL, loop wait, retry and primary start timeouts."""
 
     ttl: int
     loop_wait: int
@@ -52,7 +52,7 @@ def install() -> None:
 
 
 class Patroni:
-    """Three Patronis with their servers, and etcd."""
+    """A three-node Patroni cluster with PostgreSQL and etcd."""
 
     packages: Sequence[str] = ("etcd-server",)
 
@@ -133,7 +133,7 @@ class Patroni:
         }
 
     def is_ready(self) -> bool:
-        """Patroni itself says that there is a leader, and that the others follow."""
+        """Return whether Patroni reports a leader that the others follow."""
         members = self._members()
         return len(members) == len(NODES) and all(
             member["state"] in {"running", "streaming"} for member in members

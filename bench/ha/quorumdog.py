@@ -1,4 +1,4 @@
-"""Ours: the `[postgresql]` table, everything else by default. The client uses the VIP."""
+"""quorumdog with a `[postgresql]` table and default settings. The client connects to the VIP."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -11,7 +11,7 @@ TABLE: Final = '[postgresql]\ndata = "{home}/pg"\nfailover = "auto"\n'
 
 
 class Quorumdog:
-    """Three quorumdogs with their servers."""
+    """A three-node quorumdog cluster with PostgreSQL."""
 
     packages: Sequence[str] = ()
     hosts: Sequence[str] = (VIP,)
@@ -27,11 +27,9 @@ class Quorumdog:
         self._cluster.start_all()
 
     def is_ready(self) -> bool:
-        """Every node says that all is well."""
         return self._cluster.is_healthy()
 
     def switchover(self, node: str) -> None:
-        """As an operator does."""
         config = str(self._cluster.config(node))
         run(self._cluster.command(node, "switchover", "--config", config))
 

@@ -1,8 +1,8 @@
 """Three PostgreSQL servers in namespaces, with the load on them, and the client that is measured.
 
 The servers are copies of one template: tables of pgbench, and one of empty pages, as large as
-`shared_buffers`. Reading that one makes the kernel provide all of this memory, which it must free
-when the server is killed. Nothing here knows quorumdog or Patroni.
+`shared_buffers`. Reading the latter makes the kernel allocate all of that memory, which it must
+free when the server is killed. This module is independent of quorumdog and Patroni.
 """
 
 import os
@@ -77,7 +77,7 @@ def _segments(total_mib: int) -> Iterator[int]:
 
 
 class DatabaseTestbed(Hosts):
-    """The hosts, the servers' data, the load and the client."""
+    """Three hosts with PostgreSQL data directories, background load and the measuring client."""
 
     _writer: Writer | None = None
 
@@ -114,12 +114,12 @@ class DatabaseTestbed(Hosts):
         self._writer = Writer(self.as_client(), self.folder / "rows", hosts)
 
     def commits(self, since_ns: int) -> list[Commit]:
-        """The rows confirmed since then."""
+        """Return the rows committed since the given time."""
         assert self._writer is not None, "write_to() comes first"
         return self._writer.commits(since_ns)
 
     def primary(self) -> str:
-        """The node whose server takes rows now; "" if none does."""
+        """Return the node whose server accepts writes, or ""."""
         lately = self.commits(now_ns() - int(LATELY_S * 1e9))
         return self.node_of(lately[-1].folder) if lately else ""
 
@@ -154,14 +154,13 @@ class DatabaseTestbed(Hosts):
             load.kill()
 
     def close(self) -> None:
-        """End the client."""
         if self._writer is not None:
             self._writer.close()
 
 
 @contextmanager
 def opened(interrupt: Interrupt) -> Iterator[DatabaseTestbed]:
-    """Three empty machines. Nothing of it is left afterwards."""
+    """Create three empty hosts, and remove them on exit."""
     with (
         create_hosts(interrupt=interrupt, cgroups=True, parent=FOLDER) as hosts,
         closing(DatabaseTestbed(**vars(hosts))) as site,

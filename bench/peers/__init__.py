@@ -1,5 +1,5 @@
-"""Beside the peers: keepalived, Pacemaker and the pgpool watchdog, broken the same way as ours.
+"""Compares quorumdog with keepalived, Pacemaker and the pgpool watchdog under the same faults.
 
-Each cluster has three nodes in namespaces of its own, one answering process on each node, and one
-observing process outside (`watching`) which is the only source of figures (`judge`).
+Each cluster has three nodes in their own namespaces, with a responder process on each. All results
+come from an external process (`observer`) and are computed in `analysis`.
 """

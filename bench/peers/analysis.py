@@ -1,10 +1,9 @@
-"""From what was observed to figures: how long nobody answered, how long two nodes held. Pure.
+"""Computes outages and the time with two VIP holders from the observations. No I/O.
 
-A node holds at an instant when its kernel has the VIP and it is not silent on its own wire: ARP
-questions, put to it alone, go unanswered. So an overlap is counted to the microsecond by the
-kernels' events, and an address that a closed gate keeps from everybody is no holder. When a
-silence began is known from the questions around it only: at most with the first one without an
-answer, at least with the last one that had one. The same rule judges every peer, and us.
+A node is a holder while its kernel has the VIP and it answers ARP requests sent on its own link.
+Overlaps are therefore measured to the microsecond from kernel events, and an address behind a
+closed gate does not count. The start of a silence is only bounded: it lies between the last
+answered request and the first unanswered one. The same rule applies to every cluster manager.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,7 +18,7 @@ AWAY_NS: Final = NS_PER_S
 
 
 class Span(NamedTuple):
-    """A time in which the set of holders was the same."""
+    """An interval with a constant set of VIP holders."""
 
     begin: int
     end: int
@@ -28,7 +27,7 @@ class Span(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """What one fault did; `outage_ms` is None when the service stayed away."""
+    """The measured effect of one fault. `outage_ms` is None if the service did not return."""
 
     outage_ms: float | None
     two_holders_s: float
@@ -38,12 +37,12 @@ class Verdict(NamedTuple):
     last_overlap_s: float
     """When, after the fault, two held for the last time; 0 when they never did."""
     took: tuple[str, ...]
-    """Who began to hold, in order."""
+    """The nodes that became holders, in order."""
 
 
 @dataclass
 class State:
-    """Who has the address, and who is silent."""
+    """Which nodes have the VIP, and which do not answer ARP."""
 
     vip: str
     addresses: set[str]
@@ -51,11 +50,11 @@ class State:
 
     @property
     def holders(self) -> frozenset[str]:
-        """Those whose address reaches somebody."""
+        """Return the nodes that have the VIP and answer for it."""
         return frozenset(self.addresses - self.silent)
 
     def take(self, one: Observation) -> None:
-        """Follow one observation."""
+        """Apply one observation."""
         if one["kind"] == "address" and one["address"] == self.vip:
             (self.addresses.add if one["up"] else self.addresses.discard)(one["node"])
             self.silent.discard(one["node"])  # it was silent without the address
@@ -93,7 +92,7 @@ def earlier(observations: Sequence[Observation], vip: str) -> list[Observation]:
 
 
 def judge(observations: Sequence[Observation], vip: str, begin: int, end: int) -> Verdict:
-    """Judge one fault by what was seen from `begin` to `end`; ValueError when something was not."""
+    """Evaluate a fault between `begin` and `end`. Raise ValueError if observations are missing."""
     if any(one["kind"] == "lost" for one in observations):
         raise ValueError("the observing process lost events of the kernels: no verdict")
     pieces = list(spans(observations, vip, begin, end))

@@ -1,7 +1,7 @@
-"""The service behind the VIP: `python bench/peers/answering.py NODE PIDFILE`, one on each node.
+"""The responder behind the VIP: `python bench/peers/answering.py NODE PIDFILE`, one per node.
 
-It listens on every address, so it answers wherever the VIP is, whoever moves that, and says which
-node it runs on. A file of its own without imports of ours: every peer starts it as a program.
+It listens on all addresses and replies with its node's name. It imports nothing from this
+repository, because each cluster manager starts it as a plain program.
 """
 
 import os
@@ -18,7 +18,7 @@ def main() -> None:
     """Answer until killed."""
     node, pidfile = sys.argv[1:]
     listening = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    # The answer leaves from the address that was asked: told with each datagram.
+    # Reply from the request's destination address, which comes with each datagram.
     listening.setsockopt(socket.IPPROTO_IP, 8, 1)  # IP_PKTINFO
     listening.bind(("0.0.0.0", PORT))
     fresh = Path(f"{pidfile}.new")

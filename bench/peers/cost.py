@@ -1,4 +1,4 @@
-"""What a quiet node of a peer costs: CPU time with that of ended children, memory, by program."""
+"""Measures the CPU time (including reaped children) and memory of an idle node, per program."""
 
 import os
 from collections import Counter
@@ -34,7 +34,7 @@ def _children_s(pid: int) -> float:
 
 
 def grown_s(before: Mapping[int, float], after: Mapping[int, float]) -> float:
-    """CPU seconds between two looks; a process that ended is in its parent's children. Pure."""
+    """Return the CPU seconds between two samples. An exited process counts for its parent."""
     return sum(max(0.0, used - before.get(pid, 0.0)) for pid, used in after.items())
 
 

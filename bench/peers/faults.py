@@ -1,7 +1,7 @@
-"""What is done to whoever holds the VIP, and for how long. The same for every peer.
+"""The faults that are injected into the VIP holder, identically for every cluster manager.
 
-A fault that lasts (a cut, dead or stopped daemons) is ended when another node has held the VIP for
-some seconds, so that two holders have the time to be seen, and at the latest after `WAIT_S`.
+A lasting fault (a partition, killed or stopped daemons) is undone after `WAIT_S`, or earlier once
+another node has held the VIP for long enough to reveal a second holder.
 """
 
 import signal
@@ -18,19 +18,19 @@ LINGER_S: Final = 5.0
 
 
 class Peer(Protocol):
-    """One cluster of a peer on a stage."""
+    """The interface of a cluster manager under test."""
 
     def start(self, node: str) -> None:
         """Start its daemons on one node (again)."""
 
     def is_ready(self) -> bool:
-        """Whether it says itself that all is well, beyond one holder of the VIP."""
+        """Return whether the cluster manager reports itself healthy."""
 
     def kill_service(self, node: str) -> None:
-        """SIGKILL what it watches."""
+        """SIGKILL the watched service."""
 
     def restore_service(self, node: str) -> None:
-        """Have that run again."""
+        """Restart the watched service."""
 
     def switchover(self, node: str) -> None:
         """Move the VIP away from a node in its own planned way."""
@@ -40,14 +40,14 @@ class Peer(Protocol):
 
 
 class Fault(NamedTuple):
-    """`lasts_s` is 0 where the fault is over as soon as another node holds."""
+    """A kind of fault. `lasts_s` is 0 if it is undone as soon as another node holds the VIP."""
 
     begin: Callable[[PeerTestbed, Peer, str], None]
     end: Callable[[PeerTestbed, Peer, str], None]
     lasts_s: float = 0.0
     linger_s: float = 0.0
     is_fixed: bool = False
-    """It ends after `lasts_s`, whoever holds."""
+    """The fault is undone after `lasts_s`, whichever node holds the VIP."""
 
 
 def _kill_daemons(testbed: PeerTestbed, _peer: Peer, node: str) -> None:

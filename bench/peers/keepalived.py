@@ -1,10 +1,8 @@
-"""keepalived: VRRPv3, three priorities with preemption (its default), GARP as it does by itself.
+"""keepalived with VRRPv3, three priorities, and its default preemption and gratuitous ARP.
 
-Watched process: its own `vrrp_track_process` hears of a death by the kernel's process events,
-which exist only in the machine's own network namespace and so never here; instead a
-`vrrp_script` looks (`kill -0` of the pid file): each second, its default, and 5 times a second
-in the tuned variant. Planned move: `vrrp_track_file` lifts another node's priority, which
-preempts. Nobody has a quorum: that is VRRP.
+`vrrp_track_process` needs kernel process events, which exist only in the initial network namespace.
+A `vrrp_script` polls the pid file instead: once a second by default, five times in the tuned
+variant. A switchover raises another node's priority with `vrrp_track_file`. VRRP has no quorum.
 """
 
 from typing import Final, NamedTuple
@@ -19,7 +17,7 @@ PRIORITIES: Final = dict(zip(NODES, (102, 101, 100), strict=True))
 
 
 class Settings(NamedTuple):
-    """What the variants differ in, as its configuration writes it (seconds)."""
+    """The keepalived settings that differ between variants, in seconds."""
 
     advert: str
     check: str
@@ -67,7 +65,7 @@ vrrp_instance VIP {{
 
 
 class Keepalived:
-    """Three keepaliveds on a stage."""
+    """A three-node keepalived cluster."""
 
     def __init__(self, testbed: PeerTestbed, settings: Settings) -> None:
         self._stage = testbed
@@ -75,7 +73,6 @@ class Keepalived:
         self._running: dict[str, RunningNode] = {}
 
     def start_all(self) -> None:
-        """Everything, from nothing."""
         self._stage.make_homes()
         for node in NODES:
             self._write(node)
@@ -108,15 +105,13 @@ class Keepalived:
         self._running[node] = RunningNode(self._stage.lab.command(node, command), home / "log", {})
 
     def is_ready(self) -> bool:
-        """The first in priority holds again."""
+        """Return whether the node with the highest priority holds the VIP again."""
         return self._stage.holders() == {NODES[0]}
 
     def kill_service(self, node: str) -> None:
-        """The watched process."""
         self._stage.kill_service(node)
 
     def restore_service(self, node: str) -> None:
-        """The watched process runs again."""
         self._stage.start_service(node)
 
     def switchover(self, node: str) -> None:
@@ -125,11 +120,9 @@ class Keepalived:
         (self._stage.home(other) / "lift").write_text("1\n", encoding="ascii")
 
     def end_switchover(self, node: str) -> None:
-        """The usual priorities."""
         for name in NODES:
             (self._stage.home(name) / "lift").write_text("0\n", encoding="ascii")
 
     def stop(self) -> None:
-        """Nothing of it is left."""
         for running in self._running.values():
             running.kill()

@@ -1,7 +1,7 @@
-"""Run every variant through every fault: waves of clusters at once, one thread for each cluster.
+"""Runs every fault against every variant, in batches of clusters with one thread each.
 
-What fails in one cluster is told in its row and stops no other. A cluster that does not come
-back from a fault is thrown away and made anew: the next fault meets a well one.
+A failure in one cluster is reported in its row and does not stop the others. A cluster that does
+not recover is replaced, so each fault starts from a healthy one.
 """
 
 import shutil
@@ -43,7 +43,7 @@ Task = tuple[str, int]
 
 
 class Selection(NamedTuple):
-    """What of the whole is to be done."""
+    """The parts of the comparison to run."""
 
     reps: int
     idle_s: float
@@ -52,7 +52,7 @@ class Selection(NamedTuple):
 
 
 class Work:
-    """One variant: its tasks, taken by its copies, and what was found."""
+    """The pending tasks and the results of one variant, shared by its clusters."""
 
     def __init__(self, variant: Variant, wanted: Selection, interrupt: Interrupt) -> None:
         self.variant = variant
@@ -75,27 +75,27 @@ class Work:
         self._lock = threading.Lock()
 
     def next(self) -> Task | None:
-        """One task, for whoever is free."""
+        """Take the next pending task."""
         with self._lock:
             return self.tasks.pop(0) if self.is_on() else None
 
     def is_on(self) -> bool:
-        """Whether there are tasks, and the time to begin one."""
+        """Return whether tasks remain and there is time to start one."""
         return bool(self.tasks) and time.monotonic() < self._until
 
     def found(self, name: str, result: dict[str, Any]) -> None:
-        """Keep a result."""
+        """Record a result."""
         with self._lock:
             self.row["faults"][name].append(result)
 
     def problem(self, text: str) -> None:
-        """Keep what went wrong."""
+        """Record a failure."""
         with self._lock:
             self.row["problems"].append(text)
 
 
 def measure(wanted: Selection) -> dict[str, Any]:
-    """Everything, one wave after the other; the rows of the table."""
+    """Run all batches of clusters, and return the table rows."""
     interrupt = Interrupt()
     rows: list[dict[str, Any]] = []
     try:
@@ -163,7 +163,7 @@ def _clusters(work: Work, *, measures_idle: bool) -> None:
 def _cluster(
     work: Work, make: Callable[[PeerTestbed], Cluster]
 ) -> Iterator[tuple[PeerTestbed, Cluster]]:
-    """A well cluster on a stage of its own."""
+    """Run a healthy cluster on its own testbed."""
     with open_testbed(work.interrupt) as where:
         cluster = make(where)
         try:
@@ -178,9 +178,9 @@ def _cluster(
 def _settled(
     work: Work, where: PeerTestbed, cluster: Cluster, within_s: float, *, asks: bool = True
 ) -> str:
-    """Wait until one node, and always the same, holds and answers; its name.
+    """Wait until one node steadily holds the VIP and answers, and return its name.
 
-    `asks`: and the peer says itself that all is well.
+    With `asks`, the cluster manager must also report itself healthy.
     """
     since: dict[str, float] = {}
 
@@ -205,7 +205,7 @@ def _settled(
 
 
 def _tasks(work: Work, where: PeerTestbed, cluster: Cluster) -> None:
-    """Take tasks until none is left, or the cluster needs to be made anew."""
+    """Run tasks until none is left or the cluster must be replaced."""
     while work.is_on():
         holder = _settled(work, where, cluster, work.variant.recovers_s)
         task = work.next()
@@ -221,7 +221,7 @@ def _tasks(work: Work, where: PeerTestbed, cluster: Cluster) -> None:
 def _fault(
     work: Work, where: PeerTestbed, cluster: Cluster, what: tuple[str, str]
 ) -> dict[str, Any]:
-    """Do one fault to the holder, end it, wait until all is well again; what it did."""
+    """Inject one fault into the holder, undo it, wait for recovery, and return its effect."""
     name, holder = what
     fault = FAULTS[name]
     where.ask(work.variant.ask_ms)
@@ -246,7 +246,7 @@ def _fault(
 
 
 def _lasts(work: Work, where: PeerTestbed, fault: Fault, holder: str) -> bool:
-    """Wait as long as the fault lasts; whether another node has held the VIP meanwhile."""
+    """Wait for the duration of the fault. Return whether another node held the VIP meanwhile."""
     started = time.monotonic()
     moved_at = 0.0
     while True:
@@ -261,7 +261,7 @@ def _lasts(work: Work, where: PeerTestbed, fault: Fault, holder: str) -> bool:
 
 
 def _idle(work: Work, where: PeerTestbed) -> dict[str, Any]:
-    """What the holder's node and another one cost while nothing happens."""
+    """Measure the idle cost of the VIP holder and of one other node."""
     holder = next(iter(where.holders()))
     nodes = {"holder": holder, "other": next(name for name in NODES if name != holder)}
     where.ask(0)
@@ -280,7 +280,7 @@ def _idle(work: Work, where: PeerTestbed) -> dict[str, Any]:
 
 
 def _versions(variant: Variant) -> str:
-    """The versions of its packages, or our own."""
+    """Return the package versions of the cluster manager."""
     if not variant.packages:
         return __version__
     return ", ".join(f"{name} {_version(name)}" for name in variant.packages)

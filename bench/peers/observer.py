@@ -1,10 +1,9 @@
-"""The observing process: `python -m bench.peers.observer SPEC`; it belongs to no peer.
+"""The external observer process: `python -m bench.peers.observer SPEC`.
 
-One loop asks the VIP from the network's side, asks on each node's own wire who has the VIP (ARP;
-that works while the node is cut off from the bridge too) and hears the kernels' address events of
-all namespaces in one queue. What stays the same is not written, only what changes: a time without
-answers, a node that falls silent or speaks. Standard input says how often to ask (`ask MS`);
-its end ends the process.
+One loop sends requests to the VIP, sends ARP requests on each node's own link (which works during a
+partition too), and reads the address events of all namespaces from one queue. It records only
+changes: gaps in the answers, and nodes that stop or resume answering. `ask MS` on standard input
+sets the request interval; end of input stops the process.
 """
 
 import ctypes
@@ -35,7 +34,7 @@ GAP_MS: Final = 4
 """A shorter time without answers is not written."""
 ALIVE_MS: Final = 250
 ASKED_MIN: Final = 2
-"""Questions without an answer that make a gap; where nobody asked there is no outage."""
+"""Unanswered requests needed for a gap: a time without requests is not an outage."""
 _ARP: Final = 0x0806
 _BODY: Final = struct.Struct("!HHBBH6s4s6s4s")
 _SO_ATTACH_FILTER: Final = 26
@@ -49,7 +48,7 @@ _ONLY_ARP: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Spec:
-    """What to watch: `nodes` maps the namespace's id to (name of the node, its port)."""
+    """What to observe. `nodes` maps a namespace ID to the node's name and bridge port."""
 
     journal: str
     network: str
@@ -57,18 +56,16 @@ class Spec:
     vip: str
 
     def to_json(self) -> str:
-        """As it is passed to the process."""
         return json.dumps([self.journal, self.network, list(self.nodes.items()), self.vip])
 
     @classmethod
     def from_json(cls, text: str) -> "Spec":
-        """The counterpart of `to_json`."""
         journal, network, nodes, vip = json.loads(text)
         return cls(journal, network, {int(n): (name, port) for n, (name, port) in nodes}, vip)
 
 
 class ArpProber:
-    """Asks one node, on the other end of its cable, whether it has the VIP."""
+    """Sends ARP requests for the VIP to one node, directly on its link."""
 
     def __init__(self, node: str, port: str, vip: str, journal: Journal) -> None:
         self.node = node
@@ -83,11 +80,10 @@ class ArpProber:
         self._is_silent = False
 
     def fileno(self) -> int:
-        """For poll."""
         return self._socket.fileno()
 
     def ask(self) -> None:
-        """One more question; the silence that those before have shown is written."""
+        """Send a probe, and record any silence that earlier probes have shown."""
         if len(self._open) >= SILENT_MIN and not self._is_silent:
             self._is_silent = True
             last = self._answered_ns
@@ -98,7 +94,7 @@ class ArpProber:
             self._socket.send(self._question)
 
     def hear(self) -> None:
-        """Take what came; only an answer of this node about the VIP counts."""
+        """Read pending replies. Only this node's reply for the VIP counts."""
         for _ in range(64):
             try:
                 frame, (_, _, kind, *_) = self._socket.recvfrom(256)
@@ -120,7 +116,7 @@ class ArpProber:
             self._journal.write("wire", node=self.node, answers=True)
 
     def forget(self, since_ns: int) -> None:
-        """Begin anew: what is not known yet counts as answering. 0: since its address changed."""
+        """Reset the state, and assume that the node answers. 0: since its address changed."""
         self._answered()
         self._answered_ns = since_ns
 
@@ -138,7 +134,7 @@ def _tap(port: str) -> socket.socket:
 
 
 class OutageRecorder:
-    """The client: the answers it gets, by what is missing between them."""
+    """Sends requests to the VIP and records the gaps between the answers."""
 
     def __init__(self, vip: str, journal: Journal) -> None:
         self._client = VipClient(vip)
@@ -148,16 +144,15 @@ class OutageRecorder:
         self._asked = 0
 
     def fileno(self) -> int:
-        """For poll."""
         return self._client.fileno()
 
     def ask(self) -> None:
-        """One more question."""
+        """Send one request."""
         self._asked += 1
         self._client.ask()
 
     def hear(self) -> None:
-        """Take the answers that wait."""
+        """Read pending answers."""
         seen = now_ns()
         for _, node in self._client.answers():
             is_gap = seen - self._last_ns >= GAP_MS * MS and self._asked >= ASKED_MIN
@@ -168,16 +163,16 @@ class OutageRecorder:
             self._last_ns, self._node, self._asked = seen, node, 0
 
     def alive(self) -> None:
-        """Say how it stands."""
+        """Write the current state to the journal."""
         self._journal.write("alive", last=self._last_ns, node=self._node, unanswered=self._asked)
 
     def forget(self) -> None:
-        """Nobody asks any more."""
+        """Reset the state when requests stop."""
         self._last_ns, self._asked = 0, 0
 
 
 class Observer:
-    """All sockets, and the loop over them."""
+    """The observer's sockets and event loop."""
 
     def __init__(self, spec: Spec) -> None:
         self._spec = spec
@@ -260,7 +255,6 @@ class Observer:
 
 
 def main() -> None:
-    """Entry of the process."""
     with suppress(OSError):  # not permitted: times may be a little later, never earlier
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
         least = os.sched_get_priority_min(os.SCHED_RR)

@@ -1,10 +1,10 @@
-"""corosync and Pacemaker: knet, votequorum, no-quorum-policy=stop, without fencing.
+"""corosync and Pacemaker with knet, votequorum and no-quorum-policy=stop, without fencing.
 
-Fencing is what Pacemaker's own manual asks for and what three namespaces do not have; its figures
-are those of stonith-enabled=false. Watched process: an ocf:heartbeat:anything clone on all nodes
-with migration-threshold=1, the VIP (IPaddr2) colocated with it; both are monitored every 10 s, as
-the agents advise, and each second in the tuned variant. Planned move: `crm_resource --move`.
-Each node has a mount namespace with its own /run, /dev/shm, libraries' and logs' folders.
+Pacemaker's manual requires fencing, but namespaces have no fence device, so the results are for
+stonith-enabled=false. The watched process is an ocf:heartbeat:anything clone with
+migration-threshold=1, and the VIP (IPaddr2) is colocated with it. Both are monitored every 10 s, as
+the agents advise, or every second in the tuned variant. A switchover uses `crm_resource --move`.
+Each node has a mount namespace with private /run, /dev/shm, state and log directories.
 """
 
 import time
@@ -18,7 +18,7 @@ from watchdog.cli.demo.processes import RunningNode
 
 PACKAGES: Final = ("corosync", "pacemaker", "resource-agents")
 LOOK_S: Final = 0.5
-"""Its own word is asked for no more often: each look is a program."""
+"""The minimum interval between status queries, each of which starts a process."""
 NO_PROFILE: Final = (
     "for one in .profile .bash_profile .bash_login .bashrc; do "
     "[ ! -f ~root/$one ] || mount --bind /dev/null ~root/$one; done"
@@ -32,7 +32,7 @@ HOMES: Final = {
 
 
 class Settings(NamedTuple):
-    """Token of corosync in ms, with what it adds for each node; seconds between monitors."""
+    """The corosync token timeout and its increase per node in ms; the monitor interval in s."""
 
     token_ms: int
     coefficient_ms: int
@@ -116,7 +116,7 @@ STICKINESS: Final = "100"
 
 
 def is_well(monitor: str, services: int = len(NODES)) -> bool:
-    """Whether `crm_mon` says that three nodes are online and everything runs; pure."""
+    """Return whether `crm_mon` shows three nodes online and all resources running."""
     root = ET.fromstring(monitor)  # noqa: S314 - it comes from the program that we started
     online = root.findall(".//nodes/node[@online='true'][@pending='false']")
     running = [
@@ -128,7 +128,7 @@ def is_well(monitor: str, services: int = len(NODES)) -> bool:
 
 
 class Pacemaker:
-    """Three nodes of corosync and Pacemaker on a stage."""
+    """A three-node corosync and Pacemaker cluster."""
 
     def __init__(self, testbed: PeerTestbed, settings: Settings, *, is_group: bool = False) -> None:
         self._is_group = is_group
@@ -139,7 +139,6 @@ class Pacemaker:
         self._was_well = False
 
     def start_all(self) -> None:
-        """Everything, from nothing."""
         self._stage.make_homes()
         addresses = {name: place.address for name, place in self._stage.lab.places.items()}
         conf = corosync_conf(addresses, self._settings)
@@ -213,7 +212,6 @@ class Pacemaker:
             self._tool("cibadmin", "--modify", "-o", section, "--xml-text", text)
 
     def is_ready(self) -> bool:
-        """Three nodes online, everything runs."""
         if time.monotonic() - self._looked_at > LOOK_S:
             try:
                 monitor = self._tool("crm_mon", "--output-as=xml", "-1")
@@ -224,7 +222,6 @@ class Pacemaker:
         return self._was_well
 
     def kill_service(self, node: str) -> None:
-        """The watched process."""
         self._stage.kill_service(node)
 
     def restore_service(self, node: str) -> None:
@@ -240,7 +237,6 @@ class Pacemaker:
         self._tool("crm_resource", "--resource", "vip", "--clear")
 
     def stop(self) -> None:
-        """Nothing of it is left."""
         for node in NODES:
             self._stage.signal(node, 9)
         for running in self._running.values():

@@ -1,11 +1,10 @@
-"""The watchdog of pgpool-II: heartbeat lifecheck, no trusted servers, the VIP by `ip` and `arping`.
+"""The pgpool-II watchdog with heartbeat lifecheck, no trusted servers, and `ip` and `arping`.
 
-It watches nobody's process but its own: what it guards is pgpool, so "service killed" is SIGKILL
-of pgpool's main process together with the answering process. Its backend is an address where
-nothing listens (clustering mode raw): the watchdog asks nothing of it. Lifecheck begins 10
-intervals after the start, so no fault is done before every node has logged that. Planned move:
-`pgpool stop` on the leader. A pgpool that ended is started again, as a service manager would.
-Its shared memory is SysV's, which outlives SIGKILL: each node has an IPC namespace.
+It monitors only pgpool, so "service killed" kills pgpool's main process together with the
+responder. Nothing listens at the backend address (raw mode); the watchdog does not use it.
+Lifecheck starts after 10 intervals, so faults wait until every node has logged its start. A
+switchover is `pgpool stop` on the leader. An exited pgpool is restarted, as by a service manager.
+Each node has an IPC namespace, because SysV shared memory survives SIGKILL.
 """
 
 import os
@@ -22,11 +21,11 @@ PACKAGES: Final = ("pgpool2",)
 STARTS_MAX: Final = 4
 """Of a pgpool in one cluster."""
 STARTED: Final = "lifecheck started"
-"""What its log says when its heartbeats begin to count."""
+"""The log line that marks the start of its lifecheck."""
 
 
 class Settings(NamedTuple):
-    """Seconds between rounds of lifecheck, between heartbeats, and until silence means dead."""
+    """The lifecheck interval, the heartbeat interval and the dead time, in seconds."""
 
     interval_s: int
     heartbeat_s: int
@@ -44,7 +43,7 @@ LEAN: Final = (
 
 
 def text(addresses: dict[str, str], home: str, settings: Settings) -> str:
-    """The configuration of a node; all nodes have the same but for the folder."""
+    """Return the configuration of a node. Only the directory differs between nodes."""
     lines = [
         "backend_clustering_mode = 'raw'",
         f"backend_hostname0 = '{CLIENT_ADDRESS}'",
@@ -74,7 +73,7 @@ def text(addresses: dict[str, str], home: str, settings: Settings) -> str:
 
 
 class Pgpool:
-    """Three pgpools on a stage."""
+    """A three-node pgpool cluster."""
 
     def __init__(self, testbed: PeerTestbed, settings: Settings, *, is_lean: bool) -> None:
         self._stage = testbed
@@ -86,7 +85,7 @@ class Pgpool:
         self._logged: dict[str, int] = {}
 
     def start_all(self) -> None:
-        """Everything, from nothing; in the order of their numbers, as its manual advises."""
+        """Start all nodes in numerical order, as the pgpool manual advises."""
         self._stage.make_homes()
         addresses = {name: place.address for name, place in self._stage.lab.places.items()}
         for number, node in enumerate(NODES):
@@ -117,7 +116,7 @@ class Pgpool:
         self._running[node] = RunningNode(self._stage.lab.command(node, command), log, {})
 
     def is_ready(self) -> bool:
-        """Lifecheck runs everywhere; who has ended is started again."""
+        """Return whether lifecheck runs on all nodes. Restart any pgpool that has exited."""
         for node, running in list(self._running.items()):
             if running.exit_code is not None:
                 if self._starts[node] >= STARTS_MAX:
@@ -139,18 +138,16 @@ class Pgpool:
         return node in self._checking
 
     def kill_service(self, node: str) -> None:
-        """The main process of pgpool, and what answers for it."""
         with suppress(ProcessLookupError):
             os.kill(self._running[node].pid, signal.SIGKILL)
         self._stage.kill_service(node)
 
     def restore_service(self, node: str) -> None:
-        """Both run again."""
         self.start(node)
         self._stage.start_service(node)
 
     def switchover(self, node: str) -> None:
-        """Stop the leader in order."""
+        """Shut the leader down cleanly."""
         self._running[node].signal(signal.SIGINT)
 
     def end_switchover(self, node: str) -> None:
@@ -159,7 +156,6 @@ class Pgpool:
         self.start(node)
 
     def stop(self) -> None:
-        """Nothing of it is left."""
         for node, running in self._running.items():
             self._stage.signal(node, signal.SIGKILL)
             running.kill()

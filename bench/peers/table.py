@@ -1,4 +1,4 @@
-"""The comparison as text: for each fault one line for each variant, then what each costs. Pure.
+"""Formats the comparison: a line per fault and variant, then the idle costs.
 
 `python -m bench.peers.table FILE` prints the raw figures of a run as Markdown.
 """

@@ -1,7 +1,7 @@
-"""One cluster's stage: namespaces, the answering processes, the observing process, the faults.
+"""The environment of one cluster: namespaces, responders, the observer and fault injection.
 
-It knows nothing of any peer. A peer's processes are everything that runs in a node's namespace
-except the answering process, so killing or freezing `daemons` spares no helper of it.
+It is independent of the cluster manager. Every process in a node's namespace except the responder
+counts as a daemon, so killing or freezing `daemons` includes all helper processes.
 """
 
 import json
@@ -27,7 +27,7 @@ PIDFILE: Final = "service.pid"
 
 
 class PeerTestbed(Hosts):
-    """Three hosts, and the observer."""
+    """Three hosts and the observer."""
 
     def __init__(self, hosts: Hosts) -> None:
         super().__init__(**vars(hosts))
@@ -53,11 +53,11 @@ class PeerTestbed(Hosts):
     # --- what is seen
 
     def ask(self, every_ms: float) -> None:
-        """Have the client ask so often; 0: not at all."""
+        """Set the client's request interval; 0 stops the requests."""
         self._watching.send(f"ask {every_ms}")
 
     def mark(self, title: str) -> int:
-        """Note a moment in the journal; its time."""
+        """Write a marker to the journal, and return its time."""
         at = now_ns()
         self.journal.write("mark", at, title=title)
         return at
@@ -67,17 +67,17 @@ class PeerTestbed(Hosts):
         return read(self.journal.path)
 
     def holders(self) -> frozenset[str]:
-        """Who holds the VIP now, as the judge will see it."""
+        """Return the current VIP holders, by the rule of `analysis`."""
         self._follow()
         return self._state.holders
 
     def answered_by(self) -> str:
-        """Who answers the client; empty when nobody does."""
+        """Return the node that answers the client, or ""."""
         self._follow()
         return str(self._last.get("node", "")) if self._last.get("unanswered", 1) < 50 else ""
 
     def say(self) -> str:
-        """How it stands, for an error."""
+        """Describe the current state for an error message."""
         held = ", ".join(sorted(self.holders())) or "nobody"
         return f"{held} holds, {self.answered_by() or 'nobody'} answers"
 
@@ -93,12 +93,12 @@ class PeerTestbed(Hosts):
     # --- processes
 
     def make_homes(self) -> None:
-        """A folder for each node."""
+        """A directory for each node."""
         for node in NODES:
             self.home(node).mkdir(mode=0o755)
 
     def pidfile(self, node: str) -> Path:
-        """Where the answering process of a node says its number."""
+        """Return the path of a responder's pid file."""
         return self.home(node) / PIDFILE
 
     def service_command(self, node: str) -> list[str]:
@@ -169,7 +169,7 @@ def _pids_in(inode: int) -> Iterator[int]:
 
 @contextmanager
 def open_testbed(interrupt: Interrupt) -> Iterator[PeerTestbed]:
-    """Make a stage; nothing of it is left afterwards."""
+    """Create a testbed, and remove it on exit."""
     with (
         create_hosts(interrupt=interrupt, cgroups=True) as hosts,
         closing(PeerTestbed(hosts)) as made,

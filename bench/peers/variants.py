@@ -1,4 +1,4 @@
-"""What is compared: each peer with its default and its fastest sane settings."""
+"""The variants to compare: each cluster manager with default and with tuned settings."""
 
 from collections.abc import Callable
 from functools import partial
@@ -10,7 +10,7 @@ from bench.peers.testbed import PeerTestbed
 
 
 class Cluster(Peer, Protocol):
-    """A peer that can be started and ended as a whole."""
+    """A cluster that can be started and stopped as a whole."""
 
     def start_all(self) -> None:
         """Everything, from nothing."""
@@ -20,7 +20,7 @@ class Cluster(Peer, Protocol):
 
 
 class Variant(NamedTuple):
-    """`ready_s` is from the start to all well, `waits_s` for a move, `recovers_s` after a fault."""
+    """A cluster manager's settings, with timeouts for start-up, failover and recovery."""
 
     peer: str
     name: str

@@ -1,1 +1,1 @@
-"""The unit under a real systemd in namespaces: minutes, and alone on the machine (`make boot`)."""
+"""Tests of the unit under a real systemd (`make boot`). They take minutes and must run alone."""

@@ -1,4 +1,4 @@
-"""Three booted machines on one network, and the file of a cluster on them."""
+"""Three booted machines on one network, and their cluster configuration."""
 
 import os
 import subprocess

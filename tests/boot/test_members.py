@@ -1,4 +1,4 @@
-"""Changes of the members under the installed unit, with derived and with own certificates."""
+"""Membership changes under the installed unit, with derived and user-supplied certificates."""
 
 import json
 import re
@@ -34,7 +34,7 @@ def wait_healthy(*machines: Systemd) -> None:
 
 
 def wait_outside(machine: Systemd) -> None:
-    """Until it knows that it is no member."""
+    """Wait until the node reports that it is not a member."""
     machine.wait(
         "no member", lambda: "is no member" in machine.run("quorumdog", "status", check=False)
     )
@@ -93,7 +93,7 @@ def test_nodes_are_added_removed_and_replaced(tmp_path: Path, stage: Path, pki: 
         assert not any("Traceback" in one.log() for one in machines.values())
 
 
-def test_check_names_a_private_key_that_only_root_can_read(tmp_path: Path, stage: Path) -> None:
+def test_check_reports_a_private_key_that_only_root_can_read(tmp_path: Path, stage: Path) -> None:
     """That is the owner after a copy to a new machine, and the node process cannot start then."""
     with booted(tmp_path, stage) as machine:
         install(machine, authority(tmp_path / "ca").issue("alpha"))

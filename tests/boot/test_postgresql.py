@@ -105,7 +105,7 @@ def test_a_server_changes_its_role_under_its_own_unit(machines: dict[str, System
     beta.wait("a standby", lambda: ask(beta, "select max(n) from rows") == "3")
 
 
-def test_a_primary_ends_when_all_of_the_daemon_is_killed(machines: dict[str, Systemd]) -> None:
+def test_a_primary_stops_when_all_daemon_processes_are_killed(machines: dict[str, Systemd]) -> None:
     """Nothing of quorumdog is left, except what the service manager runs after its end."""
     alpha, beta, _ = machines.values()
     alpha.wait("the VIP", lambda: ask(beta, "select 1", VIP) == "1")

@@ -1,6 +1,6 @@
-"""The unit under a real systemd: what is locked does not hinder, and what stands still is killed.
+"""The unit under a real systemd: the sandbox blocks nothing needed, and a hung daemon is killed.
 
-The files are those of `make install`; systemd is the first process of namespaces of its own.
+The files come from `make install`. systemd runs as PID 1 in its own namespaces.
 """
 
 import json
@@ -93,7 +93,7 @@ def prepare_template(machine: Systemd, more: str = "") -> None:
 
 
 def wait_on(machine: Systemd) -> None:
-    """Until it holds the VIP, and has told systemd so."""
+    """Wait until the node holds the VIP and has notified systemd."""
     machine.wait("on", lambda: machine.property("StatusText").startswith("on"))
     assert machine.has_vip()
 
@@ -108,8 +108,8 @@ def machine(tmp_path_factory: pytest.TempPathFactory, stage: Path) -> Iterator[S
         yield manager
 
 
-def test_a_member_misses_nothing_under_the_unit(machine: Systemd) -> None:
-    """Gate, real time, locked memory, own user, sockets: no line says that it could not be had."""
+def test_the_sandbox_blocks_nothing_that_a_member_needs(machine: Systemd) -> None:
+    """Gate, real time, locked memory, own user, sockets: none is logged as unavailable."""
     machine.wait("checks", lambda: "event=check_up" in machine.log())
     log = machine.log()
     for event in ("privileges_kept", "not_permitted", "gate_"):
@@ -138,7 +138,7 @@ def test_a_check_works_under_the_unit(machine: Systemd) -> None:
     assert socket.stat().st_gid == 4  # adm: the group of [ipc]
 
 
-def test_a_hook_is_root_in_a_system_that_it_cannot_change(machine: Systemd) -> None:
+def test_a_hook_runs_as_root_on_a_read_only_system(machine: Systemd) -> None:
     """services.conf lifts that."""
     machine.wait("the hook's output", lambda: "text=run-is-writable" in machine.log())
     assert "hook=escalation text=0" in machine.log()
@@ -161,7 +161,7 @@ def test_a_hook_is_tried_under_the_restrictions_that_it_will_have(machine: Syste
     assert "usr-is-writable" in machine.run("sh", "-c", trying.format("--here"), check=False)
 
 
-def test_systemctl_reloads_and_reports_a_fault(machine: Systemd) -> None:
+def test_systemctl_reloads_and_reports_a_configuration_error(machine: Systemd) -> None:
     """Reader and courier work under the restrictions, and the run directory keeps its owner."""
     file, run = machine.root / "etc/quorumdog/quorumdog.conf", machine.root / "run/quorumdog"
     guardian, owner = machine.guardian(), run.stat().st_uid
@@ -215,7 +215,7 @@ def test_a_second_cluster_runs_beside_the_first(machine: Systemd) -> None:
     assert (machine.root / "run/quorumdog/.s.PGPOOLWD_CMD.9000").exists()
 
 
-def test_a_guardian_whose_loop_turns_is_left_alone(machine: Systemd) -> None:
+def test_a_responsive_guardian_is_not_restarted(machine: Systemd) -> None:
     """Twice the time that systemd waits for a ping."""
     before = machine.guardian()
     time.sleep(2 * WATCHDOG_S)
@@ -224,7 +224,7 @@ def test_a_guardian_whose_loop_turns_is_left_alone(machine: Systemd) -> None:
     assert machine.property("WatchdogUSec") == "3s"
 
 
-def test_a_guardian_that_stands_still_is_killed_and_started_again(machine: Systemd) -> None:
+def test_a_hung_guardian_is_killed_and_restarted(machine: Systemd) -> None:
     """Its pings stop; the VIP is long gone by then, because the sentinel has taken it."""
     guardian = machine.guardian()
     os.kill(guardian, signal.SIGSTOP)
@@ -236,7 +236,7 @@ def test_a_guardian_that_stands_still_is_killed_and_started_again(machine: Syste
     assert machine.guardian() != guardian
 
 
-def test_what_is_killed_as_a_whole_is_cleared(machine: Systemd) -> None:
+def test_vips_are_cleared_after_the_whole_unit_is_killed(machine: Systemd) -> None:
     """Guardian, sentinel and node at once: ExecStopPost is the last that can act."""
     # systemd signals them one by one, so the sentinel could act before its turn.
     machine.run("systemctl", "kill", "--signal=STOP", "--kill-whom=all", UNIT)
@@ -264,7 +264,7 @@ def test_a_hook_may_change_the_system_with_the_drop_in_for_services(machine: Sys
     machine.run("systemctl", "stop", UNIT)
 
 
-def test_a_witness_needs_no_right_at_all(tmp_path: Path, stage: Path) -> None:
+def test_a_witness_needs_no_privileges(tmp_path: Path, stage: Path) -> None:
     """It votes: real time, its state and its key, and nothing else."""
     with booted(tmp_path, stage) as witness:
         configure(witness, WITNESS)
@@ -306,7 +306,7 @@ def test_the_key_is_rotated_under_the_unit(tmp_path: Path, stage: Path) -> None:
         assert key_after_restart() == after | {"unsaved": []}
 
 
-def test_a_drop_in_may_let_systemd_make_other_folders(tmp_path: Path, stage: Path) -> None:
+def test_a_drop_in_may_let_systemd_create_other_directories(tmp_path: Path, stage: Path) -> None:
     """That worked with the unit of 0.1.0. After a reload they still belong to the node process."""
     with booted(tmp_path, stage) as machine:
         places = 'run_dir = "/run/own"\ndata_dir = "/var/lib/own"\n[nodes]'

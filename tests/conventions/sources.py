@@ -1,4 +1,4 @@
-"""The repository as the house tests use it: files, modules, imports and calls."""
+"""Parses the repository for the convention tests: files, modules, imports and calls."""
 
 import ast
 import gc
@@ -44,7 +44,7 @@ def parse(path: str, text: str) -> Module:
 
 @cache
 def modules(*folders: str) -> tuple[Module, ...]:
-    """Return all Python files in these folders, parsed and sorted by path."""
+    """Return all Python files in these directories, parsed and sorted by path."""
     files = sorted(f for folder in folders for f in (REPOSITORY / folder).rglob("*.py"))
     gc.disable()  # the syntax trees stay until the end: they need no search for garbage
     try:

@@ -187,7 +187,7 @@ CHECKS = [clock_faults, spawn_faults, write_faults, catch_faults, step_faults, t
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda c: c.__name__)
-def test_only_the_named_files_do_it(check: object) -> None:
+def test_restricted_calls_occur_only_in_the_listed_files(check: object) -> None:
     """So only a few files must be read to know what a process can do to the machine."""
     assert callable(check)
     none(fault for module in product() for fault in check(module))
@@ -210,7 +210,7 @@ def test_only_the_named_files_do_it(check: object) -> None:
         ("watchdog/shell/handlers/control.py", "loop.create_task(f())"),
     ],
 )
-def test_a_check_sees_its_fault(path: str, text: str) -> None:
+def test_each_check_rejects_a_bad_sample(path: str, text: str) -> None:
     """Each check finds a fault in a bad sample."""
     module = parse(path, text)
     assert [fault for check in CHECKS for fault in check(module)]

@@ -64,7 +64,7 @@ def test_links_lead_to_headings_that_exist() -> None:
 
 
 def test_files_that_a_document_names_exist() -> None:
-    """Readers must be able to look into the files."""
+    """Readers must be able to open the files."""
     none(
         f"{relative(document)}: names {path}, which does not exist"
         for document in documents()
@@ -87,7 +87,7 @@ def test_sections_that_the_code_cites_exist() -> None:
     none(fault for path, text in texts() for fault in section_faults(path, text))
 
 
-def test_the_section_check_sees_its_fault() -> None:
+def test_the_section_check_rejects_a_bad_sample() -> None:
     """The check finds a fault in a bad sample."""
     assert list(section_faults("x.py", "docs/election.md,\n" + '"No such thing"'))
     assert list(section_faults("x.py", "docs/nowhere.md,\n" + '"Terms"'))
@@ -115,7 +115,7 @@ def test_documents_name_only_make_targets_that_exist() -> None:
     )
 
 
-def test_documents_name_only_verbs_that_exist() -> None:
+def test_documents_mention_only_commands_that_exist() -> None:
     """Readers type the commands in documents."""
     assert isinstance(main, click.Group)
     verbs = set(main.list_commands(click.Context(main)))

@@ -306,13 +306,13 @@ def simulator_faults(module: Module) -> Iterator[str]:
 
 @pytest.mark.parametrize("module", product(), ids=lambda m: m.path)
 def test_a_module_imports_only_what_the_table_allows(module: Module) -> None:
-    """Imports point inward, and the guardian stays small (house rule 1)."""
+    """Imports point inward, and the guardian stays small."""
     none(import_faults(module))
 
 
 @pytest.mark.parametrize("module", product(), ids=lambda m: m.path)
 def test_a_pure_module_touches_nothing_outside(module: Module) -> None:
-    """Pure code can be simulated for years in minutes (house rule 2)."""
+    """Pure code can be simulated for years in minutes."""
     none(purity_faults(module))
 
 
@@ -344,7 +344,7 @@ def _visit(name: str, graph: dict[str, set[str]], path: tuple[str, ...], done: s
 
 
 @pytest.mark.parametrize("module", modules("tests/simulation"), ids=lambda m: m.path)
-def test_the_simulator_has_no_real_world(module: Module) -> None:
+def test_the_simulator_uses_no_real_clock_or_io(module: Module) -> None:
     """A run depends only on its seed."""
     none(simulator_faults(module))
 
@@ -380,12 +380,12 @@ def test_the_purity_check_sees_a_bad_import(path: str, text: str) -> None:
         ("ipc/server.py", "import watchdog"),
     ],
 )
-def test_the_import_check_sees_a_bad_arrow(path: str, text: str) -> None:
+def test_the_import_check_rejects_an_outward_import(path: str, text: str) -> None:
     """The check finds a fault in a bad sample."""
     assert list(import_faults(parse(path, text)))
 
 
-def test_the_import_check_allows_the_arrows_inward() -> None:
+def test_the_import_check_allows_inward_imports() -> None:
     """Allowed imports are no faults."""
     text = "from watchdog.wire.codec import encode\nfrom watchdog.timing.clock import now"
     assert list(import_faults(parse("watchdog/shell/transport/peers.py", text))) == []

@@ -1,4 +1,4 @@
-"""A command runs each folder of tests, and exactly one lane runs each system test."""
+"""Every test directory is run by some command, and every system test by exactly one lane."""
 
 import re
 

@@ -105,7 +105,7 @@ def _explained() -> list[str]:
     return re.findall(r"^\| `([A-Za-z_]+)` \|", text, re.MULTILINE)
 
 
-def test_the_page_of_the_log_is_equal_to_the_code() -> None:
+def test_the_log_reference_matches_the_code() -> None:
     """An operator who reads an alarm at night may not be able to read the code."""
     wanted = (
         _names() | {trigger.value for trigger in Trigger} | {kind.value for kind in RefusalKind}
@@ -117,7 +117,7 @@ def test_the_page_of_the_log_is_equal_to_the_code() -> None:
     assert not explained - wanted, f"nobody says {sorted(explained - wanted)} (docs/log.md)"
 
 
-def test_the_collection_sees_every_way_to_say_something() -> None:
+def test_the_collector_finds_every_form_of_log_call() -> None:
     """The check finds every form of call in a sample."""
     text = (
         'NAME: Final = "c"\n'

@@ -43,7 +43,7 @@ def inheritance_faults(module: Module) -> Iterator[str]:
 
 
 def decorator_faults(module: Module) -> Iterator[str]:
-    """Yield decorators of our own; methods of a click group are not ours."""
+    """Yield uses of project-defined decorators. Methods of a click group do not count."""
     known = aliases(module)
     own = {n.name for n in module.tree.body if isinstance(n, ast.FunctionDef)}
     for node in ast.walk(module.tree):
@@ -77,7 +77,7 @@ CHECKS = [inheritance_faults, decorator_faults, match_faults]
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda c: c.__name__)
-def test_the_code_keeps_its_plain_shapes(check: object) -> None:
+def test_the_code_has_no_inheritance_or_incomplete_match(check: object) -> None:
     """Readers follow calls, not class hierarchies (style card)."""
     assert callable(check)
     none(fault for module in product() for fault in check(module))
@@ -94,7 +94,7 @@ def test_the_code_keeps_its_plain_shapes(check: object) -> None:
         + "".join(f"    case {name}():\n        pass\n" for name in "ABCD"),
     ],
 )
-def test_a_check_sees_its_fault(text: str) -> None:
+def test_each_check_rejects_a_bad_sample(text: str) -> None:
     """Each check finds a fault in a bad sample."""
     module = parse("watchdog/core/x.py", text)
     assert [fault for check in CHECKS for fault in check(module)]

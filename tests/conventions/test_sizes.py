@@ -35,6 +35,6 @@ def test_lines_fit_in_a_hundred_columns() -> None:
     )
 
 
-def test_the_docstring_check_sees_its_fault() -> None:
+def test_the_docstring_check_rejects_a_bad_sample() -> None:
     """The check finds a fault in a bad sample."""
     assert list(docstring_faults(parse("watchdog/x.py", "x = 1")))

@@ -1,4 +1,4 @@
-"""Constants that exist in two rooms, because neither may import the other, have the same value.
+"""Constants that exist in two packages, because neither may import the other, have the same value.
 
 The limits on imports keep the processes of the daemon small: the code for the configuration loads
 no probes, and lifecheck does not load pydantic. In return, a few constants are defined twice.

@@ -1,4 +1,4 @@
-"""No unfinished work and no paths of one machine in code, documents or lock files."""
+"""Code, documents and lock files contain no to-do markers and no machine-specific paths."""
 
 import re
 from collections.abc import Iterator
@@ -30,12 +30,12 @@ def _at(path: str, text: str, match: re.Match[str]) -> str:
     return f"{path}:{text.count(chr(10), 0, match.start()) + 1}"
 
 
-def test_nothing_was_left_behind() -> None:
+def test_no_leftover_markers_or_local_paths_remain() -> None:
     """Unfinished work belongs in an issue, not in a comment."""
     none(fault for path, text in texts() for fault in leftover_faults(path, text))
 
 
-def test_lock_files_name_no_place() -> None:
+def test_lock_files_contain_no_location() -> None:
     """A lock file says what is installed; each machine decides where to get it."""
     locks = [(path, text) for path, text in texts() if path.endswith(".lock")]
     assert len(locks) == 2
@@ -52,6 +52,6 @@ def test_no_lock_file_has_a_package_of_our_own_name() -> None:
 
 
 @pytest.mark.parametrize("text", ["# TODO: later", "see /home/me/x", "see ../shared/design/x.md"])
-def test_the_leftover_check_sees_its_fault(text: str) -> None:
+def test_the_leftover_check_rejects_a_bad_sample(text: str) -> None:
     """The check finds a fault in a bad sample."""
     assert list(leftover_faults("README.md", text))

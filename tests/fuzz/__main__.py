@@ -1,6 +1,7 @@
 """`python -m tests.fuzz`: tests every parser with generated inputs, and a live node with sequences.
 
-Exit code 0: no fault, and every target had enough inputs, and accepted enough of them; 1 otherwise.
+Exit code 0: no failure, and every target had enough inputs, and accepted enough of them; 1
+otherwise.
 """
 
 import argparse
@@ -28,7 +29,7 @@ ADDRESS_SPACE: Final = 2 << 30
 
 
 class Part(NamedTuple):
-    """Some batches of one target, or some sequences."""
+    """A unit of work for one worker: batches of one target, or message sequences."""
 
     target: str
     first: int

@@ -1,6 +1,6 @@
-"""Inputs that once caused a fault; they are stored as files and tested first.
+"""Stores inputs that once caused a failure, so that they are tested first.
 
-The name of a file depends on its content. The first line says what was wrong, the rest is hex.
+A file is named after its content. Its first line describes the failure; the rest is hex.
 """
 
 import hashlib

@@ -1,10 +1,10 @@
 """Runs a fuzz target: creates inputs in batches, runs the parser, and measures time and memory.
 
-Input `n` of a target depends only on the seed and on `n`, so each one can be created again.
-`judge` returns how far an input got. It handles the errors that its parser may raise; every other
-exception is a fault. Times are CPU times, so a busy machine changes little. They are measured for
-each batch, and for single inputs only if the batch was slow. Memory is measured in some batches,
-and in each one after which the process was larger.
+Input `n` of a target depends only on the seed and on `n`, so each one can be created again. `judge`
+returns how far an input got. It handles the errors that its parser may raise; every other exception
+is a failure. Times are CPU times, so a busy machine changes little. They are measured for each
+batch, and for single inputs only if the batch was slow. Memory is measured in some batches, and in
+each one after which the process was larger.
 """
 
 import gc
@@ -41,7 +41,7 @@ FAULTS_MAX: Final = 10
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One parser: how inputs are created and tested, and how many must get far."""
+    """A parser to fuzz: how to generate and run inputs, and how many must pass validation."""
 
     name: str
     make: Callable[[Random], bytes]
@@ -62,7 +62,7 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A fault that one input has caused."""
+    """A failure caused by one input."""
 
     target: str
     kind: str

@@ -1,4 +1,4 @@
-"""Planted bugs for each kind of fault except leaks: the fuzzer must find them.
+"""Planted bugs that the fuzzer must find, for every kind of failure except leaks.
 
 Each one is a mistake that could be made in a function of the product. No sample triggers it, and
 only some of the mutated inputs do.
@@ -127,7 +127,7 @@ def _text_as_it_is(right: Function) -> Function:
 
 
 class _Unchecked:
-    """A cipher that ignores the tag, so that anyone who knows the nonce can forge a will."""
+    """A cipher that ignores the tag, so anyone with the nonce can forge an exit release."""
 
     def __init__(self, key: bytes) -> None:
         self._right = ChaCha20Poly1305(key)

@@ -29,7 +29,7 @@ def line(tally: Tally, kept: int) -> str:
 
 
 def kinds(tally: Tally) -> Iterator[str]:
-    """Yield lines with the counts of `judge`."""
+    """Yield lines with the target's extra counters."""
     counted = [f"{name} {count:,}" for name, count in sorted(tally.kinds.items())]
     for start in range(0, len(counted), 6):
         yield f"{'':20} {', '.join(counted[start : start + 6])}"

@@ -54,7 +54,7 @@ class Peer:
 
 
 class Known:
-    """Values that were seen; lies are made of them."""
+    """Values seen so far, from which plausible but false messages are built."""
 
     def __init__(self) -> None:
         self.tenures = [Tenure(node, inc_of(node), no) for node in NODES for no in (1, GONE_NO)]

@@ -1,4 +1,4 @@
-"""Makes the input of a fault as small as possible, while the fault stays the same."""
+"""Minimizes a failing input while preserving its failure."""
 
 from collections.abc import Callable, Iterator
 from typing import Final

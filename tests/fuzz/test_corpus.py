@@ -1,4 +1,4 @@
-"""Inputs that once caused a fault are tested again, and the files of the corpus are valid."""
+"""Replays inputs that once caused a failure, and validates the corpus files."""
 
 import pytest
 
@@ -9,7 +9,7 @@ KEPT = sorted(corpus.FOLDER.rglob("*.hex"))
 
 
 @pytest.mark.parametrize("name", sorted({file.parent.name for file in KEPT}))
-def test_inputs_of_the_corpus_cause_no_fault_any_more(name: str) -> None:
+def test_corpus_inputs_no_longer_fail(name: str) -> None:
     """Each file caused a fault when it was written."""
     inputs = corpus.read(name)
     assert inputs
@@ -18,8 +18,8 @@ def test_inputs_of_the_corpus_cause_no_fault_any_more(name: str) -> None:
     assert tally.inputs == tally.weighed == len(inputs)
 
 
-def test_every_file_belongs_to_a_target_and_names_its_fault() -> None:
-    """The folder of a renamed target would not be tested any more."""
+def test_every_corpus_file_has_a_target_and_describes_its_failure() -> None:
+    """The directory of a renamed target would not be tested any more."""
     assert KEPT
     for file in KEPT:
         assert file.parent.name in registry.PLACES

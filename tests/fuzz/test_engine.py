@@ -29,7 +29,7 @@ def burn(seconds: float) -> None:
         pass
 
 
-def test_an_input_is_the_same_whenever_it_is_made() -> None:
+def test_inputs_are_reproducible() -> None:
     """The command in a report shows everyone the same fault."""
     seen: list[bytes] = []
 
@@ -46,7 +46,7 @@ def test_an_input_is_the_same_whenever_it_is_made() -> None:
     assert input_of(made, 8, BATCH + 5) not in seen
 
 
-def test_an_exception_is_a_fault_once_for_each_place_and_the_run_goes_on() -> None:
+def test_an_exception_is_reported_once_per_location_and_the_run_continues() -> None:
     """Thousands of inputs may trigger the same bug."""
 
     def judge(data: bytes) -> int:
@@ -61,7 +61,7 @@ def test_an_exception_is_a_fault_once_for_each_place_and_the_run_goes_on() -> No
     assert 0 < tally.past < tally.inputs == 3 * BATCH
 
 
-def test_an_input_that_is_slow_each_time_is_a_fault() -> None:
+def test_a_consistently_slow_input_is_a_failure() -> None:
     """An input that was slow only once may mean that the machine was busy."""
 
     def judge(data: bytes) -> int:
@@ -82,7 +82,7 @@ def test_an_input_that_is_slow_each_time_is_a_fault() -> None:
     assert found(judge_once).faults == []
 
 
-def test_an_input_that_costs_much_memory_is_a_fault() -> None:
+def test_an_input_that_needs_much_memory_is_a_failure() -> None:
     """The maximum counts, even if all memory is freed."""
 
     def judge(data: bytes) -> int:
@@ -91,7 +91,7 @@ def test_an_input_that_costs_much_memory_is_a_fault() -> None:
     assert {fault.kind for fault in found(judge).faults} == {"memory"}
 
 
-def test_much_memory_is_noticed_in_a_batch_that_is_not_weighed() -> None:
+def test_high_memory_use_is_noticed_in_an_unmeasured_batch() -> None:
     """If the process has grown, the inputs of the batch are measured one by one."""
     number = 2 * BATCH + 7
     wanted = input_of(target(lambda data: VALID), 7, number)
@@ -103,7 +103,7 @@ def test_much_memory_is_noticed_in_a_batch_that_is_not_weighed() -> None:
     assert ("memory", number) in [(fault.kind, fault.number) for fault in tally.faults]
 
 
-def test_memory_that_is_never_freed_is_a_fault() -> None:
+def test_a_memory_leak_is_a_failure() -> None:
     """Invalid data from a peer must not make the daemon grow over time."""
     kept: list[bytearray] = []
 
@@ -115,7 +115,7 @@ def test_memory_that_is_never_freed_is_a_fault() -> None:
     assert [fault.kind for fault in tally.faults] == ["leak"]
 
 
-def test_the_input_of_a_fault_is_made_as_small_as_possible() -> None:
+def test_a_failing_input_is_minimized() -> None:
     """A short input is easier to understand."""
 
     def judge(data: bytes) -> int:
@@ -146,7 +146,7 @@ def test_a_kept_input_is_read_back(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", registry.PLACES)
-def test_every_target_has_inputs_that_come_far(name: str) -> None:
+def test_every_target_has_inputs_that_pass_validation(name: str) -> None:
     """A few hundred inputs of each target cause no fault."""
     made = registry.make(name)
     tally = Run(made, 3).batches(range(4 if made.share < 1 else 20))

@@ -1,7 +1,6 @@
-"""`python -m tests.kernels`: a node on the kernels of Debian 12 and 13, and docs/operations.md.
+"""`python -m tests.kernels`: verify the kernel table in docs/operations.md on Debian 12 and 13.
 
-Each row of the table there is tried. Exit code 0: all of them are true; 1: one is not, or could not
-be tried.
+Exit code 0: every row is confirmed; 1: a row is wrong or could not be tested.
 """
 
 import argparse
@@ -22,12 +21,12 @@ COLUMN: Final = re.compile(r"Debian (\d+) \(Linux (\d+\.\d+)\)")
 
 
 class Claims(NamedTuple):
-    """A column of the table."""
+    """What the documentation's table states about one kernel."""
 
     series: str
     """Of the kernel: `6.1`."""
     rows: dict[str, bool]
-    """What is tried -> whether the page says that it works."""
+    """Maps each feature to whether the documentation says that it works."""
 
 
 def claims(page: str) -> dict[str, Claims]:
@@ -60,7 +59,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def is_true(release: str, claimed: Claims) -> bool:
-    """Try one kernel and print what comes out; whether it is what the page says."""
+    """Test one kernel, print the results, and return whether they match the documentation."""
     print(f"Debian {release}: apt looks for its newest kernel", flush=True)
     try:
         package = download(release)

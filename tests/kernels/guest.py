@@ -1,7 +1,7 @@
-"""What the virtual machine does: run one node, and try all that a kernel has to do for it.
+"""Runs inside the virtual machine: starts a node and exercises every kernel feature it needs.
 
-Lines that begin with RESULT or STEP are for `__main__`, which knows what the documentation claims.
-It imports little, because an emulated processor is slow.
+`__main__` parses the lines that begin with RESULT or STEP. Imports are kept few, because the
+emulated CPU is slow.
 """
 
 import platform
@@ -57,11 +57,11 @@ GROUP: Final = Path("/sys/fs/cgroup/node")
 START_S: Final = 180.0
 PATIENCE_S: Final = 30.0
 POLL_S: Final = 1.0
-"""Each look starts a program, which is much work for an emulated processor."""
+"""Each poll starts a process, which is expensive on an emulated CPU."""
 
 
 def tell(what: str, *, works: bool, detail: str = "") -> None:
-    """One result."""
+    """Print one result."""
     print(RESULT, what, "yes" if works else "no", detail, sep="|", flush=True)
 
 
@@ -121,7 +121,7 @@ def until(is_so: Callable[[], bool], seconds: float = PATIENCE_S) -> bool:
 
 
 def try_vips(recorder: FrameRecorder) -> None:
-    """Clients hear of the VIPs without asking, and get answers from them."""
+    """Check that the VIPs are announced to clients and answer them."""
     heard: set[str] = set()
     for family, (vip, kind, _) in FAMILIES.items():
 
@@ -134,7 +134,7 @@ def try_vips(recorder: FrameRecorder) -> None:
 
 
 def try_accelerators() -> None:
-    """What the node's lifecheck says that it uses."""
+    """Report the kernel features that the node's lifecheck uses."""
     used = re.compile(r"event=accelerators_opened.* used=(\"[^\"]*\"|\S+)")
     until(lambda: bool(used.search(LOG.read_text(encoding="utf-8"))))
     text = LOG.read_text(encoding="utf-8")
@@ -146,7 +146,7 @@ def try_accelerators() -> None:
 
 
 def try_gate() -> None:
-    """Every process of the node stands still and the VIPs are there: they may not answer."""
+    """Check that the VIPs stop answering while every process of the node is frozen."""
     (GROUP / "cgroup.freeze").write_text("1", encoding="ascii")
     until(lambda: "frozen 1" in (GROUP / "cgroup.events").read_text(encoding="ascii"))
     for family, (vip, _, own) in FAMILIES.items():

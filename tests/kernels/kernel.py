@@ -1,9 +1,8 @@
-"""Debian's kernels: found by apt, downloaded without being installed, and started under qemu.
+"""Downloads Debian kernels with apt, without installing them, and boots them under qemu.
 
-Rules: apt is asked with sources of its own, so this machine may be any Debian, and its own lists
-stay as they are. The virtual machine sees this machine's files read-only and has no network. It
-ends with this process, however that ends. Its clock counts instructions (`-icount`), so it sees a
-processor of one speed, however busy this machine is.
+apt uses private sources and lists, so the host may run any Debian release and is not changed. The
+virtual machine sees the host's files read-only, has no network, and dies with this process. Its
+clock counts instructions (`-icount`), so host load does not affect its timing.
 """
 
 import lzma
@@ -35,7 +34,7 @@ FIRST_MODULES: Final = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 """What the first program needs to reach this machine's files; modprobe finds the rest there."""
 MEMORY_MIB: Final = 1536
 SECONDS_MAX: Final = 1800.0
-"""Many times what a machine with a free processor needs."""
+"""Many times what a machine with a free CPU needs."""
 DOWNLOAD_S: Final = 600.0
 COMMAND: Final = """\
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
@@ -46,7 +45,7 @@ cd {folder} && {python} -m tests.kernels.guest
 
 
 class NoKernelError(Exception):
-    """Apt could not get the kernel: what it said."""
+    """apt could not download the kernel. The message is apt's output."""
 
 
 def download(release: str) -> Path:

@@ -19,7 +19,7 @@ _MODE: Final = 0o700
 
 
 class Disk:
-    """`image` is the file, `place` where it is mounted."""
+    """A loop-mounted file system. `image` is its file and `place` its mount point."""
 
     def __init__(self, image: Path, place: Path) -> None:
         self._image = image

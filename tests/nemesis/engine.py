@@ -1,8 +1,7 @@
-"""Injects one fault after the other into a cluster, and judges each by observation from outside.
+"""Injects faults into a cluster one at a time, and evaluates each from external observations.
 
-After a fault that has failed, the next one gets a new cluster, so that no effect is passed on. The
-status of the nodes is only used to see when all is well again, and for the gate.
-A safety violation stops the run. No fault is retried.
+After a failed injection the next one gets a new cluster. Node status is used only to detect
+recovery and to read the gate's state. A safety violation stops the run. Nothing is retried.
 """
 
 import random
@@ -25,7 +24,7 @@ from watchdog.cli.demo.lab import LabError
 BEFORE_S: Final = 0.5
 """How long a healthy cluster is watched before each fault."""
 BLIND_S: Final = 1.0
-"""If the judge was delayed for longer, it has seen too little."""
+"""If the observer was delayed for longer, it has seen too little."""
 GATED: Final = "nft"
 PICKS_MAX: Final = 100
 
@@ -52,14 +51,14 @@ class Result:
     recovery_s: float | None = None
     blind_s: float = 0.0
     stolen_ms: int = 0
-    """The largest time that one processor lost to other machines within one second."""
+    """The largest time that one CPU lost to other machines within one second."""
     alarms: list[str] = field(default_factory=list)
     """Alarms that the nodes still show at the end."""
     fenced: list[str] = field(default_factory=list)
     gates: dict[str, str] = field(default_factory=dict)
     failures: list[str] = field(default_factory=list)
     late: list[str] = field(default_factory=list)
-    """Failures that can be caused by a machine that stands still: delays and moves."""
+    """Failures that can be caused by a machine that stalls: delays and moves."""
     violations: list[str] = field(default_factory=list)
     """Failures that nothing excuses: two holders, two primaries, lost rows."""
     log: str = ""
@@ -192,7 +191,7 @@ def _untaken(
 
 
 def judge(testbed: NemesisTestbed, step: Step, result: Result) -> None:
-    """Compute the figures, and what is wrong with them."""
+    """Compute the measurements of an injection, and list its problems."""
     record = testbed.look()
     window = testbed.window(result.begin_ns, result.end_ns)
     overlaps = verdict.overlaps(record, window)
@@ -225,7 +224,7 @@ def judge(testbed: NemesisTestbed, step: Step, result: Result) -> None:
 
 
 def _judge_fencing(testbed: NemesisTestbed, step: Step, result: Result) -> list[str]:
-    """Check what a single fault says about fencing and the handover. Returns safety violations."""
+    """Check fencing and the handover for a single fault. Return safety violations."""
     fault, *others = step.faults
     events = testbed.pooler.events(testbed.look(), result.begin_ns)
     result.fenced = [event.subject for event in events if event.action == "fenced"]
@@ -253,7 +252,7 @@ def proofs_missing(result: Result, shape: Topology, step: Step) -> Iterator[str]
 
 
 def lateness(result: Result, step: Step) -> Iterator[str]:
-    """Wrong numbers of moves and times. A machine that stands still may be the cause."""
+    """Report unexpected move counts and times, which a stalled machine may have caused."""
     least, most = step.moves
     if result.injected and result.recovery_s is not None and not least <= result.moves <= most:
         yield f"{result.moves} moves, allowed are {least} to {most}"

@@ -1,8 +1,8 @@
 """The faults: the victims, the duration, how often the VIPs may move, and the least number per run.
 
 A fault is a context manager for one injection. On entry it takes effect, and checks that (or raises
-NotInjectedError); on exit it is undone. `moves` is how often another node may get the VIPs, least
-and most. (0, 0): only the victim may notice the fault.
+NotInjectedError); on exit it is undone. `moves` is the minimum and maximum number of VIP moves. (0,
+0): only the victim may notice the fault.
 """
 
 import os
@@ -18,7 +18,7 @@ from tests.nemesis.testbed import CLIENT, NemesisTestbed
 from tests.nemesis.victims import NotInjectedError
 
 SERVERS: Final = "servers"
-"""The kind of stage with PostgreSQL."""
+"""The kind of cluster with PostgreSQL."""
 STORM_FACTOR: Final = 8
 FLAP_S: Final = 0.4
 FLAPS: Final = 8
@@ -68,7 +68,7 @@ class Fault:
     floor: int = 1
     """A full run fails if the fault was injected less often."""
     kind: str = "plain"
-    """The kind of stage that it needs."""
+    """The kind of cluster that it needs."""
     nodes: tuple[str, ...] = ("3", "5", "2w")
     two_without_gate: bool = False
     """Only the gate keeps the victim silent. Without a gate, two nodes must be seen to answer."""
@@ -119,7 +119,7 @@ def freezer(it: Injection) -> AbstractContextManager[None]:
 
 
 def storm(_it: Injection) -> AbstractContextManager[None]:
-    """Many more running processes than processors."""
+    """Many more running processes than CPUs."""
     return victims.storm(STORM_FACTOR * (os.cpu_count() or 1))
 
 
@@ -308,7 +308,7 @@ def clock_jumps(it: Injection) -> Iterator[None]:
 
 
 def _maps(pid: int) -> str:
-    with open(f"/proc/{pid}/maps", encoding="utf-8") as file:  # noqa: PTH123 - no path of ours
+    with open(f"/proc/{pid}/maps", encoding="utf-8") as file:  # noqa: PTH123 - not a project path
         return file.read()
 
 

@@ -1,7 +1,7 @@
-"""The judge's questions as frames (ARP, neighbour discovery, UDP), and the answers. Pure.
+"""Builds the observer's ARP, neighbour discovery and UDP probes, and parses the replies.
 
-Each question can be sent to one machine by its MAC address, whatever the caches contain. So two
-machines that answer for one address are both found.
+A probe can be addressed to one host by MAC, bypassing neighbour caches, so two hosts that answer
+for the same address are both found.
 """
 
 import struct

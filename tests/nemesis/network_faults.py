@@ -1,4 +1,4 @@
-"""Faults in the network between nodes and client. The judge's own connection is never cut.
+"""Faults in the network between nodes and client. The observer's own connection is never cut.
 
 The bridge drops frames, as a broken switch would; every carrier stays. Each change is one
 transaction, so a partition begins for all nodes at the same time. Counters prove that it worked.
@@ -29,7 +29,7 @@ LOSS_PERCENT: Final = 20
 
 
 class NetworkFaults:
-    """The bridge of one laboratory."""
+    """Injects partitions and packet loss on the bridge of one cluster."""
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab

@@ -1,10 +1,9 @@
-"""The observing process: `python -m tests.nemesis.observer SPEC`, SPEC in JSON.
+"""The external observer process: `python -m tests.nemesis.observer SPEC`, with SPEC in JSON.
 
-It belongs to no node. One loop reads the address events of all kernels, answers on the VIP for the
-nodes (a service that no fault affects), asks as a client, and sends ARP, neighbour and UDP
-questions to every node from a namespace that no fault cuts off. Between reading an answer and its
-time, it reads the kernel events again: so each change before the answer has an earlier time. It
-ends when its standard input is closed.
+One loop reads the address events of all namespaces, serves the VIP on behalf of the nodes, acts as
+a client, and probes every node (ARP, neighbour discovery, UDP) from a namespace that is never
+partitioned. It drains the kernel events before it timestamps a reply, so every change that preceded
+the reply has an earlier time. It exits when its standard input is closed.
 """
 
 import json
@@ -38,7 +37,7 @@ _NUMBER: Final = struct.Struct("!Q")
 
 @dataclass(frozen=True, slots=True)
 class Spec:
-    """What to observe."""
+    """The configuration of the observer process."""
 
     journal: str
     network: str
@@ -65,10 +64,7 @@ class Spec:
 
 
 class Prober:
-    """Sends the questions to all nodes, and reads the answers.
-
-    `look` reads the waiting events of the kernels.
-    """
+    """Sends probes to all nodes and reads the replies. `look` drains pending kernel events."""
 
     def __init__(self, spec: Spec, look: Callable[[], None]) -> None:
         self._spec = spec
@@ -145,7 +141,7 @@ def _packets(protocol: int) -> socket.socket:
 
 
 class Observer:
-    """All sockets, and the loop over them."""
+    """The observer's sockets and event loop."""
 
     def __init__(self, spec: Spec) -> None:
         self._spec = spec

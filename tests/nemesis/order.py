@@ -3,9 +3,9 @@
 A move is: fence, promote, the services with `before_vip`, the VIPs, the other services. A planned
 handover stops the services in reverse order, and PostgreSQL after them.
 
-The agents and PostgreSQL append their events to one file, and the judge reports the VIPs. The judge
-reads an event later than it happens, so only "before the VIP" is checked by time. For "after the
-VIP", the agent records whether its node has the address.
+The agents and PostgreSQL append their events to one file, and the observer reports the VIPs. The
+observer reads an event later than it happens, so only "before the VIP" is checked by time. For
+"after the VIP", the agent records whether its node has the address.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,7 @@
 """The order of the faults, computed from one seed. Pure.
 
-Each fault that fits the cluster comes `floor` times, in a random order. If more are requested, the
-others are pairs: two faults at the same time, on different nodes.
+Each fault that applies to the cluster occurs `floor` times, in a random order. If more are
+requested, the others are pairs: two faults at the same time, on different nodes.
 """
 
 import random
@@ -59,7 +59,7 @@ class Step:
 
     @property
     def kind(self) -> str:
-        """The kind of stage."""
+        """Return the kind of cluster that this step needs."""
         return self.faults[0].kind
 
     @property

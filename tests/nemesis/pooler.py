@@ -1,8 +1,8 @@
 """PgBouncer and a second service on the coordinator, and a fence agent that cuts a node's power.
 
 Each service holds a lock on a file that all nodes share, so a second instance is always noticed.
-The fence agent kills every process in the target's namespace and removes its VIPs. The stage starts
-the node again when it next waits for a healthy cluster.
+The fence agent kills every process in the target's namespace and removes its VIPs. The testbed
+starts the node again when it next waits for a healthy cluster.
 """
 
 import time

@@ -1,4 +1,4 @@
-"""Servers as people run them: TLS, password logins, physical slots, a WAL archive, long queries.
+"""Production-like servers: TLS, password logins, physical slots, a WAL archive, long queries.
 
 Each server keeps its own certificate in its data directory and the standbys use `verify-full`, so
 a rejoin that loses the node's files breaks a later failover. WAL segments have 1 MiB, which makes

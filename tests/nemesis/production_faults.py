@@ -52,7 +52,7 @@ def _isolated(it: Injection, *names: str) -> Iterator[None]:
 
 @contextmanager
 def _not_receiving(it: Injection, name: str) -> Iterator[None]:
-    """Drop what other servers send to this one. The daemons still hear each other."""
+    """Drop what other servers send to this one. The daemons stay connected."""
     nft = it.testbed.cluster.lab.command(name, ["nft", "-f", "-"])
     run(nft, NO_REPLICATION)
     try:

@@ -31,7 +31,7 @@ class Outcome(StrEnum):
 
 
 class RowOrigin(NamedTuple):
-    """Where a row was written."""
+    """The server and timeline that wrote a row."""
 
     server: str
     timeline: int
@@ -39,7 +39,7 @@ class RowOrigin(NamedTuple):
 
 
 class Write(NamedTuple):
-    """One row of a client. `place` is None if the server has not named it."""
+    """One attempted INSERT. `place` is None if the server did not report the row's origin."""
 
     number: int
     sent_ns: int
@@ -53,7 +53,7 @@ Table = Mapping[int, RowOrigin]
 
 
 class Durability(NamedTuple):
-    """What a failover may lose."""
+    """Which commits a failover is allowed to lose."""
 
     loss_s: float = 0.0
     """With asynchronous replication: the rows of this time before a server's last one."""

@@ -1,6 +1,6 @@
-"""Faults of PostgreSQL servers, and those of daemons and networks with servers on the nodes.
+"""Faults for clusters with PostgreSQL: of the servers, the daemons and the network.
 
-A server that has ended is not started again here: that is the task of quorumdog.
+These faults never restart a server, because that is quorumdog's job.
 """
 
 import os

@@ -1,8 +1,7 @@
-"""PostgreSQL servers on the nodes of a stage, the clients that write rows, and their judge.
+"""The PostgreSQL servers of a nemesis cluster, their writing clients, and the check of the rows.
 
-The first node begins with the primary. Each data directory is on a small disk of its own, in
-memory, so that it can be full. `DatabaseWorkload.faults` compares what the clients know with all
-tables.
+The first node starts as the primary. Each data directory is on a small in-memory disk that can be
+filled. `DatabaseWorkload.faults` compares the clients' journals with the tables of all servers.
 """
 
 import random
@@ -49,7 +48,7 @@ FOLLOWERS: Final = (
 
 
 class DatabaseWorkload:
-    """The servers of one cluster."""
+    """The servers and writing clients of one cluster."""
 
     def __init__(self, cluster: SystemCluster, witness: str, client: str, judge: str) -> None:
         """`client` and `judge`: the namespaces from which the VIP and each server are used."""

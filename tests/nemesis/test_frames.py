@@ -1,4 +1,4 @@
-"""The judge's frames: questions in the kernel's format, and its answers."""
+"""The observer's probe frames are well-formed, and replies are parsed correctly."""
 
 import pytest
 

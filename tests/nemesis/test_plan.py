@@ -51,14 +51,14 @@ def test_the_seed_decides_the_whole_run() -> None:
 
 
 @pytest.mark.parametrize("nodes", ["3", "5", "2w"])
-def test_a_full_run_has_every_fault_that_fits(nodes: str) -> None:
+def test_a_full_run_has_every_applicable_fault(nodes: str) -> None:
     """With any seed each fault comes often enough."""
     planned = [name for name, _ in names(nodes, 1)]
     assert plan.below_floor(nodes, planned) == []
     assert ("ring" in planned) == (nodes == "5")
 
 
-def test_more_than_the_list_are_pairs() -> None:
+def test_faults_beyond_the_minimum_are_injected_in_pairs() -> None:
     """Two faults at the same time. The second one has a follower as its victim."""
     count = sum(fault.floor for fault in FAULTS if "3" in fault.nodes)
     extra = [step for step in plan.steps("3", 3, count + 20, ()) if len(step.faults) == 2]
@@ -79,7 +79,7 @@ def test_a_printed_step_can_be_run_again() -> None:
     assert "--gate none" in said
 
 
-def test_the_stages_come_one_after_the_other() -> None:
+def test_steps_are_grouped_by_kind_of_cluster() -> None:
     """So a cluster with special disks is created only once."""
     kinds = [step.kind for step in plan.steps("3", 5, None, ())]
     assert kinds == sorted(kinds, key=plan.KINDS.index)
@@ -90,13 +90,13 @@ def test_the_stages_come_one_after_the_other() -> None:
     ("nodes", "count", "only"), [("3", 3, ()), ("3", None, ("nonsense",)), ("3", None, ("ring",))]
 )
 def test_an_impossible_run_is_refused(nodes: str, count: int | None, only: tuple[str, ...]) -> None:
-    """Too few faults, unknown ones, or ones that do not fit this cluster."""
+    """Too few faults, unknown ones, or ones that do not apply to this cluster."""
     with pytest.raises(PlanError):
         plan.steps(nodes, 1, count, only)
 
 
 def test_the_short_run_names_faults_that_exist() -> None:
-    """They all fit three nodes."""
+    """They all apply to three nodes."""
     assert all("3" in BY_NAME[name].nodes for name in plan.SHORT)
 
 
@@ -105,7 +105,7 @@ def wrong_with(result: Result, shape: Topology, step: plan.Step) -> list[str]:
     return [*proofs_missing(result, shape, step), *lateness(result, step)]
 
 
-def test_a_good_result_has_no_fault() -> None:
+def test_a_good_result_has_no_problems() -> None:
     """The counterpart of the next one."""
     assert wrong_with(GOOD, GATED, STEP) == []
 
@@ -120,20 +120,20 @@ def test_a_good_result_has_no_fault() -> None:
     ],
 )
 def test_problems_of_a_result_are_named(changed: dict[str, object], text: str) -> None:
-    """Too few or too many moves, a blind judge, a node without its gate."""
+    """Too few or too many moves, a blind observer, a node without its gate."""
     wrong = replace(GOOD, **changed)  # type: ignore[arg-type]
     assert any(text in said for said in wrong_with(wrong, GATED, STEP))
 
 
 def test_a_fault_without_permitted_moves_must_not_affect_the_vips() -> None:
-    """If a node goes off and on again, that is no move, but still a failure."""
+    """A node that releases and retakes the VIP causes no move, but is still a failure."""
     step = plan.step("silent-cut@follower", 7)
     touched = replace(GOOD, name=step.name, moves=0, moves_allowed=(0, 0), disturbances=4)
     assert any("touched 4 times" in said for said in wrong_with(touched, GATED, step))
 
 
 def test_without_a_gate_the_frozen_node_must_be_seen_to_answer() -> None:
-    """If the judge does not see that, its other results are worthless."""
+    """If the observer does not see that, its other results are worthless."""
     unseen = replace(GOOD, name=FROZEN.name, gates={"alpha": "none"})
     assert any("blind" in said for said in wrong_with(unseen, BARE, FROZEN))
     seen = replace(unseen, two_answered_s=0.9)
@@ -189,7 +189,7 @@ def test_a_fault_that_was_only_late_is_marked_and_fails_the_run() -> None:
     ],
 )
 def test_nothing_but_lateness_is_excused(grave: str) -> None:
-    """However long the machine stood still."""
+    """However long the machine stalled."""
     assert not replace(LATE, failures=[grave], late=[]).is_only_late
     assert not replace(LATE, failures=[TOO_MANY, grave]).is_only_late
 

@@ -1,4 +1,4 @@
-"""The judge of the rows finds each broken promise, and nothing else."""
+"""The row check finds every durability violation and reports no false ones."""
 
 import pytest
 
@@ -34,7 +34,7 @@ def test_an_acknowledged_row_that_is_missing_is_lost():
 
 
 def test_a_row_that_was_acknowledged_with_a_warning_may_be_missing():
-    """The server has said that no standby may have it."""
+    """The server has warned that no standby may have it."""
     assert judged([write(1), write(2, outcome=Outcome.WARNED)], {1: ALPHA}) == []
 
 
@@ -86,7 +86,7 @@ def test_an_old_primary_that_takes_rows_after_the_new_one_is_found(outcome):
     ]
 
 
-def test_a_row_that_was_under_way_during_the_change_is_no_fault():
+def test_a_row_in_flight_during_the_failover_is_not_an_error():
     """It was sent before the new primary confirmed anything."""
     late = Write(2, 2 * NS, 9 * NS, Outcome.ACKNOWLEDGED, ALPHA)
     writes = [write(1), late, write(3, BETA)]

@@ -73,13 +73,13 @@ def test_a_millisecond_of_two_holders_is_found() -> None:
     assert two(record(*planted)) == pytest.approx(1.0)
 
 
-def test_an_overlap_is_found_without_questions() -> None:
+def test_an_overlap_is_found_without_probes() -> None:
     """The kernels' events alone count as answering, until silence is proven."""
     planted = address(1, "alpha", True), address(5, "beta", True), address(6, "alpha", False)
     assert two(record(*planted)) == pytest.approx(1.0)
 
 
-def test_the_kernels_order_tells_an_overlap_that_no_clock_could() -> None:
+def test_kernel_event_order_reveals_an_overlap_too_short_for_the_clock() -> None:
     """Both events were read at the same time, but the new address came before the old one went."""
     at_once = address(1, "alpha", True), address(9, "beta", True), address(9, "alpha", False)
     found = verdict.overlaps(record(*at_once), ALL)
@@ -121,7 +121,7 @@ def test_a_gate_that_opens_again_while_another_answers_is_found() -> None:
 
 
 def test_both_frozen_and_answering_is_measured() -> None:
-    """Without a gate the kernel of a frozen node goes on answering."""
+    """Without a gate the kernel of a frozen node keeps answering."""
     frozen = (
         address(100, "alpha", True),
         address(1200, "beta", True),
@@ -133,7 +133,7 @@ def test_both_frozen_and_answering_is_measured() -> None:
     assert two(record(*frozen)) == pytest.approx(1000)
 
 
-def test_an_unanswered_question_proves_silence_only_around_it() -> None:
+def test_an_unanswered_probe_proves_silence_only_around_it() -> None:
     """A lost frame only hides the time between its neighbours."""
     answered = [t for t in range(100, 4000, EVERY_MS) if t != 2000]
     lossy = {"kind": "heard", "answers": [[t, t * MS, "alpha", VIP] for t in answered]}
@@ -148,7 +148,7 @@ def test_an_unanswered_question_proves_silence_only_around_it() -> None:
     assert sum(one.seconds for one in found) == pytest.approx(3.8 - 0.010)
 
 
-def test_each_address_is_judged_for_itself() -> None:
+def test_each_address_is_evaluated_separately() -> None:
     """One node has the IPv4 address, another the IPv6 address: each has one holder."""
     split = address(1, "alpha", True), address(2, "beta", True, VIP6)
     assert verdict.overlaps(record(*split), ALL) == []
@@ -184,7 +184,7 @@ def test_a_renewed_address_is_no_change() -> None:
     assert verdict.disturbances(made, ALL) == 1
 
 
-def test_a_move_is_another_node_that_got_hold() -> None:
+def test_a_move_is_counted_when_another_node_gets_the_vip() -> None:
     """Two addresses that follow each other are one move. Losing and getting them again is none."""
     moved = record(
         *HANDED_OVER,
@@ -306,7 +306,7 @@ def test_lost_events_make_every_figure_void() -> None:
     assert record({"kind": "lost"}).problems
 
 
-def test_a_delay_of_the_judge_is_measured() -> None:
+def test_a_delay_of_the_observer_is_measured() -> None:
     """The longest time without a question, including the edges of the window."""
     made = record(asked(100, 200), asked(1200, 1300))
     window = Span(Edge(100 * MS), Edge(1300 * MS))

@@ -1,7 +1,7 @@
-"""One cluster for the nemesis: real daemons, a client and a judge, each in its own namespace.
+"""One cluster for the nemesis: real daemons, a client and an observer, each in its own namespace.
 
 All nodes have `on_conflict = "takeover"`. Otherwise the probe of a new leader would hide an old one
-that still answers. All namespaces, mounts, processes and folders are removed at the end.
+that still answers. All namespaces, mounts, processes and directories are removed at the end.
 """
 
 import json
@@ -92,7 +92,7 @@ class Topology:
 
 @dataclass
 class NemesisTestbed:
-    """What the faults can change, and what was observed."""
+    """A running cluster with its fault injectors and observations."""
 
     shape: Topology
     cluster: SystemCluster
@@ -109,16 +109,13 @@ class NemesisTestbed:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """All nodes."""
         return self.shape.names
 
     @property
     def folder(self) -> Path:
-        """The folder of the whole cluster."""
         return self.cluster.cluster.folder
 
     def home(self, name: str) -> Path:
-        """The folder of a node."""
         return self.folder / name
 
     def start(self, name: str) -> None:
@@ -150,7 +147,7 @@ class NemesisTestbed:
         return Span(Edge(begin), Edge(end, 1 << 60))
 
     def expect_safe(self) -> None:
-        """Check what has happened since the last fault was judged."""
+        """Check safety for the time since the last fault was evaluated."""
         window = self.window(self.judged_ns, now_ns())
         self.pause(SETTLE_S)
         found = overlaps(self.look(), window) if self.shape.gate != "none" else []
@@ -165,11 +162,10 @@ class NemesisTestbed:
         return list(order.violations(self.pooler.events(self.look()), self.names[0]))
 
     def pause(self, seconds: float) -> None:
-        """Let time pass."""
         self.cluster.pause(seconds)
 
     def wait(self, what: str, is_so: Any, seconds: float) -> None:
-        """Wait until it is true. Otherwise raise TooLateError with `what`."""
+        """Wait for a condition. Raise TooLateError with `what` on timeout."""
         deadline = time.monotonic() + seconds
         while not is_so():
             if time.monotonic() > deadline:

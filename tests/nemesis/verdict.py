@@ -1,11 +1,11 @@
-"""Turns the observations into figures: how long two nodes answered, outage, moves. Pure.
+"""Computes overlaps of VIP holders, outages and moves from the observations. No I/O.
 
-A node *answers* for a VIP from the kernel's event that it came to the event that it went, except
-while its silence is proven: between two answered questions, if one between them was not answered
-(so a gate counts only where it was seen to work). An answer without such an event (`wordless`)
-counts at one instant between question and answer. Two nodes that answer for one VIP at the same
-time are two holders. The order of the kernels' events is known, not only their time. So any overlap
-is found, and the tolerance is 0.
+A node *answers* for a VIP from the kernel event that adds it to the event that removes it, except
+while it is proven silent: between two answered probes with an unanswered one in between. A gate
+therefore counts only where it was seen to work. A reply without a matching kernel event
+(`wordless`) counts at one instant between probe and reply. Two nodes that answer for one VIP at the
+same time are two holders. The order of kernel events is known as well as their time, so every
+overlap is found and the tolerance is 0.
 """
 
 from bisect import bisect_left
@@ -21,7 +21,7 @@ address was removed before. A frame may be as late."""
 
 
 class Edge(NamedTuple):
-    """A time, and its place among the kernels' events (0: before all of them)."""
+    """A timestamp and its position in the order of kernel events (0: before all of them)."""
 
     t: int
     order: int = 0
@@ -191,10 +191,7 @@ def overlaps(record: Record, window: Span, *, gates: bool = True) -> list[Overla
 
 
 def wordless(record: Record, window: Span) -> Iterator[tuple[str, str, int, int]]:
-    """Yield (node, VIP, asked, heard) of each answer of a node without the address, by its kernel.
-
-    Not if the address was removed shortly before, because the frame may be late.
-    """
+    """Yield (node, VIP, sent, received) for replies from a node whose kernel lacked the VIP."""
     held = presences(record, Span(Edge(0), window.end))
     for (node, vip), rounds in record.heard.items():
         spans = held.get((node, vip), [])

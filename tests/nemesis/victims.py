@@ -1,6 +1,6 @@
-"""The processes of a node: finds them, and kills, stops or freezes them.
+"""Finds, kills, stops and freezes the processes of a node.
 
-Only by pid, and only processes in the namespace of a node.
+Processes are signalled only by pid, and only inside the node's namespace.
 """
 
 import os
@@ -157,7 +157,7 @@ def _enter(group: Path, pid: int) -> None:
 
 @contextmanager
 def storm(count: int) -> Iterator[None]:
-    """Busy loops with the normal scheduling class on all processors."""
+    """Busy loops with the normal scheduling class on all CPUs."""
     busy = [
         subprocess.Popen([sys.executable, "-I", "-S", "-c", BUSY], start_new_session=True)
         for _ in range(count)

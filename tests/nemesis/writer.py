@@ -2,7 +2,7 @@
 
 One client uses the VIP, as an application does. One more for each server uses the server's own
 address, and is never cut off: it finds a second primary that no client of the VIP sees. Each client
-sends one row at a time, connects anew after a failure, and writes one line for each row that it has
+sends one row at a time, reconnects after a failure, and writes one line for each row that it has
 sent. The process ends when its standard input is closed.
 """
 
@@ -60,7 +60,7 @@ class Target(NamedTuple):
 
 
 class Refused(Exception):  # noqa: N818 - no error of this program
-    """The server is there, but did not take the row."""
+    """The server was reachable but rejected the row."""
 
 
 class Client:
@@ -169,7 +169,7 @@ def _packet(kind: bytes, body: bytes) -> bytes:
 
 
 class Writer:
-    """The other side: starts the process, and reads what it has written."""
+    """Starts the writer process and reads its journal."""
 
     def __init__(self, file: Path, targets: Sequence[Target], names: Mapping[str, str]) -> None:
         """`names`: data directory to name of the server."""

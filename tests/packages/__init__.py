@@ -1,1 +1,1 @@
-"""The Debian package on clean systems of their own: minutes, and the network (`make packages`)."""
+"""Tests of the Debian package on clean systems (`make packages`). They need the network."""

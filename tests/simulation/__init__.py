@@ -1,8 +1,8 @@
-"""Simulation: a whole cluster in one process, with shipped decisions and faults from a seed.
+"""Deterministic simulation of a whole cluster in one process, with faults drawn from a seed.
 
-`world` runs rounds of faults (`faults`, `cuts`, `orders`), each followed by healing. `machine` has
-power, a disk and two processes around the shipped `Node` and `Deadline`. The checkers only look at
-what processes send, save and hold. `planted` puts bugs into the shipped code, to prove that the
-checkers find them. `directed` has the schedules that are too rare for chance. `postgresql` adds the
-shipped keeper and a model of PostgreSQL.
+`world` runs rounds of faults (`faults`, `cuts`, `operator_faults`), each followed by recovery.
+`machine` models power, a disk and the processes around the production `Node` and `Deadline`. The
+checkers see only what processes send, save and hold. `planted` inserts bugs into the production
+code to prove that the checkers find them. `directed` has schedules too rare to occur at random.
+`postgresql` adds the production PostgreSQL manager and a model of the server.
 """

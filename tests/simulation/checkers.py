@@ -21,7 +21,7 @@ from watchdog.core.messages import GONE_NO, Beacon, Grant, Release, Tenure, Vote
 
 
 class Watched(Protocol):
-    """What checkers see of a machine."""
+    """The view of a machine that checkers get."""
 
     stage: SimulationContext
     index: int
@@ -42,14 +42,14 @@ class Watched(Protocol):
 
 
 class NeverTwoOn:
-    """At no instant do two machines serve the VIP, or are two on (`kernel` has the exemption)."""
+    """Two machines never serve the VIP or are escalated at once. See `kernel` for the exemption."""
 
     def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         stage.watch.held.append(self.look)
 
     def look(self, _: Watched) -> None:
-        """A machine holds more than before."""
+        """Check the invariant after a machine has acquired something."""
         machines = self._stage.machines
         on = [m.name for m in machines if m.is_on and not m.kernel.exempt]
         serving = [m.name for m in machines if m.is_serving]
@@ -58,10 +58,10 @@ class NeverTwoOn:
 
 
 class NeverTwoPrimaries:
-    """At no instant do the database servers of two machines take writes under a claim.
+    """At no instant do the database servers of two machines accept writes under a lease.
 
     A machine on which guardian and sentinel are both stopped or dead is exempt: only a hardware
-    watchdog, or the clean-up that the service manager runs, can end its server.
+    watchdog, or the clean-up that the service manager runs, can stop its server.
     """
 
     def __init__(self, stage: SimulationContext) -> None:
@@ -69,14 +69,14 @@ class NeverTwoPrimaries:
         stage.watch.held.append(self.look)
 
     def look(self, _: Watched) -> None:
-        """A machine holds more than before."""
+        """Check the invariant after a machine has acquired something."""
         primaries = [m.name for m in self._stage.machines if m.has_guarded_primary]
         if len(primaries) > 1:
             raise Violation("never two primaries", f"{primaries}")
 
 
 class DocumentedExceptions:
-    """Whether a term won twice, or an epoch that falls, is one of the documented cases."""
+    """Decides whether a term won twice, or a decreasing epoch, is a documented exception."""
 
     def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
@@ -162,7 +162,7 @@ class EpochsRise:
 
 
 class KeeperAgrees:
-    """No guardian goes on in an epoch to which the keeper of its machine has not agreed."""
+    """No guardian escalates in an epoch for which its resource manager has not reported ready."""
 
     def __init__(self, stage: SimulationContext) -> None:
         stage.watch.accepted.append(self.saw_claim)
@@ -177,7 +177,7 @@ class KeeperAgrees:
 
 
 class WorkEndsFirst:
-    """A planned resignation names only a successor for which the work here has ended in order."""
+    """A planned resignation names a successor only after local resources have stopped cleanly."""
 
     def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
@@ -254,7 +254,7 @@ class TermNeverFalls:
 
 
 class ReleaseAfterOff:
-    """A RELEASE or will is sent only when its tenure is off, and the tenure never returns."""
+    """A RELEASE or exit release is sent only after its tenure's final de-escalation."""
 
     def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
@@ -283,14 +283,14 @@ class ReleaseAfterOff:
         self._over[inc] = no
 
     def saw_claim(self, machine: Watched, claim: packets.Extend | packets.Escalate) -> None:
-        """A guardian goes on, or stays on, for a tenure of its node."""
+        """Check a guardian that escalates, or extends its lease, for a tenure."""
         node = machine.node
         if node is not None and claim.no <= self._over.get(node.inc, -1):
             raise Violation("release only after off", f"{machine.name}: tenure {claim.no} is back")
 
 
 class OffByHard:
-    """A running guardian is off at the hard bound of its tenure."""
+    """A running guardian has de-escalated by the hard deadline of its tenure."""
 
     def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
@@ -316,9 +316,9 @@ class GateShutsByHard:
 
 
 class LeaseIsCovered:
-    """A guardian is on only while a quorum granted rounds of this tenure no older than `s`.
+    """A guardian is escalated only while a quorum has granted its tenure a round since `s`.
 
-    The node's own weight counts until it grants another node: then its tenures so far are over.
+    The node's own weight counts until it grants another node, which ends all its earlier tenures.
     """
 
     def __init__(self, stage: SimulationContext) -> None:

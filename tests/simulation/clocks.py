@@ -1,7 +1,7 @@
-"""ClockPair: BOOTTIME and RAW of one machine, each with its own rate. And a wall clock.
+"""The simulated BOOTTIME, RAW and wall clocks of one machine, each with its own rate.
 
-True time is `Heap.now` in ns, which no node can read. During a suspend RAW stops and BOOTTIME goes
-on. The rates may change at any time (drift, or slewing by an NTP daemon).
+True time is `Heap.now` in ns, which no node can read. During a suspend RAW stops and BOOTTIME
+continues. The rates may change at any time (drift, or slewing by an NTP daemon).
 """
 
 from typing import Final

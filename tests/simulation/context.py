@@ -29,7 +29,7 @@ class Violation(Exception):  # noqa: N818 - it is a verdict, not an error of the
 
 
 class CheckerHooks:
-    """The registered functions. The keys are the classes of messages and events."""
+    """The callbacks that checkers have registered, by message or event class."""
 
     def __init__(self) -> None:
         self.sent: dict[type, list[Callback]] = {}

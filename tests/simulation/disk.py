@@ -1,4 +1,4 @@
-"""Disk: the bytes of two files with slots, and how slow or faulty their sync is.
+"""A simulated disk with two slot files, and slow or failing syncs.
 
 A record is durable when its fdatasync has returned, not before. A power cut before that leaves any
 subset of the 512-byte sectors of the write. Only `watchdog.system.slot_format` decides what the

@@ -1,4 +1,4 @@
-"""Faults of machines, disks and clocks. `cuts` has those of the network, `orders` those of people.
+"""Faults of machines, disks and clocks. See also `cuts` and `operator_faults`.
 
 Each fault is a function (world, rng) that returns whether it could happen. `FAULTS` has its name. A
 fault ends by itself, or by `World.heal`. Half of them hit the holder of the VIP.
@@ -80,7 +80,7 @@ def guardian_freeze(world: World, rng: Random) -> bool:
 
 
 def freeze_both(world: World, rng: Random) -> bool:
-    """All of user space stops, except the sentinel. The kernel goes on."""
+    """Freeze all of user space except the sentinel. The kernel keeps running."""
     machine = victim(world, rng)
     duration = freeze_ns(world, rng)
     if machine.guardian is not None:

@@ -2,8 +2,8 @@
 
 The members are stored, not read again. After a change of the file, a node uses the stored list as
 long as the file contains it. With `--accept-membership` it uses the new list and remembers the old
-one (docs/election.md, section 9). The shell has the shipped code for this; here is the same rule in
-short.
+one (docs/election.md, section 9). This module is a short model of the rule that the shell
+implements.
 """
 
 import hashlib

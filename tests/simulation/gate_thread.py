@@ -1,4 +1,4 @@
-"""GateThread: the guardian's thread for the gate. It makes one call into the kernel at a time.
+"""The simulated gate thread of the guardian, which makes one kernel call at a time.
 
 Nothing waits for it. A call may take any time, because another program reloads its rules, or
 because the process is stopped. Only the kernel's tickets decide what such a late call may still do.
@@ -28,7 +28,7 @@ class GateHost(Host, Protocol):
 
 
 class GuardianOf(Protocol):
-    """The process of the thread."""
+    """What the gate thread needs from its guardian process."""
 
     alive: bool
     frozen: bool

@@ -1,4 +1,4 @@
-"""GuardianProcess: the shipped `Deadline`, with the simulator's kernel, hooks and disk around it.
+"""A simulated guardian: the production `Deadline` with a simulated kernel, hooks and disk.
 
 It decides nothing. Actions are performed in order. Each answer is a step of its own, and reads the
 clock after the action. A process may be frozen (inputs wait; this may happen exactly between a
@@ -52,7 +52,7 @@ class GuardianHost(Host, Protocol):
         """SIGTERM the node process."""
 
     def send_will(self, inc: bytes) -> None:
-        """Send a will to every peer."""
+        """Send an exit release to every peer."""
 
     def lose_power(self) -> None:
         """Reset the machine. It does not start again."""
@@ -71,7 +71,7 @@ class GuardianHost(Host, Protocol):
 
 
 class GuardianProcess:
-    """The main process of a machine."""
+    """The simulated guardian of one machine."""
 
     def __init__(self, machine: GuardianHost, policy: Policy) -> None:
         self.machine = machine
@@ -117,8 +117,8 @@ class GuardianProcess:
     def _look_at_server(self) -> None:
         """The keeper names the server when it was started, also after the sentinel has ended it.
 
-        While the node goes off, nothing starts it: quorumdog has switched the restarts of its
-        service manager off. An operator who starts it by hand then delays OFF.
+        While the node de-escalates, nothing starts it: quorumdog has switched the restarts of its
+        service manager off. An operator who starts it manually then delays OFF.
         """
         if not self.alive:
             return
@@ -199,7 +199,7 @@ class GuardianProcess:
 
     @property
     def is_late(self) -> bool:
-        """Whether the guardian is going off, late because of a freeze."""
+        """Whether the guardian is de-escalating, late because of a freeze."""
         return self.alive and self.deadline.phase in (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
 
     def _step(self, event: act.Input, packet: packets.ToGuardian | None = None) -> None:
@@ -426,7 +426,7 @@ class GuardianProcess:
         self.stage.heap.at(self._answered, self.post, event)
 
     def _save(self, ledger: act.LedgerRecord) -> None:
-        """One slot in turn, or both after damage or a failure, as the shipped file does."""
+        """One slot in turn, or both after damage or a failure, as the production file does."""
         copies = 1 if self._is_sound else slot_format.SLOTS
         self._is_sound = False
         self.machine.stored_server = ledger.server

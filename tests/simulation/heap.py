@@ -1,4 +1,4 @@
-"""Heap: the one clock of a simulation, and the events that are still to come.
+"""The simulation's clock and its queue of future events.
 
 Events of one instant run in the order in which they were added, so a seed always gives the same
 run. Nothing else in the simulator may depend on the order of a set, or on the real clock.

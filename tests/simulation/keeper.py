@@ -1,8 +1,8 @@
-"""Keeper: the helper of one machine that looks after work which only the coordinator does.
+"""A generic simulated resource manager, for work that only the coordinator does.
 
-It says yes to the VIPs a while after an election, and ends its work in order before a planned
-resignation: it needs time for that, may fail, or may never finish. Like the real one it knows only
-what its node process tells it, and the notes of the others.
+It reports ready some time after an election, and stops its work before a planned resignation, which
+takes time and may fail or hang. Like a real one, it sees only what its node process sends it and
+the payloads of its peers.
 """
 
 from collections.abc import Callable
@@ -25,7 +25,7 @@ FAILS: Final = "fails"
 
 
 class Keeper:
-    """The keeper of `name`. It outlives the node process."""
+    """The simulated resource manager of one machine. It outlives the node process."""
 
     def __init__(
         self, name: str, heap: Heap, rng: Random, tell: Callable[[events.Event], None]
@@ -39,7 +39,7 @@ class Keeper:
         self.agreed: set[int] = set()
         """The epochs in which the VIPs may come here."""
         self.ended: dict[int, str] = {}
-        """The epochs whose work has ended here in order, and for which node."""
+        """The epochs whose work has stopped cleanly here, and for which node."""
         self._council = ClusterView(0, None, 1, (), 0)
         self._seen: ClusterView | None = None
         self._said: tuple[events.Event, ...] = ()
@@ -48,10 +48,10 @@ class Keeper:
         """The node that may follow now, because the work here has ended for it."""
         self._done = events.PreparationReported()
 
-    # --- what the node process tells it
+    # --- input from the node process
 
     def look(self, council: ClusterView) -> None:
-        """The node process has finished a step."""
+        """React to a completed step of the node process."""
         if council is not self._seen and council != self._seen:
             self._seen = council
             self._heap.after(DELAY_NS, self._convened, self._life, council)
@@ -64,7 +64,7 @@ class Keeper:
             late_ns = int(self._rng.expovariate(1 / (50 * MS)))
             self._heap.after(late_ns, self._agree, life, council.epoch)
         if council.preparation != before.preparation:
-            self._note = ""  # the work goes on, unless it must end (again)
+            self._note = ""  # the work continues, unless it must stop (again)
             if council.preparation:
                 self._prepare(council)
         self._report()
@@ -125,7 +125,7 @@ class Keeper:
             self._tell(event)
 
     def replay(self) -> None:
-        """Register anew. The node process sends its facts first, and the report follows them."""
+        """Register again. The node process sends its facts first, and the report follows them."""
         self._life += 1
         self._seen, self._said, self._note = None, (), ""
         self._council = ClusterView(0, None, 1, (), 0)

@@ -1,10 +1,10 @@
-"""Kernel: the VIP of one machine, the gate before it, the running hook and the database server.
+"""A simulated kernel: the VIP of one machine, its gate, the running hook and the database server.
 
 A machine *serves* while it has power and the VIP, and its gate (if any) is open. It is *on* while
-its guardian says so. A lease of the gate lasts for its timeout, whatever happens in user space, and
-only a valid ticket can arm it. (In reality its timers also stop during a suspend: docs/election.md,
-13.) When a guardian freezes or dies, its machine is *exempt*: only what it serves counts, until a
-guardian runs there again and has completed a late going-off.
+its guardian is escalated. A gate lease lasts for its timeout regardless of user space, and only a
+valid ticket can arm it. (Real gate timers also stop during a suspend: docs/election.md, 13.) When a
+guardian freezes or dies, its machine is *exempt*: only what it serves counts, until a guardian runs
+there again and has completed any overdue de-escalation.
 """
 
 from typing import Final
@@ -18,7 +18,7 @@ NO_TABLE: Final = "the gate was gone"
 
 
 class Lapse:
-    """An element that the kernel removes by itself."""
+    """An nftables set element that expires by itself."""
 
     __slots__ = ("_since", "for_ns")
 
@@ -32,7 +32,7 @@ class Lapse:
 
 
 class Kernel:
-    """What stays when processes die, and ends with the power."""
+    """The machine state that survives the death of processes, but not a power loss."""
 
     def __init__(self, clock: ClockPair) -> None:
         self._clock = clock
@@ -58,7 +58,7 @@ class Kernel:
     # --- the claim that counts, as the guardian accepted it
 
     def claim(self, s: Instant, hard_ns: int) -> None:
-        """The guardian goes on, or has accepted a newer `s`."""
+        """Record that the guardian has escalated, or accepted a newer `s`."""
         self._claim_s, self._hard_ns = s, hard_ns
 
     def was_late(self, now: int) -> bool:

@@ -1,7 +1,7 @@
-"""Lifecheck: what the lifecheck of one machine reports to its node process.
+"""A simulated lifecheck, which reports the health that the scenario or the seed has set.
 
-It reports what the story or the seed has set; nothing is measured. While it is stopped, the node
-process knows nothing. After a restart it reports everything again.
+While it is stopped, the node process has no health data. After a restart it reports everything
+again.
 """
 
 from collections.abc import Callable
@@ -45,7 +45,7 @@ class Lifecheck:
             self._say(self._standing())
 
     def set_place(self, elsewhere: str) -> None:
-        """Set whether the service is here ("") or on another node, which is no fault."""
+        """Set whether the service is here ("") or on another node, which is not a failure."""
         if elsewhere != self.elsewhere:
             self.elsewhere = elsewhere
             self._say(self._standing())

@@ -45,7 +45,7 @@ class LossRow:
 
 
 class Moves:
-    """Counts the ends of coordinators, and the guardians that go off."""
+    """Counts how often a coordinator steps down or a guardian de-escalates."""
 
     def __init__(self, world: World) -> None:
         self.count = 0

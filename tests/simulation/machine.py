@@ -1,7 +1,7 @@
-"""Machine: power, clocks, disk, kernel, and the processes of the daemon on top.
+"""A simulated machine: power, clocks, disk, kernel and the daemon's processes.
 
-Everything that a service manager, a kernel or an operator does is here (start, restart, signals,
-locks). Nothing that the daemon decides is. Faults use only the methods below.
+It models what a service manager, kernel or operator does (start, restart, signals, locks), and none
+of the daemon's decisions. Faults act only through its methods.
 """
 
 from random import Random
@@ -64,7 +64,7 @@ class Machine:
         self.durable: fx.HardState | None = None
         """The record that is certainly on disk."""
         self.work: bytes | None = None
-        """The planned work on disk."""
+        """The maintenance state on disk."""
         self.lifecheck = Lifecheck(name, self._post)
         self.keeper = Keeper(name, stage.heap, stage.rng("keeper", name), self._post)
         self.uplink = True
@@ -122,7 +122,7 @@ class Machine:
         self.disk.lose_power()
 
     def _start_guardian(self, life: int) -> None:
-        """Remove what an earlier process left (G8), then start the shipped Deadline."""
+        """Remove what an earlier process left (G8), then start the production Deadline."""
         if life != self._life or not self.power or self.guardian is not None or self.stopped:
             return
         self._kill_node_process()
@@ -259,7 +259,7 @@ class Machine:
         return LoadedState(record, loaded.fault is not None, loaded.next_slot, loaded.seq, work)
 
     def keep_work(self, work: tuple[MaintenanceEntry, ...]) -> None:
-        """Store planned work."""
+        """Store the maintenance state."""
         self.work = pack_commands(work, self.wall_ms())
 
     def _kill_node_process(self) -> None:
@@ -311,7 +311,7 @@ class Machine:
         return wall_ms(self.stage.heap.now, self.stage.wall_offsets_ms[self.index])
 
     def send_will(self, inc: bytes) -> None:
-        """Send a will to every peer."""
+        """Send an exit release to every peer."""
         for other in self.stage.machines:
             if other is not self:
                 self.stage.network.send_will(self.index, inc, other.node)
@@ -382,7 +382,7 @@ class Machine:
         self._post(events.CommandReceived(OPERATOR_RID, command, target, "simulated"))
 
     def plan_work(self, kind: str, node: str | None, for_ms: int) -> None:
-        """An operator orders planned work on this machine, or ends it (0 ms)."""
+        """An operator starts maintenance on this machine, or cancels it (0 ms)."""
         work = MaintenanceEntry(
             kind, node, self.wall_ms(), self.name, for_ms, 0, "root", "simulated"
         )
@@ -428,7 +428,7 @@ class Machine:
         return self.power and self.kernel.is_serving(self.stage.heap.now)
 
     def suspend(self) -> None:
-        """Everything stops, the RAW clock too. BOOTTIME goes on."""
+        """Suspend the machine. The RAW clock stops, and BOOTTIME continues."""
         if not self.power or self.kernel.suspended:
             return
         self.kernel.suspended = self.kernel.exempt = True

@@ -1,4 +1,4 @@
-"""The checker of changes by command: two lists that can both elect have quorums that intersect.
+"""Checks online membership changes: member lists that can both elect have intersecting quorums.
 
 It counts machines by their addresses, and tries every way to split them into two sides.
 """
@@ -32,7 +32,7 @@ def _split(one: Membership, other: Membership) -> tuple[str, ...] | None:
 
 
 class QuorumsIntersect:
-    """When a coordinator makes a list, no list that can still elect has a quorum apart from it."""
+    """Every quorum of a new member list intersects those of all lists that can still elect."""
 
     def __init__(self, stage: SimulationContext, first: Membership) -> None:
         self._stage = stage

@@ -1,4 +1,4 @@
-"""Members: an operator adds, removes and replaces nodes by command, in the middle of all faults.
+"""Simulates an operator who adds, removes and replaces nodes while faults are injected.
 
 Removed machines keep running, and files are not corrected. One case is left out, because no node
 can notice it (docs/election.md, "Changes without a stop"): a machine that loses its state gets the
@@ -55,7 +55,7 @@ def _order(world: World, typed_on: Machine, rng: Random) -> None:
 def _one_more(
     world: World, seats: list[MemberEntry], free: list[int], rng: Random
 ) -> list[MemberEntry]:
-    """A machine that is no member now, or else a new one; none if there is no room."""
+    """A machine that is not a member now, or else a new one; none if there is no room."""
     names = {seat.name for seat in seats}
     if outside := [machine.own_seat for machine in world.machines if machine.name not in names]:
         return [rng.choice(outside)]
@@ -88,7 +88,7 @@ def write_file(machine: Machine, seats: Seats) -> None:
 
 
 class RecoveryOperator:
-    """What an operator does for machines that have lost their state."""
+    """Simulates the operator's recovery steps for machines that have lost their state."""
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -1,7 +1,8 @@
-"""Checkers of lost state and of membership: which nodes may promise at all, and under which list.
+"""Checkers for lost state and membership: which nodes may promise, and under which member list.
 
-A node without intact state is silent until it has sat out and recovered. A node obeys a list of
-members only if its file has it, and a new one only when the old one has no quorum left.
+A node without intact state stays silent until its sit-out period and recovery are over. A node uses
+a member list only if its configuration has it, and a new one only when the old one has no quorum
+left.
 """
 
 from tests.simulation.checkers import Watched
@@ -81,7 +82,7 @@ class MembersAgree:
 
 
 class MembershipMovesTogether:
-    """A node uses a new list only when the rest of the old one is no quorum of it any more."""
+    """A node uses a new list only when the rest of the old one is no longer a quorum of it."""
 
     def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage

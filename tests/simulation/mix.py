@@ -1,4 +1,4 @@
-"""Mix: what a seed stands for. The cluster, its timing, and which faults happen how often.
+"""The parameters derived from a seed: topology, timing, and the frequency of each fault.
 
 Everything is drawn from the seed, in a fixed order. A value that the command line sets is drawn
 too, so that `--profile fast` changes nothing but the profile. A random *subset* of the faults finds
@@ -136,7 +136,7 @@ class Mix:
     has_both: bool = False
     """With `has_services`: the nodes run the database server as well."""
     has_keeper: bool = False
-    """Whether work must end in order before a planned resignation."""
+    """Whether work must stop cleanly before a planned resignation."""
 
     @property
     def timing(self) -> Timing:

@@ -1,4 +1,4 @@
-"""Network: TCP links that stall and break, and datagrams that get lost.
+"""A simulated network with TCP links that stall and break, and datagrams that get lost.
 
 A link keeps the order and loses nothing. A lost segment stalls it for a retransmission timeout that
 doubles, and after TCP_USER_TIMEOUT the link is broken. Each end notices the end of a link
@@ -52,7 +52,7 @@ class Process(Protocol):
         """A datagram has arrived from the address of machine `peer`."""
 
     def will_arrived(self, peer: int, inc: bytes) -> None:
-        """A datagram with a will has arrived."""
+        """Handle an exit release datagram."""
 
 
 class Lane:
@@ -270,7 +270,7 @@ class Network:
             sink.datagram_arrived(source, datagram)
 
     def send_will(self, source: int, inc: bytes, sink: Process | None) -> None:
-        """Send one copy of a will by UDP."""
+        """Send one copy of an exit release by UDP."""
         for late in self._fates(source, sink):
             self._heap.after(late, self._will, sink, source, inc)
 

@@ -1,6 +1,6 @@
-"""Verdicts of lifechecks, commands of operators and changes of the configuration, at any moment.
+"""Random lifecheck verdicts, operator commands and configuration changes.
 
-None of this is a fault of the machine, but all of it may happen in the middle of faults.
+These are not failures, but any of them can happen while a fault is active.
 """
 
 from dataclasses import replace
@@ -20,7 +20,7 @@ World = Any
 """tests.simulation.world.World, which imports this module."""
 
 WORK_MAX_MS: Final = 30_000
-"""As long planned work lasts at most."""
+"""The maximum duration of a maintenance command."""
 
 # --- lifecheck, uplink, operators
 

@@ -1,6 +1,6 @@
-"""Path: the TCP and UDP ways of one process to a peer, as in the shell, but without cryptography.
+"""The simulated TCP and UDP transports from one process to a peer, without cryptography.
 
-The shipped `wire.transports` decides which way a message takes, and which copy counts. A seal is
+The production `wire.transports` decides which way a message takes, and which copy counts. A seal is
 modelled by the two incarnations that make its key: only the process for which a datagram was sealed
 can open it, and only while its sender is the current process of the peer.
 """
@@ -31,7 +31,7 @@ class Datagram(NamedTuple):
 
 
 class Path:
-    """The ways to one peer. `inc` is its process while its datagrams count."""
+    """The transports to one peer. `inc` is the incarnation whose datagrams are accepted."""
 
     __slots__ = ("_reach_ns", "inc", "ways")
 
@@ -47,7 +47,7 @@ class Path:
             self.ways = TransportSelector(self._reach_ns, self.ways.sent)
 
     def ended(self, inc: bytes) -> None:
-        """This process has said goodbye: its datagrams do not count any more."""
+        """Stop accepting datagrams from a process that has announced its exit."""
         if self.inc == inc:
             self.inc = None
 

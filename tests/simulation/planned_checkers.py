@@ -1,4 +1,4 @@
-"""Checkers of planned work: what a drain and a pause promise to the operator."""
+"""Checks the guarantees of the maintenance commands drain and pause."""
 
 from typing import Final
 
@@ -37,6 +37,6 @@ class PlannedWorkIsObeyed:
             raise Violation("planned work is obeyed", f"{process.name} is drained, and escalates")
 
     def saw_end(self, process: NodeProcess, why: str) -> None:
-        """A node gives up the VIP."""
+        """A node releases the VIP."""
         if why.startswith(BY_HEALTH) and self._has(process, PAUSE):
             raise Violation("planned work is obeyed", f"{process.name} gives up in a pause: {why}")

@@ -1,8 +1,8 @@
-"""Planted bugs: each replaces one shipped function by a wrong one, and a checker must find it.
+"""Planted bugs: each replaces one production function by a wrong one, and a checker must find it.
 
 A checker that never fails proves nothing. The bug exists only during a run, and the product has no
 switch for it. The random faults find most of them within a few seeds. The others, hidden by terms,
-order or another rule, have a directed story.
+order or another rule, have a directed scenario.
 """
 
 import contextlib
@@ -44,7 +44,7 @@ Function = Callable[..., Any]
 
 @dataclass(frozen=True, slots=True)
 class Plant:
-    """`patch` makes the wrong function of the right one. `scenario`: a story that shows it."""
+    """A planted bug. `patch` breaks a function; `scenario` names a scenario that exposes it."""
 
     name: str
     owner: type | ModuleType
@@ -54,7 +54,7 @@ class Plant:
 
     @contextlib.contextmanager
     def planted(self) -> Iterator[None]:
-        """Have the bug in the shipped code of this process for a while."""
+        """Have the bug in the production code of this process for a while."""
         right = self.owner.__dict__[self.attribute]
         setattr(self.owner, self.attribute, self.patch(right))
         try:

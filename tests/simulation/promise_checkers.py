@@ -1,8 +1,9 @@
 """Checkers of promises: never shortened, never moved back, and only one at a time.
 
-What a voter owes is computed from the requests that it got and the answers that it gave, by its own
-clock. A promise ends only by time, by a RELEASE that the voter got, or by a loss of power followed
-by a sit-out. It lasts as long as its holder may be on, even if the timings of their files differ.
+A voter's obligation is computed from the requests that it got and the answers that it gave, by its
+own clock. A promise ends only by time, by a RELEASE that the voter got, or by a loss of power
+followed by a sit-out. It lasts as long as its holder may be escalated, even if the timings of their
+files differ.
 """
 
 from dataclasses import dataclass
@@ -23,14 +24,14 @@ ASKED_MAX = 1024
 
 
 def owed_ns(own_ns: int, hard_ns: int) -> int:
-    """How long a promise must last: at least as the voter's timing says, and longer than `hard`."""
+    """Return the minimum length of a promise: the voter's own setting, and more than `hard`."""
     fast, slow = RATES
     return max(own_ns, -(-hard_ns * fast // slow))
 
 
 @dataclass(slots=True)
 class OutstandingPromise:
-    """The promise of a machine: only `tenure`, until `since` + `length_ns` by the slower clock."""
+    """A promise to support only `tenure` until `since` + `length_ns` on the slower clock."""
 
     tenure: Tenure
     since: Instant
@@ -169,7 +170,7 @@ class ReleasedStaysReleased:
 
 
 class SitsOut:
-    """A new process does not vote or stand while a promise of an earlier one may still stand."""
+    """A restarted node neither votes nor campaigns while a promise from before may be valid."""
 
     def __init__(self, stage: SimulationContext) -> None:
         stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
@@ -207,7 +208,7 @@ class ForgottenPromises:
         stage.watch.state_gone.append(self.state_gone)
 
     def asks(self, process: NodeProcess, _: str, message: Vote | Beacon) -> None:
-        """A round says how long its holder may be on. Its holder supports itself."""
+        """Record how long a round lets its sender stay escalated. The sender supports itself."""
         self._hard[message.tenure] = message.hard_ms * MS
         if isinstance(message, Vote):
             self._look(process, message.tenure.node)
@@ -243,7 +244,7 @@ class ForgottenPromises:
 
 
 class PromiseCoversHard:
-    """A voter promises for longer than the holder may be on."""
+    """A voter's promise outlasts the hard deadline of the lease holder."""
 
     def __init__(self, stage: SimulationContext) -> None:
         self._hard: dict[Tenure, int] = {}
@@ -252,7 +253,7 @@ class PromiseCoversHard:
         stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
 
     def asked(self, process: NodeProcess, _: str, message: Vote | Beacon) -> None:
-        """Every round says how long its holder may be on."""
+        """Record how long a round lets its sender stay escalated."""
         self._hard[message.tenure] = process.settings.timing.hard_ns
 
     def saw_grant(self, process: NodeProcess, _: str, grant: Grant) -> None:

@@ -1,4 +1,4 @@
-"""Report: what a run of many seeds prints, and whether it has simulated enough.
+"""Summarizes a run of many seeds, and checks that it simulated enough.
 
 A run without violations fails if it did too little. The limits are for 100 cluster-hours, and
 proportionally lower for shorter runs. Below one hour only violations count.

@@ -1,9 +1,9 @@
 """`python -m tests.simulation.scale --nodes 3,101`: clusters of many nodes, in the simulator.
 
 The machine of the leader loses power. How long does it take until another node leads, and until it
-serves the VIP? And how many messages and how much processor time does a node need per second
-without faults? (The time of the shipped steps, codec and guardian, without sockets and TLS.) Prints
-one JSON object per size. Exit code 1: an election took longer than `--most` seconds.
+serves the VIP? And how many messages and how much CPU time does a node need per second
+without faults? (The time of the production steps, codec and guardian, without sockets and TLS.)
+Prints one JSON object per size. Exit code 1: an election took longer than `--most` seconds.
 """
 
 import argparse

@@ -1,8 +1,8 @@
-"""SentinelProcess: what the sentinel reads of the shared page, and when it takes everything off.
+"""A simulated sentinel, which reads the shared page and tears down when the guardian cannot.
 
-It acts when the guardian is dead, or when something is still on at `hard` - slack
-(docs/election.md, G10). It may wake up late by up to `slack`. It sends the will only when the node
-process is gone, nothing is on, and no de-escalation hook is owed.
+It acts when the guardian is dead, or when something is still escalated at `hard` - slack
+(docs/election.md, G10). It may wake up to `slack` late. It sends the exit release only when the
+node process is gone, everything is torn down, and no de-escalation hook is pending.
 """
 
 from typing import Final, Protocol
@@ -26,14 +26,14 @@ class SentinelHost(Host, Protocol):
         """SIGKILL the node process of a dead guardian."""
 
     def send_will(self, inc: bytes) -> None:
-        """Send a will to every peer."""
+        """Send an exit release to every peer."""
 
     def sentinel_done(self, sentinel: "SentinelProcess") -> None:
         """It has taken everything off, and ended."""
 
 
 class SentinelProcess:
-    """It lives a little longer than its guardian."""
+    """The simulated sentinel of one guardian, which it briefly outlives."""
 
     def __init__(self, machine: SentinelHost, slack_ns: int, *, owes_hooks: bool) -> None:
         self.machine = machine
@@ -50,7 +50,7 @@ class SentinelProcess:
     # --- the shared page, written by the guardian
 
     def watch(self, s: Instant, hard_ns: int) -> None:
-        """Something is on, or will be, until `s` + hard at the latest."""
+        """Arm the sentinel: whatever is escalated must be torn down by `s` + hard."""
         was_idle = self._claim is None
         self._claim = (s, hard_ns)
         if was_idle:
@@ -126,7 +126,7 @@ class SentinelProcess:
         self.stage.heap.after(MS, self._say_will)
 
     def _say_will(self) -> None:
-        """Send the will when the node process is gone too."""
+        """Send the exit release once the node process is gone too."""
         if not self.alive or self.frozen:
             return
         self.machine.kill_orphan()

@@ -1,4 +1,4 @@
-"""Runs many seeds on several processes. Each is one world, until its end or its first violation.
+"""Runs many seeds on worker processes, each until it finishes or hits a violation.
 
 The result of a seed depends only on the seed and the command line. Workers take the seeds one by
 one, and return plain data.

@@ -1,4 +1,4 @@
-"""Checkers that no planted bug reaches are tested here by hand, and so are their exceptions."""
+"""Direct tests of the checkers that no planted bug triggers, and of their exceptions."""
 
 from random import Random
 from types import SimpleNamespace as Fake
@@ -36,7 +36,7 @@ def _record(term: int) -> HardState:
     return HardState(1, term, None, 1250, b"", ())
 
 
-def test_two_nodes_that_are_on_are_found() -> None:
+def test_two_escalated_nodes_are_detected() -> None:
     """By what the guardians report, even if no client could notice it."""
     stage = _stage()
     checkers.NeverTwoOn(stage)

@@ -45,7 +45,7 @@ def test_a_slow_machine_ends_in_time_and_has_simulated_less() -> None:
     assert len(outcomes) == 1
 
 
-def test_a_slow_machine_goes_on_until_it_has_the_required_hours() -> None:
+def test_a_slow_machine_continues_until_it_has_the_required_hours() -> None:
     """Other tests run beside it, and may have taken most of its time."""
     outcomes = list(swarm.run_many(itertools.count(), jobs=1, minutes=0.0, hours_least=0.08))
     hours = [outcome.simulated_ns / 3.6e12 for outcome in outcomes]

@@ -1,4 +1,4 @@
-"""The shipped code survives every directed story. `test_planted` proves that they find bugs."""
+"""The production code passes every directed scenario. `test_planted` shows that they find bugs."""
 
 import pytest
 
@@ -8,7 +8,7 @@ SEEDS = range(8)
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_the_story_causes_no_violation(name: str) -> None:
+def test_the_scenario_causes_no_violation(name: str) -> None:
     """These schedules are too rare for random faults."""
     for seed in SEEDS:
         violation = tell(name, seed)

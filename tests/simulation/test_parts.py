@@ -25,7 +25,7 @@ def test_a_timer_is_never_early() -> None:
         assert clocks.read(when - 5).boot_ns <= SECOND
 
 
-def test_raw_stands_still_in_a_suspend() -> None:
+def test_the_raw_clock_stops_during_a_suspend() -> None:
     """This is how the node notices a suspend: BOOTTIME gains on RAW."""
     clocks = ClockPair(0, 0, 0, 0)
     clocks.set_rates(SECOND, 0, RAW_STOPPED_PPM)

@@ -1,7 +1,7 @@
 """Every planted bug is found. Otherwise the checkers would prove nothing.
 
-Random faults must find it within 2,000 seeds, or else its directed story. `pytest -s` prints which
-checker found it, and after how many seeds.
+Random faults must find it within 2,000 seeds, or else its directed scenario. `pytest -s` prints
+which checker found it, and after how many seeds.
 """
 
 import pytest
@@ -36,7 +36,7 @@ def test_the_planted_bug_is_caught(plant: Plant) -> None:
     print(f"\n{plant.name}: caught by {caught[0]!r} ({caught[1]})")
 
 
-def test_a_plant_is_taken_out_again() -> None:
+def test_a_planted_bug_is_removed_after_the_run() -> None:
     """A bug that stays would spoil every later test."""
     for plant in PLANTS:
         right = plant.owner.__dict__[plant.attribute]

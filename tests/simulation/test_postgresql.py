@@ -1,4 +1,4 @@
-"""The shipped keeper survives the directed scenarios, and the checkers find its planted bugs."""
+"""The production keeper survives the directed scenarios, and the checkers find its planted bugs."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Trace: the readable log of one seed, with events, effects and faults.
+"""The readable log of one seed, with its events, effects and faults.
 
 Keys, digests and incarnations are replaced by short names.
 """

@@ -1,8 +1,7 @@
-"""World: one cluster and one seed. Rounds of faults, then healing and a check of progress.
+"""One simulated cluster for one seed: rounds of faults, then recovery and a progress check.
 
-`run` raises `Violation` and nothing else. Any other exception in the daemon's code (a broken
-invariant or a crash) becomes a violation too. The same seed gives the same run, which
-`SimulationContext.crc` shows.
+`run` raises only `Violation`; any other exception in the daemon's code becomes one. The same seed
+gives the same run, which `SimulationContext.crc` verifies.
 """
 
 import traceback
@@ -49,7 +48,7 @@ def liveness_bound(timing: Timing, *, escalation_failed: bool) -> int:
 
 
 class World:
-    """One run."""
+    """One simulation run: its machines, network and checkers."""
 
     faults = FAULTS
 

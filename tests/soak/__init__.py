@@ -1,1 +1,1 @@
-"""Clusters of every profile on processors that are wanted ten times over: nothing may move."""
+"""Soak test: under tenfold CPU overload, the VIP must not move in any timing profile."""

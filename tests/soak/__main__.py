@@ -1,10 +1,10 @@
-"""`python -m tests.soak`: all profiles at once, under ten times too much work; nothing may move.
+"""`python -m tests.soak`: run all timing profiles under tenfold CPU overload. No VIP may move.
 
-Needs root. Exit code 0: no move, and the load was really there.
+Needs root. Exit code 0: nothing moved, and the load was verified.
 
-What is claimed is taken from outside: the kernels' own address events, and what the guardians'
-logs say of gate and sentinel. A move of the VIP without a fault is a false one, whatever its
-reason; the longest time without an answer is the client's, who suffers from the load himself.
+The evidence is the kernels' address events and the guardians' logs about gate and sentinel. No
+fault is injected, so every move is spurious. The longest gap in the answers is measured by a client
+that is itself slowed by the load.
 """
 
 import argparse
@@ -82,7 +82,7 @@ def soak(kinds: Sequence[Kind], seconds: float) -> dict[str, Any]:
 def judge(
     kind: Kind, cluster: SystemCluster, leader: str, window: tuple[int, int]
 ) -> dict[str, Any]:
-    """What happened to one cluster between two instants."""
+    """Evaluate one cluster between two instants."""
     began, ended = window
     moves = [c for c in real_changes(cluster) if began <= c.t <= ended]
     answers = [
@@ -102,7 +102,7 @@ def judge(
 
 
 def real_changes(cluster: SystemCluster) -> Iterator[HolderChange]:
-    """Every time a VIP came or went; a kernel also tells of each renewed lifetime."""
+    """Return the additions and removals of VIPs, without events that only renew a lifetime."""
     held: set[tuple[str, str]] = set()
     for change in cluster.changes():
         key = change.node, change.what

@@ -1,8 +1,7 @@
-"""Too much work for the processors, and what it does to whoever wants to run in time.
+"""Generates CPU overload and measures the scheduling delay that it causes.
 
-Busy loops of the ordinary class, ten for each processor; a sampler that reads how many processes
-want to run; and probes, one process for each scheduling class, that sleep 10 ms again and again and
-note how late they woke: that is what a beacon or a deadline of that class suffers.
+Ten busy loops per CPU run in the normal scheduling class, and a sampler reads the run queue length.
+One probe process per scheduling class repeatedly sleeps for 10 ms and records how late it wakes.
 """
 
 import os
@@ -15,9 +14,9 @@ from types import TracebackType
 from typing import Any, Final, Self
 
 FACTOR: Final = 10
-"""Busy loops for each processor."""
+"""Busy loops for each CPU."""
 LEAST: Final = 8.0
-"""Runnable processes for each processor, on average: with less the run proves nothing."""
+"""Runnable processes for each CPU, on average: with less the run proves nothing."""
 SAMPLE_S: Final = 0.5
 BUSY: Final = "while True: pass"
 CLASSES: Final = {
@@ -39,7 +38,7 @@ END_S: Final = 10
 
 
 class Load:
-    """The work of one run; `seen` afterwards."""
+    """The CPU load of one run. `seen` has the measurements afterwards."""
 
     def __init__(self) -> None:
         self.processors = os.cpu_count() or 1
@@ -78,7 +77,7 @@ class Load:
         self._sampler.join()
 
     def _sample(self) -> None:
-        # Otherwise the sampler would be one of those who wait for a processor.
+        # Otherwise the sampler would be one of those who wait for a CPU.
         with suppress(PermissionError):
             os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
         while not self._end.wait(SAMPLE_S):
@@ -86,7 +85,7 @@ class Load:
 
     @property
     def mean(self) -> float:
-        """Runnable processes for each processor, on average."""
+        """Runnable processes for each CPU, on average."""
         found = self._runnable
         return sum(found) / len(found) / self.processors if found else 0.0
 

@@ -47,7 +47,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @cache
 def installing() -> dict[str, str]:
-    """The environment for `make install`: the libraries come from a folder that is kept.
+    """The environment for `make install`: the libraries come from a directory that is kept.
 
     Several tests install, and a package index may take a minute each time.
     """
@@ -76,7 +76,7 @@ def installing() -> dict[str, str]:
 
 @pytest.fixture(scope="session")
 def stage(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder into which `make install` has installed once."""
+    """A DESTDIR that `make install` has populated once."""
     root = tmp_path_factory.mktemp("stage")
     subprocess.run(
         ["make", "-s", "install", f"DESTDIR={root}"],

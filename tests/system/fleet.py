@@ -118,6 +118,6 @@ def moved_once(told: Scenario, giver: str, taker: str) -> None:
 
 
 def nothing_moves(told: Scenario, seconds: float = QUIET_S) -> None:
-    """The same node leads, and no VIP was added or removed since the story began."""
+    """Check that the coordinator and the VIPs have not changed during the scenario."""
     told.stays_calm(told.leader, seconds)
     assert told.changes() == []

@@ -1,7 +1,7 @@
-"""Clients of a cluster, the real wd_cli, and filters between the nodes.
+"""Control socket clients, the real wd_cli, and packet filters between nodes.
 
-This module does not decide whether an answer was right. Most tests use `unmoved`: the same
-coordinator, term and epoch, and no address event in any kernel.
+Most tests use `unmoved`, which checks for the same coordinator, term and epoch, and that no address
+has changed in any namespace.
 """
 
 import itertools
@@ -163,7 +163,7 @@ def _tap(cluster: SystemCluster, at: str) -> socket.socket:
 
 
 class CommandResult(NamedTuple):
-    """Exit code and output."""
+    """The exit code and output of a command."""
 
     code: int
     text: str
@@ -194,11 +194,11 @@ def wd_cli(cluster: SystemCluster, at: str, *arguments: str, key: str = "") -> C
     return CommandResult(done.returncode, done.stdout)
 
 
-# --- which nodes hear each other
+# --- which nodes reach each other
 
 
 def edges(cluster: SystemCluster) -> Edges:
-    """(node that hears, node that is heard) -> verdict, by the status of the nodes."""
+    """Map (receiver, sender) to the verdict in the receiver's status."""
     return {
         (name, str(edge["node"])): str(edge["verdict"])
         for name in cluster.names
@@ -207,7 +207,7 @@ def edges(cluster: SystemCluster) -> Edges:
 
 
 def all_alive(cluster: SystemCluster) -> bool:
-    """True if all nodes hear each other."""
+    """Return whether every node considers every other node alive."""
     found = edges(cluster)
     count = len(cluster.names)
     return len(found) == count * (count - 1) and set(found.values()) == {"alive"}

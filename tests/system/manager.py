@@ -1,8 +1,8 @@
 """A real systemd for a test, as the first process of its own namespaces.
 
-Its files are an overlay of this machine's (or of another system), with a stage of `make install` on
-top. It has a network with one dummy interface, and a cgroup of its own. When it is killed, all of
-it is removed. It has no right to change the machine itself (clock, reboot, modules).
+Its files are an overlay of this machine's (or of another system), with the output of `make install`
+on top. It has a network with one dummy interface, and a cgroup of its own. When it is killed, all
+of it is removed. It has no privilege to change the machine itself (clock, reboot, modules).
 """
 
 import contextlib

@@ -1,8 +1,8 @@
-"""Observers outside of a cluster: who holds the VIPs, who answers, and what is sent.
+"""External observers of a cluster: which nodes hold the VIPs, which answer, and what they send.
 
-A story ends with a check of the number of holders, by the events of all kernels in their order. The
-ARP prober and the listeners are independent observers in other namespaces. Times are BOOTTIME in
-ns, which is the same in every namespace and process.
+A scenario ends by checking the number of holders against the ordered address events of all
+namespaces. The ARP prober and the listeners run in separate namespaces. Times are BOOTTIME in ns,
+which is the same for all processes.
 """
 
 import json
@@ -86,7 +86,7 @@ def _first(found: Iterator[HolderChange]) -> list[HolderChange]:
 
 @dataclass
 class Scenario:
-    """One story on a running cluster, which is healthy at the beginning."""
+    """One test scenario on a running cluster that starts out healthy."""
 
     cluster: SystemCluster
     leader: str
@@ -100,7 +100,7 @@ class Scenario:
         return [name for name in self.cluster.names if name != self.leader]
 
     def changes(self, since: int | None = None) -> list[HolderChange]:
-        """The changes since the beginning of the story, or since `since`."""
+        """Return the address changes since the scenario began, or since `since`."""
         return [c for c in self.seen.changes() if c.t >= (since or self.begin)]
 
     def gone(self, node: str, since: int) -> HolderChange | None:
@@ -144,16 +144,16 @@ class Scenario:
         return max(most, len({node for node, _ in held}))
 
     def wait(self, what: str, is_so: Callable[[], bool], seconds: float = PATIENCE_S) -> None:
-        """Wait until it is true. Otherwise raise TooLateError with `what`."""
+        """Wait for a condition. Raise TooLateError with `what` on timeout."""
         self.cluster.cluster.interrupt.wait(what, is_so, seconds)
 
     def log(self, name: str) -> str:
-        """The log of a node since the story began."""
+        """Return a node's log since the scenario began."""
         whole = self.cluster.cluster.log(name).read_bytes()
         return whole[self.log_sizes[name] :].decode(errors="replace")
 
     def states(self, name: str) -> list[str]:
-        """The states that a node entered since the story began."""
+        """Return the states that a node has entered since the scenario began."""
         return [state for state, was in _STATE.findall(self.log(name)) if state != was]
 
     def stays_calm(self, holder: str, seconds: float = QUIET_S) -> None:
@@ -171,12 +171,7 @@ def _down(mine: list[HolderChange]) -> set[str]:
 
 @contextmanager
 def scenario(cluster: SystemCluster, *, most: int | None = 1) -> Iterator[Scenario]:
-    """Begin when all is well.
-
-    At the end check that at most `most` nodes held a VIP at the same time.
-
-    None: no check of the holders. After a failure the logs of the nodes are printed.
-    """
+    """Begin a scenario once the cluster is healthy."""
     if most != 1:
         cluster.may_hold = None
     leader = _beginning(cluster)
@@ -265,7 +260,7 @@ class ArpProber:
 
 
 class ExitReleaseListener:
-    """Receives in a node's namespace all wills that arrive at the peer port by UDP."""
+    """Receives the exit release datagrams that arrive at a node's peer port."""
 
     def __init__(self, cluster: SystemCluster, at: str) -> None:
         place = cluster.lab.places[at].namespace

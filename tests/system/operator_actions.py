@@ -1,4 +1,4 @@
-"""What an operator does with a cluster: edit a file, restart a node, run a command."""
+"""Operator actions on a test cluster: edit the configuration, restart a node, run a command."""
 
 import subprocess
 from dataclasses import replace
@@ -41,7 +41,7 @@ def restart(cluster: SystemCluster, name: str, *options: str) -> None:
 
 
 def is_back(cluster: SystemCluster, name: str) -> bool:
-    """True if a restarted node takes part again, and all nodes hear each other."""
+    """Return whether a restarted node has rejoined and all nodes are connected."""
     bodies = [cluster.cluster.status(other) for other in cluster.names]
     if not all(body and all(row["reachable"] for row in body["nodes"]) for body in bodies):
         return False

@@ -1,7 +1,7 @@
 """The real programs of the system tests: nginx, Redis and PostgreSQL. Each answers with its node.
 
 They listen on all addresses of their node's namespace, so they also answer on the VIP. Their files
-are in the node's folder.
+are in the node's directory.
 """
 
 import os
@@ -87,7 +87,7 @@ class Nginx:
 
 
 def redis_command(folder: str) -> list[str]:
-    """The command that starts Redis. It reports its folder, and writes `redis.pid` there."""
+    """The command that starts Redis. It reports its directory, and writes `redis.pid` there."""
     words = f"--bind 0.0.0.0 --protected-mode no --port {REDIS_PORT} --logfile redis.log"
     files = f"--dir {folder} --pidfile {folder}/redis.pid"
     return [binary("redis-server"), *words.split(), *files.split(), "--save", ""]

@@ -1,7 +1,7 @@
-"""Measures how long this machine stood still: a thread reads the stolen time ten times a second.
+"""Measures stalls of this machine by sampling CPU steal time ten times a second.
 
-The loss of one processor within one second counts, because only a long gap ends a lease. The same
-loss spread over a minute delays nothing. watchdog/system/cpu_steal.py says what is read.
+What counts is the time that one CPU loses within one second, because only a long gap lets a lease
+expire. The same loss spread over a minute is harmless. See watchdog/system/cpu_steal.py.
 """
 
 import math
@@ -20,14 +20,14 @@ Counters = dict[bytes, int]
 
 
 class Sample(NamedTuple):
-    """The stolen time since the boot, by processor, and when it was read."""
+    """The stolen time since the boot, by CPU, and when it was read."""
 
     at_s: float
     stolen: Counters
 
 
 def lost_ms(before: Sequence[Sample], now: Sample) -> int:
-    """The largest loss of one processor within the second that ends now.
+    """The largest loss of one CPU within the second that ends now.
 
     An older sample does not show in which second the loss was. Then a proportional part counts.
     """
@@ -62,9 +62,9 @@ class Sampler:
         self._thread.join()
 
     def worst_ms(self) -> int:
-        """The largest loss of one processor within one second so far.
+        """The largest loss of one CPU within one second so far.
 
-        Waits a moment, because the kernel counts stolen time only when the processor is back.
+        Waits a moment, because the kernel counts stolen time only when the CPU is back.
         """
         time.sleep(EVERY_S)
         self._look()

@@ -1,4 +1,4 @@
-"""A short run of the nemesis (CONTRIBUTING.md), and the proof that its judge sees two holders.
+"""A short run of the nemesis (CONTRIBUTING.md), and proof that its observer detects two holders.
 
 The long run, with every fault on three kinds of cluster, is `python -m tests.nemesis`.
 """
@@ -43,7 +43,7 @@ def test_no_fault_of_the_short_run_makes_two_nodes_answer(tmp_path: Path) -> Non
 def test_no_fault_of_the_short_run_loses_a_row(tmp_path: Path) -> None:
     """With PostgreSQL and synchronous replication: each row that a client saw committed is there.
 
-    And never do two primaries take rows.
+    In addition, two primaries never accept writes at the same time.
     """
     code, said = run(tmp_path, "--short", "--postgresql", "sync")
     assert code == 0, said["problems"]
@@ -58,7 +58,7 @@ def test_postgresql_pgbouncer_and_fencing_move_in_order(tmp_path: Path) -> None:
     assert fenced == {"stop-guardian-and-sentinel@leader"}
 
 
-def test_the_judge_sees_two_nodes_that_answer_when_there_is_no_gate(tmp_path: Path) -> None:
+def test_the_observer_sees_two_nodes_that_answer_when_there_is_no_gate(tmp_path: Path) -> None:
     """All processes of the leader are frozen. Its kernel still answers."""
     code, said = run(tmp_path, "--gate", "none", "--only", "cgroup-freeze@leader")
     assert code == 0, said["problems"]

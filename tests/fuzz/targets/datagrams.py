@@ -1,4 +1,4 @@
-"""UDP datagrams: wills and rounds, sealed with the right key, and without a valid seal."""
+"""Fuzzes UDP datagrams (exit releases and lease rounds), with and without valid authentication."""
 
 from random import Random
 from typing import Final
@@ -105,7 +105,7 @@ class Port:
 
 
 def is_will(event: Event) -> bool:
-    """True if the event is one that a will may cause."""
+    """Return whether an exit release may cause this event."""
     return (
         isinstance(event, MessageReceived)
         and event.peer in NAMES[1:]
@@ -116,7 +116,7 @@ def is_will(event: Event) -> bool:
 
 
 def wills() -> Target:
-    """Sealed wills: a node with the right key may still run a broken version."""
+    """Fuzz authenticated exit releases: a node with the right key may still be buggy."""
     port = Port()
     ciphers = {
         inc: ChaCha20Poly1305(seal.derive(AUTHKEY, "will", CLUSTER, context=inc)) for inc in INCS

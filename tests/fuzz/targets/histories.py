@@ -1,4 +1,4 @@
-"""Histories: the pages of other nodes, and the files of this one after damage."""
+"""Fuzzes history pages from other nodes, and damaged local history files."""
 
 import json
 import tempfile
@@ -48,7 +48,7 @@ def _lines(rng: Random) -> bytes:
 
 
 def pages() -> Target:
-    """What another node has told must be explained, or refused, and never more."""
+    """A history page from another node must be either explained or rejected."""
 
     def make(rng: Random) -> bytes:
         data = _lines(rng)

@@ -1,4 +1,4 @@
-"""What a keeper reads: the bytes of a PostgreSQL server, and the notes of other keepers."""
+"""Fuzzes the PostgreSQL manager's inputs: server responses and the payloads of its peers."""
 
 import json
 from itertools import accumulate, pairwise
@@ -88,7 +88,7 @@ def server_messages() -> Target:
 
 
 def notes() -> Target:
-    """No note crashes a reader, and a node process can add a problem without changing the rest."""
+    """No payload crashes a reader, and adding a problem to one leaves the rest unchanged."""
     pool = (b"0", b"9" * 19, b"9" * 20, b"f" * 16, b"f" * 17, b"-1", b"off", b"{", b"")
     heads = Mutator([pieces_sample(head, rb"\w+") for head in HEADS], pool)
     extensions = JsonMutator(EXTENSION, size_max=3000)

@@ -1,4 +1,4 @@
-"""What the service runner reads as root: the notes of its peers, and the output of agents."""
+"""Fuzzes what the service runner reads as root: peer payloads and agent output."""
 
 import zlib
 

@@ -1,4 +1,4 @@
-"""Data on disk: the node's state in its slots, the guardian's ledger, planned work, and keys."""
+"""Fuzzes stored data: node state, the guardian's ledger, maintenance commands and keys."""
 
 import hashlib
 import os
@@ -161,7 +161,7 @@ def opened_keys() -> Target:
 
 
 def ledger() -> Target:
-    """The guardian's file: the guardian must be able to start, or say why not."""
+    """With any ledger content, the guardian must start or report why it cannot."""
     fd = os.memfd_create("ledger", os.MFD_CLOEXEC)
     records = [bytes(7) + bytes((epoch, dirty)) for epoch in (0, 1, 255) for dirty in (0, 1, 2)]
     records += [b"", b"x", bytes(8), bytes(10), b"\xff" * 9, bytes(300)]

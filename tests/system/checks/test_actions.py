@@ -78,7 +78,7 @@ def site() -> Iterator[CheckedCluster]:
             cluster.expect_one_holder()
 
 
-def test_a_dead_redis_is_started_again_where_it_was_until_restarts_are_used_up(
+def test_a_dead_redis_is_restarted_in_place_until_the_limit_is_reached(
     site: CheckedCluster,
 ) -> None:
     """A restart does not move the VIP. After the last one it moves."""
@@ -103,10 +103,10 @@ def test_a_dead_redis_is_started_again_where_it_was_until_restarts_are_used_up(
         assert quorumdog(cluster, sick, "check", "reset", "redis").returncode == 0
 
 
-def test_a_failure_that_costs_priority_moves_the_vip_and_its_end_does_not(
+def test_a_failure_that_lowers_priority_moves_the_vip_and_recovery_does_not(
     site: CheckedCluster,
 ) -> None:
-    """The node stays fit, but another one is preferred."""
+    """The node stays eligible, but another one is preferred."""
     cluster, nginx = site.cluster, site.nginx
     with scenario(cluster) as told:
         worse = told.leader

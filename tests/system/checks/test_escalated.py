@@ -1,7 +1,7 @@
 """A Redis that only runs where the VIP is: hooks start and stop it.
 
-With `when = "escalated"` its death ends the tenure. On a standby its absence does not count, and
-neither does its end during a de-escalation.
+With `when = "escalated"` its death makes the coordinator step down. On a standby its absence does
+not count, and neither does its exit during a de-escalation.
 """
 
 import os
@@ -59,7 +59,7 @@ def cluster() -> Iterator[SystemCluster]:
         made.expect_one_holder()
 
 
-def test_a_service_that_dies_where_the_vip_is_takes_the_vip_with_it(cluster: SystemCluster) -> None:
+def test_the_vip_moves_when_the_service_on_its_holder_dies(cluster: SystemCluster) -> None:
     """Another node leads, and its hook starts the service there."""
     with scenario(cluster) as told:
         sick = told.leader
@@ -77,13 +77,13 @@ def test_a_service_that_dies_where_the_vip_is_takes_the_vip_with_it(cluster: Sys
         moved_once(told, sick, following)
 
 
-def test_a_switchover_is_not_disturbed_by_the_service_that_it_ends(cluster: SystemCluster) -> None:
-    """The service ends while its node gives up the lead. This counts against no node."""
+def test_a_switchover_is_not_disturbed_by_the_service_that_it_stops(cluster: SystemCluster) -> None:
+    """The service exits while its node steps down. This counts against no node."""
     for _ in range(SWITCHOVERS):
         with scenario(cluster) as told:
             giver, taker = told.leader, told.others[0]
             served(told, giver)
-            # A node that has just given up the lead is fit again only a moment later.
+            # A node that has just stepped down is eligible again only a moment later.
             told.wait("the switchover is accepted", partial(_switches, cluster, giver, taker))
             served(told, taker)
             comes_back(told, giver, taker)

@@ -127,6 +127,6 @@ def test_lifecheck_reads_all_pushes(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("word", ["import ipc", "import watchdog", "from ipc", "from watchdog"])
-def test_example_needs_nothing_of_ours(word: str) -> None:
+def test_example_imports_no_project_package(word: str) -> None:
     """Users copy this one file."""
     assert word not in SCRIPT.read_text(encoding="utf-8")

@@ -1,4 +1,4 @@
-"""The lifecheck process alone: a real process dies, a node gets the report, a guardian ends."""
+"""The lifecheck process on its own: it reports a real process exit, and exits with its guardian."""
 
 import asyncio
 import json
@@ -93,7 +93,7 @@ def play(
     folder: Path,
     scenario: Callable[[FakeNode, asyncio.subprocess.Process, socket.socket], Awaitable[None]],
 ) -> str:
-    """Run `story` beside the process. Returns its log."""
+    """Run `scenario` against the lifecheck process, and return its log."""
 
     async def run() -> None:
         node = FakeNode(folder / "socket")
@@ -134,7 +134,7 @@ def test_a_real_death_is_reported_with_its_reason(tmp_path: Path) -> None:
     assert "event=check_down" in log
 
 
-def test_it_ends_at_once_after_sigterm(tmp_path: Path) -> None:
+def test_lifecheck_exits_immediately_on_sigterm(tmp_path: Path) -> None:
     """The guardian waits for a second before it kills it."""
 
     async def scenario(
@@ -147,7 +147,7 @@ def test_it_ends_at_once_after_sigterm(tmp_path: Path) -> None:
     assert "event=stopped" in play(tmp_path, scenario)
 
 
-def test_it_ends_with_its_guardian(tmp_path: Path) -> None:
+def test_lifecheck_exits_with_its_guardian(tmp_path: Path) -> None:
     """Only a new guardian starts a new one."""
 
     async def scenario(
@@ -160,7 +160,7 @@ def test_it_ends_with_its_guardian(tmp_path: Path) -> None:
     assert "event=guardian_gone" in play(tmp_path, scenario)
 
 
-def test_a_plan_that_does_not_fit_has_an_exit_code_of_its_own(tmp_path: Path) -> None:
+def test_an_incompatible_plan_has_its_own_exit_code(tmp_path: Path) -> None:
     """Another try at once would not help."""
 
     async def run() -> None:

@@ -1,7 +1,7 @@
 """A gateway that only one node cannot reach moves the VIP; one that no node can reach does not.
 
 The client's machine is the gateway. Its answers are dropped in the namespace of a node, so the
-nodes hear each other all the time.
+nodes stay connected all the time.
 """
 
 from collections.abc import Iterator
@@ -52,7 +52,7 @@ def deaf(cluster: SystemCluster, name: str) -> Iterator[None]:
         run([*nft, "delete", "table", "inet", "deaf"])
 
 
-def test_a_coordinator_leaves_that_alone_does_not_reach_the_gateway(
+def test_a_coordinator_steps_down_if_only_it_cannot_reach_the_gateway(
     cluster: SystemCluster,
 ) -> None:
     """It gives the lead to a node with a working gateway, and still votes."""

@@ -1,6 +1,6 @@
 """Probes on a mount that never answers: a real one, by FUSE, without a server.
 
-The call hangs in its thread. Neither the loop nor the end of the process may wait for it.
+The call hangs in its thread. Neither the loop nor the exit of the process may wait for it.
 """
 
 import json
@@ -54,7 +54,7 @@ print(json.dumps(asyncio.run(story())), flush=True)
 """
 
 
-def test_a_mount_that_never_answers_holds_neither_loop_nor_process(tmp_path: Path) -> None:
+def test_a_hung_mount_blocks_neither_the_loop_nor_the_exit(tmp_path: Path) -> None:
     """As with a dead NFS server. The second run reports at once that the first one still hangs."""
     folder = tmp_path / "mount"
     folder.mkdir()

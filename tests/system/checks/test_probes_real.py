@@ -40,7 +40,7 @@ def _free_port() -> int:
 @contextmanager
 def _started(*argv: str, user: str = "root") -> Iterator[subprocess.Popen[bytes]]:
     """A program in a session of its own. At the end it is killed with all its processes."""
-    program = subprocess.Popen(  # every user must be able to enter its folder
+    program = subprocess.Popen(  # every user must be able to enter its directory
         argv, start_new_session=True, stdin=subprocess.DEVNULL, cwd="/", user=user, group=user
     )
     try:
@@ -170,7 +170,7 @@ def test_tcp_sees_whether_a_real_redis_answers(tmp_path: Path) -> None:
 
 @pytest.fixture
 def data() -> Iterator[Path]:
-    """A new database cluster in a folder that the user postgres can read."""
+    """A new database cluster in a directory that the user postgres can read."""
     folder = Path(tempfile.mkdtemp(prefix="quorumdog-postgresql-"))
     try:
         shutil.chown(folder, "postgres", "postgres")
@@ -248,7 +248,7 @@ def test_ping_needs_no_privilege_where_the_kernel_allows_it() -> None:
     assert nowhere == "False no route to 203.0.113.1"
 
 
-def test_ping_names_the_missing_right() -> None:
+def test_ping_reports_the_missing_privilege() -> None:
     """Otherwise the node could seem to have a dead gateway."""
     for said in _ping("1 0", "127.0.0.1", "::1"):
         assert said.startswith("False no socket for ICMP version ")

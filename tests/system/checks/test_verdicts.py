@@ -1,4 +1,4 @@
-"""Verdicts of clients on a live cluster: which ones count, what they do, and when they end.
+"""External lifecheck verdicts on a live cluster: which count, their effect, and their expiry.
 
 test_unmoved.py shows for a minute that one verdict alone moves nothing.
 """
@@ -46,10 +46,10 @@ def cluster() -> Iterator[SystemCluster]:
         yield made
 
 
-# --- how many nodes must say it
+# --- how many verdicts are needed
 
 
-def test_two_of_three_voices_move_the_lead_and_soon_after_only_alarm() -> None:
+def test_two_of_three_verdicts_cause_a_failover_and_a_repeat_only_an_alarm() -> None:
     """The VIP goes to another node within a second.
 
     A second verdict soon after must not move it again.
@@ -87,8 +87,8 @@ def _wanders(cluster: SystemCluster) -> bool:
 # --- how long it is valid
 
 
-def test_coordinator_that_is_called_dead_on_its_own_node_hands_over(cluster: SystemCluster) -> None:
-    """By a single `inform`. The node process goes on, votes, and says why it does not lead."""
+def test_a_coordinator_reported_dead_on_its_own_node_hands_over(cluster: SystemCluster) -> None:
+    """By a single `inform`. The node process continues, votes, and says why it does not lead."""
     with scenario(cluster) as told:
         leader, third = told.leader, told.others[1]
         pid = cluster.node_pid(leader)
@@ -222,7 +222,7 @@ def test_the_example_moves_the_lead_when_two_nodes_run_it() -> None:
 
 @contextmanager
 def story_of(cluster: SystemCluster, leader: str) -> Iterator[Scenario]:
-    """A story that begins with a cluster that is not healthy."""
+    """Begin a scenario on a cluster that is not healthy."""
     seen = HolderEvents(cluster)
     yield Scenario(cluster, leader, now_ns(), seen)
     seen.close()

@@ -1,7 +1,7 @@
 """Death, stall and cut of the coordinator: there is never more than one holder.
 
-Each test is a story on the same cluster of three, which is healthy before and after it. The holders
-are counted by the kernels' own events, and by a machine that asks the network by ARP.
+Each test is a scenario on the same cluster of three, which is healthy before and after it. The
+holders are counted by the kernels' own events, and by a machine that asks the network by ARP.
 """
 
 import re
@@ -21,7 +21,7 @@ FREEZE_S: Final = 10.0
 
 @pytest.fixture(scope="module")
 def three() -> Iterator[SystemCluster]:
-    """Three nodes, which every story leaves healthy."""
+    """Three nodes, which every scenario leaves healthy."""
     with run_cluster(3) as cluster:
         yield cluster
 
@@ -33,10 +33,10 @@ def _off_by_hard(told: Scenario, since: int) -> None:
 
 
 @pytest.mark.promise
-def test_a_killed_node_process_leaves_a_will_and_the_next_node_takes_over(
+def test_a_killed_node_process_sends_an_exit_release_and_the_next_node_takes_over(
     three: SystemCluster,
 ) -> None:
-    """The VIP is off before the will is sent, and the other nodes do not wait for the promise."""
+    """The VIP is removed before the exit release, and the others do not wait for the promise."""
     with scenario(three) as told, ExitReleaseListener(three, told.others[0]) as wills:
         killed = now_ns()
         pid = three.node_pid(told.leader)
@@ -56,7 +56,7 @@ def test_a_killed_node_process_leaves_a_will_and_the_next_node_takes_over(
         assert told.states(told.leader)[-1] == "STANDBY"
 
 
-def test_a_frozen_node_process_is_off_by_hard_and_rejoins_without_disturbing(
+def test_a_frozen_node_process_releases_by_the_hard_deadline_and_rejoins_quietly(
     three: SystemCluster,
 ) -> None:
     """SIGSTOP for ten seconds: the guardian does not wait for its node process."""
@@ -101,7 +101,7 @@ def _cannot_hear(told: Scenario) -> Callable[[], None]:
 
 @pytest.mark.promise
 @pytest.mark.parametrize("cut", [_cut_off, _cannot_be_heard, _cannot_hear])
-def test_an_isolated_coordinator_is_off_by_hard_and_comes_back_without_disturbing(
+def test_an_isolated_coordinator_releases_by_the_hard_deadline_and_rejoins_quietly(
     three: SystemCluster, cut: Callable[[Scenario], Callable[[], None]]
 ) -> None:
     """In both directions, and in each one alone: only answered rounds count."""

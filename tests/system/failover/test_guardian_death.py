@@ -28,7 +28,7 @@ EXIT_AGAIN: Final = 1
 
 @pytest.fixture(scope="module")
 def three() -> Iterator[SystemCluster]:
-    """Three nodes without a gate, which every story leaves healthy."""
+    """Three nodes without a gate, which every scenario leaves healthy."""
     with run_cluster(3, cluster=ALONE) as cluster:
         yield cluster
 
@@ -57,10 +57,10 @@ def _sentinel_acted(told: Scenario) -> bool:
 
 
 @pytest.mark.promise
-def test_a_killed_guardian_leaves_no_vip_and_its_nodes_will_elects_the_next(
+def test_a_killed_guardian_leaves_no_vip_and_the_exit_release_triggers_an_election(
     cluster: SystemCluster,
 ) -> None:
-    """The will is sent, so the others do not wait for their promises to end."""
+    """The exit release is sent, so the others do not wait for their promises to expire."""
     with scenario(cluster) as told:
         node, sentinel = cluster.node_pid(told.leader), cluster.sentinel_pid(told.leader)
         cluster.kill(told.leader, "guardian")
@@ -78,7 +78,9 @@ def test_a_killed_guardian_leaves_no_vip_and_its_nodes_will_elects_the_next(
 
 
 @pytest.mark.parametrize("what", ["guardian", "both"])
-def test_a_stopped_guardian_leaves_no_vip_beyond_hard(cluster: SystemCluster, what: str) -> None:
+def test_a_stopped_guardian_leaves_no_vip_after_the_hard_deadline(
+    cluster: SystemCluster, what: str
+) -> None:
     """With its node process or without. It does no harm when it runs again."""
     with scenario(cluster) as told:
         cluster.freeze(told.leader, what)
@@ -94,10 +96,10 @@ def test_a_stopped_guardian_leaves_no_vip_beyond_hard(cluster: SystemCluster, wh
         told.stays_calm(following)
 
 
-def test_without_its_sentinel_a_guardian_goes_off_and_is_started_again(
+def test_without_its_sentinel_a_guardian_de_escalates_and_is_restarted(
     cluster: SystemCluster,
 ) -> None:
-    """Without a sentinel nothing may be on. It ends in order, and the others get a RELEASE."""
+    """A guardian without a sentinel shuts down cleanly, and the other nodes get a RELEASE."""
     with scenario(cluster) as told:
         cluster.kill(told.leader, "sentinel")
         killed = now_ns()

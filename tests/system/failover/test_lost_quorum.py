@@ -1,4 +1,4 @@
-"""Two of three nodes are lost for good: how the cluster goes on, and how they come back."""
+"""Two of three nodes are lost permanently: recovery with one node, and the return of the others."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from tests.system.operator_actions import quorumdog
 pytestmark = pytest.mark.root
 
 
-def test_one_survivor_goes_on_alone_and_later_all_three_vote_again() -> None:
+def test_one_survivor_continues_alone_and_later_all_three_vote_again() -> None:
     """Never two holders, even if both lost nodes return together with the old list."""
     with run_cluster(3) as cluster, scenario(cluster) as told:
         survivor, *lost = cluster.names

@@ -1,4 +1,4 @@
-"""Two coordinators, caused by a planted bug, find each other: both give up and raise an alarm.
+"""Two coordinators, caused by a planted bug, find each other: both step down and raise an alarm.
 
 This detection is not what excludes a second coordinator (docs/election.md, 5). Here their common
 voter has a bug, so both really hold the VIP until the network between them is healed.
@@ -47,7 +47,7 @@ def _status_json(cluster: SystemCluster, name: str) -> dict[str, Any]:
 
 @pytest.mark.promise
 @pytest.mark.parametrize("has_udp", [True, False], ids=["udp and tcp", "tcp alone"])
-def test_two_coordinators_that_meet_both_give_up_and_one_comes_back(has_udp: bool) -> None:
+def test_two_coordinators_that_meet_both_step_down_and_one_is_reelected(has_udp: bool) -> None:
     """The alarm is in the log and in the status of every node. No operator is needed."""
     with ExitStack() as stack:
         cluster = stack.enter_context(run_cluster(3, nodes={LIAR: 'role = "witness"'}))

@@ -22,7 +22,7 @@ def witnessed() -> Iterator[SystemCluster]:
 
 
 def _accepted(told: Scenario, at: str, *words: str) -> None:
-    """Ask until the target is ready: after another story it may still stand down."""
+    """Retry until the target is ready: an earlier scenario may have left it deprioritized."""
 
     def ask() -> bool:
         told.cluster.mark(f"switchover asked at {at}")
@@ -54,7 +54,7 @@ def test_refusals_have_a_reason_and_change_nothing(witnessed: SystemCluster) -> 
 
 
 @pytest.mark.promise
-def test_a_switchover_is_asked_anywhere_and_waited_for(witnessed: SystemCluster) -> None:
+def test_a_switchover_can_be_requested_on_any_node_and_awaited(witnessed: SystemCluster) -> None:
     """With and without a target. The command ends when the new coordinator is known."""
     with scenario(witnessed) as told:
         other = next(name for name in told.others if name != WITNESS)
@@ -84,8 +84,8 @@ def test_a_witness_never_leads_but_makes_a_quorum_with_one_node(
         assert witnessed.wait_healthy() == other
 
 
-def test_of_a_pair_the_tie_breakers_half_goes_on() -> None:
-    """After a cut, the node that is not the tie-breaker gives up, whichever led before."""
+def test_in_a_partitioned_pair_the_tie_breaker_continues() -> None:
+    """After a cut, the node that is not the tie-breaker steps down, whichever led before."""
     with run_cluster(2, cluster='tie_breaker = "alpha"') as cluster, scenario(cluster) as told:
         if told.leader == "alpha":
             _accepted(told, "alpha", "--wait")

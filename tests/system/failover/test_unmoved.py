@@ -1,7 +1,7 @@
-"""What must not move the lead: nodes that do not hear each other, killed lifechecks, bad clients.
+"""Events that must not cause a failover: partial partitions, killed lifechecks, bad clients.
 
-All this time, a minute, a client on one node calls the coordinator dead. One more verdict would be
-a quorum. The fixture checks at the end that nothing has moved.
+Throughout, a client on one node reports the coordinator dead, so one more verdict would make a
+quorum. The fixture finally checks that nothing has moved.
 """
 
 import json
@@ -57,7 +57,7 @@ KILLS = 5
 
 @dataclass(frozen=True, slots=True)
 class SuspectedCluster:
-    """The cluster, its coordinator, and the node that always calls it dead."""
+    """A cluster in which one node keeps reporting the coordinator dead."""
 
     cluster: SystemCluster
     leader: str
@@ -70,11 +70,11 @@ class SuspectedCluster:
         return next(n for n in self.cluster.names if n not in (self.leader, self.speaker))
 
     def silent(self) -> set[tuple[str, str]]:
-        """The pairs (node that does not hear, node that is not heard)."""
+        """Return the (receiver, sender) pairs in which the receiver gets nothing."""
         return {edge for edge, verdict in edges(self.cluster).items() if verdict != "alive"}
 
     def whole(self) -> None:
-        """Wait until all nodes hear each other, and every lifecheck answers."""
+        """Wait until all nodes are connected and every lifecheck answers."""
         until(self.cluster, "all hear all", lambda: all_alive(self.cluster))
         for name in self.cluster.names:
             until(self.cluster, f"{name} is checked", partial(self.answers, name))
@@ -114,7 +114,7 @@ def minute(whole_minute: SuspectedCluster) -> Iterator[SuspectedCluster]:
 
 
 def test_one_verdict_is_shown_and_moves_nothing(minute: SuspectedCluster) -> None:
-    """All nodes show which one has said it, but it is not enough."""
+    """All nodes show which one gave the verdict, but it is not enough."""
     cluster, leader = minute.cluster, minute.leader
     for name in cluster.names:
         until(cluster, "it is shown", partial(callers, cluster, name, leader))
@@ -145,7 +145,7 @@ def _loss(minute: SuspectedCluster, at: str, peer: str, way: str) -> int:
 
 
 def test_cut_between_two_others_is_shown_as_exactly_that_edge(minute: SuspectedCluster) -> None:
-    """These two do not hear each other, but neither calls the other dead."""
+    """These two do not reach each other, but neither calls the other dead."""
     cluster, speaker, third = minute.cluster, minute.speaker, minute.third
     with filtered(cluster, from_to(speaker, third)):
         cut = {(speaker, third), (third, speaker)}
@@ -187,10 +187,10 @@ def test_killed_lifecheck_is_started_again_and_moves_nothing(minute: SuspectedCl
     minute.whole()
 
 
-def test_the_verdicts_of_a_stopped_lifecheck_end_and_nothing_moves(
+def test_the_verdicts_of_a_stopped_lifecheck_expire_and_nothing_moves(
     minute: SuspectedCluster,
 ) -> None:
-    """Its verdicts end, and `status` says so. That is no verdict "dead"."""
+    """Its verdicts expire, which `status` shows. That does not count as "dead"."""
     cluster, leader = minute.cluster, minute.leader
     pid = cluster.lifecheck_pid(leader)
     os.kill(pid, signal.SIGSTOP)

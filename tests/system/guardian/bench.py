@@ -1,7 +1,7 @@
-"""Bench: a real guardian in two namespaces. The test plays its node process.
+"""A test bench with a real guardian in two namespaces. The test acts as its node process.
 
-The `guardian` namespace has v0 with 10.77.0.1. `outside` has v1 with 10.77.0.2; wills arrive there,
-and another holder of the VIP can be placed there. Both are deleted at the end in any case.
+The `guardian` namespace has v0 with 10.77.0.1. `outside` has v1 with 10.77.0.2; it receives exit
+releases and can hold a conflicting VIP. Both namespaces are always deleted afterwards.
 """
 
 import hashlib
@@ -167,12 +167,12 @@ class Node:
             time.sleep(0.05)
 
     def arm_will(self, datagram: bytes) -> None:
-        """Send a will for the address outside."""
+        """Arm the guardian with an exit release addressed to the outside namespace."""
         self.say(ArmExitRelease(datagram, (("10.77.0.2", WILL_PORT),)))
 
 
 class Bench:
-    """One guardian with its surroundings."""
+    """A real guardian with its namespaces and files."""
 
     def __init__(self, folder: Path) -> None:
         tag = f"gd{os.getpid() % 100000}x{id(self) % 1000}"
@@ -310,7 +310,7 @@ class Bench:
         wait_for(f"{text!r} in the log", lambda: self.logged(text))
 
     def will_listener(self) -> socket.socket:
-        """A socket outside that receives wills."""
+        """Open a socket in the outside namespace that receives exit releases."""
         with in_namespace(self.outside):
             listener = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
             self._sockets.append(listener)
@@ -347,7 +347,7 @@ class Bench:
 
 def _groups_of(tag: str) -> list[Path]:
     """cgroups that a guardian has left. Those of other tests may change meanwhile."""
-    whole = os.walk("/sys/fs/cgroup")  # unlike glob, it ignores folders that were just deleted
+    whole = os.walk("/sys/fs/cgroup")  # unlike glob, it ignores directories that were just deleted
     return [
         Path(folder, name)
         for folder, names, _ in whole

@@ -37,7 +37,7 @@ timeout = bytearray(4)
 
 
 def replace() -> None:
-    """Replace what the environment says."""
+    """Install the fakes that the environment variables select."""
     if DRIVER in os.environ:
         hardware_watchdog.control = driver
     self_fence.trigger_path = os.environ.get(TRIGGER, "/nowhere/sysrq-trigger")

@@ -1,4 +1,4 @@
-"""If the node process dies or hangs, VIPs and hooks must go off. Then the will is sent."""
+"""If the node process dies or hangs, the guardian de-escalates and then sends the exit release."""
 
 import os
 import signal
@@ -16,7 +16,7 @@ SLACK_MS = 100
 QUIET_S = 0.3
 
 
-def test_a_killed_node_loses_the_vip_and_its_will_is_sent_as_armed(bench: Bench) -> None:
+def test_a_killed_node_loses_the_vip_and_its_exit_release_is_sent(bench: Bench) -> None:
     """This makes a failover fast: off at once, then the RELEASE, then the next process."""
     listener = bench.will_listener()
     bench.start()
@@ -37,7 +37,7 @@ def test_a_killed_node_loses_the_vip_and_its_will_is_sent_as_armed(bench: Bench)
     assert bench.stop() == 0
 
 
-def test_a_stalled_node_is_off_by_hard(bench: Bench) -> None:
+def test_a_stalled_node_de_escalates_by_the_hard_deadline(bench: Bench) -> None:
     """SIGSTOP: no extension comes, and the guardian does not wait for one."""
     bench.start()
     node = bench.node()
@@ -92,7 +92,7 @@ def test_the_address_carries_a_lifetime_as_a_backstop(bench: Bench) -> None:
     bench.process.send_signal(signal.SIGCONT)
 
 
-def test_a_signal_that_other_daemons_report_at_moves_nothing(bench: Bench) -> None:
+def test_a_signal_that_asks_other_daemons_for_a_report_moves_nothing(bench: Bench) -> None:
     """`kill -USR1` makes keepalived print its data. By default the signal would end a process."""
     bench.start()
     node = bench.node()
@@ -106,7 +106,9 @@ def test_a_signal_that_other_daemons_report_at_moves_nothing(bench: Bench) -> No
     assert bench.stop() == 0
 
 
-def test_a_killed_guardian_is_off_at_once_and_its_nodes_will_is_sent(bench: Bench) -> None:
+def test_a_killed_guardian_loses_the_vip_immediately_and_the_exit_release_is_sent(
+    bench: Bench,
+) -> None:
     """The sentinel does what the guardian would do after the death of its node process."""
     listener = bench.will_listener()
     bench.start()
@@ -126,7 +128,9 @@ def test_a_killed_guardian_is_off_at_once_and_its_nodes_will_is_sent(bench: Benc
 
 
 @pytest.mark.parametrize("whole", [False, True])
-def test_a_stopped_guardian_is_off_by_hard(bench: Bench, *, whole: bool) -> None:
+def test_a_stopped_guardian_loses_the_vip_by_the_hard_deadline(
+    bench: Bench, *, whole: bool
+) -> None:
     """Also together with its node process.
 
     When it runs again, it sees by its own clock that the lease is over.
@@ -154,7 +158,7 @@ def test_a_stopped_guardian_is_off_by_hard(bench: Bench, *, whole: bool) -> None
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-def test_without_its_sentinel_a_guardian_goes_off_and_ends(bench: Bench, number: int) -> None:
+def test_without_its_sentinel_a_guardian_de_escalates_and_exits(bench: Bench, number: int) -> None:
     """The service manager starts both again.
 
     A signal that other daemons use does not end the sentinel.
@@ -179,8 +183,8 @@ def test_without_its_sentinel_a_guardian_goes_off_and_ends(bench: Bench, number:
     assert bench.sentinel_pid
 
 
-def test_a_stopping_guardian_ends_the_node_and_leaves_nothing(bench: Bench) -> None:
-    """The node process gets SIGTERM first. Here it dies of it, and the guardian goes off."""
+def test_a_stopping_guardian_stops_the_node_process_and_leaves_nothing(bench: Bench) -> None:
+    """The node process gets SIGTERM first. Here it dies, and the guardian de-escalates."""
     bench.start()
     node = bench.node()
     node.greet()

@@ -1,4 +1,4 @@
-"""Lifecheck and web are started, stopped and started again. Nothing that they do moves the VIP."""
+"""The guardian starts, stops and restarts its helper processes, and they never move the VIP."""
 
 import contextlib
 import os
@@ -58,7 +58,7 @@ def test_helpers_start_when_the_node_is_up_with_the_normal_class(bench: Bench) -
 
 
 def test_a_helper_may_not_take_the_guardians_class_by_itself(bench: Bench) -> None:
-    """It inherits the unit's LimitRTPRIO, and with it could take all processor time."""
+    """It inherits the unit's LimitRTPRIO, and with it could take all CPU time."""
     bench.helpers["web"] = program(bench, "web", "exec sleep 60\n")
     before = resource.getrlimit(resource.RLIMIT_RTPRIO)
     with contextlib.suppress(ValueError):  # without CAP_SYS_RESOURCE ours is 0, too
@@ -149,7 +149,7 @@ def test_a_helper_that_always_exits_is_started_after_longer_and_longer_delays(be
     assert bench.has_all_vips()
 
 
-def test_one_that_refuses_its_configuration_is_an_alarm_and_no_more(bench: Bench) -> None:
+def test_a_helper_that_rejects_its_configuration_only_raises_an_alarm(bench: Bench) -> None:
     """The node works without it."""
     bench.helpers["web"] = program(bench, "web", "exit 2\n")
     bench.start(http={"port": 1})
@@ -193,7 +193,7 @@ def test_a_lifecheck_that_breaks_the_protocol_is_killed_and_started_again(
     assert bench.has_all_vips()
 
 
-def test_a_lifecheck_that_hangs_up_and_goes_on_is_ended_after_a_moment(bench: Bench) -> None:
+def test_a_lifecheck_that_disconnects_but_keeps_running_is_killed(bench: Bench) -> None:
     """A short delay is normal, because its socket closes before the process has ended."""
     text = "exec 4>&-\n[ -e $0.twice ] && exec sleep 60\n: > $0.twice\n"
     bench.helpers["lifecheck"] = program(bench, "lifecheck", text)
@@ -208,7 +208,7 @@ def test_a_lifecheck_that_hangs_up_and_goes_on_is_ended_after_a_moment(bench: Be
     bench.wait_logged("closed its end of the socketpair and went on")
 
 
-def test_a_flood_of_wishes_is_ended(bench: Bench, relayed: Relayed) -> None:
+def test_a_flood_of_restart_requests_is_stopped(bench: Bench, relayed: Relayed) -> None:
     """A thousand in a second would keep a real-time guardian busy. The log stays short."""
     node = start(bench, check("db", ["/bin/false"], restarts=0))
     helper = relayed.next()
@@ -227,7 +227,7 @@ def test_a_flood_of_wishes_is_ended(bench: Bench, relayed: Relayed) -> None:
     assert bench.has_all_vips()
 
 
-def test_a_wish_for_a_check_that_has_no_action_is_a_fault_of_lifecheck(
+def test_a_restart_request_for_a_check_without_an_action_is_a_lifecheck_error(
     bench: Bench, relayed: Relayed
 ) -> None:
     """Both have the same plan, so lifecheck must be broken."""
@@ -239,7 +239,7 @@ def test_a_wish_for_a_check_that_has_no_action_is_a_fault_of_lifecheck(
 
 
 def test_a_helper_that_fills_stderr_stops_no_deadline(bench: Bench) -> None:
-    """The log is not read. The guardian's own lines wait, and it goes off in time."""
+    """The log is not read. The guardian's own lines wait, and it de-escalates in time."""
     readable, writable = os.pipe()
     bench.stderr = writable
     bench.helpers["web"] = program(bench, "web", "exec yes xxxxxxxxxxxxxxxxxxxxxxxxxx >&2\n")
@@ -260,7 +260,7 @@ def test_a_helper_that_fills_stderr_stops_no_deadline(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("has_cgroup", [True, False])
-def test_processes_of_a_dead_helper_are_killed_and_do_not_delay_off(
+def test_processes_of_a_dead_helper_are_killed_and_do_not_delay_de_escalation(
     bench: Bench, has_cgroup: bool
 ) -> None:
     """For example the command of a probe. It must not stay, and must not delay OFF."""
@@ -289,7 +289,7 @@ def test_processes_of_a_dead_helper_are_killed_and_do_not_delay_off(
 
 
 @pytest.mark.parametrize("has_cgroup", [True, False])
-def test_a_deaf_helper_leaves_nothing_when_the_guardian_ends(
+def test_an_unresponsive_helper_leaves_nothing_when_the_guardian_exits(
     bench: Bench, has_cgroup: bool
 ) -> None:
     """Its SIGKILL comes late, so its children become orphans late."""
@@ -321,7 +321,7 @@ def test_processes_of_helpers_of_a_killed_guardian_are_killed_by_the_next(bench:
     assert is_alive(pids_of(left, 2)[1])
 
 
-def test_a_witness_without_rights_runs_its_helpers_too(bench: Bench) -> None:
+def test_an_unprivileged_witness_runs_its_helpers_too(bench: Bench) -> None:
     """Without cgroups, raw sockets and setpriv."""
     bench.unprivileged = True
     relayed = Relayed(bench)

@@ -154,7 +154,7 @@ def test_a_hook_that_fails_is_reported_with_its_code(bench: Bench) -> None:
 
 
 def test_a_hanging_escalation_hook_is_killed_at_its_bound(bench: Bench) -> None:
-    """With all that it has started. The lease goes on meanwhile."""
+    """Its child processes are killed too. The lease is renewed meanwhile."""
     pid = bench.folder / "pid"
     node = start(
         bench, escalation=hook(bench, "hang", f"trap '' TERM\necho $$ > {pid}\nsleep 60\n")
@@ -167,7 +167,7 @@ def test_a_hanging_escalation_hook_is_killed_at_its_bound(bench: Bench) -> None:
     wait_for("the hook is dead", lambda: not alive(pid))
 
 
-def test_a_hanging_de_escalation_hook_never_leads_to_a_will(bench: Bench) -> None:
+def test_a_hanging_de_escalation_hook_prevents_the_exit_release(bench: Bench) -> None:
     """What it should have ended may run elsewhere, so voters must wait until their promise ends."""
     listener = bench.will_listener()
     pid = bench.folder / "pid"
@@ -186,7 +186,7 @@ def test_a_hanging_de_escalation_hook_never_leads_to_a_will(bench: Bench) -> Non
         listener.recv(100)
 
 
-def test_a_failing_de_escalation_hook_is_off_but_failed(bench: Bench) -> None:
+def test_a_failing_de_escalation_hook_is_reported_as_off_but_failed(bench: Bench) -> None:
     """First OffFailed, so that no RELEASE follows; then Off, because nothing is on."""
     node = start(bench, de_escalation=hook(bench, "bad", "exit 1\n"))
     node.escalate(epoch=1)
@@ -196,7 +196,7 @@ def test_a_failing_de_escalation_hook_is_off_but_failed(bench: Bench) -> None:
     assert not bench.has_vip()
 
 
-def test_the_vip_goes_before_the_hook_and_by_order_after_it(bench: Bench) -> None:
+def test_the_vip_is_removed_before_the_hook_or_after_it_on_request(bench: Bench) -> None:
     """`order` decides which comes first."""
     out = bench.folder / "seen"
     test = "ip addr show v0 | grep -q 10.77.0.100"
@@ -214,7 +214,7 @@ def test_the_vip_goes_before_the_hook_and_by_order_after_it(bench: Bench) -> Non
 
 
 def test_a_hook_that_prints_100_mb_is_cut_and_done(bench: Bench) -> None:
-    """64 KiB or 500 lines are logged. The rest is discarded, and the hook goes on."""
+    """64 KiB or 500 lines are logged. The rest is discarded, and the hook continues."""
     text = f"yes {'x' * 99} | head -c 100000000\n"
     timing = {**TIMING, "escalation_timeout": 30_000}
     node = start(bench, timing, escalation=hook(bench, "loud", text))
@@ -252,7 +252,7 @@ def test_a_daemon_that_left_its_parents_is_killed_with_the_rest(
     assert bench.stop() == 0
 
 
-def test_the_state_change_hook_runs_beside_everything(bench: Bench) -> None:
+def test_the_state_change_hook_runs_concurrently(bench: Bench) -> None:
     """One run at a time, with a time limit. No failover waits for it."""
     out = bench.folder / "changes"
     text = (

@@ -91,7 +91,9 @@ def watched(bench: Bench, hardware: Hardware, **more: Any) -> Node:
     return node
 
 
-def test_it_is_armed_only_while_on(bench: Bench, hardware: Hardware) -> None:
+def test_the_hardware_watchdog_is_armed_only_while_escalated(
+    bench: Bench, hardware: Hardware
+) -> None:
     """A node that is off must never be reset."""
     node = watched(bench, hardware)
     time.sleep(0.2)
@@ -109,7 +111,7 @@ def test_it_is_armed_only_while_on(bench: Bench, hardware: Hardware) -> None:
     assert not hardware.fired
 
 
-def test_a_frozen_guardian_is_reset_by_hard(bench: Bench, hardware: Hardware) -> None:
+def test_a_frozen_guardian_is_reset_by_the_hard_deadline(bench: Bench, hardware: Hardware) -> None:
     """From then on another node may be on."""
     node = watched(bench, hardware)
     s = node.escalate(epoch=1)
@@ -121,7 +123,9 @@ def test_a_frozen_guardian_is_reset_by_hard(bench: Bench, hardware: Hardware) ->
     os.kill(bench.process.pid, signal.SIGCONT)
 
 
-def test_a_killed_guardian_does_not_disarm_it(bench: Bench, hardware: Hardware) -> None:
+def test_a_killed_guardian_does_not_disarm_the_hardware_watchdog(
+    bench: Bench, hardware: Hardware
+) -> None:
     """Only the magic character does, and no process writes it."""
     node = watched(bench, hardware)
     node.escalate(epoch=1)
@@ -132,7 +136,7 @@ def test_a_killed_guardian_does_not_disarm_it(bench: Bench, hardware: Hardware) 
     assert not hardware.disarmed
 
 
-def test_a_device_that_is_none_is_refused_at_the_start(bench: Bench, tmp_path: Path) -> None:
+def test_an_invalid_watchdog_device_is_refused_at_startup(bench: Bench, tmp_path: Path) -> None:
     """Not only at the first failover."""
     bench.start(watchdog={"device": str(tmp_path / "none"), "timeout_ms": 2000})
     assert bench.process
@@ -149,7 +153,7 @@ def stuck(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     file.unlink(missing_ok=True)  # otherwise the sentinel would try for ever
 
 
-def test_a_node_that_cannot_go_off_is_reset_by_its_hardware(
+def test_a_node_that_cannot_de_escalate_is_reset_by_its_hardware(
     bench: Bench, hardware: Hardware, stuck: Path
 ) -> None:
     """The device is neither petted nor closed any more."""
@@ -165,7 +169,7 @@ def test_a_node_that_cannot_go_off_is_reset_by_its_hardware(
     assert not any(isinstance(packet, Off) for packet in node.other)
 
 
-def test_a_node_that_cannot_go_off_resets_itself(
+def test_a_node_that_cannot_de_escalate_resets_itself(
     bench: Bench, stuck: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One letter, by `hard`, in a file of the test."""
@@ -185,10 +189,10 @@ def test_a_node_that_cannot_go_off_resets_itself(
     bench.wait_logged("event=self_fence")
 
 
-def test_nothing_resets_a_node_whose_owner_does_not_want_it(
+def test_a_node_is_not_reset_unless_configured(
     bench: Bench, stuck: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With `self_fence = "off"` there is an alarm, and the guardian goes on trying to go off."""
+    """With `self_fence = "off"` there is an alarm, and the guardian keeps trying to de-escalate."""
     trigger = tmp_path / "trigger"
     trigger.touch()
     monkeypatch.setenv(launcher.TRIGGER, str(trigger))
@@ -205,7 +209,7 @@ def test_nothing_resets_a_node_whose_owner_does_not_want_it(
     assert trigger.read_bytes() == b""
 
 
-def test_a_reset_that_cannot_be_asked_for_is_refused_at_the_start(bench: Bench) -> None:
+def test_an_unavailable_self_fence_is_refused_at_startup(bench: Bench) -> None:
     """For example in a container, or with a kernel without sysrq."""
     bench.start(self_fence="sysrq")
     assert bench.process

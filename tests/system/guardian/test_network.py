@@ -1,4 +1,4 @@
-"""The VIPs in the network: announcements, probes, another holder, and the machine's own address."""
+"""VIPs on the network: announcements, conflict probes, and preserving the host's own address."""
 
 import os
 import signal
@@ -38,7 +38,7 @@ def test_a_connection_is_aborted_only_while_the_node_is_off(bench: Bench) -> Non
             server.recv(1)
 
 
-def test_the_vips_are_announced_when_they_come(bench: Bench) -> None:
+def test_the_vips_are_announced_when_they_are_added(bench: Bench) -> None:
     """So neighbours stop sending to the old holder."""
     with in_namespace(bench.outside):
         sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
@@ -120,7 +120,7 @@ def test_another_machine_that_claims_the_vip_is_contradicted_and_named(bench: Be
         mouth.close()
 
 
-def test_an_interface_that_goes_away_takes_the_node_off(bench: Bench) -> None:
+def test_a_node_de_escalates_when_its_interface_disappears(bench: Bench) -> None:
     """The VIP cannot be renewed, and another node may be able to hold it."""
     bench.start()
     node = bench.node()
@@ -141,7 +141,7 @@ def switch_over(bench: Bench, node: Node) -> None:
 
 
 def stop(bench: Bench, node: Node) -> None:
-    """Stop the daemon in order."""
+    """Shut the daemon down cleanly."""
     bench.stop()
 
 
@@ -159,7 +159,7 @@ def kill_all(bench: Bench, node: Node) -> None:
 
 
 @pytest.mark.parametrize("end", [switch_over, stop, kill_the_guardian, kill_all])
-def test_the_own_address_stays_however_the_vip_goes(
+def test_the_hosts_own_address_survives_every_kind_of_vip_removal(
     bench: Bench, end: Callable[[Bench, Node], None]
 ) -> None:
     """If the own address comes after the VIP, the kernel would delete both by default."""

@@ -1,4 +1,4 @@
-"""A real guardian takes other VIPs and hooks, and every backstop follows."""
+"""A running guardian applies changed VIPs and hooks, and so do its gate and sentinel."""
 
 import json
 import os
@@ -166,7 +166,7 @@ def test_the_sentinel_removes_an_added_vip_and_spares_a_removed_one(bench: Bench
 
 
 @pytest.mark.parametrize("cleaner", ["next start", "service manager"])
-def test_a_vip_that_the_file_has_lost_is_cleaned_up(bench: Bench, cleaner: str) -> None:
+def test_a_vip_that_is_no_longer_configured_is_cleaned_up(bench: Bench, cleaner: str) -> None:
     """Guardian and sentinel were killed, and the file was edited before."""
     running = Running(bench, ONE)
     assert running.change(ONE, TWO) == ""

@@ -27,7 +27,9 @@ def relayed(bench: Bench) -> Iterator[Relayed]:
     made.close()
 
 
-def test_it_gets_the_documented_data_and_runs_like_a_hook(bench: Bench, relayed: Relayed) -> None:
+def test_a_restart_action_gets_the_documented_data_and_runs_like_a_hook(
+    bench: Bench, relayed: Relayed
+) -> None:
     """As docs/hooks.md says: environment, JSON on stdin, arguments, descriptors.
 
     Nothing comes from a packet.
@@ -47,7 +49,7 @@ def test_it_gets_the_documented_data_and_runs_like_a_hook(bench: Bench, relayed:
     wait_for("its words are in the log", lambda: bench.logged("hook=restart text=hi"))
 
 
-def test_it_runs_as_the_hooks_user(bench: Bench, relayed: Relayed) -> None:
+def test_a_restart_action_runs_as_the_hook_user(bench: Bench, relayed: Relayed) -> None:
     """`hooks.user` is for all programs that the guardian runs for the operator."""
     start(bench, check("db", ["/usr/bin/id", "-un"]), hooks={"user": "nobody"})
     assert relayed.next().restart("db").ok
@@ -65,7 +67,7 @@ def test_a_failure_and_an_unusable_file_are_reported(bench: Bench, relayed: Rela
     assert "is writable by others" in refused.detail
 
 
-def test_one_that_hangs_is_killed_at_its_bound(bench: Bench, relayed: Relayed) -> None:
+def test_a_hanging_restart_action_is_killed_at_its_timeout(bench: Bench, relayed: Relayed) -> None:
     """With its process group."""
     pids = bench.folder / "pids"
     text = f"echo $$ >> {pids}\nsh -c 'echo $$ >> {pids}; sleep 60' &\nsleep 60\n"
@@ -75,7 +77,7 @@ def test_one_that_hangs_is_killed_at_its_bound(bench: Bench, relayed: Relayed) -
     wait_for("all are dead", lambda: not any(is_alive(pid) for pid in pids_of(pids, 2)))
 
 
-def test_it_runs_once_at_a_time_and_so_often_in_its_window(bench: Bench, relayed: Relayed) -> None:
+def test_restart_actions_are_serialized_and_rate_limited(bench: Bench, relayed: Relayed) -> None:
     """The guardian has its own count, which also holds after a restart of lifecheck."""
     start(bench, check("db", hook(bench, "slow", "sleep 0.3\n"), restarts=2))
     helper = relayed.next()
@@ -89,7 +91,7 @@ def test_it_runs_once_at_a_time_and_so_often_in_its_window(bench: Bench, relayed
     assert "2 times within 600 s" in refused.detail
 
 
-def test_it_goes_on_when_lifecheck_dies(bench: Bench, relayed: Relayed) -> None:
+def test_a_restart_action_continues_when_lifecheck_dies(bench: Bench, relayed: Relayed) -> None:
     """Half a restart would be worse. The next lifecheck process gets no answer for it."""
     done = bench.folder / "done"
     text = f"sleep 0.4\n: > {done}\n"
@@ -127,7 +129,7 @@ def test_a_service_that_counts_always_outlives_the_tenure(
 
 
 @pytest.mark.parametrize("has_cgroup", [True, False])
-def test_an_action_of_an_escalated_check_runs_only_while_on(
+def test_an_action_of_an_escalated_check_runs_only_while_escalated(
     bench: Bench, relayed: Relayed, has_cgroup: bool
 ) -> None:
     """G5: OFF is confirmed only when its processes have ended, with or without a hook."""
@@ -150,7 +152,7 @@ def test_an_action_of_an_escalated_check_runs_only_while_on(
     assert not helper.restart("db").ok
 
 
-def test_it_is_refused_until_the_escalation_hook_has_succeeded(
+def test_a_restart_is_refused_until_the_escalation_hook_has_succeeded(
     bench: Bench, relayed: Relayed
 ) -> None:
     """Until then the hook itself may be starting the service."""
@@ -215,7 +217,7 @@ def test_off_is_confirmed_only_when_a_racing_action_is_gone(
     assert ended.ticket == 1
 
 
-def test_none_starts_while_the_daemon_stops(bench: Bench, relayed: Relayed) -> None:
+def test_no_restart_action_starts_while_the_daemon_stops(bench: Bench, relayed: Relayed) -> None:
     """It would be killed soon. An unusable file is logged at the start already."""
     start(bench, check("db", ["/nonexistent/again"]), check("ok", ["/bin/true"]))
     bench.wait_logged("event=hook_unusable")

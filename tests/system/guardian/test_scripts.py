@@ -130,7 +130,7 @@ def test_a_pid_file_of_another_process_is_ignored(tmp_path: Path) -> None:
     assert not file.exists()
 
 
-def test_the_chain_goes_forwards_up_and_backwards_down(tmp_path: Path) -> None:
+def test_the_chain_script_starts_in_order_and_stops_in_reverse(tmp_path: Path) -> None:
     """The last service is stopped first. A failure does not stop the de-escalation."""
     out = tmp_path / "out"
     for name, code in (("one", 0), ("two", 3), ("three", 0)):
@@ -205,7 +205,7 @@ class Cloud:
         return f'{{"floating_ip": {{"id": 7, "server": {self.server}, "name": "db"}}}}'
 
 
-def test_the_cloud_script_ends_when_the_address_is_here(tmp_path: Path) -> None:
+def test_the_cloud_script_exits_when_the_address_has_moved(tmp_path: Path) -> None:
     """An API answers long before the address has moved."""
     cloud = Cloud(late=3)
 

@@ -1,4 +1,4 @@
-"""The start: locks, what an earlier guardian has left, and what is refused."""
+"""Guardian start-up: locks, leftovers of an earlier guardian, and refused configurations."""
 
 import os
 import signal
@@ -129,7 +129,7 @@ def test_a_missing_interface_is_named(bench: Bench) -> None:
     wait_for("failed", lambda: bench.logged("vip_failed"))
 
 
-def test_a_class_that_is_not_permitted_is_refused_with_the_ways_out(bench: Bench) -> None:
+def test_a_forbidden_scheduling_class_is_refused_with_remedies(bench: Bench) -> None:
     """Never with another class: the timing of the other nodes relies on it."""
     file = bench.write_plan(vips=[], scheduling="rt")
     launcher = Path(__file__).with_name("launcher.py")
@@ -143,7 +143,7 @@ def test_a_class_that_is_not_permitted_is_refused_with_the_ways_out(bench: Bench
 
 
 @pytest.mark.parametrize("missing", ["net_admin", "net_raw"])
-def test_vips_without_the_right_to_move_them_are_refused(bench: Bench, missing: str) -> None:
+def test_vips_are_refused_without_the_privilege_to_move_them(bench: Bench, missing: str) -> None:
     """At the start, not at the first failover."""
     words = ["setpriv", f"--bounding-set=-{missing}", sys.executable, "-I"]
     launcher = Path(__file__).with_name("launcher.py")
@@ -187,7 +187,7 @@ def test_with_rt_the_node_runs_below_the_guardian_and_hooks_with_the_normal_clas
 
 
 def test_the_node_drops_to_its_user_when_that_user_can_read_the_code(bench: Bench) -> None:
-    """Otherwise it keeps the guardian's rights, and the log says so.
+    """Otherwise it keeps the guardian's privileges, and the log says so.
 
     A node that does not start is worse.
     """
@@ -202,7 +202,7 @@ def test_the_node_drops_to_its_user_when_that_user_can_read_the_code(bench: Benc
 
 
 def test_an_unreadable_key_is_refused(bench: Bench) -> None:
-    """The error says what, where, why, and what to do."""
+    """The error gives the cause and the remedy."""
     bench.start(authkey_file="/nonexistent/authkey")
     assert bench.process
     assert bench.process.wait(10) == 2

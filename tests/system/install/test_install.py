@@ -1,4 +1,4 @@
-"""`make install` and `make uninstall`: into a stage, and for real on a copy of this machine.
+"""`make install` and `make uninstall`, with DESTDIR and on an overlay of this machine.
 
 Installing again is the upgrade, and keeps the configuration. Uninstalling keeps the data. The real
 install runs in a mount namespace whose root is an overlay, so this machine does not change.
@@ -121,7 +121,7 @@ def _mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-def test_a_stage_has_every_part_with_its_mode(stage: Path) -> None:
+def test_a_staged_install_has_every_file_with_its_mode(stage: Path) -> None:
     """As in a package."""
     assert _mode(stage / "etc/quorumdog") == 0o750
     assert not list((stage / "etc/quorumdog").iterdir())  # `quorumdog init` would write it
@@ -146,8 +146,8 @@ def test_the_links_of_the_installed_documents_lead_somewhere(stage: Path) -> Non
             assert (document.parent / target).exists(), f"{document.name} links to {target}"
 
 
-def test_a_stage_does_not_contain_the_path_where_it_was_made(stage: Path) -> None:
-    """It is copied to another machine, where the stage's folder does not exist."""
+def test_a_staged_install_does_not_contain_its_build_path(stage: Path) -> None:
+    """It is copied to another machine, where the staging directory does not exist."""
     script = (stage / "opt/quorumdog/bin/quorumdog").read_text(encoding="utf-8")
     assert script.startswith("#!/opt/quorumdog/bin/python -I\n")
     found = subprocess.run(
@@ -205,7 +205,7 @@ def test_uninstalling_keeps_the_data_unless_purged(tmp_path: Path, stage: Path) 
 
 @pytest.fixture
 def overlay(tmp_path: Path) -> Iterator[Path]:
-    """The folders of an overlay, on a file system of their own: overlays cannot be nested."""
+    """The directories of an overlay, on a file system of their own: overlays cannot be nested."""
     subprocess.run(["mount", "-t", "tmpfs", "none", tmp_path], check=True)
     for name in ("upper", "work", "root"):
         (tmp_path / name).mkdir()
@@ -230,7 +230,7 @@ def _on_the_overlay(overlay: Path, script: str) -> list[str]:
 
 
 @needs_root
-def test_a_real_install_makes_user_command_unit_and_folders(overlay: Path) -> None:
+def test_a_real_install_creates_user_command_unit_and_directories(overlay: Path) -> None:
     """As an administrator does it: install, upgrade, and both ways to uninstall."""
     assert _on_the_overlay(overlay, REAL_INSTALL) == [
         "750 root quorumdog /etc/quorumdog",

@@ -39,7 +39,7 @@ def manager() -> Iterator[tuple[socket.socket, str]]:
 
 
 def said(listening: socket.socket, word: str) -> bool:
-    """True if the manager gets `word` in time."""
+    """Return whether the service manager receives `word` in time."""
     try:
         return any(word in listening.recv(4096).decode().splitlines() for _ in range(50))
     except TimeoutError:
@@ -55,7 +55,7 @@ def test_the_daemon_notifies_systemd_when_it_is_ready_and_when_it_stops() -> Non
         assert said(listening, "STOPPING=1"), cluster.log("alpha")
 
 
-def test_the_guardian_pings_as_long_as_its_loop_turns() -> None:
+def test_the_guardian_pings_systemd_while_its_loop_runs() -> None:
     """WatchdogSec=: systemd kills the service if the pings stop. Only the loop sends them."""
     with run_cluster(1, start=False) as cluster, manager() as (listening, path):
         node = cluster.start("alpha", NOTIFY_SOCKET=path, WATCHDOG_USEC="600000")
@@ -109,7 +109,7 @@ def test_a_killed_daemon_leaves_its_vips_to_be_cleared_by_the_unit() -> None:
 
 
 def test_clearing_touches_no_other_address_and_may_be_repeated() -> None:
-    """The node's own address stays. A missing VIP is no error."""
+    """The node's own address stays. A missing VIP is not an error."""
     with run_cluster(1, start=False) as cluster:
         config = cluster.cluster.config("alpha")
         for vip in VIPS:
@@ -125,7 +125,7 @@ def test_clearing_touches_no_other_address_and_may_be_repeated() -> None:
 
 
 def test_an_unreadable_file_is_reported_by_the_clean_up() -> None:
-    """If the file is no TOML, the VIPs are unknown. That is not the same as no VIPs."""
+    """If the file is not valid TOML, the VIPs are unknown. That is not the same as no VIPs."""
     with run_cluster(1, start=False) as cluster:
         config = cluster.cluster.config("alpha")
         config.write_text("[vip", encoding="utf-8")

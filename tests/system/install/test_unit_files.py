@@ -45,7 +45,7 @@ def test_exposure_of_the_unit(drop_in: str, most: float, tmp_path: Path) -> None
 
 
 def _for_an_instance(plain: str) -> str:
-    """The plain unit as the template must have it: only the folders differ."""
+    """The plain unit as the template must have it: only the directories differ."""
     file = "/etc/quorumdog/%i/quorumdog.conf"
     changes = {
         "Description=quorumdog:": "Description=quorumdog, cluster %i:",
@@ -66,7 +66,7 @@ def _for_an_instance(plain: str) -> str:
     return plain.replace("/run/quorumdog", "/run/quorumdog-%i")
 
 
-def test_the_template_is_the_plain_unit_with_folders_of_its_own(tmp_path: Path) -> None:
+def test_the_template_is_the_plain_unit_with_its_own_directories(tmp_path: Path) -> None:
     """A second cluster has the same protection, limits and clean-up as the first."""
     template = (PACKAGING / "quorumdog@.service").read_text(encoding="utf-8")
     plain = (PACKAGING / UNIT).read_text(encoding="utf-8")

@@ -60,7 +60,7 @@ def get(namespace: str, target: tuple[str, int], path: str) -> Answer:
 
 
 def leaders(cluster: SystemCluster) -> set[str]:
-    """The nodes whose health port says that they lead."""
+    """Return the nodes whose health port reports them as coordinator."""
     return {name for name in cluster.names if ask(cluster, name, "/leader").code == 200}
 
 
@@ -76,7 +76,7 @@ def web_pid(cluster: SystemCluster, node: str) -> int | None:
 
 
 class Watch:
-    """Asks for a path at every node all the time, with one thread for each."""
+    """Polls an HTTP path on every node continuously, with one thread per node."""
 
     def __init__(self, cluster: SystemCluster, path: str) -> None:
         self._cluster = cluster

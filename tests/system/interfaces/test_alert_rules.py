@@ -1,4 +1,4 @@
-"""The alert rules for Prometheus, run by `promtool` on series of the past."""
+"""Tests the Prometheus alert rules with `promtool` on sample time series."""
 
 import json
 import re

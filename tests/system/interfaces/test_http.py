@@ -1,4 +1,4 @@
-"""The health port of a real cluster: it reports the truth, and its faults move nothing."""
+"""The health port of a real cluster reports the right roles, and its failures move no VIP."""
 
 import json
 import shutil
@@ -194,7 +194,7 @@ def test_promtool_and_its_own_parser_accept_the_metrics(cluster: SystemCluster) 
         assert [sample.value for sample in families["quorumdog_heartbeat_alive"].samples] == [1, 1]
 
 
-def test_a_taken_port_is_no_reason_to_fall_and_it_is_waited_for(cluster: SystemCluster) -> None:
+def test_a_port_in_use_is_retried_and_causes_no_failover(cluster: SystemCluster) -> None:
     """The daemon runs without its health port, and opens it when the port is free."""
     with scenario(cluster) as told:
         name = told.others[0]

@@ -1,4 +1,4 @@
-"""The process of the health port alone: its start, its end, and its memory."""
+"""The health port's process on its own: start, exit and memory use."""
 
 import json
 import os
@@ -85,7 +85,7 @@ def memory_kb(pid: int) -> int:
     return next(int(line.split()[1]) for line in lines if line.startswith("VmRSS"))
 
 
-def test_sigterm_ends_it_with_0(tmp_path: Path) -> None:
+def test_the_process_exits_with_0_on_sigterm(tmp_path: Path) -> None:
     """Also while it waits for a port that is in use."""
     given = plan(tmp_path)
     with running(given, tmp_path / "log") as first:
@@ -123,7 +123,7 @@ def test_an_impossible_configuration_is_exit_2(
     assert (tmp_path / "log").read_text().startswith("event=web_cannot_start level=error")
 
 
-def test_it_dies_with_its_parent(tmp_path: Path) -> None:
+def test_the_process_dies_with_its_parent(tmp_path: Path) -> None:
     """After the death of the guardian no process would end it."""
     given = plan(tmp_path)
     fd = handed_down(given)
@@ -153,7 +153,7 @@ def _is_zombie(pid: int) -> bool:
     return True
 
 
-def test_no_crowd_makes_it_take_more_memory_than_it_may(tmp_path: Path) -> None:
+def test_many_clients_do_not_exceed_the_memory_limit(tmp_path: Path) -> None:
     """The node hangs, and many clients send the largest requests without end."""
     given = plan(tmp_path)
     port = given["http"]["port"]

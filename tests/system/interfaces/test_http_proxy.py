@@ -78,7 +78,7 @@ class Proxy:
         return {name for name, row in self.servers(backend).items() if row["status"] == "UP"}
 
     def servers(self, backend: str) -> dict[str, dict[str, str]]:
-        """What the proxy says of each server."""
+        """Return the proxy's state for each server."""
         with socket.socket(socket.AF_UNIX) as control:
             control.connect(str(self._folder / "stats"))
             control.sendall(b"show stat\n")

@@ -44,7 +44,7 @@ def others(cluster: SystemCluster, leader: str) -> list[str]:
 
 
 def _switch(cluster: SystemCluster, at: str, to: str) -> None:
-    """Ask until the target is ready: after another test it may still stand down."""
+    """Ask until the target is ready: after another test it may still be deprioritized."""
     cluster.mark(f"switchover to {to}")
     words = ("switchover", "--to", to)
     until(cluster, "accepted", lambda: quorumdog(cluster, at, *words).returncode == 0)
@@ -235,7 +235,7 @@ WRONG = {
 """Arguments of a command, and its exit code."""
 
 
-def test_wrong_input_is_refused_with_a_sentence(cluster: SystemCluster) -> None:
+def test_invalid_input_is_refused_with_an_explanation(cluster: SystemCluster) -> None:
     """Each error says what is wrong, and no node is called dead."""
     cluster.wait_healthy()
     with unmoved(cluster) as leader:

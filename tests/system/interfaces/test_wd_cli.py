@@ -40,7 +40,7 @@ def steady(cluster: SystemCluster) -> Iterator[str]:
 
 
 def said(cluster: SystemCluster, at: str, key: str | None = None) -> dict[str, Any]:
-    """The nodes that a node calls dead, with the source."""
+    """Return the nodes that a node considers dead, with the source of each verdict."""
     body: dict[str, Any] = call(cluster.cluster.socket(at), "status", key=key)
     found: dict[str, Any] = body["called_dead"]
     return found
@@ -133,9 +133,9 @@ def test_inform_is_shown_and_can_be_taken_back(
 
 
 def test_inform_without_criteria_means_the_local_node(cluster: SystemCluster) -> None:
-    """`wd_cli -I DEAD` alone makes the coordinator give up, as docs/ipc.md warns.
+    """`wd_cli -I DEAD` alone makes the coordinator step down, as docs/ipc.md warns.
 
-    Its process goes on.
+    Its process continues.
     """
     with scenario(cluster) as told:
         pid = cluster.node_pid(told.leader)

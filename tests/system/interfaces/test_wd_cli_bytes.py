@@ -25,20 +25,20 @@ GAMMA: Final = '2 0 "STANDBY""gamma:9992 Linux gamma""10.0.0.3" 9002 9992'
 
 
 class CommandResult(NamedTuple):
-    """Exit code and output."""
+    """The exit code and output of a command."""
 
     code: int
     text: str
 
 
 class WdCliFixture(NamedTuple):
-    """A folder with a socket and a file for `-f`, and the simulated cluster."""
+    """A directory with the socket and configuration file for wd_cli, and a simulated cluster."""
 
     folder: Path
     cluster: FakeCluster
 
     def wd_cli(self, *arguments: str, file: str = "./pgpool.conf") -> CommandResult:
-        """Run the real program with `-f`, the only way to give it a socket folder."""
+        """Run the real program with `-f`, the only way to give it a socket directory."""
         return run("-f", file, *arguments, folder=self.folder)
 
     def verdicts(self, count: int) -> list[tuple[str, str, str]]:
@@ -176,7 +176,7 @@ def test_key_of_the_file_is_sent(locked_desk: WdCliFixture) -> None:
     assert locked_desk.verdicts(1) == [("gamma", "dead", "x")]
 
 
-def test_key_of_the_command_line_goes_before_that_of_the_file(locked_desk: WdCliFixture) -> None:
+def test_the_key_on_the_command_line_overrides_the_file(locked_desk: WdCliFixture) -> None:
     """A wrong one is refused. wd_cli does not print the reason."""
     assert locked_desk.wd_cli("-k", "sekret", "-i", "-n", "0").code == 0
     ran = locked_desk.wd_cli("-i", "-n", "0", "-k", "wrong")
@@ -194,7 +194,7 @@ def test_missing_key_is_refused(locked_desk: WdCliFixture) -> None:
     assert locked_desk.cluster.verdicts == []
 
 
-def test_file_of_a_real_pgpool_needs_its_folder_and_its_node_id(cli: WdCliFixture) -> None:
+def test_a_real_pgpool_configuration_needs_its_directory_and_node_id(cli: WdCliFixture) -> None:
     """With `use_watchdog` it reads the node's id from a file beside it, as docs/ipc.md says."""
     assert cli.wd_cli("-i", "-n", "0", file="pgpool.conf").code == 0
     file = cli.folder / "pgpool.conf"

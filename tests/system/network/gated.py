@@ -62,7 +62,7 @@ def kind_of(frame: bytes) -> str:
 
 
 class GateDriver:
-    """Uses a gate as the guardian does, one step at a time."""
+    """Drives a gate step by step, as the guardian does."""
 
     def __init__(self, gate: Gate) -> None:
         self.gate = gate
@@ -116,7 +116,6 @@ class GateTestbed:
         self._hands: list[GateDriver] = []
 
     def make(self) -> None:
-        """Make the namespaces."""
         for name in (self.inside, self.outside):
             ip("netns", "add", name)
             ip("-n", name, "link", "set", "lo", "up")
@@ -172,7 +171,7 @@ class GateTestbed:
 
 @contextmanager
 def staged() -> Iterator[GateTestbed]:
-    """A stage inside of a `with` block."""
+    """Create a testbed, and remove it on exit."""
     stage = GateTestbed()
     try:
         stage.make()

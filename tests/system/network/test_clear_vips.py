@@ -57,7 +57,7 @@ def clear(
     )
 
 
-def test_both_go_and_nothing_else(cluster: SystemCluster) -> None:
+def test_both_vips_are_removed_and_nothing_else(cluster: SystemCluster) -> None:
     """Tables of other programs stay. A second run does nothing."""
     for removed in (len(VIPS), 0):
         done = clear(cluster)
@@ -133,7 +133,7 @@ def test_the_gate_stays_while_a_vip_does(cluster: SystemCluster, tmp_path: Path)
         ("", "No such file"),
     ],
 )
-def test_the_gate_stays_when_ip_cannot_tell(
+def test_the_gate_stays_when_ip_cannot_list_the_addresses(
     cluster: SystemCluster, tmp_path: Path, script: str, why: str
 ) -> None:
     """An error does not mean that there is no VIP."""
@@ -146,9 +146,7 @@ def test_the_gate_stays_when_ip_cannot_tell(
     assert table_of(cluster) in nft(cluster, "list", "tables")
 
 
-def test_a_list_that_changed_while_it_was_made_is_asked_for_again(
-    cluster: SystemCluster, tmp_path: Path
-) -> None:
+def test_an_interrupted_address_dump_is_retried(cluster: SystemCluster, tmp_path: Path) -> None:
     """An address may be missing from it, and `ip` only prints a warning."""
     real, torn = shutil.which("ip"), tmp_path / "torn"
     script = f"[ -e {torn} ] && exec {real} $*; : >{torn}; echo Dump was interrupted >&2"
@@ -157,7 +155,7 @@ def test_a_list_that_changed_while_it_was_made_is_asked_for_again(
     assert done.stderr.count("removed") == len(VIPS)
 
 
-def test_vips_go_from_an_interface_that_was_renamed(cluster: SystemCluster) -> None:
+def test_vips_are_removed_from_a_renamed_interface(cluster: SystemCluster) -> None:
     """The configured interface does not exist any more, but the address does."""
     run_ip(cluster, f"link set {INTERFACE} down")
     run_ip(cluster, f"link set {INTERFACE} name other0")
@@ -173,7 +171,7 @@ def test_vips_go_from_an_interface_that_was_renamed(cluster: SystemCluster) -> N
     assert nft(cluster, "list", "tables") == "table inet foreign\n"
 
 
-def test_a_vip_goes_from_every_interface_that_has_it(cluster: SystemCluster) -> None:
+def test_a_vip_is_removed_from_every_interface_that_has_it(cluster: SystemCluster) -> None:
     """Also from one that is not configured, with another prefix length."""
     run_ip(cluster, f"addr add {VIP}/32 dev lo")
     done = clear(cluster)
@@ -183,7 +181,9 @@ def test_a_vip_goes_from_every_interface_that_has_it(cluster: SystemCluster) -> 
     assert VIP not in cluster.lab.addresses(NAME)
 
 
-def test_vips_go_also_where_the_daemons_modules_cannot_be_read(cluster: SystemCluster) -> None:
+def test_vips_are_removed_even_if_the_daemons_modules_are_unreadable(
+    cluster: SystemCluster,
+) -> None:
     """The address must be removed even by a broken installation. The gate stays, closed."""
     code = f"{AWAY}import runpy; runpy.run_path(sys.argv[0], run_name='__main__')"
     done = clear(cluster, python=("-c", code))

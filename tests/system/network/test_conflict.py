@@ -1,8 +1,8 @@
 """A machine outside of the cluster answers for the VIP: the new leader waits, or takes over.
 
 The other machine is the network's own namespace, which has the VIP on its bridge. After a silent
-death no RELEASE has said that the old holder is off. So the next leader first asks the network: by
-neighbour solicitation for the IPv6 address, by ARP for the IPv4 address.
+death no RELEASE confirms that the old holder has removed the VIP. So the next leader first asks the
+network: by neighbour solicitation for the IPv6 address, by ARP for the IPv4 address.
 """
 
 from collections.abc import Iterator
@@ -61,7 +61,7 @@ def test_a_new_leader_waits_while_another_machine_answers_and_reports_it(
 ) -> None:
     """There must be no second machine with the address.
 
-    When the other one is gone, the cluster goes on.
+    When the other one is gone, the cluster continues.
     """
     with scenario(waiting) as told:
         try:

@@ -37,7 +37,7 @@ COUNTED_S: Final = 3.0
 
 @pytest.fixture(scope="module")
 def three() -> Iterator[SystemCluster]:
-    """Three nodes, which every story leaves healthy."""
+    """Three nodes, which every scenario leaves healthy."""
     with run_cluster(3) as cluster:
         yield cluster
 
@@ -91,7 +91,7 @@ class Ports:
 
 @contextmanager
 def listening(cluster: SystemCluster) -> Iterator[tuple[Scenario, Ports]]:
-    """A story with recordings at every port. Two nodes may have the addresses."""
+    """Begin a scenario that captures frames at every port. Two nodes may have the addresses."""
     with scenario(cluster, most=None) as told:
         ports = Ports(cluster)
         ports.start()
@@ -123,7 +123,7 @@ def wait_mended(told: Scenario, ports: Ports, count: int) -> None:
     told.wait("heard", lambda: bool(ports.after(told.leader, since)))
 
 
-def test_every_node_has_a_gate_and_only_the_one_that_is_on_a_lease(three: SystemCluster) -> None:
+def test_every_node_has_a_gate_and_only_the_coordinator_has_a_lease(three: SystemCluster) -> None:
     """A standby can be a client of the VIP although its own gate is closed."""
     with scenario(three) as told:
         for name in three.names:
@@ -160,7 +160,7 @@ def test_a_renewal_is_one_transaction(three: SystemCluster) -> None:
 
 
 @pytest.mark.promise
-def test_a_frozen_node_is_silent_by_hard_and_before_the_next_one_answers(
+def test_a_frozen_node_is_silent_by_the_hard_deadline_and_before_its_successor_answers(
     three: SystemCluster,
 ) -> None:
     """Guardian, sentinel and node process are frozen, and the address stays.
@@ -188,7 +188,7 @@ def test_a_frozen_node_is_silent_by_hard_and_before_the_next_one_answers(
             raise SafetyViolation(f"{told.leader} spoke for a VIP when it woke")
 
 
-def test_a_flush_of_all_rules_is_mended_and_moves_nothing() -> None:
+def test_a_flush_of_all_rules_is_repaired_and_moves_nothing() -> None:
     """After two checks and two beacons all is as before, with an alarm in the log."""
     with run_cluster(3) as cluster, listening(cluster) as (told, ports):  # its alarm stays for long
         for count in (1, 2, 3):
@@ -228,7 +228,7 @@ def test_reloads_of_ten_thousand_foreign_rules_move_nothing(three: SystemCluster
         told.stays_calm(told.leader)
 
 
-def test_a_killed_node_is_silent_by_hard_and_its_next_start_cleans_up(
+def test_a_killed_node_is_silent_by_the_hard_deadline_and_its_next_start_cleans_up(
     three: SystemCluster,
 ) -> None:
     """The tables stay, closed, until a daemon starts again on that machine."""

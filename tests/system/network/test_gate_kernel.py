@@ -30,7 +30,7 @@ from watchdog.guardian.rules import actions as act
 pytestmark = pytest.mark.root
 GRANT_MS = 500
 LATE_MS = 30
-"""One tick of the kernel, and five more after which another processor replaces a stolen one."""
+"""One tick of the kernel, and five more after which another CPU replaces a stolen one."""
 GRANTS = 12
 
 
@@ -49,7 +49,7 @@ def recorder(stage: GateTestbed) -> Iterator[FrameRecorder]:
     made.close()
 
 
-def test_every_kind_of_frame_from_a_vip_ends_in_time(
+def test_every_kind_of_frame_from_a_vip_stops_in_time(
     stage: GateTestbed, recorder: FrameRecorder
 ) -> None:
     """UDP, ARP, NA, and announcements by AF_PACKET: no frame comes after the lease."""
@@ -105,7 +105,7 @@ def test_renewals_leave_no_gap_and_a_refused_one_changes_nothing(
     assert heard == list(range(sent))
 
 
-def test_a_lease_that_runs_ends_by_its_own_time_when_the_next_was_refused(
+def test_a_lease_expires_on_time_when_its_renewal_is_refused(
     stage: GateTestbed, recorder: FrameRecorder
 ) -> None:
     """An expired ticket arms nothing, and does not change the running lease."""
@@ -123,16 +123,16 @@ def test_a_lease_that_runs_ends_by_its_own_time_when_the_next_was_refused(
     assert max(frame.at_ns for frame in frames) <= answered + (600 + LATE_MS) * 10**6
 
 
-def test_closing_is_silence_at_once_and_voids_every_ticket(
+def test_closing_the_gate_silences_the_vip_and_invalidates_every_ticket(
     stage: GateTestbed, recorder: FrameRecorder
 ) -> None:
-    """Going off deletes the lease and all tickets in one transaction."""
+    """De-escalation deletes the lease and all tickets in one transaction."""
     driver = stage.gate()
     assert driver.renew(30_000).ok
     for _ in range(3):
         assert driver.open().ok
     driver.gate.close_lease()
-    driver.gate.close_lease()  # closing a closed gate is no error
+    driver.gate.close_lease()  # closing a closed gate is not an error
     driver.gate.arm(1, driver.round, 30_000 * 10**6)
     answer = driver.hear(act.GateArmed)
     assert not answer.ok

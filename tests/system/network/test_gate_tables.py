@@ -73,7 +73,7 @@ def test_nft_lists_the_tables_and_loads_what_it_listed(stage: GateTestbed) -> No
     assert stage.nft("list", "ruleset") == listed
 
 
-def test_the_page_shows_the_tables_as_they_are(stage: GateTestbed) -> None:
+def test_the_documentation_shows_the_actual_tables(stage: GateTestbed) -> None:
     """docs/election.md has the same text."""
     page = (REPOSITORY / "docs" / "election.md").read_text(encoding="utf-8")
     shown = page[page.index("table inet quorumdog_") :].partition("```")[0]

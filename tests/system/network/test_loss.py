@@ -1,9 +1,9 @@
 """Packet loss between all nodes, TCP that stalls, a firewall that drops UDP: the VIP must not move.
 
 There is one cluster for each profile, and all run at the same time. The bridge drops frames at
-random, of all kinds. The kernels' own events show where the VIPs are. If this machine stands still
-for longer than a profile permits (`slack`), the VIP of that profile moves without a fault. Watchmen
-notice that, one on each processor.
+random, of all kinds. The kernels' own events show where the VIPs are. If this machine stalls for
+longer than a profile permits (`slack`), the VIP of that profile moves without a fault. A stall
+detector on each CPU notices that.
 """
 
 import functools
@@ -99,7 +99,7 @@ def weather(clusters: dict[str, SystemCluster], name: str, rule: str) -> Iterato
 
 
 class StallDetectors:
-    """One process on each processor, in the class of the node process: measures late wake-ups."""
+    """Measures scheduling delay with one process per CPU, at the node process's priority."""
 
     def __init__(self) -> None:
         command = [sys.executable, "-I", "-c", _WATCHMAN]

@@ -1,4 +1,4 @@
-"""Root adds or removes a VIP by hand: it is corrected within seconds, and reported."""
+"""A VIP that root adds or removes manually is corrected within seconds, and reported."""
 
 from collections.abc import Iterator
 

@@ -48,7 +48,7 @@ def namespace() -> Iterator[str]:
 def test_a_pulled_cable_and_a_removed_address_are_seen_and_so_is_their_return(
     namespace: str,
 ) -> None:
-    """Each change is told once, with its reason: IN_NW_TROUBLE, and the way out of it."""
+    """Each change is reported once, with its reason: IN_NW_TROUBLE, and the way out of it."""
 
     def ip(arguments: str) -> None:
         subprocess.run(["ip", "-n", namespace, *arguments.split()], check=True)

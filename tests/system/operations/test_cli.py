@@ -1,4 +1,4 @@
-"""The command line as a process: what it imports, and how it becomes a hook."""
+"""The command line as a process: what it imports, and how it runs a hook."""
 
 import json
 import shutil
@@ -26,7 +26,7 @@ def imported_by(*words: str) -> set[str]:
 
 
 @pytest.mark.parametrize("words", [("status", "--config", "/nowhere"), ("--help",)], ids=str)
-def test_quick_verb_imports_nothing_heavy(words: tuple[str, ...]) -> None:
+def test_a_quick_command_imports_nothing_heavy(words: tuple[str, ...]) -> None:
     """`status` must answer within 100 ms. pydantic alone needs longer on a small machine."""
     assert not {"pydantic", "cryptography", "aiohttp"} & imported_by(*words)
 
@@ -63,7 +63,7 @@ def test_hook_gets_its_environment_and_event_and_gives_its_exit_code(tmp_path: P
     assert (event["node"], event["epoch"], event["deadline_ms"]) == ("a", 1, 10_000)
 
 
-def test_hook_that_does_not_end_is_ended(tmp_path: Path) -> None:
+def test_a_hook_that_does_not_exit_is_killed(tmp_path: Path) -> None:
     """By SIGALRM, whose timer survives the exec."""
     bound = '"exec sleep 20"]\nescalation_timeout = "50ms"'
     assert tried(changed(tmp_path, '"env; cat; exit 3"]', bound)).returncode == -14

@@ -61,14 +61,14 @@ NOTHING = Leftovers()
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """The folder for the demo's files. Its path is short, because it contains sockets."""
+    """The directory for the demo's files. Its path is short, because it contains sockets."""
     made = Path(tempfile.mkdtemp(prefix="qt-"))
     yield made
     shutil.rmtree(made)
 
 
 def traces(pid: int, folder: Path) -> Leftovers:
-    """What the demo with this pid and folder has not removed."""
+    """What the demo with this pid and directory has not removed."""
     processes = []
     for entry in Path("/proc").iterdir():
         try:
@@ -135,7 +135,7 @@ def test_a_planted_second_holder_is_reported_and_fails_the_demo(folder: Path) ->
     assert "largest number of holders at any instant: 2" in printed
 
 
-def test_a_user_sees_the_cut_inside_a_network_of_his_own(folder: Path) -> None:
+def test_a_user_sees_the_partition_inside_a_private_network(folder: Path) -> None:
     """Without root, where user namespaces are permitted."""
     code, printed = play(folder, around=AS_A_USER)
     assert code == 0, printed
@@ -145,14 +145,14 @@ def test_a_user_sees_the_cut_inside_a_network_of_his_own(folder: Path) -> None:
 
 
 def _closed() -> list[str]:
-    """Parent folders of Python and of our code that other users cannot enter."""
+    """Parent directories of Python and of our code that other users cannot enter."""
     ends = [Path(sys.executable).resolve(), Path(sys.prefix), REPOSITORY]
     ways = {folder for end in ends for folder in end.parents}
     return sorted(str(folder) for folder in ways if not folder.stat().st_mode & stat.S_IXOTH)
 
 
 def test_an_ordinary_user_sees_the_cut_too(folder: Path, tmp_path: Path) -> None:
-    """In the user's namespace the folders of root belong to no known user."""
+    """In the user's namespace the directories of root belong to no known user."""
     os.chown(folder, STRANGER, STRANGER)
     around = ["unshare", "--mount", "sh", "-c", AS_A_STRANGER, str(tmp_path), " ".join(_closed())]
     code, printed = play(folder, around=around)
@@ -161,7 +161,7 @@ def test_an_ordinary_user_sees_the_cut_too(folder: Path, tmp_path: Path) -> None
     assert "was skipped" not in printed
 
 
-def test_without_namespaces_the_demo_says_that_the_cut_is_left_out(folder: Path) -> None:
+def test_without_namespaces_the_demo_reports_that_it_skips_the_partition(folder: Path) -> None:
     """Without root, where they are not permitted. The planted holder is found there too."""
     around = [*AS_A_USER, "--keep-caps", "--net", "sh", "-c", WITHOUT_NAMESPACES, "sh"]
     code, printed = play(folder, PLANTED, around=around)

@@ -1,4 +1,4 @@
-"""A disk that hangs or is full costs entries of the history, and nothing that the lease needs."""
+"""A hung or full disk loses history entries, but never delays the lease."""
 
 import json
 import os
@@ -50,14 +50,14 @@ def stored(cluster: SystemCluster, name: str) -> str:
 
 
 def explained(cluster: SystemCluster, at: str) -> dict[str, object]:
-    """What `why` says."""
+    """Return the output of `why`."""
     found: dict[str, object] = json.loads(quorumdog(cluster, at, "why", "--json").stdout)
     return found
 
 
 @contextmanager
 def hanging(cluster: SystemCluster, name: str) -> Iterator[None]:
-    """Stop the history of a node. It goes on after a failure too: all tests share the cluster."""
+    """Freeze a node's history process. Always resume it, because the cluster is shared."""
     writers = cluster.history_pids(name)
     assert len(writers) == 2
     try:
@@ -69,7 +69,7 @@ def hanging(cluster: SystemCluster, name: str) -> Iterator[None]:
             os.kill(pid, signal.SIGCONT)
 
 
-def test_a_hanging_disk_does_not_hold_up_the_end_of_a_node_process(cluster: SystemCluster) -> None:
+def test_a_hanging_disk_does_not_delay_the_exit_of_a_node_process(cluster: SystemCluster) -> None:
     """The stopped history process stands for one that waits for its disk in the kernel."""
     with scenario(cluster) as told:
         with hanging(cluster, told.leader):
@@ -134,7 +134,7 @@ def test_a_killed_writer_is_started_again(cluster: SystemCluster) -> None:
 
 
 def test_the_last_entries_of_a_daemon_are_written(cluster: SystemCluster) -> None:
-    """They say that it has ended in order."""
+    """They record the clean shutdown."""
     with scenario(cluster) as told:
         assert cluster.stop(told.leader) == 0
         written = stored(cluster, told.leader)
@@ -143,8 +143,8 @@ def test_the_last_entries_of_a_daemon_are_written(cluster: SystemCluster) -> Non
         assert '"guardian_ended"' in written
 
 
-def test_an_error_of_the_writer_is_logged_and_it_goes_on(cluster: SystemCluster) -> None:
-    """Its folder cannot be opened for a moment. Nothing moves."""
+def test_a_writer_error_is_logged_and_the_writer_continues(cluster: SystemCluster) -> None:
+    """Its directory cannot be opened for a moment. Nothing moves."""
     with scenario(cluster) as told:
         folder = data(cluster, told.leader)
         old = folder / "history"

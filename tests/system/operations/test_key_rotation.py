@@ -1,4 +1,4 @@
-"""A new key for real nodes, each with a key file of its own. A client asks the VIP all the time."""
+"""Key rotation on real nodes with separate key files, while a client polls the VIP."""
 
 import base64
 import json
@@ -49,7 +49,7 @@ def key(cluster: SystemCluster, name: str, *words: str, code: int = 0) -> str:
 
 
 def wait_for_keys(told: Scenario, used: str, old: str | None) -> None:
-    """Wait until all nodes have these keys, and hear each other."""
+    """Wait until all nodes have these keys and are connected."""
 
     def has_them(name: str) -> bool:
         body = told.cluster.cluster.status(name)
@@ -79,7 +79,7 @@ def expect_no_outage(told: Scenario) -> None:
 
 
 def test_the_key_is_replaced_while_the_vip_stays(three: SystemCluster) -> None:
-    """Afterwards wills count, no file shows a key, and the old key file does not come back."""
+    """Afterwards exit releases work, no file shows a key, and the old key file stays gone."""
     with scenario(three) as told:
         first, second = told.others
         old = key_file(three, first).read_bytes()

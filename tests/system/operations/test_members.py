@@ -21,7 +21,7 @@ PATIENCE_S = 60.0
 
 
 class GrowingCluster:
-    """Machines of which the first ones form a cluster. The others wait to be added."""
+    """A set of hosts of which the first form a cluster, and the rest can be added."""
 
     def __init__(self, cluster: SystemCluster, count: int) -> None:
         self.cluster = cluster
@@ -87,7 +87,7 @@ class GrowingCluster:
         self.wait(machine, f"the voters are {names}", is_so)
 
     def wait_outside(self, machine: str) -> None:
-        """Wait until a machine knows that it is no member."""
+        """Wait until a machine knows that it is not a member."""
         self.wait(machine, "removed", lambda body: body["membership"]["standing"] == "removed")
 
     def _answers(self) -> list[dict]:

@@ -1,4 +1,4 @@
-"""Planned work on real nodes: drains, pauses and a later switchover. A client asks the VIP."""
+"""Drains, pauses and a scheduled switchover on real nodes, while a client polls the VIP."""
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.root
 
 @pytest.fixture(scope="module")
 def served() -> Iterator[SystemCluster]:
-    """Three nodes, each with a service that a check looks at and that answers on the VIP."""
+    """Three nodes, each with a checked service that answers on the VIP."""
     with run_cluster(3, has_service=True) as cluster:
         yield cluster
 
@@ -78,7 +78,7 @@ def test_a_drained_coordinator_hands_over_and_stays_away(served: SystemCluster) 
         assert served.wait_healthy() == left
 
 
-def test_a_drain_ends_by_itself(served: SystemCluster) -> None:
+def test_a_drain_expires(served: SystemCluster) -> None:
     """Nothing moves because of it, and the node may lead again."""
     with scenario(served) as told:
         other = told.others[0]
@@ -119,7 +119,7 @@ def _is_sick(cluster: SystemCluster, name: str) -> bool:
     return row["healthy"] is False
 
 
-def test_a_switchover_comes_at_its_time(served: SystemCluster) -> None:
+def test_a_scheduled_switchover_happens_on_time(served: SystemCluster) -> None:
     """The command has ended long before."""
     with scenario(served) as told:
         target, other = told.others

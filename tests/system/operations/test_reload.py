@@ -1,4 +1,4 @@
-"""Reloads of real nodes. A client asks the VIP all the time, and every question gets an answer."""
+"""Configuration reloads on real nodes. A client polls the VIP and must miss no answer."""
 
 import grp
 import json
@@ -63,7 +63,7 @@ def wait_checks(told: Scenario, name: str, **wanted: str) -> None:
 
 @contextmanager
 def undisturbed(cluster: SystemCluster) -> Iterator[Scenario]:
-    """A story in which no VIP moves and the client misses no answer."""
+    """A scenario in which no VIP may move and the client may miss no answer."""
     with scenario(cluster) as told:
         before = len(cluster.observations())
         yield told
@@ -76,7 +76,7 @@ def undisturbed(cluster: SystemCluster) -> Iterator[Scenario]:
 
 
 def test_a_faulty_file_and_a_dry_run_change_nothing(three: SystemCluster) -> None:
-    """The faults are those of `check`, also if the file is no TOML any more."""
+    """The errors are those of `check`, also if the file is no longer valid TOML."""
     with undisturbed(three) as told:
         name = told.leader
         edit(three, name, nodes={name: "priority = 7"})
@@ -150,7 +150,7 @@ def test_the_coordinator_gets_and_loses_checks_and_a_health_port(three: SystemCl
 
 
 def test_a_failing_check_stays_down_and_later_children_get_the_plan(three: SystemCluster) -> None:
-    """With `fails = 100`, a lifecheck that began anew would let the node lead for minutes."""
+    """With `fails = 100`, a lifecheck that restarted would let the node lead for minutes."""
     with undisturbed(three) as told:
         name = told.others[0]
         (three.cluster.folder / name / "flag").unlink(missing_ok=True)

@@ -25,13 +25,13 @@ def _recording(cluster: SystemCluster, name: str) -> Path:
 
 @pytest.fixture(scope="module")
 def three() -> Iterator[SystemCluster]:
-    """Three nodes, which every story leaves healthy."""
+    """Three nodes, which every scenario leaves healthy."""
     with run_cluster(3) as cluster:
         yield cluster
 
 
 def _moves(told: Scenario) -> list[str]:
-    """The nodes that got the VIPs from another one since the story began, in order."""
+    """Return the nodes that took the VIPs over during the scenario, in order."""
     holders = [told.leader, *(change.node for change in told.changes() if change.is_up)]
     return [name for giver, name in pairwise(holders) if giver != name]
 

@@ -1,7 +1,7 @@
-"""`quorumdog why`, typed on a node that was not involved, names the cause of each kind of failure.
+"""`quorumdog why`, run on an uninvolved node, reports the cause of each kind of failure.
 
-One cluster lives through all faults, one after the other. A fault that ends a daemon is repaired
-before the question, as an operator would do, because only then its own history can answer.
+All faults are injected into one cluster in turn. A daemon that a fault has stopped is restarted
+first, as an operator would do, because its history is available only while it runs.
 """
 
 import json
@@ -26,7 +26,7 @@ from watchdog.cli.demo.lab import VIP, LabError, run
 pytestmark = pytest.mark.root
 WHY_S: Final = 0.3
 """How long `why` may take over three nodes on a quiet machine, with the start of the program. Here
-only its processor time is checked."""
+only its CPU time is checked."""
 WHY_HANGING_S: Final = 1.0
 """The same if one of the nodes hangs."""
 HOOK: Final = '#!/bin/sh\nif [ -e "$(dirname "$0")/bad" ]; then echo no disk; exit 3; fi\n'
@@ -60,7 +60,7 @@ def fresh() -> Iterator[SystemCluster]:
 
 
 def home(cluster: SystemCluster, name: str) -> Path:
-    """The folder of a node."""
+    """The directory of a node."""
     return cluster.cluster.folder / name
 
 
@@ -97,7 +97,7 @@ def power_off(cluster: SystemCluster, name: str, *, is_cut: bool = False) -> Non
 
 
 def cpu_s() -> float:
-    """The processor time of all ended children."""
+    """The CPU time of all ended children."""
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return used.ru_utime + used.ru_stime
 
@@ -218,7 +218,7 @@ def test_a_switchover_by_an_operator(cluster: SystemCluster) -> None:
 
 
 def test_a_node_that_was_drained(cluster: SystemCluster) -> None:
-    """It is planned work, and its order is not listed a second time beside it."""
+    """It is maintenance, and its command is not listed a second time beside it."""
     with scenario(cluster) as told:
         leader, other = told.leader, told.others[0]
         words = ("drain", leader, "--for", "10m", "--reason", "new disk")
@@ -244,8 +244,8 @@ def test_an_orderly_stop(cluster: SystemCluster) -> None:
         assert why(cluster, other)["cause"] == cause
 
 
-def test_a_machine_that_got_no_processor(cluster: SystemCluster) -> None:
-    """The processes stood still for longer than the lease."""
+def test_a_machine_starved_of_cpu(cluster: SystemCluster) -> None:
+    """The processes stalled for longer than the lease."""
     with scenario(cluster) as told:
         cluster.freeze(told.leader, "both")
         _, other = moved(cluster, told.leader)

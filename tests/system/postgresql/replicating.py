@@ -81,7 +81,7 @@ class ReplicatingPair:
         self.keepers = {name: SteppedKeeper(self.servers, name, hosts, rejoin) for name in "ab"}
 
     def step(self, times: int = 1) -> None:
-        """Let each keeper hear the other one, and run its tasks once."""
+        """Exchange the keepers' payloads, and run their tasks once."""
         for name, other in ("ab", "ba") * times:
             keeper, peer = self.keepers[name], self.keepers[other]
             keeper.state.primary = self.primary

@@ -1,6 +1,6 @@
 """PostgreSQL servers on this machine, one for each address of its loopback interface.
 
-The work that the keeper orders is done to them as on a node: with the program of the guardian.
+The keeper's actions run through the same program that the guardian uses on a real node.
 """
 
 import socket

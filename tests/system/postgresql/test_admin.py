@@ -1,4 +1,4 @@
-"""The life of a real PostgreSQL server: started, rewound and copied as the keeper orders it."""
+"""The keeper's actions on a real PostgreSQL server: start, rewind and clone."""
 
 import json
 import shutil
@@ -61,7 +61,9 @@ def test_a_diverged_primary_follows_the_new_one(how: str, make_servers: Make) ->
     assert not [end for end in (OLD, NEW) if data.with_name(data.name + end).exists()]
 
 
-def test_a_server_on_a_timeline_of_the_same_number_is_copied(make_servers: Make) -> None:
+def test_a_server_on_a_different_timeline_with_the_same_number_is_cloned(
+    make_servers: Make,
+) -> None:
     """Both were promoted, and `pg_rewind` takes them for equal."""
     servers = make_servers("", "-k")
     servers.ask("a", "create table rows (n int); insert into rows values (1)")
@@ -82,7 +84,7 @@ def test_a_server_on_a_timeline_of_the_same_number_is_copied(make_servers: Make)
 
 
 def test_half_rewound_data_is_started_again_only_after_a_new_copy(make_servers: Make) -> None:
-    """An operator may make that copy by hand."""
+    """An operator may make that copy manually."""
     servers = make_servers()
     servers.copy()
     assert servers.work("adopt", "b") == ""
@@ -98,7 +100,7 @@ def test_half_rewound_data_is_started_again_only_after_a_new_copy(make_servers: 
     assert servers.work("start", "b", "a") == ""
 
 
-def test_a_second_primary_is_ended_before_it_is_rewound(make_servers: Make) -> None:
+def test_a_second_primary_is_stopped_before_it_is_rewound(make_servers: Make) -> None:
     """The system has started it at the boot."""
     servers = make_servers("", "-k")
     diverged(servers)
@@ -121,7 +123,7 @@ def test_another_database_cluster_is_never_replaced(make_servers: Make) -> None:
     assert not (servers.data("b") / SIGNAL).exists()
 
 
-def test_a_link_to_a_folder_of_root_makes_no_program_run_as_root(make_servers: Make) -> None:
+def test_a_link_to_a_root_owned_directory_runs_no_program_as_root(make_servers: Make) -> None:
     """The owner of the data may put it there, and choose the programs by its files."""
     servers = make_servers()
     servers.stop("a")

@@ -119,7 +119,7 @@ def test_a_standby_takes_over_from_a_killed_primary(synchronous: str) -> None:
 
 
 def test_a_restart_of_the_keeper_leaves_the_primary_alone() -> None:
-    """The new keeper knows nothing before its first look. That is no reason for a failover."""
+    """A new keeper has no data before its first poll. That must not cause a failover."""
     with site("auto") as (cluster, databases):
         first = cluster.names[0]
         started = databases.ask(VIP, "select pg_postmaster_start_time()")

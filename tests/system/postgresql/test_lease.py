@@ -1,4 +1,4 @@
-"""A primary ends with the lease of its node, whatever happens to the daemon (`failover = "auto"`).
+"""A primary stops when its node's lease expires, however the daemon fails (`failover = "auto"`).
 
 A client that reaches the machine itself could otherwise write rows that are lost later.
 """
@@ -69,7 +69,7 @@ def leader(servers: Site) -> Iterator[str]:
 
 
 class Death:
-    """Begins with a fault, and ends when all processes that the server had are dead."""
+    """A context that injects a fault and waits until all the server's processes have exited."""
 
     def __init__(self, servers: Site, name: str) -> None:
         self.servers = servers
@@ -93,9 +93,7 @@ class Death:
 
 
 @pytest.mark.parametrize("what", ["node", "guardian"])
-def test_a_killed_process_of_the_daemon_ends_the_server(
-    servers: Site, leader: str, what: str
-) -> None:
+def test_a_killed_daemon_process_stops_the_server(servers: Site, leader: str, what: str) -> None:
     """Also the programs that it has started. The sentinel does it for the guardian."""
     cluster, _ = servers
     death = Death(servers, leader)
@@ -106,7 +104,7 @@ def test_a_killed_process_of_the_daemon_ends_the_server(
         cluster.start(leader)
 
 
-def test_a_machine_that_is_cut_off_ends_its_server(servers: Site, leader: str) -> None:
+def test_an_isolated_machine_stops_its_server(servers: Site, leader: str) -> None:
     """Its local clients could write on."""
     cluster, _ = servers
     death = Death(servers, leader)

@@ -147,7 +147,7 @@ def test_logins_that_only_a_failover_would_need_are_tested(pair) -> None:
     assert standby.codes == []
 
 
-def test_commits_go_on_with_standby_names_that_are_not_node_names(pair) -> None:
+def test_commits_continue_with_standby_names_that_are_not_node_names(pair) -> None:
     pair.set("a", synchronous_standby_names="west")
     pair.set("a", primary_conninfo="user=postgres application_name=east")
     pair.restart("b", cluster_name="west")
@@ -307,7 +307,7 @@ def test_a_standby_streams_without_a_slot_that_cannot_be_created(pair, monkeypat
 
 
 @pytest.mark.postgresql_min(17)
-def test_logical_decoding_goes_on_after_a_failover_without_alter_system(pair) -> None:
+def test_logical_decoding_continues_after_a_failover_without_alter_system(pair) -> None:
     servers = pair.servers
     create = "pg_create_logical_replication_slot('cdc', 'test_decoding', failover => true)"
     servers.ask("a", f"SELECT {create}")

@@ -1,6 +1,6 @@
 """Attackers in the network: clients without a key, with the key, or silent; and a wire tap.
 
-Each one opens real sockets in a namespace of the yard. This module does not decide whether the
+Each one opens real sockets in a namespace of the testbed. This module does not decide whether the
 reaction was right.
 """
 

@@ -1,4 +1,4 @@
-"""Checks for every attack: it was counted, the attacker is named, and nothing else changed."""
+"""Shared assertions for refused input: it is counted with its source, and nothing else changes."""
 
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager

@@ -1,4 +1,4 @@
-"""A faulty configuration: the command reports all faults at once, with lines, and leaves nothing.
+"""`run` reports all configuration errors at once, with line numbers, and leaves nothing behind.
 
 The unit tests of `watchdog.config` have every key, type and value. These tests are about `run`.
 """
@@ -37,7 +37,7 @@ def refused(testbed: SecurityTestbed, shape: NodeSettings) -> str:
     return text
 
 
-def test_all_faults_are_reported_at_once_with_their_lines(testbed: SecurityTestbed) -> None:
+def test_all_errors_are_reported_at_once_with_their_lines(testbed: SecurityTestbed) -> None:
     """A wrong key, a wrong type and a wrong value, in three tables."""
     options = 'prot = 9001\nfailback = "sometimes"\nlog_format = 7'
     hooks = '[hooks]\nescalation = "relative/path"\nescalation_timeout = "soon"'

@@ -1,8 +1,8 @@
-"""Hooks that are missing, unsafe, hanging, failing or loud. The cluster must go on.
+"""Hooks that are missing, unsafe, hanging, failing or verbose must not stop the cluster.
 
-Alpha has the highest priority, so it tries first, and has the bad hook. Whatever the hook does:
-alpha's VIP is gone when it gives up, no process of the hook is left, another fit node takes over,
-and the reason is in the log and in the status.
+Alpha has the highest priority and the bad hook, so it escalates first. In every case alpha removes
+the VIP when it steps down, no hook process is left, another eligible node takes over, and the
+reason appears in the log and the status.
 """
 
 import os
@@ -76,11 +76,11 @@ def testbed() -> Iterator[SecurityTestbed]:
 
 @pytest.fixture
 def elsewhere(testbed: SecurityTestbed) -> Iterator[str]:
-    """Another node leads, and alpha is fit. Afterwards alpha has good hooks again."""
+    """Run with another coordinator and alpha eligible. Afterwards restore alpha's hooks."""
     leader = SUBJECT
     for _ in range(3):  # a move of the earlier test may not be finished
         if testbed.led() == SUBJECT or alarms(testbed):
-            assert testbed.stop(SUBJECT) == 0  # a new process does not stand down
+            assert testbed.stop(SUBJECT) == 0  # a new process is not deprioritized
             testbed.start(SUBJECT, shape=shaped(testbed, SUBJECT))
         until("all are fit", lambda: all(is_fit(testbed, name) for name in MEMBERS))
         leader = testbed.led()
@@ -176,12 +176,12 @@ def test_an_unusable_escalation_hook_is_found_before_a_switchover(
 
 
 @pytest.mark.parametrize("fault", ["missing", "world-writable", "parent writable"])
-def test_a_node_whose_hook_cannot_be_run_gives_its_place_to_another(
+def test_another_node_takes_over_when_a_hook_cannot_be_run(
     testbed: SecurityTestbed, elsewhere: str, fault: str
 ) -> None:
     """In a failover there is no time to ask first.
 
-    Alpha tries, reports the reason, and stands down.
+    Alpha tries, reports the reason, and steps down.
     """
     hurt, told = UNUSABLE[fault]
     hurt(hook(testbed, SUBJECT, "escalation"))
@@ -189,7 +189,7 @@ def test_a_node_whose_hook_cannot_be_run_gives_its_place_to_another(
 
 
 @pytest.mark.parametrize("fault", MISBEHAVING)
-def test_a_node_whose_hook_misbehaves_gives_its_place_to_another(
+def test_another_node_takes_over_when_a_hook_misbehaves(
     testbed: SecurityTestbed, elsewhere: str, fault: str
 ) -> None:
     """Hanging hooks are killed at their timeout, with all that they have started."""

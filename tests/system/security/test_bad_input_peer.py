@@ -40,7 +40,7 @@ GARBAGE: Final = random.Random(3).randbytes(4_000)
 
 @pytest.fixture(scope="module")
 def testbed() -> Iterator[SecurityTestbed]:
-    """Alpha and bravo run. Charlie is a member with a stopped daemon; mallory is no member."""
+    """Alpha and bravo run. Charlie is a member with a stopped daemon; mallory is not a member."""
     with opened((*MEMBERS, OUTSIDER), NodeSettings(MEMBERS, scheduling="nice")) as made:
         made.form(MEMBERS)
         assert made.stop(LEGIT) == 0
@@ -116,7 +116,7 @@ def test_a_truncated_record_ends_with_its_connection(testbed: SecurityTestbed) -
 
 
 def test_a_flood_of_garbage_datagrams_is_dropped_and_counted(testbed: SecurityTestbed) -> None:
-    """Wills arrive by UDP. A datagram without the right seal is dropped."""
+    """Exit releases use UDP. A datagram that fails authentication is dropped."""
     with refused(testbed, "bad_will", OUTSIDER) as _:
         target = (testbed.lab.places[testbed.led()].address, PORT)
 
@@ -145,9 +145,7 @@ def overheard(testbed: SecurityTestbed, listener: str, count: int) -> list[tuple
 
 
 @pytest.mark.parametrize("kind", ["replayed_round", "unknown_round", "bad_round"])
-def test_overheard_rounds_are_worth_nothing_in_other_hands(
-    testbed: SecurityTestbed, kind: str
-) -> None:
+def test_captured_rounds_are_useless_to_another_sender(testbed: SecurityTestbed, kind: str) -> None:
     """Unchanged; sent back to their sender; and changed, with an unused number."""
     leader = testbed.led()
     with refused(testbed, kind, OUTSIDER):

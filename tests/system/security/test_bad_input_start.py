@@ -1,7 +1,7 @@
-"""Starts that must fail, beside a running cluster: the error says what, where, why, what to do.
+"""Starts that must fail beside a running cluster, with an error that gives cause and remedy.
 
-Each one ends by itself with its exit code. No process, address or lock is left, and the running
-cluster does not change.
+Each exits by itself with the right code, leaves no process, address or lock, and does not affect
+the running cluster.
 """
 
 import os
@@ -69,7 +69,7 @@ def expect(result: tuple[int, str], code: int, *words: str) -> None:
 def test_a_second_daemon_on_the_same_data_is_refused_with_the_pid_of_the_first(
     testbed: SecurityTestbed,
 ) -> None:
-    """The second one ends at once. The first goes on, and still has the VIP."""
+    """The second one ends at once. The first continues, and still has the VIP."""
     leader = testbed.led()
     running = testbed.running(leader)
     result = testbed.refused(leader)
@@ -83,7 +83,7 @@ def test_a_second_daemon_on_the_same_data_is_refused_with_the_pid_of_the_first(
 def test_a_port_in_use_is_refused_with_its_number(
     testbed: SecurityTestbed, kind: socket.SocketKind
 ) -> None:
-    """TCP for the peers or UDP for the wills: another program may use either."""
+    """TCP for the peers or UDP for exit releases: another program may use either."""
     place = testbed.lab.places[SUBJECT]
     with inside(place.namespace, lambda: socket.socket(socket.AF_INET, kind)) as taken:
         taken.bind((place.address, PORT))
@@ -106,7 +106,7 @@ KEYS: Final[dict[str, tuple[Callable[[Path], object], tuple[str, ...]]]] = {
 
 
 @pytest.mark.parametrize("fault", KEYS)
-def test_an_unfit_authkey_is_refused(testbed: SecurityTestbed, fault: str) -> None:
+def test_an_unusable_authkey_is_refused(testbed: SecurityTestbed, fault: str) -> None:
     """Whoever has the key is a node. So it is checked before anything else."""
     hurt, words = KEYS[fault]
     key = testbed.home(SUBJECT) / "authkey"
@@ -130,7 +130,7 @@ def bare_run(testbed: SecurityTestbed, namespace: str, *words: str) -> tuple[int
     return SecurityTestbed.ended(["ip", "netns", "exec", namespace, *run])
 
 
-def test_a_machine_that_is_no_node_is_refused(testbed: SecurityTestbed) -> None:
+def test_a_machine_that_is_not_a_member_is_refused(testbed: SecurityTestbed) -> None:
     """As after a start on the wrong machine. The error lists the addresses of both."""
     place = testbed.lab.places[NEWCOMER]
     result = bare_run(testbed, place.namespace)
@@ -157,10 +157,10 @@ def test_a_node_that_is_not_in_the_file_is_refused(testbed: SecurityTestbed) -> 
     expect(result, 2, "there is no node `charly`", "did you mean `charlie`?")
 
 
-# -- rights ----------------------------------------------------------------------------------------
+# -- privileges ------------------------------------------------------------------------------------
 
 
-def test_a_user_without_the_right_to_add_addresses_is_refused(testbed: SecurityTestbed) -> None:
+def test_a_user_without_the_privilege_to_add_addresses_is_refused(testbed: SecurityTestbed) -> None:
     """A normal user with a [vip] table: at the start, not at the first failover."""
     key = testbed.home(SUBJECT) / "authkey"
     key.write_bytes(secrets.token_bytes(32))
@@ -264,7 +264,7 @@ def test_with_a_file_that_only_adds_a_member_the_stored_list_is_obeyed(
 ) -> None:
     """The file was copied, but the new member is not accepted yet.
 
-    The node goes on with the old list.
+    The node continues with the old list.
     """
     with log_of(testbed, SUBJECT) as said:
         testbed.start(SUBJECT, shape=replace(testbed.shape, members=(*MEMBERS, NEWCOMER)))

@@ -1,8 +1,8 @@
 """State files that are damaged, replaced, or of another node, with real daemons.
 
-A file that does not belong to this node is refused: where, what, why, what to do. Nothing is
-changed and nothing runs. A damaged file of this node means lost state: this is reported, and the
-node does not vote before the others have answered (docs/election.md, 4).
+A file that does not belong to this node is refused with an error that gives cause and remedy.
+Nothing is changed and nothing runs. A damaged file of this node means lost state: this is reported,
+and the node does not vote before the others have answered (docs/election.md, 4).
 """
 
 import os
@@ -159,7 +159,7 @@ def other_data(testbed: SecurityTestbed) -> Iterator[Path]:
 
 
 @pytest.mark.parametrize("fault", REFUSED)
-def test_a_file_that_is_not_ours_is_refused_with_the_way_out(
+def test_a_foreign_state_file_is_refused_with_a_remedy(
     testbed: SecurityTestbed, fault: str
 ) -> None:
     """`run` ends by itself, prints the path and the remedy, and does not change the file."""
@@ -217,7 +217,7 @@ DAMAGE: Final[dict[str, Callable[[bytes], bytes]]] = {
 
 
 @pytest.mark.parametrize("damage", DAMAGE)
-def test_a_damaged_state_is_amnesia_with_a_warning_and_heals_from_the_peers(
+def test_damaged_state_is_reported_and_recovered_from_the_peers(
     testbed: SecurityTestbed, damage: str
 ) -> None:
     """The node recovers by itself, with the term of the cluster.
@@ -254,7 +254,7 @@ def alarms(testbed: SecurityTestbed, name: str) -> list[str]:
 def test_a_damaged_ledger_is_written_again_and_reported(testbed: SecurityTestbed) -> None:
     """The epoch comes back from the cluster.
 
-    A hook may still have to run, so the guardian goes off first.
+    A hook may still have to run, so the guardian de-escalates first.
     """
     with steady(testbed, may_confirm=True):
         file = testbed.home(SUBJECT) / "data" / "guardian.ledger"

@@ -49,7 +49,7 @@ ENDLESS_RECORD: Final = bytes.fromhex("1603013fff")
 
 @dataclass(frozen=True, slots=True)
 class CapturedCluster:
-    """A cluster, and a recording of its beginning."""
+    """A cluster and a packet capture of its start-up."""
 
     testbed: SecurityTestbed
     tape: Capture
@@ -66,7 +66,7 @@ class CapturedCluster:
 
 @pytest.fixture(scope="module")
 def scene() -> Iterator[CapturedCluster]:
-    """Alpha and bravo run. Charlie is a member with a stopped daemon; mallory is no member."""
+    """Alpha and bravo run. Charlie is a member with a stopped daemon; mallory is not a member."""
     with opened((*MEMBERS, OUTSIDER), NodeSettings(MEMBERS, timing="fast")) as testbed:
         with tapped(testbed.lab.network) as tap:
             testbed.form(MEMBERS)

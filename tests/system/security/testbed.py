@@ -58,11 +58,10 @@ class SecurityTestbed:
     # -- files ---------------------------------------------------------------------------------
 
     def state(self, name: str) -> Path:
-        """Its state file."""
         return self.home(name) / "data" / "state"
 
     def write(self, name: str, shape: NodeSettings | None = None) -> Path:
-        """Write its configuration. It is complete and valid, unless the shape says otherwise."""
+        """Write a node's configuration, which is valid unless its settings make it otherwise."""
         made = shape or self.shape
         layout = ClusterLayout(
             {member: self.cluster.address(member) for member in made.members},
@@ -91,7 +90,7 @@ class SecurityTestbed:
         shape: NodeSettings | None = None,
         env: Mapping[str, str] | None = None,
     ) -> RunningNode:
-        """Write its file again, and start its daemon."""
+        """Rewrite a node's configuration and start its daemon."""
         assert name not in self._running, f"{name} runs already"
         self.write(name, shape)
         return self.cluster.start(name, *words, **(env or {}))
@@ -109,17 +108,17 @@ class SecurityTestbed:
         return leader
 
     def is_whole(self, name: str) -> bool:
-        """True if its daemon reaches every member."""
+        """Return whether the node reaches every member."""
         return all(row["reachable"] for row in self.status(name).get("nodes", [{"reachable": 0}]))
 
     def votes(self, name: str) -> bool:
-        """True if it has left LOADING. Then its first record is on disk."""
+        """Return whether the node has left LOADING, so that its first record is on disk."""
         rows = self.status(name).get("nodes", [])
         own = [row["state"] for row in rows if row["name"] == name]
         return own in (["STANDBY"], ["COORDINATOR"])
 
     def stop(self, name: str) -> int | None:
-        """Stop it. Returns its exit code, or None if it had to be killed."""
+        """Stop a node. Return its exit code, or None if it had to be killed."""
         running = self._running.pop(name)
         return None if stop_all([running], STOP_S) else running.exit_code
 
@@ -131,7 +130,6 @@ class SecurityTestbed:
         assert [one.exit_code for one in running] == [0] * len(running)
 
     def is_running(self, name: str) -> bool:
-        """True if it was started and not stopped."""
         return name in self._running
 
     def refused(self, name: str, *words: str, shape: NodeSettings | None = None) -> tuple[int, str]:
@@ -146,7 +144,6 @@ class SecurityTestbed:
         return done.returncode, done.stdout + done.stderr
 
     def running(self, name: str) -> RunningNode:
-        """The process of its daemon."""
         return self._running[name]
 
     def rss_mib(self, name: str) -> int:
@@ -186,7 +183,7 @@ class SecurityTestbed:
     def expect_not_two(self) -> None:
         """Check that no two nodes have the VIP.
 
-        A hand-over may happen during one look, so it takes two.
+        A handover may happen during one poll, so two are needed.
         """
         first, second = self.holders(), self.holders()
         if len(both := set(first) & set(second)) > 1:

@@ -1,6 +1,6 @@
-"""The laboratory itself: a fault without effect, or a blind observer, would prove nothing.
+"""Self-tests of the harness: its faults take effect, and its observer detects overlaps.
 
-These tests judge no failover, but all other system tests rely on them.
+All other system tests rely on this.
 """
 
 import itertools
@@ -93,7 +93,7 @@ def test_an_overlap_is_seen_however_short() -> None:
 
 
 def test_two_holders_are_reported_also_after_another_failure() -> None:
-    """Otherwise a failure that is excused, because the machine stood still, would hide them."""
+    """Otherwise a failure that is excused, because the machine stalled, would hide them."""
 
     def fail() -> None:
         with run_cluster(2, start=False) as cluster:
@@ -106,7 +106,7 @@ def test_two_holders_are_reported_also_after_another_failure() -> None:
     assert found.value.__cause__ is LATE
 
 
-def test_a_story_that_failed_is_counted_too() -> None:
+def test_holders_are_also_counted_after_a_failed_scenario() -> None:
     """By the kernels' events since it began, however short the overlap was."""
 
     def fail(cluster: SystemCluster) -> None:

@@ -100,7 +100,7 @@ def test_a_run_that_stopped_early_is_not_retried(play) -> None:
 
 @pytest.mark.parametrize(("logged_in", "status"), [("this", 0), ("earlier", 1)])
 def test_a_lease_lost_during_a_stall_is_a_missed_deadline(play, logged_in, status) -> None:
-    """What a shared cluster has logged during an earlier test is no evidence."""
+    """What a shared cluster has logged during an earlier test is not evidence."""
     code, output, _ = play(f"""
 @pytest.fixture(scope="module", autouse=True)
 def cluster():
@@ -187,12 +187,12 @@ def test_it(cluster, number):
 
 
 def samples(*read: tuple[float, int]) -> Sequence[Sample]:
-    """(seconds, stolen milliseconds of the one processor)."""
+    """(seconds, stolen milliseconds of the one CPU)."""
     return [Sample(at_s, {b"cpu0": ms}) for at_s, ms in read]
 
 
 def test_the_loss_within_one_second_counts() -> None:
-    """By one processor. After a long gap between two samples, only a part counts."""
+    """By one CPU. After a long gap between two samples, only a part counts."""
     assert lost_ms([], Sample(5.0, {b"cpu0": 700})) == 0
     assert lost_ms(samples((0.2, 0), (1.1, 60)), Sample(1.2, {b"cpu0": 160})) == 160
     assert lost_ms(samples((0.0, 0)), Sample(2.5, {b"cpu0": 300})) == 100

@@ -112,7 +112,7 @@ class Managed:
         return self.status(node).get("services") or {"waiting": "", "list": []}
 
     def row(self, node: str, service: str = "app") -> dict[str, Any]:
-        """What a node says of its own service."""
+        """Return a node's status of its own service."""
         rows = (one["nodes"][node] for one in self.view(node)["list"] if one["name"] == service)
         return next(rows, {})
 

@@ -136,7 +136,7 @@ def test_the_coordinator_is_killed_while_a_service_starts(lab: Managed) -> None:
 
 
 def test_a_lost_lease_ends_a_slow_stop_and_a_process_in_another_cgroup(lab: Managed) -> None:
-    """The runner stands still, so only the guardian can do that."""
+    """The runner stalls, so only the guardian can do that."""
     old = lab.settled()
     starts, elsewhere = lab.row(old)["starts"], f"{lab.groups(old).root}/elsewhere"
     service_groups.make(elsewhere)
@@ -160,7 +160,7 @@ def test_a_lost_lease_ends_a_slow_stop_and_a_process_in_another_cgroup(lab: Mana
 
 
 def test_a_stop_that_hangs_ends_with_sigkill(lab: Managed) -> None:
-    """The monitor confirms the end, so the move goes on."""
+    """The monitor confirms the end, so the move continues."""
     old = lab.settled()
     lab.file(old, "app.slow_stop").touch()
     _switch(lab, old, _other(lab, old))
@@ -184,7 +184,7 @@ def test_a_service_that_survives_its_stop_starts_on_no_other_node(lab: Managed) 
 
 
 def test_a_service_that_runs_on_a_standby_is_stopped_there_first(lab: Managed) -> None:
-    """It was started by hand while an operator had stopped it in the cluster."""
+    """It was started manually while an operator had stopped it in the cluster."""
     leader = lab.settled()
     standby = _other(lab, leader)
     lab.order(standby, "stop", "app")
@@ -220,7 +220,7 @@ def test_a_new_runner_and_a_reload_leave_the_services_running(lab: Managed) -> N
     lab.wait(lambda: lab.row(leader)["starts"] == 1)
 
 
-def test_a_daemon_that_stops_ends_its_services_in_order(lab: Managed) -> None:
+def test_a_stopping_daemon_stops_its_services_cleanly(lab: Managed) -> None:
     """Then another node starts them."""
     old = lab.settled()
     assert lab.cluster.stop(old, 60) == 0
@@ -229,8 +229,8 @@ def test_a_daemon_that_stops_ends_its_services_in_order(lab: Managed) -> None:
     lab.cluster.start(old)
 
 
-def test_the_sentinel_ends_the_services_of_a_guardian_that_stands_still(lab: Managed) -> None:
-    """Node process and runner stand still, too."""
+def test_the_sentinel_stops_the_services_of_a_hung_guardian(lab: Managed) -> None:
+    """Node process and runner stall, too."""
     cluster, old = lab.cluster, lab.settled()
     runner = cluster.helper_pid(old, b"watchdog.resources.services")
     pids = (runner, cluster.node_pid(old), cluster.guardian_pid(old))

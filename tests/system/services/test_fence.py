@@ -81,7 +81,7 @@ def test_an_operator_can_confirm_that_a_node_is_off(lab: Managed) -> None:
     lab.cluster.start(old)
 
 
-def test_the_next_guardian_ends_what_guardian_and_sentinel_have_left(lab: Managed) -> None:
+def test_the_next_guardian_stops_what_guardian_and_sentinel_have_left(lab: Managed) -> None:
     """The fence does not work, so the others wait until the node is back and has stopped it."""
     cluster, old = lab.cluster, lab.settled()
     (lab.shared / "fence_hangs").touch()  # failures would change the coordinator at any moment

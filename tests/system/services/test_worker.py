@@ -92,7 +92,7 @@ def test_a_stop_without_a_lease_leaves_no_process(bench: Bench) -> None:
 
 @pytest.mark.parametrize(("stop", "absent"), [("exit 0", 1), ("exit 1", 5)])
 def test_a_broken_monitor_releases_no_shared_storage(bench: Bench, stop: str, absent: int) -> None:
-    """The stop stays owed until the agent works again."""
+    """The stop stays pending until the agent works again."""
     bench.agent(stop=stop, absent=absent)
     assert bench.run(START, STOP, shared_storage=True) == ["running", "stop_failed"]
     assert bench.groups.owed() == ["app"]
@@ -109,7 +109,7 @@ def test_a_service_that_is_not_installed_can_move(bench: Bench, *, shared: bool)
     assert bench.run(START, STOP, shared_storage=shared) == ["failed", "stopped"]
 
 
-def test_the_stop_of_a_service_without_processes_is_owed(bench: Bench) -> None:
+def test_a_service_without_processes_has_a_pending_stop(bench: Bench) -> None:
     """Already during its start, which fails here otherwise."""
     bench.agent(start=f"[ -d {bench.groups.root}/owed/_app ] || exit 1")
     assert bench.run(START) == ["running"]
@@ -119,7 +119,7 @@ def test_the_stop_of_a_service_without_processes_is_owed(bench: Bench) -> None:
     assert not bench.groups.owed()
 
 
-def test_a_stop_is_owed_when_a_service_outlives_its_processes(bench: Bench) -> None:
+def test_a_stop_is_pending_when_a_service_outlives_its_processes(bench: Bench) -> None:
     """An agent for an address leaves a process that only announces it."""
     bench.agent(start=DAEMON)
     assert bench.run(START) == ["running"]
@@ -137,22 +137,22 @@ def test_the_main_process_has_the_whole_stop_timeout(bench: Bench) -> None:
     assert (bench.directory / "saved").exists()
 
 
-def test_a_container_is_owed_also_if_its_agent_leaves_a_process(bench: Bench) -> None:
-    """A kill would end only that process, and the will would then prevent the fencing."""
+def test_a_container_has_a_pending_stop_even_if_its_agent_leaves_a_process(bench: Bench) -> None:
+    """A kill would stop only that process, and the exit release would then prevent fencing."""
     bench.file = bench.directory / "podman"
     bench.agent(start=DAEMON)
     assert bench.run(START) == ["running"]
     assert bench.groups.owed() == ["app"]
 
 
-def test_a_daemon_that_has_left_is_owed_also_if_it_keeps_its_output(bench: Bench) -> None:
+def test_an_escaped_daemon_has_a_pending_stop_even_if_it_keeps_its_output(bench: Bench) -> None:
     """The process that reads that output is not the service."""
     bench.agent(start=f"sleep 600 & echo $! > {bench.elsewhere()}")
     assert bench.run(START) == ["running"]
     assert bench.groups.owed() == ["app"]
 
 
-def test_a_daemon_that_has_left_gets_its_time_to_start_and_to_stop(bench: Bench) -> None:
+def test_an_escaped_daemon_gets_its_time_to_start_and_to_stop(bench: Bench) -> None:
     """Both take longer than the runner waits for a service of which nothing runs."""
     life = "sleep 3; touch up; until [ -e ends ]; do sleep .1; done; exec >&- 2>&-; sleep 5; rm up"
     start = f"(echo 0 > {bench.elsewhere()}; {life}) &"
@@ -162,7 +162,7 @@ def test_a_daemon_that_has_left_gets_its_time_to_start_and_to_stop(bench: Bench)
 
 
 @pytest.mark.parametrize("has_restarted", [False, True])
-def test_a_new_main_process_in_another_cgroup_is_moved_back_or_owed(
+def test_a_new_main_process_in_another_cgroup_is_moved_back_or_has_a_pending_stop(
     bench: Bench, *, has_restarted: bool
 ) -> None:
     """An operator has upgraded the service from a shell, and the pid file names the new process.
@@ -198,7 +198,7 @@ def test_a_new_main_process_in_another_cgroup_is_moved_back_or_owed(
     asyncio.run(work())
 
 
-def test_no_stop_is_owed_after_a_demotion(bench: Bench) -> None:
+def test_no_stop_is_pending_after_a_demotion(bench: Bench) -> None:
     """A process of the promotion keeps its cgroup. The node must go off nevertheless."""
     bench.file = bench.directory / "drbd"
     cases = f"promote) {DAEMON}; touch up;; demote) rm up;; monitor) [ ! -e up ] || exit 8;;"
