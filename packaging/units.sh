@@ -14,7 +14,7 @@ if [ ! -x "$home/bin/quorumdog" ] || [ ! -x "$home/bin/python" ]; then
 fi
 case $home in
 *[!A-Za-z0-9/._+-]*)
-    echo "units.sh: a unit file cannot contain the path $home: use a path of letters, digits, /._+-" >&2
+    echo "units.sh: $home cannot be used in a unit file: use only letters, digits and /._+-" >&2
     exit 1
     ;;
 esac

@@ -27,7 +27,7 @@ from watchdog.config.options import OPTIONS
 from watchdog.web.pages import PATHS
 from watchdog.web.series import SERIES
 
-LOG_METHODS = {"info", "warning", "error", "note", "log", "_line", "say"}
+LOG_METHODS = {"info", "warning", "error", "note", "log", "_line", "say", "log_event"}
 MINIMAL_CONFIG = """
 [cluster]
 name = "demo"

@@ -44,7 +44,6 @@ class ClusterView(NamedTuple):
     """The weight of a quorum."""
     others: tuple[PeerView, ...] = ()
     weight: int = 0
-    """The weight of this node."""
     preparation: int = 0
     """The number of the planned handover for which the manager must stop its workload; 0: none."""
     successor: str = ""

@@ -23,7 +23,6 @@ CANCEL_COMMANDS: Final = {
     "pause": "quorumdog resume",
     "switchover": "quorumdog switchover --cancel",
 }
-"""The command that cancels each kind of maintenance."""
 
 
 def duration_fields(span: str | None, *, forever: bool) -> dict[str, object]:

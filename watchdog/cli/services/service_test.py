@@ -40,7 +40,6 @@ def try_agent(
     settings: tuple[str, ...],
     socket: str | None,
 ) -> int:
-    """Test the agent of the service `name`, and return the exit code."""
     loaded = loaded_or_exit(config, settings)
     known, nodes = loaded.config.service, loaded.config.nodes
     if name not in known:

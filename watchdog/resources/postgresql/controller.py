@@ -18,7 +18,6 @@ from watchdog.resources.postgresql.rules.actions import Action, DetachResult
 from watchdog.resources.postgresql.rules.server import ServerState
 
 SQL_ACTION_S: Final = 10.0
-"""The time limit of an action that is executed through SQL."""
 PROMOTE_S: Final = 25.0
 """The time limit of a promotion. It is shorter than the election's own limit."""
 

@@ -25,7 +25,6 @@ from watchdog.resources.postgresql.rules.server import (
 )
 
 POLL_TIMEOUT_S: Final = 5.0
-"""Time limit of a poll."""
 LOGIN_EVERY_S: Final = 5.0
 """How often a new connection is tried. Open sessions keep working while the postmaster hangs."""
 NOT_YET: Final = ("57P01", "57P02", "57P03")
@@ -90,7 +89,6 @@ class ServerMonitor:
         """Why the last new connection was refused, while the open one still works."""
 
     async def poll(self) -> ServerState:
-        """Return the server's current state."""
         try:
             async with asyncio.timeout(POLL_TIMEOUT_S):
                 if self._session is not None:

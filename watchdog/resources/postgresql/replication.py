@@ -112,7 +112,6 @@ class Replication:
     # --- for the background tasks
 
     async def read(self, session: PgSession) -> LocalState:
-        """Return the state of the server."""
         return local_state.parse(self.node, await session.ask(local_state.QUERY))
 
     @contextlib.asynccontextmanager
@@ -155,7 +154,6 @@ class Replication:
         }
 
     def publish(self, info: MemberInfo) -> None:
-        """Publish `info` to the other keepers."""
         self.info = info
         values = info._replace(options=dict(info.options))._asdict()
         self.state.publish(local_state.KEY, {key: value for key, value in values.items() if value})

@@ -52,7 +52,6 @@ class RunningProgram:
         return _tail(self._err)
 
     def has_exited(self, within_s: float = 0) -> bool:
-        """Return True if the program exits within `within_s`."""
         with suppress(subprocess.TimeoutExpired):
             self.process.wait(within_s)
         return self.process.returncode is not None

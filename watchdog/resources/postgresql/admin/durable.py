@@ -46,7 +46,6 @@ def rename(old: Path, new: Path) -> None:
 
 
 def make_directory(path: Path, mode: int = 0o700) -> None:
-    """Create a directory and its parents."""
     if not path.is_dir():
         make_directory(path.parent)
         path.mkdir(mode=0o700)

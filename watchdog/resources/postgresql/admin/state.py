@@ -96,7 +96,6 @@ class AdoptionFile:
             _store(file.fileno(), start._asdict())
 
     def remove(self) -> None:
-        """Delete the state files of the adoption."""
         with as_root():
             Path(self._start_path).unlink(missing_ok=True)
             Path(self._path).unlink()

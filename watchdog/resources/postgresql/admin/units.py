@@ -22,7 +22,6 @@ STATE: Final = ("MainPID", "Restart", "UnitFileState", "ActiveState", "Job")
 
 
 def state_of(unit: str) -> dict[str, str]:
-    """Return the unit's STATE properties from `systemctl show`."""
     output = run("systemctl", "show", f"--property={','.join(STATE)}", "--", unit)
     pairs = (line.partition("=") for line in output.splitlines())
     return dict.fromkeys(STATE, "") | {name: value for name, _, value in pairs}

@@ -16,7 +16,6 @@ ROW: Final = b"D"
 ERROR: Final = b"E"
 READY: Final = b"Z"
 AUTHENTICATION_OK: Final = bytes(4)
-"""The body of an AuthenticationOk message."""
 _HEAD: Final = struct.Struct("!ci")
 _LENGTH: Final = struct.Struct("!i")
 _COUNT: Final = struct.Struct("!h")
@@ -95,7 +94,6 @@ def row(body: bytes) -> tuple[str | None, ...]:
 
 
 def error_response(body: bytes) -> PgErrorResponse:
-    """Decode an ErrorResponse message."""
     parts = (part.decode(errors="replace") for part in body.split(b"\0") if part)
     fields = {part[0]: part[1:] for part in parts}
     return PgErrorResponse(fields.get("C", ""), " ".join(fields.get("M", "no reason").split()))

@@ -24,7 +24,6 @@ def split(text: str) -> list[str]:
 
 
 def join(args: Sequence[str]) -> str:
-    """Format a command line as in `postmaster.opts`."""
     return " ".join([args[0], *(f'"{arg}"' for arg in args[1:])]) + "\n"
 
 

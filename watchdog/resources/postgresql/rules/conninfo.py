@@ -88,6 +88,5 @@ def password_in(passfile: str) -> str:
 
 
 def literal(text: str) -> str:
-    """Quote `text` as an SQL string literal."""
     escaped = text.replace("\\", "\\\\").replace("'", "''")
     return f"E'{escaped}'"

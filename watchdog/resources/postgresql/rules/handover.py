@@ -232,7 +232,6 @@ class PrimaryHandover:
         return None
 
     def begun(self, action: Action) -> None:
-        """Record that `action` has started."""
         if isinstance(action, ShutDown | RestartPrimary):
             self._is_acting, self._stopped_in = True, action.epoch
 

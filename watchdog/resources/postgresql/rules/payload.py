@@ -80,7 +80,6 @@ def header(record: PrimaryRecord) -> str:
 
 
 def write(payload: KeeperPayload) -> str:
-    """Encode a payload."""
     record, answered, wal_position, reached, is_manual, *_ = payload
     text = header(record)
     if answered is not None:

@@ -90,12 +90,10 @@ class Promotion:
         return next((step for step in steps if type(step) not in self._steps_done), None)
 
     def begun(self, action: Action) -> None:
-        """Record that `action` has started."""
         if isinstance(action, Promote):
             self.requested_in = action.epoch
 
     def ended(self, action: Action, *, is_done: bool) -> None:
-        """Record the outcome of `action`."""
         match action:
             case StopServer() if is_done:
                 self.requested_in = 0

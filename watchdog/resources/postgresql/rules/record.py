@@ -45,7 +45,6 @@ class KeeperRecord(NamedTuple):
 
 
 def describe_record(record: PrimaryRecord | None) -> str:
-    """Format a primary record for the log."""
     return (
         "" if record is None else f"{record.node}, timeline {record.timeline}, epoch {record.epoch}"
     )

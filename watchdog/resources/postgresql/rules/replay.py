@@ -66,6 +66,5 @@ class ReplayControl:
         return TerminateQueries() if urgency and is_blocked else None
 
     def ended(self, action: Action, *, is_done: bool) -> None:
-        """Record the outcome of `action`."""
         if isinstance(action, SetApplyDelay):
             self._is_restored = is_done and action.value != NO_DELAY

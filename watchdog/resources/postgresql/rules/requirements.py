@@ -52,7 +52,6 @@ def version_problems(major: int) -> Iterator[ReadinessProblem]:
 
 
 def program_problems(installed: Collection[str], rejoin: str) -> Iterator[ReadinessProblem]:
-    """Yield a problem if a required program is not among the `installed` executables."""
     needed = (*PROGRAMS, *REJOIN_PROGRAMS.get(rejoin, ()))
     if missing := [name for name in needed if name not in installed]:
         yield ReadinessProblem(

@@ -79,7 +79,6 @@ class Selection:
             self._has_fetched = False
 
     def ended(self, action: Action, result: DetachResult | None) -> None:
-        """Record the outcome of `action`."""
         if isinstance(action, Fetch):
             self._forget_position()
             self._has_fetched = True

@@ -25,7 +25,6 @@ class ServerRole(Enum):
     REFUSING = "refusing"
     """The server runs but rejects the keeper, because of connection limits or pg_hba.conf."""
     ABSENT = "absent"
-    """The server is not running."""
 
 
 class ReplayState(Enum):

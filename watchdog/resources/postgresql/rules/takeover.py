@@ -116,7 +116,6 @@ class Takeover:
     # --- actions and their results
 
     def next_action(self) -> Action | None:
-        """Return the next action on the local server, if one is due."""
         view = self._view
         _, server, stored, cluster, *_ = view
         if cluster == NO_VIEW:
@@ -155,7 +154,6 @@ class Takeover:
         return follow if view.is_led and not view.is_fork and follow != self._followed else None
 
     def begun(self, action: Action) -> None:
-        """Record that `action` has started."""
         self.handover.begun(action)
         self.promotion.begun(action)
         self.selection.begun(action)
@@ -163,7 +161,6 @@ class Takeover:
             self._followed = None
 
     def done(self, action: Action, result: DetachResult | None) -> None:
-        """Record that `action` has succeeded."""
         self._ended(action, result, "")
         self._recovery.done(action)
         self._is_released |= isinstance(action, ReleaseServer)
@@ -173,7 +170,6 @@ class Takeover:
             self._followed = action
 
     def failed(self, action: Action, why: str) -> None:
-        """Record that `action` has failed."""
         self._ended(action, None, why or "it failed")
 
     def _ended(self, action: Action, result: DetachResult | None, failure: str) -> None:

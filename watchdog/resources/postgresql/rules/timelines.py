@@ -72,13 +72,11 @@ def timeline_of_segment(spans: Lineage, number: int, size: int) -> int:
 
 
 def segment_name(timeline: int, number: int, size: int) -> str:
-    """Return the file name of WAL segment `number`."""
     high, low = divmod(number, (1 << 32) // size)
     return f"{timeline:08X}{high:08X}{low:08X}"
 
 
 def segment_number(name: str, size: int) -> int:
-    """Return the segment number of a WAL file name."""
     return int(name[8:16], 16) * ((1 << 32) // size) + int(name[16:24], 16)
 
 

@@ -74,7 +74,6 @@ class PrimaryValidator:
     # --- inputs
 
     def on_poll(self, server: ServerState, now_ms: int) -> None:
-        """Process the result of a poll of the local server."""
         server = server.with_idle_carried_over(self._last_poll)
         self._last_poll, self._now_ms = server, now_ms
         self._was_paused = False
@@ -92,7 +91,6 @@ class PrimaryValidator:
         self._update()
 
     def on_cluster_view(self, cluster: ClusterView) -> None:
-        """Process a new cluster view from the node process."""
         self._was_paused |= self._cluster.paused and not cluster.paused
         self._cluster = cluster
         read = (
@@ -134,7 +132,6 @@ class PrimaryValidator:
         return wanted if wanted != self._stored else None
 
     def next_action(self) -> Action | None:
-        """Return the next action on the local server, if one is due."""
         action = (
             None if self._takeover is None or self._is_rejoined else self._takeover.next_action()
         )
@@ -142,19 +139,16 @@ class PrimaryValidator:
         return None if isinstance(action, Promote) and not self._saving.fork else action
 
     def begun(self, action: Action) -> None:
-        """Record that `action` has started."""
         if self._takeover is not None:
             self._takeover.begun(action)
 
     def done(self, action: Action, result: DetachResult | None) -> None:
-        """Record that `action` has succeeded."""
         self._is_rejoined = isinstance(action, Rejoin) and self._stored.fork > 0
         if self._takeover is not None:
             self._takeover.done(action, result)
         self._update()
 
     def failed(self, action: Action, why: str) -> None:
-        """Record that `action` has failed."""
         if self._takeover is not None:
             self._takeover.failed(action, why)
         self._update()
@@ -170,7 +164,6 @@ class PrimaryValidator:
 
     @property
     def cluster(self) -> ClusterView:
-        """The latest cluster view."""
         return self._cluster
 
     @property

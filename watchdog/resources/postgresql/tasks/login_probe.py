@@ -83,7 +83,6 @@ class LoginProbe:
                 yield session
 
     async def probe(self) -> None:
-        """Try all logins once."""
         replication, state = self._replication, self._replication.state
         server = postmaster.find(self._data)
         if server is None or server.is_stopping:

@@ -145,5 +145,4 @@ class ReplicationStats:
         return found
 
     def close(self) -> None:
-        """Close the connection."""
         self._sampler.close()

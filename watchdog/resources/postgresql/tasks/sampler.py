@@ -111,7 +111,6 @@ class ServerSampler:
         self._session = session
 
     def close(self) -> None:
-        """Close the connection."""
         if self._session is not None:
             self._session.close()
             self._session = None

@@ -114,7 +114,6 @@ class SettingsReconciler:
             await asyncio.sleep(POLL_S)
 
     async def tend(self, server: Postmaster) -> None:
-        """Reconcile the server's settings and slots once."""
         session = None
         try:
             async with asyncio.timeout(LIMIT_S):
