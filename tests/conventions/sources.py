@@ -139,6 +139,6 @@ def within(name: str, prefix: str) -> bool:
 
 
 def none(faults: Iterable[str]) -> None:
-    """Fail if there are faults, with one line for each."""
+    """Fail with one line per finding, if there are any."""
     found = list(faults)
     assert not found, "\n" + "\n".join(found)

@@ -65,7 +65,7 @@ def _assigned(nodes: Iterable[ast.AST]) -> dict[str, set[str]]:
 
 
 def _said(module: Module) -> Iterator[ast.expr]:
-    """Yield the argument with the event of each call that logs."""
+    """Yield the event name argument of each log call."""
     for node in ast.walk(module.tree):
         if not isinstance(node, ast.Call) or not node.args:
             continue

@@ -95,7 +95,7 @@ def _all(options: argparse.Namespace) -> int:
 
 
 def _replayed(name: str) -> list[Fault]:
-    """Return faults of the corpus that have come back."""
+    """Return the corpus inputs that fail again."""
     kept = corpus.read(name)
     return Run(registry.make(name), 0).replay(kept, -len(kept)).faults if kept else []
 
@@ -158,7 +158,7 @@ def _tell(tally: Tally, options: argparse.Namespace) -> list[str]:
 
 
 def _finished(fault: Fault, options: argparse.Namespace) -> Fault:
-    """Shrink a fault, store its input, and print it."""
+    """Minimize a failing input, store it, and print the failure."""
     kept: Path | None = None
     if fault.target != stateful.NAME:
         fault = shrunk(registry.make(fault.target), fault)

@@ -25,7 +25,7 @@ def parse(file: Path) -> bytes:
 
 
 def keep(fault: Fault, folder: Path = FOLDER) -> Path:
-    """Write the input of a fault, and return the file."""
+    """Store a failing input in the corpus, and return its file."""
     digest = hashlib.sha256(fault.data).hexdigest()[:12]
     file = folder / fault.target / f"{digest}.hex"
     file.parent.mkdir(parents=True, exist_ok=True)

@@ -104,7 +104,7 @@ class Tally:
             self.note(fault)
 
     def note(self, fault: Fault) -> None:
-        """Record a fault, unless the same bug is already recorded."""
+        """Record a failure, unless the same bug is already recorded."""
         known = {(kept.kind, kept.where) for kept in self.faults}
         if (fault.kind, fault.where) not in known and len(self.faults) < FAULTS_MAX:
             self.faults.append(fault)
@@ -227,7 +227,7 @@ class Run:
         self.tally.note(Fault(name, "error", signature(error), text, number, data))
 
     def _time(self, data: bytes, number: int) -> None:
-        """Record a fault if the input is slow in every run."""
+        """Record a failure if the input is slow in every run."""
         most_ns = self._target.time_max_ns
         took_ns = self._once(data)
         if took_ns > most_ns:
@@ -245,7 +245,7 @@ class Run:
         return time.thread_time_ns() - began
 
     def _weigh(self, inputs: Sequence[bytes], first: int) -> None:
-        """Record a fault if the input needs too much memory in every run."""
+        """Record a failure if the input needs too much memory in every run."""
         tally, most = self.tally, self._target.memory_max
         tracemalloc.start()
         for at, data in enumerate(inputs):

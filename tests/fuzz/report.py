@@ -47,7 +47,7 @@ def weak(target: Target, tally: Tally, wanted: int) -> Iterator[str]:
 
 
 def fault(found: Fault, seed: int, kept: Path | None) -> Iterator[str]:
-    """Yield a fault, its input, and the command that repeats it."""
+    """Yield the lines for a failure: its description, its input and the command to repeat it."""
     yield f"FAULT {found.target}: {found.kind} {found.where}".rstrip()
     yield f"    {found.text}"
     yield f"    seed {seed}, input {found.number}, {len(found.data)} bytes when shrunk:"

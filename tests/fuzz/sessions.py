@@ -197,7 +197,7 @@ class Sessions:
                 return None
 
     def lie(self, peer: Peer) -> Message:
-        """Return any message, with plausible values."""
+        """Return a random message with plausible but false values."""
         rng, known = self.rng, self.known
         term, number = known.number(known.terms, rng), known.number(known.rounds, rng)
         tenure, sent = known.tenure(rng), pick(known.sent, rng)

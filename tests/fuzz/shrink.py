@@ -9,7 +9,7 @@ TRIES_MAX: Final = 3000
 
 
 def shrunk(target: Target, fault: Fault) -> Fault:
-    """Return the same fault with a smaller input; slow inputs and leaks are not changed."""
+    """Return the same failure with a smaller input. Slow inputs and leaks are not minimized."""
     if fault.kind not in {"error", "memory"}:
         return fault
 

@@ -12,7 +12,7 @@ SEED = 99
 
 
 def hunt(name: str, seed: int) -> list[Fault]:
-    """Return the faults of the first batch that has any."""
+    """Return the failures of the first batch that has any."""
     if name == stateful.NAME:
         numbers = range(1, SEQUENCES)
         return stateful.run(seed, numbers, float("inf"), stop_at_fault=True).faults

@@ -44,7 +44,7 @@ def claims(page: str) -> dict[str, Claims]:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Try the kernels one after the other; the exit code."""
+    """Test each kernel in turn, and return the exit code."""
     claimed = claims(PAGE.read_text(encoding="utf-8"))
     parser = argparse.ArgumentParser(prog="python -m tests.kernels", description=__doc__)
     parser.add_argument("--only", choices=claimed, help="this release of Debian alone")

@@ -66,17 +66,17 @@ def tell(what: str, *, works: bool, detail: str = "") -> None:
 
 
 def step(text: str) -> None:
-    """What happens now."""
+    """Print the current step."""
     print(STEP, text, sep="|", flush=True)
 
 
 def ip(words: str) -> str:
-    """What `ip` prints."""
+    """Run `ip`, and return its output."""
     return subprocess.run(["ip", *words.split()], check=True, capture_output=True, text=True).stdout
 
 
 def make_network() -> None:
-    """A client at the other end of the node's wire; the node is in the first namespace."""
+    """Create a client namespace, linked to the node in the initial namespace."""
     ip(f"netns add {CLIENT}")
     ip(f"link add eth0 type veth peer name eth1 netns {CLIENT}")
     for where, device, last in (("", "eth0", 1), (f"-n {CLIENT} ", "eth1", 2)):
@@ -86,7 +86,7 @@ def make_network() -> None:
 
 
 def start_node() -> "subprocess.Popen[bytes]":
-    """The node, in a cgroup of its own."""
+    """Start the node in its own cgroup."""
     HOME.mkdir()
     GROUP.mkdir()
     key = HOME / "authkey"
@@ -113,7 +113,7 @@ def answers(address: str) -> bool:
 
 
 def until(is_so: Callable[[], bool], seconds: float = PATIENCE_S) -> bool:
-    """Whether it becomes so in time."""
+    """Poll a condition, and return whether it became true in time."""
     end = time.monotonic() + seconds
     while not (is_now := is_so()) and time.monotonic() < end:
         time.sleep(POLL_S)
@@ -156,7 +156,6 @@ def try_gate() -> None:
 
 
 def main() -> None:
-    """Everything in turn."""
     step(f"Linux {platform.release()} runs; the node starts")
     make_network()
     recorder = FrameRecorder(CLIENT, "eth1")

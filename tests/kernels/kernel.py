@@ -125,7 +125,7 @@ def _shared(tag: str, folder: Path) -> list[str]:
 
 
 def _first_files(folder: Path, release: Path) -> Path:
-    """The archive with the first program, busybox, and the modules that these need."""
+    """Build the initramfs with the init program, busybox and the required modules."""
     (folder / "bin").mkdir(parents=True)
     busybox = next(folder.parent.glob("**/bin/busybox"))
     shutil.copy(busybox, folder / "bin" / "busybox")
@@ -153,7 +153,7 @@ def _first_files(folder: Path, release: Path) -> Path:
 
 
 def _with_needed(release: Path) -> list[Path]:
-    """The first modules, each after those that it needs."""
+    """Return the boot modules, each after its dependencies."""
     needs = {}
     for line in (release / "modules.dep").read_text(encoding="ascii").splitlines():
         file, _, needed = line.partition(":")
@@ -166,7 +166,7 @@ def _with_needed(release: Path) -> list[Path]:
 
 
 def _run(*command: str, cwd: Path | None = None) -> str:
-    """What a tool printed. Raises NoKernelError."""
+    """Run a tool, and return its output. Raises NoKernelError."""
     environment = {**os.environ, "LC_ALL": "C"}
     try:
         done = subprocess.run(

@@ -28,7 +28,7 @@ class Disk:
         self._is_frozen = False
 
     def make(self) -> None:
-        """Create and mount it."""
+        """Create and mount the file system."""
         with self._image.open("wb") as file:
             file.truncate(SIZE)
         run(["mkfs.ext4", "-q", "-F", "-O", "^has_journal", str(self._image)])
@@ -36,13 +36,13 @@ class Disk:
         self.mount()
 
     def mount(self) -> None:
-        """Put it in its place."""
+        """Mount the file system."""
         options = "loop,errors=remount-ro"
         run(["mount", "-o", options, str(self._image), str(self._place)])
         self._is_mounted = True
 
     def unmount(self) -> None:
-        """Unmount it. No process may use it."""
+        """Unmount the file system, which must not be in use."""
         run(["umount", str(self._place)])
         self._is_mounted = False
 
@@ -101,7 +101,7 @@ class Disk:
             self._is_frozen = False
 
     def remove(self) -> None:
-        """Unmount it in any state."""
+        """Unmount the file system, whatever its state."""
         with suppress(LabError):
             self.thaw()
         if self._is_mounted:

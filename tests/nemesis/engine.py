@@ -65,7 +65,7 @@ class Result:
 
     @property
     def is_only_late(self) -> bool:
-        """True if it failed, but only by missed deadlines."""
+        """Return whether the injection failed only by missing deadlines."""
         return bool(self.failures) and set(self.failures) <= set(self.late)
 
 
@@ -98,7 +98,7 @@ class Run:
     def _on(
         self, testbed: NemesisTestbed, waiting: list[Step], say: Callable[[Result], None]
     ) -> None:
-        """Inject as many as possible into this cluster."""
+        """Inject as many of the remaining faults as possible into this cluster."""
         while waiting and waiting[0].kind == testbed.shape.kind:
             result = inject(testbed, waiting[0])
             del waiting[0]
@@ -131,7 +131,7 @@ def inject(testbed: NemesisTestbed, step: Step) -> Result:
 
 
 def _strike(testbed: NemesisTestbed, step: Step, result: Result) -> None:
-    """Inject it, undo it, and wait until all is well."""
+    """Inject a fault, undo it, and wait until the cluster is healthy."""
     try:
         with _struck(testbed, step, result.leader, result):
             testbed.pause(step.hold_s)
@@ -182,7 +182,7 @@ def _struck(testbed: NemesisTestbed, step: Step, leader: str, result: Result) ->
 def _untaken(
     fault: Fault, testbed: NemesisTestbed, leader: str, dice: random.Random, taken: Sequence[str]
 ) -> tuple[str, ...]:
-    """Victims of which the first has no other fault yet."""
+    """Choose victims whose first node has no other fault yet."""
     for _ in range(PICKS_MAX):
         picked = fault.pick(testbed, leader, dice)
         if picked[0] not in taken:
@@ -244,7 +244,7 @@ def _must_be_two(shape: Topology, step: Step) -> bool:
 
 
 def proofs_missing(result: Result, shape: Topology, step: Step) -> Iterator[str]:
-    """What makes a result worthless, even on a steady machine."""
+    """Report missing evidence that invalidates a result even without a stall."""
     if _must_be_two(shape, step) and not result.two_answered_s:
         yield "without a gate two nodes must answer here, and none were seen: is the judge blind?"
     if shape.gate != "none" and (open_ := {n: g for n, g in result.gates.items() if g != GATED}):

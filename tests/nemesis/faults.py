@@ -95,7 +95,7 @@ class Fault:
 
 
 def killed(what: str) -> Does:
-    """SIGKILL. Afterwards the daemon is started again, as the service manager would."""
+    """SIGKILL the victim's processes, then restart the daemon as the service manager would."""
 
     @contextmanager
     def does(it: Injection) -> Iterator[None]:
@@ -109,7 +109,7 @@ def killed(what: str) -> Does:
 
 
 def stopped(what: str) -> Does:
-    """SIGSTOP."""
+    """SIGSTOP the victim's processes for a while."""
     return lambda it: victims.stopped(it.testbed, it.victim, what)
 
 
@@ -119,7 +119,7 @@ def freezer(it: Injection) -> AbstractContextManager[None]:
 
 
 def storm(_it: Injection) -> AbstractContextManager[None]:
-    """Many more running processes than CPUs."""
+    """Overload the CPUs with busy processes."""
     return victims.storm(STORM_FACTOR * (os.cpu_count() or 1))
 
 

@@ -125,7 +125,7 @@ class Prober:
         self._note(found)
 
     def _note(self, found: Sequence[tuple[int, str, str]]) -> None:
-        """Give the answers a time that is later than that of every earlier change."""
+        """Timestamp the replies later than every address change that preceded them."""
         if found:
             self._look()
             t = now_ns()
@@ -219,7 +219,6 @@ class Observer:
 
 
 def main() -> None:
-    """Run the process."""
     with suppress(OSError):  # not permitted: observations may be late, but never too early
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(PRIORITY))

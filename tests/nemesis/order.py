@@ -33,7 +33,7 @@ class Event(NamedTuple):
 
 
 def violations(events: Sequence[Event], holder: str) -> Iterator[str]:
-    """What must never happen. `holder` had the VIPs before the first event."""
+    """Report violations of the start order. `holder` had the VIPs before the first event."""
     move: list[Event] = []
     for event in events:
         node = event.node

@@ -64,12 +64,12 @@ class Step:
 
     @property
     def moves(self) -> tuple[int, int]:
-        """Least and most number of moves."""
+        """The minimum and maximum number of VIP moves."""
         return self.faults[0].moves if len(self.faults) == 1 else PAIR_MOVES
 
     @property
     def hold_s(self) -> float:
-        """Its duration."""
+        """The duration of the step."""
         return max(fault.hold_s for fault in self.faults)
 
     @property
@@ -86,7 +86,7 @@ def steps(
     only: Sequence[str],
     faults: Sequence[Fault] = FAULTS,
 ) -> list[Step]:
-    """The steps of a run, grouped by the stages that they need. Raises PlanError."""
+    """Return the steps of a run, grouped by the kind of cluster they need. Raises PlanError."""
     dice = random.Random(seed)
     if only:
         names = [name for name in only for _ in range(count or 1)]

@@ -34,7 +34,7 @@ def _has_moved(it: Injection) -> bool:
 
 
 def until_moved(does: Does) -> Does:
-    """Keep up a fault until another node has the VIPs."""
+    """Keep a fault active until another node has the VIPs."""
 
     @contextmanager
     def longer(it: Injection) -> Iterator[None]:

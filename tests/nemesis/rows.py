@@ -62,7 +62,7 @@ class Durability(NamedTuple):
 def faults(
     writes: Sequence[Write], tables: Mapping[str, Table], primary: str, promise: Durability
 ) -> list[str]:
-    """Return a message for each broken promise. `tables`: by server, all read after `writes`."""
+    """Return a message per durability violation. `tables` (by server) were read after `writes`."""
     found = [*_lost(writes, tables[primary], promise), *_refused(writes, tables[primary])]
     for name, table in tables.items():
         if name != primary:
@@ -78,7 +78,7 @@ def two_primaries(writes: Sequence[Write], tables: Iterable[Table]) -> list[str]
 
 
 def _overlapping(probes: Sequence[Write]) -> Iterator[str]:
-    """A server was a primary while another one was, on one timeline, both before and after."""
+    """Find a server that was a primary in the middle of another primary's timeline."""
     spans: dict[RowOrigin, tuple[int, int]] = {}
     for one in probes:
         first_ns, _ = spans.get(one.place, (one.done_ns, 0))

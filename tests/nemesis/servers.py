@@ -67,7 +67,6 @@ class DatabaseWorkload:
 
     @property
     def databases(self) -> Databases:
-        """The servers themselves."""
         assert self._databases is not None, "create() makes them"
         return self._databases
 

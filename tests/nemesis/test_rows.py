@@ -15,7 +15,7 @@ def write(number, place=ALPHA, outcome=Outcome.ACKNOWLEDGED):
 
 
 def judged(writes, beta, alpha=None, promise=SYNCHRONOUS):
-    """What is wrong when beta is the primary with these rows."""
+    """Return the violations found when beta is the primary with these rows."""
     tables = {"beta": dict(beta), "alpha": dict(beta if alpha is None else alpha)}
     return faults(writes, tables, "beta", promise)
 

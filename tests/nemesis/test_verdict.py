@@ -28,13 +28,13 @@ def address(ms: float, node: str, up: bool, vip: str = VIP) -> dict[str, Any]:
 
 
 def asked(begin_ms: int, end_ms: int, first: int = 1) -> dict[str, Any]:
-    """Questions to all nodes every few milliseconds. The number of each is its millisecond."""
+    """Return probes to all nodes every few milliseconds, numbered by their millisecond."""
     times = range(begin_ms, end_ms, EVERY_MS)
     return {"kind": "probes", "rounds": [[t + first - 1, t * MS] for t in times]}
 
 
 def heard(begin_ms: int, end_ms: int, node: str, vip: str = VIP, late_ms: float = 0.3) -> Any:
-    """The node answers each question in this time, a little later."""
+    """Return the node's slightly delayed replies to the probes in this interval."""
     times = range(begin_ms, end_ms, EVERY_MS)
     return {
         "kind": "heard",

@@ -81,7 +81,6 @@ class Topology:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """All nodes."""
         return NAMES[: 5 if self.nodes == "5" else 3]
 
     @property
@@ -262,7 +261,7 @@ def is_healthy(body: dict[str, Any]) -> bool:
 
 @contextmanager
 def opened(shape: Topology) -> Iterator[NemesisTestbed]:
-    """A running, healthy cluster."""
+    """Run a cluster, and yield it once it is healthy."""
     tables = CHECK + (HOOKS if shape.kind == "hooks" else "") + (TABLE if shape.postgresql else "")
     tables += f"wal_keep_mib = {KEEP_MIB}\n" if shape.is_production else ""
     tables += pooler.TABLES if shape.has_pooler else ""

@@ -76,7 +76,6 @@ class Record:
     _held: set[tuple[str, str]] = field(default_factory=set)
 
     def add(self, one: Mapping[str, Any]) -> None:
-        """Add one line."""
         kind = one["kind"]
         if kind == "address":
             self._address(one)
@@ -101,7 +100,7 @@ class Record:
             self.changes.append(Change(Edge(one["t"], order), *key, one["up"]))
 
     def forget(self, before: int) -> None:
-        """Drop questions and answers from before this time. Kernel events stay."""
+        """Drop probes and replies from before this time. Keep the kernel events."""
         keep = bisect_left(self.questions, (before, 0))
         first = self.questions[keep][1] if keep < len(self.questions) else 0
         self.questions = self.questions[keep:]
@@ -164,7 +163,7 @@ def without(span: Span, holes: Iterable[Span]) -> Iterator[Span]:
 
 
 def answering(record: Record, window: Span) -> dict[tuple[str, str], list[Span]]:
-    """For each (node, VIP): when it answered, by the definition above."""
+    """Return when each node answered for each VIP, as the module docstring defines it."""
     return {
         (node, vip): [
             part for span in spans for part in without(span, silences(record, node, vip, span))
@@ -206,10 +205,10 @@ def wordless(record: Record, window: Span) -> Iterator[tuple[str, str, int, int]
 def overlaps_unsaid(
     record: Record, window: Span, found: Mapping[tuple[str, str], Sequence[Span]]
 ) -> Iterator[Overlap]:
-    """Yield each wordless answer during which another node certainly answered.
+    """Yield each reply without a kernel event during which another node certainly answered.
 
-    The answer was given between its question and its arrival. So the other node must have answered
-    (`found`) during all that time.
+    The reply was sent at some time between the probe and its arrival, so the other node must have
+    answered (`found`) throughout that interval.
     """
     for node, vip, asked, t in wordless(record, window):
         for (other, same), spans in found.items():
@@ -262,7 +261,7 @@ def gains(record: Record, window: Span) -> list[str]:
 
 
 def moves(record: Record, window: Span, leader: str) -> int:
-    """How often another node than before got the VIPs."""
+    """Count how often the VIPs went to a different node."""
     order = [leader, *gains(record, window)]
     return sum(1 for before, after in pairwise(order) if before != after)
 
@@ -291,6 +290,6 @@ def outage_s(record: Record, window: Span) -> float | None:
 
 
 def unwatched_s(record: Record, window: Span) -> float:
-    """The longest time without questions. Without them less can be seen."""
+    """Return the longest gap between probes, during which an overlap is harder to see."""
     times = [t for t, _ in record.questions if window.begin.t <= t <= window.end.t]
     return max(b - a for a, b in pairwise([window.begin.t, *times, window.end.t])) / NS

@@ -106,7 +106,7 @@ class Client:
         return Write(0, sent_ns, now_ns(), Outcome.PROBED, result(packets)[1])
 
     def open(self) -> bool:
-        """Connect without a question. True if the server let it in."""
+        """Connect without sending a query. Return whether the server accepted the login."""
         try:
             self._connect()
         except (OSError, Refused):
@@ -128,7 +128,6 @@ class Client:
         return line
 
     def close(self) -> None:
-        """End the connection."""
         if self._line is not None:
             with suppress(OSError):
                 self._line.sendall(pgwire.GOODBYE)
@@ -137,7 +136,7 @@ class Client:
 
 
 def _until_ready(line: socket.socket) -> list[tuple[bytes, bytes]]:
-    """Read until the server waits for the next question. Raises Refused, OSError, ValueError."""
+    """Read until ReadyForQuery. Raises Refused, OSError or ValueError."""
     data = b""
     while True:
         more = line.recv(65536)
@@ -154,7 +153,7 @@ def _until_ready(line: socket.socket) -> list[tuple[bytes, bytes]]:
 
 
 def result(packets: Sequence[tuple[bytes, bytes]]) -> tuple[Outcome, RowOrigin | None]:
-    """What the answer to an INSERT means: a notice before its end is a warning about COMMIT."""
+    """Interpret the response to an INSERT. A notice before its end is a warning about COMMIT."""
     kinds = [kind for kind, _ in packets]
     if b"C" not in kinds:
         return Outcome.UNKNOWN, None
@@ -197,7 +196,6 @@ class Writer:
         return RowOrigin(self._names.get(folder, folder), timeline, system)
 
     def close(self) -> None:
-        """End the process."""
         self._process.close()
 
 

@@ -31,7 +31,7 @@ interface = "{INTERFACE}"
 
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
-    """The package, and the same as a later version."""
+    """Build the package, and a copy with a later version."""
     folder = tmp_path_factory.mktemp("packages")
     subprocess.run(["make", "-s", "deb", f"DEB_DIR={folder}"], cwd=REPOSITORY, check=True)
     (first,) = folder.glob("*.deb")
@@ -69,12 +69,12 @@ def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Systemd]
 
 
 def apt(machine: Systemd, *words: str) -> str:
-    """As an administrator types it; what it prints."""
+    """Run apt as an administrator would, and return its output."""
     return machine.run("env", "DEBIAN_FRONTEND=noninteractive", "apt", "-y", *words)
 
 
 def put(machine: Systemd, package: Path) -> str:
-    """Copy the package to the machine; its path there."""
+    """Copy the package to the machine, and return its path there."""
     target = machine.root / "root" / package.name
     target.write_bytes(package.read_bytes())
     return f"/root/{package.name}"

@@ -34,7 +34,7 @@ class Watched(Protocol):
 
     @property
     def is_on(self) -> bool:
-        """Whether its guardian reports that something may be on."""
+        """Whether the machine's guardian reports that it may be escalated."""
 
     @property
     def is_serving(self) -> bool:
@@ -151,7 +151,7 @@ class EpochsRise:
         stage.watch.accepted.append(self.saw_claim)
 
     def saw_claim(self, machine: Watched, claim: packets.Extend | packets.Escalate) -> None:
-        """A guardian has gone on."""
+        """Check a guardian that has escalated."""
         if type(claim) is not packets.Escalate:
             return
         last, who = self._last
@@ -168,7 +168,7 @@ class KeeperAgrees:
         stage.watch.accepted.append(self.saw_claim)
 
     def saw_claim(self, machine: Watched, claim: packets.Extend | packets.Escalate) -> None:
-        """A guardian has gone on."""
+        """Check a guardian that has escalated."""
         if type(claim) is not packets.Escalate or machine.node is None:
             return
         if machine.node.settings.has_keeper and claim.epoch not in machine.keeper.agreed:
@@ -204,7 +204,7 @@ class SavedBeforeSent:
         stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
 
     def saw_beacon(self, _: NodeProcess, peer: str, beacon: Beacon) -> None:
-        """Remember how long the holder may be on."""
+        """Record how long the lease holder may stay escalated."""
         self._hard_ms[beacon.tenure] = beacon.hard_ms
 
     def saw_vote(self, process: NodeProcess, _: str, vote: Vote) -> None:
@@ -215,7 +215,7 @@ class SavedBeforeSent:
             self._fail(process, f"VOTE of term {vote.term}", record)
 
     def saw_grant(self, process: NodeProcess, _: str, grant: Grant) -> None:
-        """A GRANT needs its term and a promise of this length; that of a VOTE also the vote."""
+        """Check that a GRANT's term, promise length and, if it answers a VOTE, vote are durable."""
         record = self._stage.machines[process.index].durable
         if record is None or record.term < grant.term:
             self._fail(process, f"GRANT of term {grant.term}", record)
@@ -270,7 +270,7 @@ class ReleaseAfterOff:
             self._ended(self._stage.machines[process.index], inc, release.tenure.no)
 
     def saw_will(self, machine: Watched, inc: bytes) -> None:
-        """A guardian reports that a whole incarnation has ended."""
+        """Check an exit release, which ends all tenures of an incarnation."""
         if machine.node is not None and machine.node.inc == inc:
             raise Violation("release only after off", f"will of the living node {machine.name}")
         self._ended(machine, inc, GONE_NO)
@@ -297,7 +297,7 @@ class OffByHard:
         stage.watch.went_off.append(self.off)
 
     def off(self, machine: Watched) -> None:
-        """The guardian reports that everything is off."""
+        """Check the time at which a guardian reports its de-escalation."""
         if not machine.kernel.exempt and machine.kernel.was_late(self._stage.heap.now):
             raise Violation("off by hard", f"{machine.name} was on after its hard bound")
 

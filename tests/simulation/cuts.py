@@ -157,7 +157,7 @@ def uplink_lost(world: World, machine: Machine, duration: int) -> None:
 
 
 def hangs_on_one(world: World, rng: Random) -> bool:
-    """The holder reaches only one voter, whose uplink then fails for a moment."""
+    """Leave the holder connected to only one voter, whose uplink then fails briefly."""
     voters: list[Machine] = world.voters
     holder = next((m for m in voters if m.is_on), None) or rng.choice(voters)
     others = [m for m in voters if m is not holder]

@@ -142,9 +142,9 @@ def vip_removed(world: World, rng: Random) -> bool:
 
 
 def freeze_at_act(world: World, rng: Random) -> bool:
-    """SIGSTOP the guardian exactly between its decision to go on and the action.
+    """SIGSTOP the guardian exactly between its decision to escalate and the action.
 
-    Only with a gate: without one, an address that is added so late stays until the next check.
+    This needs a gate: without one, an address that is added so late stays until the next check.
     """
     machine = rng.choice(world.voters)
     if machine.guardian is None or not machine.is_gated:

@@ -64,7 +64,7 @@ class GateThread:
                 assert_never(action)
 
     def look_around(self) -> None:
-        """Start to check whether the tables are there."""
+        """Start checking whether the gate's tables exist."""
         if self._guardian.machine.is_gated:
             self._later(self._look)
 

@@ -131,7 +131,7 @@ class GuardianProcess:
 
     @property
     def is_on(self) -> bool:
-        """Whether the guardian reports that something may be on."""
+        """Whether the guardian reports that it may be escalated."""
         return self.deadline.is_on
 
     # --- inputs
@@ -346,7 +346,7 @@ class GuardianProcess:
                 self._change(action)
 
     def _change(self, action: act.ChangeAction) -> None:
-        """The kernel has one VIP here, which stands for the added one, too."""
+        """Apply a VIP change. The model's single VIP also stands for the added one."""
         after, errand_ns = self.stage.heap.after, self.machine.rng.randrange(200 * MS)
         match action:
             case act.ProtectVips():
@@ -404,7 +404,7 @@ class GuardianProcess:
             watch.tell(watch.held, machine)
 
     def _permit_services(self, epoch: int) -> None:
-        """They start at once, and the runner asks for the VIPs a while later."""
+        """Start the services immediately. The runner asks for the VIPs a while later."""
         kernel, watch = self.machine.kernel, self.stage.watch
         kernel.has_services = True
         watch.tell(watch.held, self.machine)
@@ -426,7 +426,7 @@ class GuardianProcess:
         self.stage.heap.at(self._answered, self.post, event)
 
     def _save(self, ledger: act.LedgerRecord) -> None:
-        """One slot in turn, or both after damage or a failure, as the production file does."""
+        """Write the slots in turn, or both after damage or a failure, as the product does."""
         copies = 1 if self._is_sound else slot_format.SLOTS
         self._is_sound = False
         self.machine.stored_server = ledger.server

@@ -27,7 +27,7 @@ class Lapse:
         self.for_ns = for_ns
 
     def lives(self, now: Instant) -> bool:
-        """True if it is still there."""
+        """Return whether the element has not expired."""
         return elapsed_hi(now, self._since) < self.for_ns
 
 
@@ -81,7 +81,7 @@ class Kernel:
         self.has_vip &= self.is_vip_stuck
 
     def end_server(self) -> None:
-        """SIGKILL all of it. A killed process writes nothing more."""
+        """SIGKILL all processes of the database server, which then writes nothing more."""
         self.server, self.is_primary = "", False
 
     def clean(self) -> None:
@@ -93,7 +93,7 @@ class Kernel:
         self._tickets.clear()
 
     def lose_power(self) -> None:
-        """Nothing of a kernel survives this."""
+        """Clear all kernel state."""
         self.clean()
         self.exempt = self.suspended = self.is_vip_stuck = False
 

@@ -32,14 +32,14 @@ class Lifecheck:
             self._say(self._own())
 
     def set_dead(self, names: frozenset[str]) -> None:
-        """Set which other members it calls dead."""
+        """Set which other members this lifecheck reports as dead."""
         for name in sorted(names ^ self.dead):
             verdict = Verdict.DEAD if name in names else Verdict.ALIVE
             self._say(events.LifecheckReported(name, verdict, WHY))
         self.dead = names
 
     def set_standing(self, handicap: int, veto: str) -> None:
-        """Set how much it lowers the priority, and why others should lead."""
+        """Set the priority penalty, and the reason to prefer other nodes."""
         if (handicap, veto) != (self.handicap, self.veto):
             self.handicap, self.veto = handicap, veto
             self._say(self._standing())
@@ -77,7 +77,7 @@ class Lifecheck:
             tell(self._standing())
 
     def heal(self) -> None:
-        """Everything is healthy, and it reports that."""
+        """Reset to healthy, and report that."""
         self.start()
         self.set_health(healthy=True)
         self.set_dead(frozenset())

@@ -307,7 +307,6 @@ class Machine:
     # --- what processes ask of the machine
 
     def wall_ms(self) -> int:
-        """The time on the wall clock."""
         return wall_ms(self.stage.heap.now, self.stage.wall_offsets_ms[self.index])
 
     def send_will(self, inc: bytes) -> None:
@@ -389,13 +388,13 @@ class Machine:
         self._post(events.CommandReceived(OPERATOR_RID, Command.PLAN, node, work=work))
 
     def order_members(self, seats: Seats) -> None:
-        """An operator orders on this machine that these are the members."""
+        """Submit a membership change on this machine."""
         change = MemberChange(self.node.node.membership.seats, seats)
         self._post(events.CommandReceived(OPERATOR_RID, Command.CHANGE_MEMBERS, change=change))
 
     @property
     def own_seat(self) -> MemberEntry:
-        """This machine, as its own file has it."""
+        """Return this machine's member entry from its own configuration."""
         return next(member.seat for member in self.file.members if member.name == self.name)
 
     def _post(self, event: events.Event) -> None:
@@ -404,7 +403,7 @@ class Machine:
 
     @property
     def is_on(self) -> bool:
-        """Whether the guardian reports that something may be on."""
+        """Whether the guardian reports that it may be escalated."""
         return self.guardian is not None and self.guardian.is_on
 
     def running_server(self) -> str:

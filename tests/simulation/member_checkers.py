@@ -24,7 +24,7 @@ def is_majority(addresses: Collection[str], membership: Membership) -> bool:
 
 @lru_cache(maxsize=1024)
 def _split(one: Membership, other: Membership) -> tuple[str, ...] | None:
-    """A quorum of `one` whose rest is a quorum of `other`; None if there is none."""
+    """Return a quorum of `one` whose complement is a quorum of `other`, or None."""
     every = {seat.address for each in (one, other) for seat in (*each.seats, *each.before)}
     sides = (side for size in range(len(every)) for side in combinations(sorted(every), size))
     split = (s for s in sides if is_majority(s, one) and is_majority(every - set(s), other))

@@ -24,7 +24,7 @@ TROUBLES: Final = ("power loss", "node crash", "node freeze", "symmetric partiti
 
 
 def change_ordered(world: World, rng: Random) -> bool:
-    """One or two operators order a change on any node. Often a fault interrupts it."""
+    """One or two operators submit a membership change. Often a fault interrupts it."""
     running = [machine for machine in world.machines if machine.node is not None]
     for machine in rng.sample(running, min(len(running), rng.choice((1, 1, 2)))):
         _order(world, machine, rng)

@@ -31,7 +31,7 @@ class LostMemoryWaits:
             self._blank[process.index] = process
 
     def saw_save(self, machine: Watched, record: fx.HardState) -> None:
-        """The first record of such a node is its recovery."""
+        """Treat the first record of a node without state as its recovery."""
         process = self._blank.get(machine.index)
         if process is None or record.voted_for is None:
             return
@@ -39,7 +39,7 @@ class LostMemoryWaits:
         del self._blank[machine.index]
 
     def asks(self, process: NodeProcess, _: str, request: StateRequest) -> None:
-        """Such a node asks for the state of the others."""
+        """Check a node without state that queries its peers."""
         if self._blank.get(process.index) is process:
             self._sat_out(process, "asks")
 

@@ -26,7 +26,7 @@ WORK_MAX_MS: Final = 30_000
 
 
 def health_flap(world: World, rng: Random) -> bool:
-    """A lifecheck calls its own node dead, and alive again."""
+    """A lifecheck reports its own node dead, and later alive."""
     machine = victim(world, rng)
     machine.lifecheck.set_health(healthy=False)
     late = int(rng.expovariate(1 / (4 * SECOND)))
@@ -35,7 +35,7 @@ def health_flap(world: World, rng: Random) -> bool:
 
 
 def verdicts(world: World, rng: Random) -> bool:
-    """Lifechecks call members dead: the holder, or all but themselves."""
+    """Lifechecks report members dead: the holder, or all but themselves."""
     voters: list[Machine] = world.voters
     holder = holder_or_any(world, rng)
     only_holder = rng.random() < 0.6
@@ -154,7 +154,7 @@ def switchover(world: World, rng: Random) -> bool:
 
 
 def resigns(world: World, rng: Random) -> bool:
-    """An operator orders a switchover to the best node."""
+    """An operator requests a switchover to the best node."""
     rng.choice(world.voters).command(Command.SWITCHOVER)
     return True
 

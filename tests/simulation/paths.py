@@ -52,7 +52,7 @@ class Path:
             self.inc = None
 
     def choose(self, message: Message, now_ns: int) -> TransportChoice:
-        """The ways that `message` takes."""
+        """Choose the transports for `message`."""
         return BY_TCP if self.inc is None else self.ways.choose(message, now_ns)
 
     def seal(self, ours: bytes, frame: Frame, now_ns: int) -> Datagram:
@@ -62,7 +62,7 @@ class Path:
         return Datagram(ours, self.inc, number, acknowledged, frame)
 
     def opens(self, ours: bytes, datagram: Datagram, now_ns: int) -> bool:
-        """Whether a datagram counts: between the current processes, and no replay."""
+        """Return whether a datagram is between the current processes and is not a replay."""
         if datagram.sender != self.inc or datagram.receiver != ours:
             return False
         if not self.ways.is_new(datagram.number):

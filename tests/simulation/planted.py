@@ -54,7 +54,7 @@ class Plant:
 
     @contextlib.contextmanager
     def planted(self) -> Iterator[None]:
-        """Have the bug in the production code of this process for a while."""
+        """Patch the bug into this process for the duration of the block."""
         right = self.owner.__dict__[self.attribute]
         setattr(self.owner, self.attribute, self.patch(right))
         try:

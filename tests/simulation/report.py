@@ -74,7 +74,7 @@ def hours_owed(total: Total, asked: float | None, *, is_bounded: bool) -> float 
 
 
 def below_floor(total: Total, hours: float | None = None) -> list[str]:
-    """What there was too little of, in a run that should simulate `hours`."""
+    """Report what occurred too rarely for a run that should simulate `hours`."""
     asked = total.hours if hours is None else hours
     share = min(1.0, asked / FLOOR_HOURS)
     if asked < 1:

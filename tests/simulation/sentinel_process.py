@@ -29,7 +29,7 @@ class SentinelHost(Host, Protocol):
         """Send an exit release to every peer."""
 
     def sentinel_done(self, sentinel: "SentinelProcess") -> None:
-        """It has taken everything off, and ended."""
+        """Handle the exit of the sentinel after its teardown."""
 
 
 class SentinelProcess:
@@ -57,7 +57,7 @@ class SentinelProcess:
             self._arm()
 
     def unwatch(self) -> None:
-        """Everything is off, and that was checked."""
+        """Disarm the sentinel after a verified de-escalation."""
         self._claim = None
 
     # --- processes and time

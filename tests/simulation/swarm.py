@@ -158,7 +158,6 @@ class Total:
     """Seeds with another trace when they were run a second time."""
 
     def add(self, outcome: Outcome) -> None:
-        """Add one result."""
         self.seeds += 1
         self.traces[outcome.seed] = outcome.crc
         self.simulated_ns += outcome.simulated_ns

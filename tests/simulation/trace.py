@@ -26,7 +26,6 @@ class Trace:
         self.lines: deque[str] = deque(maxlen=LINES_MAX)
 
     def __call__(self, machine: str, part: str, text: str) -> None:
-        """Add one line."""
         self.lines.append(f"{self._heap.now / SECOND:12.6f} {machine:8} {part:11} {text}")
 
     def read(self, *, grep: Callable[[str], bool] | None = None) -> list[str]:

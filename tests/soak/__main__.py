@@ -42,7 +42,7 @@ GROUPS: Final = {
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run, print, and write the JSON; the exit code."""
+    """Run the soak test, print and save the results, and return the exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.soak", description=__doc__)
     parser.add_argument("--minutes", type=float, default=10.0)
     parser.add_argument("--only", choices=GROUPS, help="one scheduling class")
@@ -60,7 +60,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def soak(kinds: Sequence[Kind], seconds: float) -> dict[str, Any]:
-    """Run these clusters side by side, the load on top; what was seen."""
+    """Run these clusters concurrently under load, and return the observations."""
     with ExitStack() as stack:
         clusters = {
             kind: stack.enter_context(
@@ -116,7 +116,7 @@ def _count(cluster: SystemCluster, event: str) -> int:
 
 
 def faults(result: dict[str, Any]) -> list[str]:
-    """Why this run proves nothing, or disproves the claim."""
+    """Report spurious moves, and anything that makes the run inconclusive."""
     found = []
     mean = result["load"]["runnable_per_processor_mean"]
     if mean < LEAST:

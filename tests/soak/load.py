@@ -90,7 +90,7 @@ class Load:
         return sum(found) / len(found) / self.processors if found else 0.0
 
     def seen(self) -> dict[str, Any]:
-        """What the run really put on this machine."""
+        """Return the measured load and scheduling delays."""
         return {
             "processors": self.processors,
             "busy_loops": len(self._busy),

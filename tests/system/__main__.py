@@ -129,7 +129,6 @@ def run(
 
 
 def main() -> int:
-    """Run the tests."""
     options = [word for word in sys.argv[1:] if word != "--serial"]
     return run([[str(FOLDER)]] if "--serial" in sys.argv else lanes(), options)
 

@@ -78,9 +78,9 @@ def served_by(told: Scenario, fleet: Fleet, name: str) -> None:
 
 
 def moves(told: Scenario, fleet: Fleet, hurt: Callable[[str], Mend], says: str) -> None:
-    """The VIP moves once to a working service. The repaired node could lead, but does not.
+    """Check that the VIP moves once to a working service, and stays after the repair.
 
-    `says`: the beginning of the reason.
+    `says` is the expected beginning of the reason.
     """
     cluster, sick = told.cluster, told.leader
     assert fleet.ask(VIP) == sick
@@ -101,14 +101,14 @@ def moves(told: Scenario, fleet: Fleet, hurt: Callable[[str], Mend], says: str) 
 
 
 def comes_back(told: Scenario, sick: str, following: str) -> None:
-    """The repaired node is eligible again, and nothing else changes."""
+    """Check that the repaired node is eligible again, and nothing else changes."""
     assert told.cluster.wait_healthy(PATIENCE_S) == following
     told.wait(f"{sick} is eligible", lambda: bool(row(told.cluster, following, sick)["eligible"]))
     told.stays_calm(following, CALM_S)
 
 
 def moved_once(told: Scenario, giver: str, taker: str) -> None:
-    """One node gave the VIPs up, then one node took them."""
+    """Check that one node released the VIPs, and then one node took them."""
     changes = told.changes()
     assert {change.node for change in changes if not change.is_up} == {giver}
     assert {change.node for change in changes if change.is_up} == {taker}

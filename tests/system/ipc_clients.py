@@ -38,7 +38,7 @@ Edges = dict[tuple[str, str], str]
 def until(
     cluster: SystemCluster, what: str, fact: Callable[[], object], seconds: float = PATIENCE_S
 ) -> None:
-    """Wait until it is true. Otherwise raise TooLateError with `what`."""
+    """Wait for a condition. Raise TooLateError with `what` on timeout."""
     cluster.cluster.interrupt.wait(what, lambda: bool(fact()), seconds)
 
 

@@ -124,7 +124,7 @@ class Systemd:
         return f" {VIP}/" in self.run("ip", "-o", "address", "show", "dev", INTERFACE)
 
     def wait(self, what: str, fact: Callable[[], bool], seconds: float = START_S) -> None:
-        """Wait until it is so."""
+        """Wait until a condition is true."""
         end = time.monotonic() + seconds
         while not fact():
             if time.monotonic() >= end:
@@ -141,7 +141,7 @@ class Systemd:
 
 @contextmanager
 def booted(folder: Path, stage: Path, system: Path = Path("/")) -> Iterator[Systemd]:
-    """Boot it. At the end it is killed with all its processes."""
+    """Boot systemd. On exit, kill it with all its processes."""
     mount = find_mount(Path("/proc/self/mountinfo").read_text(encoding="utf-8"))
     assert mount, "no cgroup2 is mounted, and systemd needs one"
     group = Path(mount) / f"quorumdog-test-{os.getpid()}-{folder.name}"

@@ -68,7 +68,6 @@ class HolderEvents:
         return _first(c for c in changes(self._kept) if c.node in self.names)
 
     def close(self) -> None:
-        """Stop reading."""
         self._file.close()
 
 
@@ -104,14 +103,14 @@ class Scenario:
         return [c for c in self.seen.changes() if c.t >= (since or self.begin)]
 
     def gone(self, node: str, since: int) -> HolderChange | None:
-        """When `node` gave up its last VIP; None if it has not, or has one again."""
+        """Return when `node` released its last VIP; None if it still or again has one."""
         mine = [c for c in self.seen.changes() if c.node == node]
         held = {c.what for c in mine if c.is_up} - _down(mine)
         last = [c for c in mine if not c.is_up and c.t >= since]
         return None if held or not last else last[-1]
 
     def wait_gone(self, node: str, since: int) -> HolderChange:
-        """Wait until `node` has given up every VIP. Returns the last change."""
+        """Wait until `node` has released every VIP. Return the last change."""
         self.wait(f"{node} gave up every VIP", lambda: self.gone(node, since) is not None)
         found = self.gone(node, since)
         assert found is not None

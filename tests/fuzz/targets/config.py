@@ -83,7 +83,7 @@ TREES: Final = (
 
 
 def config() -> Target:
-    """Texts and values."""
+    """Fuzz the configuration with mutated TOML texts and mutated values."""
     texts = Mutator([_pieces(GOOD)] * 3 + [_pieces(FULL)], VALUES)
     values = JsonMutator(*TREES, damage=0.0, size_max=600)
     words = [text.strip(b'"') for text in VALUES if text[:1] == b'"' and b"\\" not in text]

@@ -86,11 +86,9 @@ class NullHandler:
     """The handler of a server that only parses requests."""
 
     async def handle(self, client: Client, request: Request) -> Reply:
-        """Is never called."""
         raise AssertionError(request)
 
     def registered(self, client: Client, request: Register, channel: Channel) -> Reply:
-        """Is never called."""
         raise AssertionError(request)
 
     def gone(self, channel: Channel) -> None:

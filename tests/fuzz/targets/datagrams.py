@@ -175,7 +175,7 @@ def rounds() -> Target:
 
 
 def unsealed() -> Target:
-    """Datagrams of other senders: only correctly sealed ones may be accepted."""
+    """Fuzz datagrams from unknown senders: only authentic ones may be accepted."""
     port = Port()
     beta = DatagramSession(AUTHKEY, CLUSTER, INCS[0], OURS)
     beacon = encode(next(message for message in FULL if isinstance(message, Beacon)), 3)

@@ -81,7 +81,7 @@ def _judge_page(data: bytes) -> int:
 
 
 def files() -> Target:
-    """A file with any damage: its whole lines are found, whatever is asked."""
+    """Fuzz damaged history files: every query still finds the intact lines."""
 
     def make(rng: Random) -> bytes:
         data = _lines(rng)

@@ -64,20 +64,16 @@ class FakeTransport(asyncio.Transport):
         self.is_closed = False
 
     def write(self, data: Any) -> None:
-        """Record the bytes."""
         self.said += data
 
     def writelines(self, lines: Any) -> None:
-        """Record the bytes."""
         for line in lines:
             self.said += line
 
     def close(self) -> None:
-        """Record the end."""
         self.is_closed = True
 
     def abort(self) -> None:
-        """Record the end."""
         self.is_closed = True
 
     def is_closing(self) -> bool:
@@ -183,7 +179,7 @@ def _mutator() -> Mutator:
 
 
 def requests() -> Target:
-    """Any bytes: the request parser with the limits of the port, and the pages."""
+    """Fuzz the HTTP request parser and the pages, with the port's limits."""
     port = Port()
 
     def judge(data: bytes) -> int:
@@ -203,7 +199,7 @@ def requests() -> Target:
 
 
 def port() -> Target:
-    """The same with the whole port: connection, tasks, answers in bytes, pipelining."""
+    """Fuzz the whole health port, including connections, responses and pipelining."""
     served = Port()
 
     def judge(data: bytes) -> int:

@@ -291,6 +291,6 @@ def _generation(data: bytes) -> None:
 
 
 def _demand(answers: list[batch.NftReply]) -> None:
-    """Without any answer, the input has not got far."""
+    """Count an input that produced no answer as rejected early."""
     if not answers:
         raise ValueError("nf_tables: nothing")

@@ -105,7 +105,7 @@ def notes():
 
 
 def agent_meta_data():
-    """Only ValueError is raised, and the times and levels are ones that the file could set."""
+    """Only ValueError is raised, and all values are ones that the configuration would accept."""
     times = (b"0", b"-1", b"1ms", b"0.5s", b"999999999h", b"9" * 5000, b"1us", b"\xd9\xa3", b"")
     markup = (b"&amp;", b"&x;", b"&#0;", b"<![CDATA[", b"<a>" * 300, b"<a/>" * 100, b"\xff")
     pattern = rb'(?<=")[\w./]*(?=")|(?<=>)[\w ]+(?=<)'

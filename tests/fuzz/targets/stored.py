@@ -95,7 +95,7 @@ def _weigh_slots(data: bytes) -> object:
 
 
 def planned_work() -> Target:
-    """The orders of operators: what a later version or a bug may have stored."""
+    """Fuzz stored operator commands, as a later version or a bug may have written them."""
     ended = DRAIN._replace(for_ms=0, age_ms=0, by="", reason="")
     whole = pack_work((DRAIN, ended), TERM)
     mutate = Mutator([sample(whole)], [part for part in POOL if len(part) < 600])
@@ -142,7 +142,7 @@ def keys() -> Target:
 
 
 def opened_keys() -> Target:
-    """What is behind the seal of that file: a later version may have written it."""
+    """Fuzz the decrypted content of the key file, as a later version may have written it."""
     whole = msgpack.packb([b"u" * 32, None, b"o" * 32, [b"r" * 32, b"s" * 40]])
     mutate = Mutator([sample(whole)], [part for part in POOL if len(part) < 600])
 

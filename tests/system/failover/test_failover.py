@@ -27,7 +27,7 @@ def three() -> Iterator[SystemCluster]:
 
 
 def _off_by_hard(told: Scenario, since: int) -> None:
-    """Check that the old holder gave up within `hard` of its last possible renewal."""
+    """Check that the old holder released the VIPs within `hard` of its last possible renewal."""
     gone = told.wait_gone(told.leader, since)
     expect_in_time(gone.t - since <= timing(told.cluster).hard_ms * MS)
 

@@ -106,7 +106,7 @@ def whole_minute() -> Iterator[SuspectedCluster]:
 
 @pytest.fixture
 def minute(whole_minute: SuspectedCluster) -> Iterator[SuspectedCluster]:
-    """The same, with a healthy cluster at the beginning. Nothing may move in any test."""
+    """The same cluster, healthy at the start of each test. Nothing may move."""
     whole_minute.whole()
     with unmoved(whole_minute.cluster) as leader:
         assert leader == whole_minute.leader

@@ -160,7 +160,7 @@ class Node:
         return ExtendRefused(self.n) not in self.other
 
     def keep_on(self, epoch: int, seconds: float, no: int = 1) -> None:
-        """Extend again and again."""
+        """Keep extending the lease."""
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             assert self.extend(epoch, no)

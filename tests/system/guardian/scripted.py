@@ -41,7 +41,7 @@ class Lifecheck:
         return ended
 
     def wait_gone(self) -> None:
-        """Wait until the guardian has ended it."""
+        """Wait until the guardian has stopped this lifecheck."""
         expect_in_time(select.select([self.link], [], [], PATIENCE_S)[0], "still there")
         assert self.link.recv(4096) == b""
         self.link.close()

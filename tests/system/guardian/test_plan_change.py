@@ -52,7 +52,7 @@ class Running:
         wait_for(what, look, PATIENCE_S)
 
     def change(self, *vips: VipPlan, **more: Any) -> str:
-        """Give it another plan. Returns why it was refused."""
+        """Send the guardian a new plan. Return the reason if it is refused."""
         plan = self.bench.plan(vips=[vip._asdict() for vip in vips], **self._base | more)
         answer = self.bench.folder / "plans.answer"
         answer.write_text("")

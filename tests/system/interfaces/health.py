@@ -90,11 +90,11 @@ class Watch:
             self.answers[node].append(ask(self._cluster, node, self._path))
 
     def stop(self) -> None:
-        """Ask no more."""
+        """Stop polling."""
         self._end.set()
 
     def yes(self, node: str) -> list[Answer]:
-        """Its answers with code 200."""
+        """Return the answers with status 200."""
         return [answer for answer in self.answers[node] if answer.code == 200]
 
     def overlap_s(self, giver: str, taker: str) -> float:
@@ -113,7 +113,7 @@ class Watch:
 
 @contextmanager
 def watching(cluster: SystemCluster, path: str) -> Iterator[Watch]:
-    """Ask inside of a `with` block."""
+    """Poll the nodes for the duration of the block."""
     watch = Watch(cluster, path)
     threads = [threading.Thread(target=watch.run, args=(name,)) for name in cluster.names]
     for thread in threads:
@@ -128,7 +128,7 @@ def watching(cluster: SystemCluster, path: str) -> Iterator[Watch]:
 
 @contextmanager
 def crowd(cluster: SystemCluster, node: str, count: int, said: bytes) -> Iterator[None]:
-    """Many connections from the client's network: they have sent something, wait, and reconnect."""
+    """Keep many idle connections open from the client's network, reconnecting when closed."""
     end, found = threading.Event(), [dial(cluster, node) for _ in range(count)]
 
     def come_back() -> None:

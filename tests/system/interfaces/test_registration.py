@@ -28,7 +28,6 @@ REGISTERED_S = 0.2
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[SystemCluster]:
-    """Three nodes."""
     with run_cluster(3, tables=NONE) as made:
         yield made
 

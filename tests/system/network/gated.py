@@ -207,13 +207,12 @@ class FrameRecorder:
         return [frame for frame in self.heard() if frame.kind == kind]
 
     def ask(self) -> None:
-        """Ask the other end of the connection for the VIPs."""
+        """Send ARP and neighbour requests for the VIPs."""
         for frame in questions(self._socket.getsockname()[4]):
             with suppress(OSError):  # the interface is down, or its queue is full
                 self._socket.send(frame)
 
     def close(self) -> None:
-        """Close the socket."""
         self._socket.close()
 
 
@@ -272,7 +271,7 @@ class TrafficGenerator:
 
 
 def questions(mac: bytes) -> list[bytes]:
-    """The questions for the VIPs, as the machine outside sends them."""
+    """Return the ARP and neighbour requests for the VIPs, as sent from outside."""
     own = socket.inet_pton(socket.AF_INET, "10.77.0.2")
     own6 = socket.inet_pton(socket.AF_INET6, "fd77::2")
     group = bytes.fromhex("ff0200000000000000000001ff") + PACKED6[-3:]

@@ -76,7 +76,6 @@ class Ports:
         self._thread.start()
 
     def close(self) -> None:
-        """End."""
         self._ends.set()
         self._thread.join()
         for recorder in self._ears.values():

@@ -22,14 +22,14 @@ def served() -> Iterator[SystemCluster]:
 
 
 def typed(told: Scenario, at: str, *words: str) -> str:
-    """The answer to a command that must be accepted."""
+    """Run a command that must be accepted, and return its answer."""
     done = quorumdog(told.cluster, at, *words)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
 def planned(told: Scenario, at: str) -> list[tuple[str, str | None]]:
-    """Kind and node of everything that is planned, as one node knows it."""
+    """Return the kind and node of each maintenance command that one node has stored."""
     return [(row["kind"], row["node"]) for row in told.cluster.status(at)["planned_work"]]
 
 

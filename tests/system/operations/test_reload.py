@@ -34,7 +34,7 @@ def three() -> Iterator[SystemCluster]:
 
 
 def edit(cluster: SystemCluster, name: str, /, **changes: Any) -> None:
-    """Give a node the file of its start, with these changes."""
+    """Rewrite a node's initial configuration with these changes."""
     configure(cluster, name, replace(cluster.cluster.layout, **changes))
 
 

@@ -54,7 +54,7 @@ def cluster() -> Iterator[SystemCluster]:
 
 @pytest.fixture
 def fresh() -> Iterator[SystemCluster]:
-    """For faults whose alarm stands for minutes."""
+    """A separate cluster for faults whose alarm stays active for minutes."""
     with opened() as made:
         yield made
 
@@ -65,7 +65,7 @@ def home(cluster: SystemCluster, name: str) -> Path:
 
 
 def why(cluster: SystemCluster, at: str, *words: str) -> dict[str, Any]:
-    """The explanation, as a program gets it."""
+    """Return the machine-readable output of `why`."""
     done = quorumdog(cluster, at, "why", "--json", *words)
     assert done.stdout, done.stderr
     found: dict[str, Any] = json.loads(done.stdout)

@@ -48,7 +48,7 @@ class SteppedKeeper:
         return [problem.code for problem in self.state.problems]
 
     async def in_session(self, action: Callable[[PgSession, Postmaster], Awaitable[Any]]) -> Any:
-        """Run `action` as an order of the keeper does."""
+        """Run `action` in a session, as the keeper does."""
         server = self.server
         assert server is not None
         with contextlib.closing(await PgSession.log_in(server, USER)) as session:
@@ -77,7 +77,7 @@ class ReplicatingPair:
         self.restart_keepers()
 
     def restart_keepers(self, rejoin: str = "copy", **hosts: str) -> None:
-        """They forget everything that the servers have not stored."""
+        """Restart the keepers, which lose everything that the servers have not stored."""
         self.keepers = {name: SteppedKeeper(self.servers, name, hosts, rejoin) for name in "ab"}
 
     def step(self, times: int = 1) -> None:
@@ -131,7 +131,7 @@ class ReplicatingPair:
         return conninfo.read(self.servers.ask(name, "SHOW primary_conninfo"))
 
     def promote(self, name: str) -> None:
-        """Make it the primary."""
+        """Promote the server."""
         keeper = self.keepers[name]
         keeper.disconnect()
         asyncio.run(keeper.in_session(lambda one, _: keeper.replication.prepare_promotion(one)))

@@ -57,7 +57,7 @@ class Servers:
         return self._home(name) / "pg"
 
     def address(self, name: str) -> str:
-        """Where it listens."""
+        """The listen address of a server."""
         return f"127.0.0.{ord(name) - ord('a') + 2}"
 
     def configure(self, name: str) -> None:
@@ -70,11 +70,11 @@ class Servers:
         return run_as_owner(postgresql(program), *words)
 
     def start(self, name: str) -> None:
-        """Start it as an operator would."""
+        """Start a server as an operator would."""
         Instance(self.data(name)).start(log=self._home(name) / "log")
 
     def stop(self, name: str, how: str = "fast") -> None:
-        """Stop it; `immediate` is like a kill."""
+        """Stop a server. `immediate` acts like a kill."""
         Instance(self.data(name)).stop(how)
 
     def copy(self) -> None:
@@ -94,9 +94,10 @@ class Servers:
     def work(
         self, work: str, name: str, source: str = "", rejoin: str = "copy", prelude: str = ""
     ) -> str:
-        """Order work on a server. Returns "" or the reason why it was not done.
+        """Run a keeper action on a server. Return "", or the reason why it failed.
 
-        `prelude`: Python code that runs first in that process, to shorten a timeout or to crash it.
+        `prelude` is Python code that runs first in that process, to shorten a timeout or to crash
+        it.
         """
         report = self._home(name) / "report"
         words = {

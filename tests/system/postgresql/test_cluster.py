@@ -173,7 +173,7 @@ def test_a_witness_keeps_an_old_primary_out() -> None:
 
 
 def is_back(cluster: SystemCluster, name: str) -> bool:
-    """True if the node is counted again, and its keeper has looked at its standby."""
+    """Return whether the node has rejoined and its keeper has polled its standby."""
     status = cluster.cluster.status(name)
     return (
         status is not None and bool(status["coordinator"]) and "a standby" in str(status["unfit"])

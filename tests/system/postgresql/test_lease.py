@@ -79,13 +79,13 @@ class Death:
         self._began_ns = clock.now().boot_ns
 
     def wait(self) -> int:
-        """Wait for it. Returns how long it took, in ms."""
+        """Wait until the server's processes have exited. Return the time in ms."""
         interrupt = self.servers[0].cluster.interrupt
         interrupt.wait("the end of it", lambda: not any(map(is_alive, self.pids)), 10)
         return (clock.now().boot_ns - self._began_ns) // 1_000_000
 
     def expect(self) -> None:
-        """Nothing is left at `hard`, and another node takes over."""
+        """Check that no process is left at `hard`, and that another node takes over."""
         cluster, databases = self.servers
         expect_in_time(self.wait() < timing(cluster).hard_ms + LOOK_MS)
         wait_for_insert(cluster, databases, 2)

@@ -78,7 +78,7 @@ class SurveyedPair:
 
 @pytest.fixture(scope="module")
 def servers() -> Iterator[Servers]:
-    """Each test leaves them healthy."""
+    """Servers that each test leaves healthy."""
     with TemporaryDirectory(prefix="quorumdog-test-") as directory:
         made = Servers(Path(directory), "wal_log_hints = on\nwal_retrieve_retry_interval = 100")
         try:
@@ -91,7 +91,7 @@ def servers() -> Iterator[Servers]:
 
 @pytest.fixture
 def pair(servers: Servers, tmp_path: Path) -> Iterator[SurveyedPair]:
-    """Also checks that every problem clears."""
+    """A surveyed pair. Afterwards, checks that every problem has cleared."""
     with asyncio.Runner() as runner, (tmp_path / "log").open("w") as file:
         log = LogWriter("a", "keeper", fd=file.fileno())
         made = SurveyedPair(servers, runner, log)

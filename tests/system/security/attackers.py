@@ -84,7 +84,6 @@ class IdleConnections:
         self._thread.start()
 
     def close(self) -> None:
-        """Close all."""
         self._has_ended.set()
         self._thread.join()
         for sock in self._sockets:
@@ -234,7 +233,6 @@ class Insider:
         return False
 
     def close(self) -> None:
-        """Leave."""
         self._sock.close()
 
     def _flush(self) -> None:
@@ -330,7 +328,6 @@ class Tap:
                     self.tape.add(self._sock.recv(_READ))
 
     def close(self) -> None:
-        """Stop recording."""
         self._sock.close()
 
 

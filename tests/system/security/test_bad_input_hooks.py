@@ -52,7 +52,7 @@ def put(path: Path, text: str) -> None:
 
 
 def shaped(testbed: SecurityTestbed, name: str) -> NodeSettings:
-    """The file of the node. Each node has hooks of its own."""
+    """Return a node's settings. Each node has its own hooks."""
     lines = [f'{kind} = "{hook(testbed, name, kind)}"' for kind in ("escalation", "de_escalation")]
     stuck = f'state_change = "{hook(testbed, name, "state_change")}"' if name == "charlie" else ""
     bounds = 'escalation_timeout = "4s"\nde_escalation_timeout = "400ms"'
@@ -94,7 +94,7 @@ def elsewhere(testbed: SecurityTestbed) -> Iterator[str]:
 
 
 def is_fit(testbed: SecurityTestbed, name: str) -> bool:
-    """True if a node could lead, and all others know that."""
+    """Return whether all nodes consider this node eligible."""
     views = [testbed.status(other).get("nodes", []) for other in MEMBERS]
     rows = [row for view in views for row in view if row["name"] == name]
     return len(rows) == len(MEMBERS) and all(row["eligible"] and row["reachable"] for row in rows)
@@ -199,7 +199,7 @@ def test_another_node_takes_over_when_a_hook_misbehaves(
 
 
 def gives_its_place(testbed: SecurityTestbed, leader: str, told: str) -> None:
-    """Alpha is elected and fails. Then another node has the VIP."""
+    """Check that alpha is elected and fails, and that another node then has the VIP."""
     before = len(testbed.log(SUBJECT))
     fail_over_to_alpha(testbed, leader, before)
     until("alpha failed", lambda: "HOOK_FAILED" in testbed.log(SUBJECT)[before:])

@@ -44,7 +44,6 @@ class UdpListeners:
             return False
 
     def close(self) -> None:
-        """Close all sockets."""
         for one in self._sockets.values():
             one.close()
 

@@ -93,7 +93,7 @@ class Managed:
         self._seen += len(self.events())
 
     def wait(self, condition: Callable[[], object]) -> None:
-        """Wait until it is true."""
+        """Wait until a condition is true."""
         until_ms = clock.now_ms() + PATIENCE_MS
         while not condition():
             if clock.now_ms() >= until_ms:
@@ -192,7 +192,7 @@ class Managed:
         assert done.returncode == 0, done.stdout + done.stderr
 
     def order(self, node: str, action: str, name: str = "") -> None:
-        """Give an order about a service, without waiting for its result."""
+        """Submit a service command without waiting for its result."""
         self.wait(lambda: self.row(node))
         fields = {"action": action, "name": name}
         call(self.cluster.cluster.socket(node), "service", fields, timeout_s=PATIENCE_MS / 1000)

@@ -11,7 +11,6 @@ pytestmark = pytest.mark.root
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[Managed]:
-    """Three nodes."""
     with managed(table("app", "shared_storage = true"), 'fence = ["{shared}/fence"]') as made:
         yield made
 

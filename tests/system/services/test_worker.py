@@ -76,7 +76,7 @@ class Bench:
 
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
-    """With the permit of epoch 1."""
+    """A service bench with permission to run in epoch 1."""
     made = Bench(tmp_path)
     yield made
     made.kill()
