@@ -1,13 +1,33 @@
-"""Runs a whole cluster on a commit from the repository's history."""
+"""Runs a cluster on a released version, taken from the repository's history.
+
+`use_release` installs one copy for all nodes. `ReleasedNodes` gives each node its own virtual
+environment, whose source directory is a symbolic link. Changing the link acts like a package
+upgrade: running processes keep the old code, and new ones load the new.
+"""
 
 import compileall
 import subprocess
 import sys
 import sysconfig
 import venv
+from pathlib import Path
+from typing import Final
 
 from harness.processes import REPOSITORY
 from watchdog.cli.demo.cluster import DemoCluster
+
+V0_2_0: Final = "9795431b"
+PACKAGES: Final = ("watchdog", "ipc", "lifecheck")
+
+
+def export(commit: str, directory: Path) -> None:
+    """Unpack the product as it was at a commit. A shallow clone fetches its history first."""
+    git = ["git", "-c", f"safe.directory={REPOSITORY}", "-C", str(REPOSITORY)]
+    if subprocess.check_output([*git, "rev-parse", "--is-shallow-repository"]).strip() == b"true":
+        subprocess.run([*git, "fetch", "--quiet", "--unshallow"], check=True)
+    archive = subprocess.check_output([*git, "-c", "tar.umask=022", "archive", commit, *PACKAGES])
+    directory.mkdir(exist_ok=True)
+    subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
 
 
 def use_release(daemons: DemoCluster, commit: str) -> None:
@@ -16,9 +36,7 @@ def use_release(daemons: DemoCluster, commit: str) -> None:
     venv.create(environment, symlinks=True)
     (libraries,) = environment.glob("lib/*/site-packages")
     (libraries / "dependencies.pth").write_text(sysconfig.get_path("purelib"), encoding="utf-8")
-    git = ["git", "-C", str(REPOSITORY), "-c", "tar.umask=022", "archive", commit]
-    archive = subprocess.check_output([*git, "watchdog", "ipc", "lifecheck"])
-    subprocess.run(["tar", "-x", "-C", libraries], input=archive, check=True)
+    export(commit, libraries)
     compileall.compile_dir(libraries, quiet=1)  # unprivileged children cannot write bytecode
     command, python = daemons.command, str(environment / "bin/python")
 
@@ -26,3 +44,41 @@ def use_release(daemons: DemoCluster, commit: str) -> None:
         return [python if word == sys.executable else word for word in command(name, *arguments)]
 
     daemons.command = released  # type: ignore[method-assign]
+
+
+class ReleasedNodes:
+    """Makes a cluster that has not started yet run daemons and commands of `commit`."""
+
+    def __init__(self, cluster: DemoCluster, commit: str) -> None:
+        self._directory = cluster.folder
+        self.source = cluster.folder / "release"
+        export(commit, self.source)
+        for name in cluster.names:
+            environment = self._environment(name)
+            venv.create(environment, symlinks=True)
+            (environment / "source").symlink_to(self.source)
+            (libraries,) = environment.glob("lib/*/site-packages")
+            paths = f"{environment / 'source'}\n{sysconfig.get_path('purelib')}\n"
+            (libraries / "quorumdog.pth").write_text(paths, encoding="utf-8")
+        command = cluster.command
+        cluster.command = lambda name, *arguments: [  # type: ignore[method-assign]
+            self._python(name) if word == sys.executable else word
+            for word in command(name, *arguments)
+        ]
+
+    def upgrade(self, name: str) -> None:
+        """Install the checkout's version on a node, without restarting anything."""
+        link = self._environment(name) / "source.new"
+        link.symlink_to(REPOSITORY)
+        link.replace(link.with_name("source"))
+
+    def installed(self, name: str) -> Path:
+        """The source tree that a new process on this node imports."""
+        command = [self._python(name), "-I", "-c", "import watchdog; print(watchdog.__file__)"]
+        return Path(subprocess.check_output(command, text=True).strip()).resolve().parents[1]
+
+    def _environment(self, name: str) -> Path:
+        return self._directory / name / "venv"
+
+    def _python(self, name: str) -> str:
+        return str(self._environment(name) / "bin/python")

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.system.releases import V0_2_0, export
+from harness.release import V0_2_0, export
 from tests.wire.samples import FULL, largest_store
 from watchdog.core.maintenance import WORK_MAX, entries_of, split_for_0_2
 from watchdog.core.members.membership import SEATS_MAX, MemberEntry, Membership

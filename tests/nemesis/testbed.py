@@ -19,6 +19,7 @@ from harness.cluster import VIPS, SystemCluster, open_cluster
 from harness.hosts import NAMES, create_hosts
 from harness.postgresql import PORT
 from harness.processes import HelperProcess
+from harness.release import ReleasedNodes
 from harness.safety import expect_safe, guarded, is_broken
 from tests.nemesis import order, pooler
 from tests.nemesis.disks import Disk
@@ -29,7 +30,6 @@ from tests.nemesis.production import KEEP_MIB
 from tests.nemesis.servers import TABLE, DatabaseWorkload
 from tests.nemesis.verdict import Edge, Record, Span, holding, overlaps
 from tests.support import REPOSITORY
-from tests.system.releases import ReleasedNodes
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError, pids

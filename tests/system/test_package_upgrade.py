@@ -14,11 +14,11 @@ import pytest
 from harness.cluster import run_cluster
 from harness.databases import Databases
 from harness.processes import put_script
+from harness.release import V0_2_0, ReleasedNodes
 from harness.safety import guarded
 from tests.support import REPOSITORY
 from tests.system.interfaces import health
 from tests.system.operator_actions import quorumdog
-from tests.system.releases import V0_2_0, ReleasedNodes
 from tests.system.services.managed import managed, table
 from watchdog.cli.demo.lab import VIP
 

@@ -6,12 +6,12 @@ import signal
 import pytest
 
 from harness.deadlines import expect_in_time
+from harness.release import V0_2_0
 from tests.nemesis.faults import Injection
 from tests.nemesis.server_faults import signalled
 from tests.nemesis.testbed import NemesisTestbed, Topology, opened
 from tests.support import REPOSITORY
 from tests.system.operator_actions import quorumdog
-from tests.system.releases import V0_2_0
 
 pytestmark = pytest.mark.root
 PATIENCE_S = 90.0

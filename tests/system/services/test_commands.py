@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from tests.system.releases import V0_2_0, ReleasedNodes
+from harness.release import V0_2_0, ReleasedNodes
 from tests.system.services.managed import managed, table
 
 pytestmark = pytest.mark.root
