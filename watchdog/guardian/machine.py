@@ -44,14 +44,13 @@ from watchdog.guardian.reload.plan_change import PlanChange, PlanChangeContext
 from watchdog.guardian.reload.protected_vips import ProtectedVips
 from watchdog.guardian.resources.admin_launcher import AdminLauncher
 from watchdog.guardian.resources.keeper_handler import KeeperHandler
-from watchdog.guardian.resources.postgres_terminator import PostgresTerminator
-from watchdog.guardian.resources.service_terminator import ServiceTerminator
+from watchdog.guardian.resources.terminators import PostgresTerminator, ServiceTerminator
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import needs_restart, policy_of
 from watchdog.guardian.storage.directories import tag_of
 from watchdog.guardian.storage.ledger import LedgerWriter
-from watchdog.guardian.storage.sealed_plan import SealedPlan
+from watchdog.guardian.storage.sealed_memory import SealedPlan
 from watchdog.guardian.systemd_notify import SystemdNotifier
 from watchdog.plan.model import Plan
 from watchdog.system import libc

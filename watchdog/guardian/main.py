@@ -29,7 +29,6 @@ from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.storage import directories, ledger, locks, sealed_memory, stored_vips
 from watchdog.guardian.storage.ledger import LedgerWriter
-from watchdog.guardian.storage.sealed_plan import seal
 from watchdog.history.sink import HistorySink
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 from watchdog.system import cpu_steal, libc
@@ -220,7 +219,7 @@ def _run(
     prepared = StartupState(
         command=commands.node,
         handles=children.InheritedDescriptors(
-            seal(os.pread(plan_fd, PLAN_SIZE_MAX, 0)),
+            sealed_memory.seal(os.pread(plan_fd, PLAN_SIZE_MAX, 0)),
             key,
             node_lock,
             history.questions.fileno(),

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from watchdog.child.packets import PACKET_SIZE_MAX
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes, spawning, users
-from watchdog.guardian.storage.sealed_plan import SealedPlan
+from watchdog.guardian.storage.sealed_memory import SealedPlan
 
 NODE_COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.shell")
 GUARD_FD: Final = 3

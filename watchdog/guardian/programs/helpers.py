@@ -43,7 +43,7 @@ from watchdog.guardian.rules.helper_supervisor import (
     HelperSupervisor,
 )
 from watchdog.guardian.storage import ledger
-from watchdog.guardian.storage.sealed_plan import SealedPlan
+from watchdog.guardian.storage.sealed_memory import SealedPlan
 from watchdog.plan.model import Plan
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND, Instant

@@ -23,7 +23,7 @@ from watchdog.guardian.programs.feeds import NODE, PlanFeeds
 from watchdog.guardian.programs.helpers import LIFECHECK, RUNNER, helpers_of
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.rules.due import Due
-from watchdog.guardian.storage.sealed_plan import SealedPlan, seal
+from watchdog.guardian.storage.sealed_memory import SealedPlan, seal
 from watchdog.plan import feed as plan_feed
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 from watchdog.timing import clock

@@ -1,22 +1,29 @@
 """Executes the actions that switch a running guardian to new VIPs and hooks.
 
-`rules.plan_transition` decides their order.
+`rules.plan_transition` decides their order. Added VIPs must be unused, both on this host and on the
+network. Those checks block, so they use their own sockets and run outside the event loop.
 """
 
+import contextlib
 from collections.abc import Callable
-from typing import NamedTuple, assert_never
+from typing import Final, NamedTuple, assert_never
 
 from watchdog.guardian.background_jobs import BackgroundJobs
 from watchdog.guardian.hooks import hook_start
 from watchdog.guardian.log import GuardianLog
-from watchdog.guardian.network import added_vips
-from watchdog.guardian.network.vip import VipSet, difference
+from watchdog.guardian.network.vip import VipSet, difference, missing_capabilities
 from watchdog.guardian.programs.users import Account
 from watchdog.guardian.reload.protected_vips import Done, ProtectedVips
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.storage import locks
 from watchdog.plan.model import Plan, VipPlan
+from watchdog.timing import clock
+from watchdog.timing.instant import MS, SECOND
+
+PROBES: Final = 3
+PROBE_MIN_NS: Final = 50 * MS
+"""Minimum wait for answers; longer than in a failover, because no client is waiting."""
 
 
 class PlanChangeContext(NamedTuple):
@@ -87,7 +94,7 @@ class PlanChange:
         for vip in self._difference.fresh:
             if locks.is_reserved(vip):
                 return str(locks.vip_taken(vip))
-        return added_vips.problem(self._difference.added, self._difference.fresh)
+        return _local_problem(self._difference.added, self._difference.fresh)
 
     def _hook_problem(self) -> str:
         """Return why a changed escalation or de-escalation hook cannot be run, or ""."""
@@ -114,7 +121,7 @@ class PlanChange:
         )
 
     def _probe(self) -> str:
-        return added_vips.conflict(self._difference.added, self._new.timing.probe_ns)
+        return _network_conflict(self._difference.added, self._new.timing.probe_ns)
 
     def _uncover(self, _: str) -> None:
         self._context.protected.change(self._valid.held_vips, self._on_uncovered)
@@ -129,3 +136,46 @@ class PlanChange:
 
 def _describe(vips: tuple[VipPlan, ...]) -> str:
     return ", ".join(f"{vip.address}/{vip.prefix} on {vip.interface}" for vip in vips)
+
+
+def _local_problem(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
+    """Return why `added` VIPs cannot be used here, or "". The `fresh` ones have new addresses."""
+    missing = missing_capabilities() if added else []
+    if missing:
+        return f"a VIP needs {' and '.join(missing)}: grant that, and restart the daemon"
+    for vip in added:
+        with contextlib.closing(VipSet.unwatched((vip,))) as one:
+            why, present = one.problem(), one.present() if vip in fresh else 0
+        if why:
+            return why
+        if present < 0:
+            return "the addresses of this machine cannot be listed; try again"
+        if present:
+            return (
+                f"{vip.address} ([vip.{vip.name}]) is already an address of this machine: remove "
+                f"it (`ip addr del`), or choose another one"
+            )
+    return ""
+
+
+def _network_conflict(vips: tuple[VipPlan, ...], probe_ns: int) -> str:
+    """Probe the network for `vips`. Return a description of a conflict or an error, or ""."""
+    readers: dict[int, Callable[[], None]] = {}
+    claims: list[str] = []
+    client = VipSet(
+        vips, readers.__setitem__, readers.__delitem__, lambda how, _: claims.append(how)
+    )
+    with contextlib.closing(client):
+        for _ in range(PROBES):
+            why = client.probe()
+            if why:
+                return f"cannot ask whether another machine has an added VIP: {why}"
+            clock.pause(max(probe_ns, PROBE_MIN_NS) / SECOND)
+            for read in list(readers.values()):
+                read()
+            if claims:
+                return (
+                    f"another machine answers for an added VIP: {claims[0]}; remove the address "
+                    f'there, or set cluster.on_conflict = "takeover"'
+                )
+    return ""

@@ -1,11 +1,14 @@
 """Read-only memfds that pass the plan and the key to less privileged processes.
 
-Without the seals, one process could modify the data that the next one reads.
+Without the seals, one process could modify the data that the next one reads. Only the service
+runner and the reload reader, which run as root, get the plan with the passwords of services and
+the fence agent.
 """
 
 import fcntl
+import json
 import os
-from typing import Final
+from typing import Final, NamedTuple
 
 SEALS: Final = fcntl.F_SEAL_WRITE | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_SEAL
 
@@ -19,3 +22,33 @@ def sealed(name: str, data: bytes) -> int:
     fcntl.fcntl(memory, fcntl.F_ADD_SEALS, SEALS)
     os.lseek(memory, 0, os.SEEK_SET)
     return memory
+
+
+class SealedPlan(NamedTuple):
+    """Memfds of the complete and the redacted plan; identical if there is nothing to redact."""
+
+    whole: int
+    public: int
+
+    def close(self) -> None:
+        for descriptor in set(self):
+            os.close(descriptor)
+
+
+def seal(document: bytes) -> SealedPlan:
+    """Seal the JSON document of a plan. Raises OSError."""
+    plan = json.loads(document)
+    whole = sealed("plan", document)
+    if not plan.get("services") and not plan.get("fence"):
+        return SealedPlan(whole, whole)
+    for service in plan["services"]:
+        service.update(params={}, secrets=[])
+    if plan["fence"]:
+        plan["fence"].update(argv=[], params={})
+    source = plan.get("source", {})  # `source` repeats the options from the file and from --set
+    plan["source"] = {key: source[key] for key in ("file", "number") if key in source}
+    try:
+        return SealedPlan(whole, sealed("plan", json.dumps(plan).encode()))
+    except OSError:
+        os.close(whole)
+        raise

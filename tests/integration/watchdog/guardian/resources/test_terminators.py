@@ -7,7 +7,7 @@ from tests.integration.watchdog.guardian.resources.test_database import Running,
 from watchdog.child.packets import ServerFound
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
-from watchdog.guardian.resources.postgres_terminator import PostgresTerminator
+from watchdog.guardian.resources.terminators import PostgresTerminator
 from watchdog.guardian.rules.actions import Input, ServerKilled, ServerRegistered
 
 
