@@ -8,7 +8,6 @@ the node have exited and their entries are written.
 import gc
 import mmap
 import os
-import select
 import socket
 import sys
 from typing import Final, Never
@@ -71,9 +70,7 @@ class HistoryProcess:
         self.entries.close()
         self.questions.close()
         if self._pidfd >= 0:
-            poll = select.poll()
-            poll.register(self._pidfd, select.POLLIN)
-            poll.poll(END_WITHIN_MS)
+            processes.has_exited(self._pidfd, END_WITHIN_MS)
 
     # --- in the forked process
 

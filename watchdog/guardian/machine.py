@@ -251,12 +251,29 @@ class Machine:
                 self._services.end()
             case act.PermitServices(epoch):
                 self._services.permit(epoch)
-            case act.OpenTicket() | act.ArmGate() | act.CloseGate():
-                self._perform_on_gate(action)
-            case act.WatchClaim() | act.UnwatchClaim():
-                self._perform_on_sentinel(action)
-            case act.PetWatchdog() | act.CloseWatchdog() | act.Fence():
-                self._perform_on_hardware(action)
+            case act.OpenTicket(no, number, timeout_ns):
+                self._gate.open_ticket(no, number, timeout_ns)
+            case act.ArmGate():
+                self._gate.arm(*action)
+            case act.CloseGate():
+                self._gate.close_lease()
+            case act.WatchClaim(s, hard_ns):
+                self._sentinel.watch(s, hard_ns)
+            case act.UnwatchClaim():
+                self._sentinel.unwatch()
+            case act.PetWatchdog():
+                why = self._hardware.pet()
+                if why:
+                    self._feed(act.WatchdogFailed(why))
+            case act.CloseWatchdog():
+                self._warn_if("watchdog_not_closed", self._hardware.close())
+            case act.Fence(how):
+                self._log.alarm(
+                    "self_fence",
+                    how=how,
+                    why="this node could not release its VIPs and resources in time",
+                )
+                self._warn_if("self_fence_failed", self_fence.fence(how))
             case act.CheckMachine():
                 self._check()
             case act.CheckHooks(rid):
@@ -268,8 +285,19 @@ class Machine:
                 self._probe(rid, duration_ms)
             case act.SendExitRelease(exit_release):
                 self._exit_releases.send(exit_release)
-            case act.StartNode() | act.KillNode() | act.TerminateNode():
-                self._perform_on_node(action)
+            case act.StartNode():
+                self._start_node()
+            case act.KillNode(why):
+                self._log.info("node_killed", why=why)
+                if self._node:
+                    self._node.signal(signal.SIGKILL)
+            case act.TerminateNode():
+                self._prepared.supervisor.stopping(2 * policy_of(self._plan).stop_timeout_ns)
+                if self._node:
+                    self._node.signal(signal.SIGTERM)
+                self._restarts.stop()
+                self.reloads.stop()
+                self._helpers.stop(spares_keeper=True)
             case act.WriteLog(name, text):
                 self._log.info(name, why=text)
             case act.RaiseAlarm(name, text):
@@ -289,47 +317,15 @@ class Machine:
             case _:
                 assert_never(action)
 
-    def _perform_on_gate(self, action: act.OpenTicket | act.ArmGate | act.CloseGate) -> None:
-        gate = self._protected.gate
-        assert gate, "a policy with a gate that was not made"
-        match action:
-            case act.OpenTicket(no, number, timeout_ns):
-                gate.open_ticket(no, number, timeout_ns)
-            case act.ArmGate():
-                gate.arm(*action)
-            case act.CloseGate():
-                gate.close_lease()
-            case _:
-                assert_never(action)
+    @property
+    def _gate(self) -> Gate:
+        assert self._protected.gate, "a policy with a gate that was not created"
+        return self._protected.gate
 
-    def _perform_on_sentinel(self, action: act.WatchClaim | act.UnwatchClaim) -> None:
-        sentinel = self._prepared.sentinel
-        assert sentinel, "a policy with a sentinel that was not forked"
-        match action:
-            case act.WatchClaim(s, hard_ns):
-                sentinel.watch(s, hard_ns)
-            case act.UnwatchClaim():
-                sentinel.unwatch()
-            case _:
-                assert_never(action)
-
-    def _perform_on_hardware(self, action: act.PetWatchdog | act.CloseWatchdog | act.Fence) -> None:
-        match action:
-            case act.PetWatchdog():
-                why = self._hardware.pet()
-                if why:
-                    self._feed(act.WatchdogFailed(why))
-            case act.CloseWatchdog():
-                self._warn_if("watchdog_not_closed", self._hardware.close())
-            case act.Fence(how):
-                self._log.alarm(
-                    "self_fence",
-                    how=how,
-                    why="this node could not release its VIPs and resources in time",
-                )
-                self._warn_if("self_fence_failed", self_fence.fence(how))
-            case _:
-                assert_never(action)
+    @property
+    def _sentinel(self) -> Sentinel:
+        assert self._prepared.sentinel, "the sentinel was not forked"
+        return self._prepared.sentinel
 
     def _check(self) -> None:
         """Count the present and missing VIPs. Report no mismatch if addresses cannot be listed."""
@@ -340,27 +336,8 @@ class Machine:
         self._protected.check()
 
     def _on_sentinel_exited(self, code: int) -> None:
-        assert self._prepared.sentinel, "a sentinel that was not forked has ended"
-        self._loop.forget(self._prepared.sentinel.pidfd)
+        self._loop.forget(self._sentinel.pidfd)
         self._feed(act.SentinelLost(f"the sentinel process exited with code {code}"))
-
-    def _perform_on_node(self, action: act.StartNode | act.KillNode | act.TerminateNode) -> None:
-        match action:
-            case act.StartNode():
-                self._start_node()
-            case act.KillNode(why):
-                self._log.info("node_killed", why=why)
-                if self._node:
-                    self._node.signal(signal.SIGKILL)
-            case act.TerminateNode():
-                self._prepared.supervisor.stopping(2 * policy_of(self._plan).stop_timeout_ns)
-                if self._node:
-                    self._node.signal(signal.SIGTERM)
-                self._restarts.stop()
-                self.reloads.stop()
-                self._helpers.stop(spares_keeper=True)
-            case _:
-                assert_never(action)
 
     @property
     def _prepared(self) -> StartupState:

@@ -154,13 +154,11 @@ def run(
         scheduling.NotPermittedError,
     ) as error:
         log.alarm("not_started", why=str(error))
-        return error.code if isinstance(error, GuardianStartError) else _code_of(error)
+        if isinstance(error, GuardianStartError):
+            return error.code
+        return EXIT_FAILURE if isinstance(error, locks.LockedError) else EXIT_REFUSED
     finally:
         history.end()
-
-
-def _code_of(error: Exception) -> int:
-    return EXIT_FAILURE if isinstance(error, locks.LockedError) else EXIT_REFUSED
 
 
 def _run(

@@ -22,10 +22,6 @@ SPARE_NS: Final = 5 * SECOND
 _NS_PER_US: Final = 1_000
 
 
-def nothing() -> str:
-    return ""
-
-
 class SystemdNotifier:
     """A client for the NOTIFY_SOCKET in `environ`. Does nothing if that is not set."""
 
@@ -43,19 +39,16 @@ class SystemdNotifier:
     def send(self, state: str) -> None:
         if not self._address:
             return
-        with contextlib.suppress(OSError):
-            channel = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
-            try:
-                channel.setblocking(False)
-                channel.sendto(state.encode(), self._address)
-            finally:
-                channel.close()
+        kind = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC
+        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, kind) as channel:
+            channel.setblocking(False)
+            channel.sendto(state.encode(), self._address)
 
     def stopping(self, most_ns: int) -> None:
         """Report that the daemon is stopping, and extend TimeoutStopSec= to cover `most_ns`."""
         self.send(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={(most_ns + SPARE_NS) // _NS_PER_US}")
 
-    def arm(self, loop: EventLoop, status: Callable[[], str] = nothing) -> None:
+    def arm(self, loop: EventLoop, status: Callable[[], str] = lambda: "") -> None:
         """Send watchdog pings and status changes, now and periodically from `loop`."""
         if not self._address:
             return

@@ -6,6 +6,7 @@ disarms it. A device without magic close is disarmed by any close, and one with 
 Documentation/watchdog/watchdog-api.
 """
 
+import contextlib
 import errno
 import fcntl
 import os
@@ -27,14 +28,8 @@ _SECONDS: Final = struct.Struct("=i")
 _LEGACY: Final = (10, 130)
 """Device numbers of /dev/watchdog, an alias of /dev/watchdog0."""
 
-Control = Callable[[int, int, bytes], bytes]
 
-
-def _ioctl(fd: int, request: int, argument: bytes) -> bytes:
-    return fcntl.ioctl(fd, request, argument)
-
-
-control: Control = _ioctl
+control: Callable[[int, int, bytes], bytes] = fcntl.ioctl
 """The ioctl function. Tests replace it, because they have no device."""
 
 
@@ -166,18 +161,12 @@ def _set_up(fd: int, timeout_s: int) -> str:
                 "it and reset nothing; use another device"
             )
         if options & CAN_SET_TIMEOUT:
-            _set_timeout(fd, timeout_s)
+            with contextlib.suppress(OSError):  # a mismatch is reported below
+                control(fd, SETTIMEOUT, _SECONDS.pack(timeout_s))
         (found_s,) = _SECONDS.unpack(control(fd, GETTIMEOUT, bytes(_SECONDS.size)))
     except OSError as error:
         return f"does not answer as a watchdog does: {error.strerror}"
     return "" if found_s == timeout_s else _wrong_timeout(timeout_s, found_s)
-
-
-def _set_timeout(fd: int, timeout_s: int) -> None:
-    try:
-        control(fd, SETTIMEOUT, _SECONDS.pack(timeout_s))
-    except OSError:
-        return  # the caller reads the timeout back and reports a mismatch
 
 
 def _wrong_timeout(wanted_s: int, found_s: int) -> str:

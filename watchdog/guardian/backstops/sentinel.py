@@ -157,9 +157,7 @@ class Sentinel:
         """Kill and reap the sentinel, even if it is stopped. Call only after teardown."""
         with contextlib.suppress(OSError):  # the process has already exited
             signal.pidfd_send_signal(self.pidfd, signal.SIGKILL)
-        poll = select.poll()
-        poll.register(self.pidfd, select.POLLIN)
-        poll.poll(END_WITHIN_MS)
+        processes.has_exited(self.pidfd, END_WITHIN_MS)
         # The reaper may already have reaped it.
         with contextlib.suppress(ChildProcessError), scheduling.lowest_priority():
             os.waitpid(self.pid, os.WNOHANG)

@@ -37,14 +37,6 @@ def own_path(cgroup: str) -> str:
     return ""
 
 
-def _read(path: str) -> str:
-    try:
-        with open(path) as file:
-            return file.read()
-    except OSError:
-        return ""
-
-
 class HookGroup:
     """A killable process group: a cgroup, or else the guardian's descendants.
 
@@ -57,8 +49,9 @@ class HookGroup:
         self.path = ""
         self._is_spared = is_spared
         self._events = -1
-        mount = find_mount(_read("/proc/self/mountinfo"))
-        self._place = mount and os.path.join(mount, own_path(_read("/proc/self/cgroup")), name)
+        mount = find_mount(processes.read_text("/proc/self/mountinfo"))
+        parent = own_path(processes.read_text("/proc/self/cgroup"))
+        self._place = mount and os.path.join(mount, parent, name)
         self._is_used = is_used
         if self._place:
             self._open(self._place, is_used)
@@ -110,12 +103,11 @@ class HookGroup:
 
     def _kill_each(self) -> None:
         for _ in range(KILLS_MAX):
-            pids = _read(os.path.join(self.path, "cgroup.procs")).split()
+            pids = processes.read_text(os.path.join(self.path, "cgroup.procs")).split()
             if not pids:
                 return
             for pid in pids:
-                found = processes.stat_of(int(pid))
-                if found:
+                if found := processes.stat_of(int(pid)):
                     processes.kill(int(pid), found.start)
 
     def watch(self, watch: Watch, changed: Callable[[], None]) -> None:

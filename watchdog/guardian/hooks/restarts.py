@@ -121,8 +121,6 @@ class RestartRunner:
             kill_session(running.pid)
         self._group.remove()
 
-    # --- internals
-
     def _problem(self, check: CheckPlan) -> str:
         if self._is_stopping:
             return "the daemon is being stopped"

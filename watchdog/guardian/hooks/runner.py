@@ -20,7 +20,6 @@ from watchdog.guardian.hooks.hook_output import HookOutput
 from watchdog.guardian.hooks.hook_start import HookData, HookStarter
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop, WakeupTimer
-from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.rules.actions import HookExited, HookKind, HooksKilled, Input, StartHook
 from watchdog.guardian.rules.due import Due
@@ -197,8 +196,6 @@ class HookRunner:
         self._group.remove()
         self._notify_group.remove()
 
-    # --- internals
-
     def _is_no_hook(self, pid: int) -> bool:
         return pid == self._notify_pid or self._is_spared(pid)
 
@@ -219,11 +216,8 @@ class HookRunner:
     def _kill_descendants(self) -> None:
         """Without a cgroup, kill the guardian's descendants and any orphans that this creates."""
         for _ in range(CLOSING_POLLS_MAX):
-            found = processes.descendants(self._is_no_hook)
-            if not found:
+            if self._notify_group.kill_the_rest():
                 return
-            for pid, start in found.items():
-                processes.kill(pid, start)
             clock.pause(CLOSING_PAUSE_S)
             self._reaper.reap()
 

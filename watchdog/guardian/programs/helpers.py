@@ -117,7 +117,6 @@ class Helper:
         self.name = name
         self.supervisor = HelperSupervisor()
         self.pid = 0
-        self.has_cgroup = False
         self._oom_score = oom_score
         self._loop = loop
         self._reaper = reaper
@@ -166,8 +165,6 @@ class Helper:
         self.clean()
         self._group.remove()
 
-    # --- internals
-
     def _start(self, setup: HelperSetup) -> None:
         now = clock.now()
         try:
@@ -185,13 +182,7 @@ class Helper:
     def _spawn(self, setup: HelperSetup, feed: int | None) -> int:
         if self.name == WEB:
             command = [*_prefix(setup.account), *setup.commands[WEB], "--plan-fd", str(PLAN_FD)]
-            parts = in_group(self._group, self._oom_score, command)
-            return self._begin(
-                children.spawn(
-                    parts, {PLAN_FD: setup.plan.public}, children.ENVIRONMENT, feed=feed
-                ),
-                setup,
-            )
+            return self._begin(self._exec(command, {PLAN_FD: setup.plan.public}, feed), setup)
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         spawn = self._spawn_keeper if self.name in (KEEPER, RUNNER) else self._spawn_lifecheck
         try:
@@ -211,8 +202,7 @@ class Helper:
         parts += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
         parts += ["--history-fd", str(HISTORY_FD)]
         handles = {PLAN_FD: setup.plan.public, GUARD_FD: link, HISTORY_FD: setup.history}
-        argv = in_group(self._group, self._oom_score, parts)
-        return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
+        return self._exec(parts, handles, feed)
 
     def _spawn_keeper(self, setup: HelperSetup, link: int, feed: int | None) -> int:
         """Spawn the keeper or the service runner, passing its state file as a descriptor.
@@ -233,10 +223,13 @@ class Helper:
             plan = setup.plan.whole if self.name == RUNNER else setup.plan.public
             handles = {PLAN_FD: plan, GUARD_FD: link, MEMORY_FD: memory}
             handles[HISTORY_FD] = setup.history
-            argv = in_group(self._group, self._oom_score, parts)
-            return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
+            return self._exec(parts, handles, feed)
         finally:
             os.close(memory)
+
+    def _exec(self, command: list[str], handles: Mapping[int, int], feed: int | None) -> int:
+        argv = in_group(self._group, self._oom_score, command)
+        return children.spawn(argv, handles, children.ENVIRONMENT, feed=feed)
 
     def _begin(self, pid: int, setup: HelperSetup) -> int:
         scheduling.apply_to_hook(pid, setup.scheduling)
@@ -381,9 +374,8 @@ class Helpers:
             return
         self._add(names)
         for helper in self._helpers:
-            (helper.supervisor.renew if helper.name in names else helper.supervisor.stop)(
-                clock.now()
-            )
+            switch = helper.supervisor.renew if helper.name in names else helper.supervisor.stop
+            switch(clock.now())
         self._poll_now()
         self._wakeups.arm()
 
@@ -418,15 +410,12 @@ class Helpers:
         for _ in range(CLOSE_POLLS_MAX):
             self._reaper.reap()
             self._poll_now()
-            if all(helper.supervisor.is_over for helper in self._helpers) or until.is_past(
-                clock.now()
-            ):
+            have_exited = all(helper.supervisor.is_over for helper in self._helpers)
+            if have_exited or until.is_past(clock.now()):
                 break
             clock.pause(CLOSE_PAUSE_S)
         for helper in self._helpers:
             helper.close()
-
-    # --- internals
 
     def _add(self, names: tuple[str, ...]) -> None:
         for name in names:

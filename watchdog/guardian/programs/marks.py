@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from watchdog.guardian import scheduling
+from watchdog.system import procfs
 
 RLIMIT_LOCKS: Final = 10
 FLOOR: Final = 1 << 32
@@ -48,9 +49,7 @@ def mark_in(limits: bytes) -> int:
 
 def marked(mark: int) -> Iterator[int]:
     """Yield the pid of every process that has `mark`, including this one."""
-    for name in os.listdir("/proc"):
-        if name.isdigit() and is_marked(int(name), mark):
-            yield int(name)
+    return (pid for pid in procfs.pids() if is_marked(pid, mark))
 
 
 def is_marked(pid: int, mark: int) -> bool:
@@ -59,17 +58,4 @@ def is_marked(pid: int, mark: int) -> bool:
 
 def _limits_of(pid: int) -> bytes:
     with scheduling.lowest_priority():
-        return _read(pid)
-
-
-def _read(pid: int) -> bytes:
-    try:
-        fd = os.open(f"/proc/{pid}/limits", os.O_RDONLY | os.O_CLOEXEC)
-    except OSError:
-        return b""
-    try:
-        return os.read(fd, _SIZE_MAX)
-    except OSError:
-        return b""
-    finally:
-        os.close(fd)
+        return procfs.read(f"/proc/{pid}/limits", _SIZE_MAX)

@@ -122,11 +122,8 @@ def _is_kept(pid: int) -> bool:
 
 
 def _cgroups_of(pid: int) -> str:
-    try:
-        with scheduling.lowest_priority(), open(f"/proc/{pid}/cgroup", errors="replace") as file:
-            return file.read()
-    except OSError:
-        return ""
+    with scheduling.lowest_priority():
+        return processes.read_text(f"/proc/{pid}/cgroup")
 
 
 def _kill_now(pid: int) -> bool:

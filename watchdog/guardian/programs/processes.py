@@ -30,6 +30,19 @@ HELPER_OOM_SCORE: Final = 21
 """OOM score that tags the first helper and its descendants. Each further helper adds 1."""
 
 
+def read_text(path: str) -> str:
+    """Return the content of a file in /proc or a cgroup, or "" if it cannot be read."""
+    try:
+        with open(path, errors="replace") as file:
+            return file.read()
+    except OSError:
+        return ""
+
+
+def boot_id() -> str:
+    return read_text("/proc/sys/kernel/random/boot_id").strip()
+
+
 def stat_of(pid: int) -> procfs.ProcStat | None:
     """Like `procfs.stat`, but safe at real-time priority (see `scheduling.lowest_priority`)."""
     with scheduling.lowest_priority():
@@ -42,16 +55,25 @@ def kill_cgroup(path: str, dir_fd: int | None = None) -> None:
         file.write(b"1")
 
 
-def kill(pid: int, start: int) -> bool:
-    """SIGKILL the process with this pid and start time. Return True if it existed."""
+def open_pidfd(pid: int, start: int) -> int:
+    """Return a pidfd of the process with this pid and start time, or -1 if it is gone."""
     try:
         fd = os.pidfd_open(pid)
-    except OSError:
+    except (OSError, ValueError):
+        return -1
+    found = stat_of(pid)
+    if found and found.start == start:
+        return fd
+    os.close(fd)
+    return -1
+
+
+def kill(pid: int, start: int) -> bool:
+    """SIGKILL the process with this pid and start time. Return True if it existed."""
+    fd = open_pidfd(pid, start)
+    if fd < 0:
         return False
     try:
-        found = stat_of(pid)
-        if not found or found.start != start:
-            return False
         signal.pidfd_send_signal(fd, signal.SIGKILL)
     except OSError:
         return False
@@ -81,22 +103,20 @@ def end(pid: int, start: int) -> bool:
 
 def is_alive(pid: int, start: int) -> bool:
     """Return True if the process with this pid and start time is running and not a zombie."""
-    try:
-        fd = os.pidfd_open(pid)
-    except (OSError, ValueError):
+    fd = open_pidfd(pid, start)
+    if fd < 0:
         return False
     try:
-        found = stat_of(pid)
-        return found is not None and found.start == start and not has_exited(fd)
+        return not has_exited(fd)
     finally:
         os.close(fd)
 
 
-def has_exited(pidfd: int) -> bool:
+def has_exited(pidfd: int, wait_ms: int = 0) -> bool:
     """Return True if the process behind `pidfd` has exited, even if it is still a zombie."""
     poll = select.poll()
     poll.register(pidfd, select.POLLIN)
-    return bool(poll.poll(0))
+    return bool(poll.poll(wait_ms))
 
 
 def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:

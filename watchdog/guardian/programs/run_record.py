@@ -97,8 +97,5 @@ def _numbers(path: str, count: int) -> list[int]:
         return []
     finally:
         os.close(fd)
-    return [int(word) for word in parts] if len(parts) == count and _are_digits(parts) else []
-
-
-def _are_digits(parts: list[str]) -> bool:
-    return all(word.isascii() and word.isdigit() for word in parts)
+    is_valid = len(parts) == count and all(word.isascii() and word.isdigit() for word in parts)
+    return [int(word) for word in parts] if is_valid else []

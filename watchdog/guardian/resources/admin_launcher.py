@@ -97,8 +97,6 @@ class AdminLauncher:
                 return
             clock.pause(CLOSE_PAUSE_S)
 
-    # --- internals
-
     def _is_busy(self) -> bool:
         return self._running != ""
 

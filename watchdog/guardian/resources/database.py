@@ -58,7 +58,7 @@ class ServerIdentity(NamedTuple):
 def read(text: str) -> ServerIdentity | None:
     """Parse a serialized identity. Return None if it is invalid or from a previous boot."""
     parts = text.split(SEPARATOR)
-    if len(parts) != len(ServerIdentity._fields) or parts[0] != _boot():
+    if len(parts) != len(ServerIdentity._fields) or parts[0] != processes.boot_id():
         return None
     boot, *numbers, group, directory = parts
     if not all(word.isascii() and word.isdigit() for word in numbers):
@@ -88,7 +88,7 @@ def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
     if again is None or again.start != found.start:
         raise ProcessLookupError(0, f"process {pid} has ended")
     ids = status.st_uid, status.st_gid, group_id
-    return ServerIdentity(_boot(), pid, found.start, *ids, group, directory)
+    return ServerIdentity(processes.boot_id(), pid, found.start, *ids, group, directory)
 
 
 class ProcessKiller:
@@ -96,7 +96,7 @@ class ProcessKiller:
 
     def __init__(self, server: ServerIdentity) -> None:
         self._server = server
-        self._pidfd = _open(server.pid, server.start)
+        self._pidfd = processes.open_pidfd(server.pid, server.start)
         self._killed_at = 0
         """Time of the last kill in clock ticks since boot; 0 if there was none."""
         self._searched_ns = 0
@@ -130,8 +130,6 @@ class ProcessKiller:
         for pid, start in left:
             processes.kill(pid, start)
         return "programs that the database server has started" if left else ""
-
-    # --- internals
 
     @property
     def _is_attached(self) -> bool:
@@ -207,7 +205,7 @@ class ProcessKiller:
             return
         self._searched_ns = now_ns
         with scheduling.lowest_priority():
-            pids = list(_pids_of(server.uid))
+            pids = [pid for pid in procfs.pids() if _owner_of(pid) == server.uid]
             with libc.as_user(server.uid, server.gid):
                 here = [pid for pid in pids if _link(pid) == server.directory]
         for pid in here:
@@ -226,12 +224,7 @@ class _Segment(NamedTuple):
 
 def _segments() -> Iterator[_Segment]:
     """Yield all System V shared memory segments; /proc lists them for every user."""
-    try:
-        with open("/proc/sysvipc/shm") as file:
-            lines = file.read().splitlines()[1:]
-    except OSError:
-        return
-    for line in lines:
+    for line in processes.read_text("/proc/sysvipc/shm").splitlines()[1:]:
         parts = line.split()
         yield _Segment(int(parts[4]), int(parts[6]))
 
@@ -241,8 +234,9 @@ def _segments() -> Iterator[_Segment]:
 
 def _own_group(pid: int, uid: int) -> tuple[str, int]:
     """Return path and inode of the cgroup of `pid`, or ("", 0) unless `uid` owns all members."""
-    mount = find_mount(_read("/proc/self/mountinfo"))
-    path, ours = own_path(_read(f"/proc/{pid}/cgroup")), own_path(_read("/proc/self/cgroup"))
+    mount = find_mount(processes.read_text("/proc/self/mountinfo"))
+    path = own_path(processes.read_text(f"/proc/{pid}/cgroup"))
+    ours = own_path(processes.read_text("/proc/self/cgroup"))
     if not mount or not path or ".." in path.split("/") or f"{ours}/".startswith(f"{path}/"):
         return "", 0
     place = os.path.join(mount, path)
@@ -274,31 +268,14 @@ def _members(directory: int) -> list[int]:
 # --- processes
 
 
-def _open(pid: int, start: int) -> int:
-    """Return a pidfd of the process with this pid and start time, or -1 if it has exited."""
-    try:
-        fd = os.pidfd_open(pid)
-    except OSError:
-        return -1
-    found = processes.stat_of(pid)
-    if found and found.start == start:
-        return fd
-    os.close(fd)
-    return -1
-
-
 def _children_of(pid: int) -> list[int]:
-    text = _read(f"/proc/{pid}/task/{pid}/children")
+    text = processes.read_text(f"/proc/{pid}/task/{pid}/children")
     if text:
         return [int(word) for word in text.split()]
     # The kernel lacks CONFIG_PROC_CHILDREN.
     return [
         one for one in procfs.pids() if (found := processes.stat_of(one)) and found.parent == pid
     ]
-
-
-def _pids_of(uid: int) -> Iterator[int]:
-    return (pid for pid in procfs.pids() if _owner_of(pid) == uid)
 
 
 def _owner_of(pid: int) -> int | None:
@@ -324,15 +301,3 @@ def _has_terminal(pid: int) -> bool:
 
 def _ticks() -> int:
     return clock.now().boot_ns * TICKS // SECOND
-
-
-def _boot() -> str:
-    return _read("/proc/sys/kernel/random/boot_id").strip()
-
-
-def _read(path: str) -> str:
-    try:
-        with open(path, errors="replace") as file:
-            return file.read()
-    except OSError:
-        return ""

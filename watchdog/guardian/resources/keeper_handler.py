@@ -15,9 +15,7 @@ from watchdog.child.packets import (
     VipsWanted,
     unpack_from_keeper,
 )
-from watchdog.guardian.resources.admin_launcher import AdminLauncher
-
-Answer = Callable[[RequestEnded], None]
+from watchdog.guardian.resources.admin_launcher import AdminLauncher, Answer
 
 
 class KeeperHandler:

@@ -41,7 +41,7 @@ systemd removes the cgroup of a stopped unit; an empty one may be between two co
 
 def mount() -> str:
     """Return the cgroup2 mount point, or ""."""
-    found = find_mount(_read("/proc/self/mountinfo"))
+    found = find_mount(processes.read_text("/proc/self/mountinfo"))
     return found if found and os.path.exists(f"{found}/cgroup.procs") else ""
 
 
@@ -49,7 +49,7 @@ def provide() -> str:
     """Mount cgroup2 if /sys/fs/cgroup is empty, as after `ip netns exec`. Return an error or ""."""
     if _is_mountable():
         # Mount options apply host-wide, so repeat those already in use.
-        lines = _read("/proc/1/mountinfo").splitlines()
+        lines = processes.read_text("/proc/1/mountinfo").splitlines()
         options = next((line.split()[-1] for line in lines if " - cgroup2 " in line), "")
         try:
             libc.mount("cgroup2", USUAL_MOUNT, options)
@@ -219,7 +219,7 @@ def remove(path: str) -> None:
 
 
 def is_populated(path: str) -> bool:
-    return "populated 1" in _read(f"{path}/cgroup.events")
+    return "populated 1" in processes.read_text(f"{path}/cgroup.events")
 
 
 def kill(path: str) -> bool:
@@ -229,7 +229,7 @@ def kill(path: str) -> bool:
     try:
         processes.kill_cgroup(path)
     except OSError:  # before Linux 5.14
-        for pid in map(int, _read(f"{path}/cgroup.procs").split()):
+        for pid in map(int, processes.read_text(f"{path}/cgroup.procs").split()):
             if found := processes.stat_of(pid):
                 processes.kill(pid, found.start)
         for child in _below(path):
@@ -248,11 +248,3 @@ def _below(path: str, prefix: str = "") -> list[str]:
             return [one.path for one in entries if one.is_dir() and one.name.startswith(prefix)]
     except (FileNotFoundError, NotADirectoryError):
         return []
-
-
-def _read(path: str) -> str:
-    try:
-        with open(path, errors="replace") as file:
-            return file.read()
-    except OSError:
-        return ""

@@ -64,7 +64,8 @@ class VipHold(Enum):
 
 
 WAITING: Final = (ClaimPhase.SAVING, ClaimPhase.ARMING)
-CLAIMED: Final = (*WAITING, ClaimPhase.ADDING, ClaimPhase.ON)
+ACTIVE: Final = (ClaimPhase.ADDING, ClaimPhase.ON)
+CLAIMED: Final = (*WAITING, *ACTIVE)
 TEARING_DOWN: Final = (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
 
 
@@ -170,7 +171,7 @@ class ClaimState:
         durable = self.epochs.durable
         # The epoch was already durable; a later failed write concerned only the PostgreSQL server.
         is_old = self._is_lease_extended and durable is None
-        if self.phase in (ClaimPhase.ADDING, ClaimPhase.ON) and not is_old:
+        if self.phase in ACTIVE and not is_old:
             assert durable is not None
             assert durable.last_epoch == self.epochs.last, "on before its epoch was durable"
             assert durable.dirty or not self.policy.has_de_escalation
@@ -296,11 +297,7 @@ class ClaimState:
         """Return True if guardian, backstops and the next guardian would all kill the server."""
         durable = self.epochs.durable
         is_stored = durable is not None and durable.server == self._server != ""
-        return (
-            is_stored
-            and self.phase in (ClaimPhase.ADDING, ClaimPhase.ON)
-            and epoch == self.epochs.last
-        )
+        return is_stored and self.phase in ACTIVE and epoch == self.epochs.last
 
     def on_server_killed(self, server: str) -> None:
         if self._server == server:
@@ -325,11 +322,7 @@ class ClaimState:
     def on_gate_recreated(self) -> None:
         """Reopen the gate after its tables were recreated; until then it blocks VIP traffic."""
         self.gating.on_recreated()
-        if (
-            self._claim
-            and self.policy.has_gate
-            and self.phase in (ClaimPhase.ADDING, ClaimPhase.ON)
-        ):
+        if self._claim and self.policy.has_gate and self.phase in ACTIVE:
             self.out += self.gating.arm_again(self._claim)
 
     def on_gate_armed(self, no: int, number: int, *, ok: bool, why: str) -> None:
@@ -444,7 +437,7 @@ class ClaimState:
 
     def on_vips_added(self, added: act.VipsAdded) -> None:
         """Handle the reply to AddVips or RefreshVips: finish escalating, or tear down on error."""
-        if self.phase not in (ClaimPhase.ADDING, ClaimPhase.ON):
+        if self.phase not in ACTIVE:
             return
         if not added.ok:
             self.out.append(act.RaiseAlarm("vip_failed", added.why))
@@ -525,7 +518,7 @@ class ClaimState:
         """
         if self.phase in WAITING:
             self._refuse(why)
-        elif self.phase in (ClaimPhase.ADDING, ClaimPhase.ON):
+        elif self.phase in ACTIVE:
             assert self._claim, "on without a claim"
             self.epochs.server = self._server or self.epochs.server
             self._begin_teardown(
@@ -621,7 +614,6 @@ class ClaimState:
         self.out += self.epochs.save()
 
     def _fence(self, teardown: Teardown) -> None:
-        if (
-            not teardown.is_leftover
-        ):  # otherwise a machine that cannot clean up would reboot forever
+        # Never at start-up: a machine that cannot clean up would reboot forever.
+        if not teardown.is_leftover:
             self.out += self.backstops.fence()

@@ -9,14 +9,7 @@ from collections import deque
 from typing import Final
 
 from watchdog.child.packets import ArmExitRelease
-from watchdog.guardian.rules.actions import (
-    Action,
-    ExitGuardian,
-    KillNode,
-    SendExitRelease,
-    StartNode,
-    WriteLog,
-)
+from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.rules.policy import Policy
 from watchdog.timing.instant import MS, SECOND, Instant
@@ -27,7 +20,7 @@ RELEASES_MAX: Final = 4
 RESTART_MIN_NS: Final = 50 * MS
 RESTART_MAX_NS: Final = 5 * SECOND
 STEADY_NS: Final = 10 * SECOND
-STOPPED: Final = ExitGuardian(0, "stopped as asked")
+STOPPED: Final = act.ExitGuardian(0, "stopped as asked")
 EXIT_REFUSED: Final = 2
 """Exit code of a node process that rejects its configuration. It is not restarted."""
 
@@ -53,7 +46,7 @@ class NodeSupervisor:
         )
         self._stop_by: Due | None = None
         self._exit_by: Due | None = None
-        self._exit: ExitGuardian | None = None
+        self._exit: act.ExitGuardian | None = None
 
     @property
     def is_stopping(self) -> bool:
@@ -82,13 +75,13 @@ class NodeSupervisor:
     def arm(self, exit_release: ArmExitRelease) -> None:
         self._exit_release = exit_release
 
-    def force_kill(self, why: str) -> list[Action]:
+    def force_kill(self, why: str) -> list[act.Action]:
         """Kill the node process, and ignore its packets from now on."""
         self.close()
         if not self.is_alive or self._is_killed:
             return []
         self._is_killed = True
-        return [KillNode(why)]
+        return [act.KillNode(why)]
 
     def close(self) -> None:
         self.is_ignored, self.is_up = True, False
@@ -105,11 +98,13 @@ class NodeSupervisor:
         delay = min(RESTART_MIN_NS << min(self._failures, 16), RESTART_MAX_NS)
         self._failures += 1
         if code == EXIT_REFUSED and not self._exit:
-            self._exit = ExitGuardian(EXIT_REFUSED, "the node process refuses its configuration")
+            self._exit = act.ExitGuardian(
+                EXIT_REFUSED, "the node process refuses its configuration"
+            )
             self._exit_by = Due(now, self._policy.stop_timeout_ns)
         self._start_at = None if self._exit else Due(now, delay)
 
-    def stop(self, now: Instant, end: ExitGuardian = STOPPED) -> None:
+    def stop(self, now: Instant, end: act.ExitGuardian = STOPPED) -> None:
         """Begin a time-limited shutdown that exits with `end`, unless one has already begun."""
         if self._exit:
             return
@@ -118,7 +113,7 @@ class NodeSupervisor:
         self._stop_by = Due(now, self._policy.stop_timeout_ns)
         self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
 
-    def on_off(self, now: Instant, *, is_exit_release_allowed: bool) -> list[Action]:
+    def on_off(self, now: Instant, *, is_exit_release_allowed: bool) -> list[act.Action]:
         """Schedule the exit releases of dead node processes, now that teardown is confirmed.
 
         They are dropped instead if the de-escalation hook has failed.
@@ -126,7 +121,7 @@ class NodeSupervisor:
         if self._releases_pending and not is_exit_release_allowed:
             self._releases_pending.clear()
             return [
-                WriteLog(
+                act.WriteLog(
                     "will_withheld", "de-escalation failed; peers wait for the lease to expire"
                 )
             ]
@@ -139,26 +134,26 @@ class NodeSupervisor:
 
     def poll(
         self, now: Instant, *, is_off: bool, hard: Due | None, is_saving: bool
-    ) -> list[Action]:
+    ) -> list[act.Action]:
         """Return the due actions. After `hard`, restart the node process even without teardown."""
-        actions: list[Action] = []
+        actions: list[act.Action] = []
         while self._releases_due and self._releases_due[0][0].is_past(now):
-            actions.append(SendExitRelease(self._releases_due.popleft()[1]))
+            actions.append(act.SendExitRelease(self._releases_due.popleft()[1]))
         may_start = is_off or (hard is not None and hard.is_past(now))
         if self._start_at and self._start_at.is_past(now) and may_start:
             self._start_at = None
             self._is_starting = True
-            actions.append(StartNode())
+            actions.append(act.StartNode())
         if self._stop_by and self._stop_by.is_past(now) and self.is_alive:
             self._stop_by = None
             actions += self.force_kill("did not stop in time")
         return actions + self._poll_exit(now, is_off=is_off and not is_saving)
 
-    def _poll_exit(self, now: Instant, *, is_off: bool) -> list[Action]:
+    def _poll_exit(self, now: Instant, *, is_off: bool) -> list[act.Action]:
         if not self._exit or self.is_alive or self._is_starting:
             return []
         if is_off and not self._releases_due:
             return [self._exit]
         if self._exit_by and self._exit_by.is_past(now):
-            return [ExitGuardian(1, "could not confirm the teardown of VIPs and resources")]
+            return [act.ExitGuardian(1, "could not confirm the teardown of VIPs and resources")]
         return []

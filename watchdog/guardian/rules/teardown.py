@@ -10,16 +10,7 @@ server or service process is alive (docs/election.md, G3-G6). Pure.
 from enum import Enum
 from typing import Final
 
-from watchdog.guardian.rules.actions import (
-    Action,
-    CloseGate,
-    HookKind,
-    KillHooks,
-    KillServer,
-    KillServices,
-    RemoveVips,
-    StartHook,
-)
+from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.rules.policy import Policy
 from watchdog.timing.instant import MS, Instant
@@ -120,33 +111,33 @@ class Teardown:
             dues.append(self._hook_by)
         return dues
 
-    def begin(self, server: str, *, has_services: bool) -> list[Action]:
+    def begin(self, server: str, *, has_services: bool) -> list[act.Action]:
         """Return the first teardown actions. `server` is the primary to kill; empty for none."""
         self.server, self.are_services_left = server, has_services
         if not self._policy.has_vips:
             self.vip_error = ""
-        actions: list[Action] = []
+        actions: list[act.Action] = []
         if not self._policy.is_hook_first:
             actions += self._remove_vips()
         actions += self._kill_resources()
         if self._step is TeardownStep.KILL_ESCALATION:
-            actions.append(KillHooks(self.ticket))
+            actions.append(act.KillHooks(self.ticket))
             return actions
         return actions + self._start_hook(self._now)
 
     def on_vips_removed(self, *, ok: bool, why: str) -> None:
         self.vip_error = "" if ok else why or "still there"
 
-    def on_server_registered(self, server: str) -> list[Action]:
+    def on_server_registered(self, server: str) -> list[act.Action]:
         """Also kill a primary that was started during teardown, for example by systemd."""
         self.server = server
-        return [KillServer(server)]
+        return [act.KillServer(server)]
 
     def on_server_killed(self, server: str) -> None:
         if server == self.server:
             self.server = ""
 
-    def on_hooks_killed(self, ticket: int, now: Instant) -> list[Action]:
+    def on_hooks_killed(self, ticket: int, now: Instant) -> list[act.Action]:
         """Continue after all hook processes have died. Replies to older requests are ignored."""
         if ticket != self.ticket:
             return []
@@ -156,17 +147,17 @@ class Teardown:
             self._step = TeardownStep.DONE
         return []
 
-    def on_hook_exited(self, *, ok: bool, detail: str) -> list[Action]:
+    def on_hook_exited(self, *, ok: bool, detail: str) -> list[act.Action]:
         if not self._is_hook_running:
             return []
         if not ok:
             self.hook_error = detail
         return self._kill_rest()
 
-    def poll(self, now: Instant) -> list[Action]:
+    def poll(self, now: Instant) -> list[act.Action]:
         """Enforce the hook's timeout, and retry the steps that have not succeeded."""
         self._now = now
-        actions: list[Action] = []
+        actions: list[act.Action] = []
         is_early = self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.DE_ESCALATION)
         if is_early and self._hook_by.is_past(now):
             if self.is_hook_owed:
@@ -176,23 +167,23 @@ class Teardown:
             return actions
         self._retry = Due(now, RETRY_NS)
         if self.vip_error and self._is_removing:
-            actions.append(RemoveVips())
+            actions.append(act.RemoveVips())
         actions += self._kill_resources()
         if self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.KILL_REST):
-            actions.append(KillHooks(self.ticket))
+            actions.append(act.KillHooks(self.ticket))
         return actions
 
-    def _kill_resources(self) -> list[Action]:
-        actions: list[Action] = [KillServer(self.server)] if self.server else []
-        return [*actions, KillServices()] if self.are_services_left else actions
+    def _kill_resources(self) -> list[act.Action]:
+        actions: list[act.Action] = [act.KillServer(self.server)] if self.server else []
+        return [*actions, act.KillServices()] if self.are_services_left else actions
 
-    def _remove_vips(self) -> list[Action]:
+    def _remove_vips(self) -> list[act.Action]:
         if not self._policy.has_vips or self._is_removing:
             return []
         self._is_removing = True
-        return [RemoveVips(), CloseGate()] if self._policy.has_gate else [RemoveVips()]
+        return [act.RemoveVips(), act.CloseGate()] if self._policy.has_gate else [act.RemoveVips()]
 
-    def _start_hook(self, now: Instant) -> list[Action]:
+    def _start_hook(self, now: Instant) -> list[act.Action]:
         self._now = now
         self._step = TeardownStep.DE_ESCALATION
         if not self.is_hook_owed:
@@ -202,9 +193,9 @@ class Teardown:
             self.hook_error = "no time was left to run it"
             return self._kill_rest()
         self._is_hook_running = True
-        return [StartHook(HookKind.DE_ESCALATION, self.epoch, left, self.why)]
+        return [act.StartHook(act.HookKind.DE_ESCALATION, self.epoch, left, self.why)]
 
-    def _kill_rest(self) -> list[Action]:
+    def _kill_rest(self) -> list[act.Action]:
         self._is_hook_running = False
         actions = self._remove_vips()
         if not self._policy.has_hooks:
@@ -213,5 +204,5 @@ class Teardown:
         self._step = TeardownStep.KILL_REST
         self._retry = Due(self._now, RETRY_NS)
         self.ticket += 1
-        actions.append(KillHooks(self.ticket))
+        actions.append(act.KillHooks(self.ticket))
         return actions

@@ -11,12 +11,12 @@ import os
 from typing import Final
 
 from watchdog.guardian.network.vip import VipSet, packed_of
+from watchdog.guardian.programs import processes
 from watchdog.guardian.storage import ledger, locks
 from watchdog.plan.model import VipPlan
 
 FILE: Final = "guardian.vips"
 SIZE_MAX: Final = 16384
-BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 
 
 def write(data_dir: str, vips: tuple[VipPlan, ...]) -> str:
@@ -25,7 +25,7 @@ def write(data_dir: str, vips: tuple[VipPlan, ...]) -> str:
     try:
         with open(ledger.open_own(path + ".new"), "w", encoding="ascii") as file:
             file.truncate()
-            json.dump({"boot": _boot(), "vips": vips}, file)
+            json.dump({"boot": processes.boot_id(), "vips": vips}, file)
         os.rename(path + ".new", path)
     except OSError as error:
         return f"cannot write {path}: {error.strerror}"
@@ -37,7 +37,7 @@ def read(data_dir: str) -> tuple[VipPlan, ...] | None:
     try:
         stored = json.loads(ledger.read_own(os.path.join(data_dir, FILE), SIZE_MAX))
         vips = tuple(VipPlan(*row) for row in stored["vips"])
-        return vips if stored["boot"] == _boot() and all(map(packed_of, vips)) else None
+        return vips if stored["boot"] == processes.boot_id() and all(map(packed_of, vips)) else None
     except (OSError, ValueError, TypeError, KeyError):
         return None
 
@@ -58,11 +58,3 @@ def remove(vips: tuple[VipPlan, ...], own: set[str]) -> str:
     )
     with contextlib.closing(left):
         return left.remove()
-
-
-def _boot() -> str:
-    try:
-        with open(BOOT_ID, encoding="ascii") as file:
-            return file.read().strip()
-    except OSError:
-        return ""

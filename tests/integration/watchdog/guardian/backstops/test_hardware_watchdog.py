@@ -94,7 +94,7 @@ def test_a_device_with_a_fixed_timeout_is_used_if_it_fits() -> None:
 def test_a_device_that_is_no_watchdog_is_refused() -> None:
     """This uses the real ioctl on a terminal."""
     with device() as made:
-        hw.control = hw._ioctl
+        hw.control = fcntl.ioctl
         assert (
             "does not answer as a watchdog does: Inappropriate ioctl"
             in HardwareWatchdog(made.path, 2).pet()
