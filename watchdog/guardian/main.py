@@ -162,11 +162,7 @@ def run(
 
 
 def _run(
-    plan: Plan,
-    log: GuardianLog,
-    plan_fd: int,
-    commands: ChildCommands,
-    history: HistoryProcess,
+    plan: Plan, log: GuardianLog, plan_fd: int, commands: ChildCommands, history: HistoryProcess
 ) -> int:
     os.chdir("/")
     os.umask(0o077)

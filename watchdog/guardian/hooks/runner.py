@@ -235,14 +235,7 @@ class HookRunner:
         old, new, old_coordinator, new_coordinator, epoch, reason = packet
         bound_ns = self._plan.timing.escalation_timeout_ns
         hook_data = HookData(
-            event,
-            epoch,
-            bound_ns // MS,
-            reason,
-            old,
-            new,
-            old_coordinator,
-            new_coordinator,
+            event, epoch, bound_ns // MS, reason, old, new, old_coordinator, new_coordinator
         )
         try:
             started = self._starter.begin(

@@ -545,12 +545,7 @@ class ClaimState:
         )
 
     def _begin_teardown(
-        self,
-        *,
-        s: Instant,
-        hard_ns: int,
-        why: str,
-        is_escalation_running: bool,
+        self, *, s: Instant, hard_ns: int, why: str, is_escalation_running: bool
     ) -> None:
         self.gating.forget()
         self.out += self._reconciler.end()
