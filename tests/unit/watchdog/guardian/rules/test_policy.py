@@ -4,8 +4,9 @@ from typing import Any
 
 from tests.integration.plans import changed, plan_for
 from tests.support import at
-from watchdog.guardian.rules.policy import Claim, Policy, policy_of
+from watchdog.guardian.rules.policy import Claim, Policy, needs_restart, policy_of
 from watchdog.plan.model import CheckPlan, HookPlan, LifecheckPlan, OnFail, Plan, PostgresqlPlan
+from watchdog.plan.services import FencePlan, ServicePlan
 from watchdog.timing.instant import MS, SECOND
 
 
@@ -77,3 +78,15 @@ def test_an_escalated_restart_action_counts_as_a_hook() -> None:
     released = CheckPlan("b", "escalated", OnFail("release"), ())
     assert policy_of(plan_with(always, escalated)).has_hooks
     assert not policy_of(plan_with(always, released)).has_hooks
+
+
+def test_a_reload_that_adds_or_removes_the_service_runner_is_refused():
+    """The sentinel was forked knowing whether it has services to kill."""
+    app, web = (ServicePlan(name, "/agent", "ocf", "/agent") for name in ("app", "web"))
+    plain, with_app = plan_with(), plan_with(services=(app,))
+    with_server = plan_with(postgresql=PostgresqlPlan("/pg", 26, takes_over=True))
+    with_fence = changed(with_server, fence=FencePlan(("/fence",)))
+    for without, with_runner in ((plain, with_app), (with_server, with_fence)):
+        assert "service runner" in needs_restart(without, with_runner)
+        assert "service runner" in needs_restart(with_runner, without)
+    assert needs_restart(with_app, plan_with(services=(app, web))) == ""
