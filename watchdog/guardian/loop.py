@@ -48,7 +48,6 @@ class Timer:
             self._armed = at_ns
 
     def clear(self) -> None:
-        """Consume an expiration, so that the descriptor is no longer readable."""
         self._armed = None
         with contextlib.suppress(BlockingIOError):
             os.read(self.fd, 8)

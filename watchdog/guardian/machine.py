@@ -199,7 +199,6 @@ class Machine:
         self._hooks.poll()
 
     def close(self) -> None:
-        """Stop all children and release all resources before the guardian exits."""
         self.reloads.stop()
         self._helpers.close()
         self._admin.close()

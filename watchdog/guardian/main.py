@@ -105,7 +105,6 @@ class Guardian:
         raise AssertionError("the guardian is in an infinite feedback loop")
 
     def _install_signals(self) -> int:
-        """Route signals to the event loop through a pipe, one byte per signal."""
         readable, writable = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(writable, warn_on_full_buffer=False)
         for number in processes.IGNORED:

@@ -150,7 +150,6 @@ class SharedPage:
         return NodeRecord(pid, start, payload[_NODE.size :])
 
     def write_server(self, server: str) -> None:
-        """Store the identity of the PostgreSQL server to kill; empty for none."""
         self._server.write(server.encode())
 
     def read_server(self) -> str | None:

@@ -79,7 +79,6 @@ class HookRunner:
 
     @property
     def has_cgroup(self) -> bool:
-        """True if hooks run in a cgroup. Otherwise the guardian must be a subreaper."""
         return bool(self._group.path)
 
     def follow(self, plan: Plan) -> None:

@@ -114,7 +114,6 @@ def is_link_local(packed: bytes) -> bool:
 
 
 def secondaries_body(interface: int) -> bytes:
-    """Build the body of an RTM_SETLINK that enables `promote_secondaries` on one interface."""
     setting = attribute(PROMOTE_SECONDARIES, struct.pack("=I", 1))
     family = attribute(socket.AF_INET, attribute(IFLA_INET_CONF, setting))
     head = LINK.pack(socket.AF_UNSPEC, 0, interface, 0, 0)

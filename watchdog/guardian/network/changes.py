@@ -82,7 +82,6 @@ class AddressMonitor:
         self._states = {name: known[name] if name in known else self._query(name) for name in names}
 
     def take(self) -> None:
-        """Read pending notifications, and report those that concern the VIPs."""
         is_removed = is_link = False
         for _ in range(READS_MAX):
             try:
@@ -113,7 +112,6 @@ class AddressMonitor:
                 self._downs |= set() if flags & IFF_UP else {number}
 
     def _compare(self, name: str) -> None:
-        """Report how an interface has changed, once it is usable again."""
         before, now = self._states[name], self._query(name)
         if not now or not now.is_running:
             self._states[name] = before and before._replace(is_running=False)

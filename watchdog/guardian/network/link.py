@@ -82,7 +82,6 @@ class PacketSocket:
         return mac
 
     def claims(self) -> list[arp.VipClaim]:
-        """Return other hosts' claims to the VIPs, reading at most 16 frames per call."""
         found = []
         for _ in range(16):
             try:

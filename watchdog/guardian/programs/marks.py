@@ -48,7 +48,6 @@ def mark_in(limits: bytes) -> int:
 
 
 def marked(mark: int) -> Iterator[int]:
-    """Yield the pid of every process that has `mark`, including this one."""
     return (pid for pid in procfs.pids() if is_marked(pid, mark))
 
 

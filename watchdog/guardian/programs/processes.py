@@ -102,7 +102,6 @@ def end(pid: int, start: int) -> bool:
 
 
 def is_alive(pid: int, start: int) -> bool:
-    """Return True if the process with this pid and start time is running and not a zombie."""
     fd = open_pidfd(pid, start)
     if fd < 0:
         return False

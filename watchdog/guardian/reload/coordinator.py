@@ -64,7 +64,6 @@ class _Run:
     began_ns: int
     limit: Due | None = None
     pid: int = 0
-    """The pid of the reader or the reload worker while it runs."""
     is_taken: bool = False
     report: dict[str, Any] = field(default_factory=dict)
 

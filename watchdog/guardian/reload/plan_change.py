@@ -65,7 +65,6 @@ class PlanChange:
         self._context.jobs.run(self._examine, on_examined)
 
     def perform(self, action: act.ChangeAction) -> None:
-        """Execute one action. Its result is queued as an input."""
         context = self._context
         match action:
             case act.ProtectVips():

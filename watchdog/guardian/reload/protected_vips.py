@@ -61,7 +61,6 @@ class ProtectedVips:
             self._adopt_gate(created)
 
     def check(self) -> None:
-        """Drain the reservation sockets and verify the gate. Call about once a second."""
         locks.drain_connections(self._reserved.values())
         if self.gate:
             self.gate.check()

@@ -109,7 +109,6 @@ class ProcessKiller:
 
     @property
     def has_killed(self) -> bool:
-        """True if a process was found and killed."""
         return self._killed_at > 0
 
     def close(self) -> None:

@@ -118,7 +118,6 @@ class ServiceGroups:
         return [os.path.basename(path)[1:] for path in _below(f"{self.root}/owed")]
 
     def tidy(self) -> None:
-        """Remove the empty cgroups when the daemon exits."""
         if not self.end() and not self.owed():
             remove(self.root)
 

@@ -119,7 +119,6 @@ class ServiceTerminator:
 
     @property
     def is_stop_owed(self) -> bool:
-        """True while a configured service still has to be stopped by its agent."""
         return self._groups is not None and not self._names.isdisjoint(self._groups.owed())
 
     def permit(self, epoch: int) -> None:

@@ -29,7 +29,6 @@ class Backstops:
         return ""
 
     def arm(self, claim: Claim, now: Instant) -> list[act.Action]:
-        """Arm the backstops for a new or renewed claim."""
         actions: list[act.Action] = []
         if self._policy.has_sentinel:
             actions.append(act.WatchClaim(claim.s, claim.hard_ns))
@@ -53,6 +52,5 @@ class Backstops:
         return actions
 
     def fence(self) -> list[act.Action]:
-        """Reset the machine after a failed teardown, if self-fencing is configured."""
         how = self._policy.self_fence
         return [] if how == "off" else [act.Fence(how)]

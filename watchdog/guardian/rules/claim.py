@@ -160,7 +160,6 @@ class ClaimState:
         )
 
     def check(self) -> None:
-        """Assert the invariants. Called after every step."""
         assert (self._claim is not None) == (self.phase in CLAIMED), self.phase
         assert (self._teardown is not None) == (self.phase in TEARING_DOWN), self.phase
         assert not self._holds or self.phase is ClaimPhase.ADDING, self.phase
@@ -347,7 +346,6 @@ class ClaimState:
                 self.out.append(act.WriteLog("gate_refused", f"round {number}: {why}"))
 
     def on_machine_checked(self, present: int, absent: int) -> None:
-        """Restore VIPs that are missing while escalated, and remove stray ones while not."""
         self._reconciler.checked()
         if self.phase is ClaimPhase.ON and absent and self._claim:
             self.out.append(act.RefreshVips(self._claim.lifetime_s))
@@ -375,7 +373,6 @@ class ClaimState:
     # --- escalation
 
     def on_ledger_saved(self, *, ok: bool, why: str) -> None:
-        """Continue the claim that waited for the ledger, or refuse it if the write failed."""
         self.out += self.epochs.saved(ok=ok)
         if not ok:
             self.out.append(act.RaiseAlarm("ledger_failed", why))
@@ -503,7 +500,6 @@ class ClaimState:
             self.out.append(act.RepeatHook(self.epochs.last, bound_ns, "vip_put_back"))
 
     def on_hook_repeated(self, *, ok: bool, detail: str) -> None:
-        """Raise or clear the alarm for a rerun of the escalation hook. The VIPs are kept."""
         if self.phase is not ClaimPhase.ON:
             return
         over = act.SendToNode(Warned("hook_not_repeated", ""))

@@ -75,7 +75,6 @@ class Deadline:
 
     @property
     def status_text(self) -> str:
-        """The phase as a status line for the service manager."""
         return self.phase.value + (f": epoch {self.last_epoch}" if self.is_on else "")
 
     @property

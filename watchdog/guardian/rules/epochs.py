@@ -19,7 +19,6 @@ class Epochs:
         self.server = ledger.server
         """The PostgreSQL server that teardown still has to kill; empty if none."""
         self.has_services = ledger.has_services
-        """True if teardown has to kill services."""
         self.durable: act.LedgerRecord | None = ledger
         """The record that is on disk; None after a failed write."""
         self.saving: act.LedgerRecord | None = None
@@ -52,7 +51,6 @@ class Epochs:
         return [act.SaveLedger(self._wanted)]
 
     def saved(self, *, ok: bool) -> list[act.Action]:
-        """Record the result of a write, and start another if the state has changed since."""
         assert self.saving, "a save that was not requested"
         self.durable, self.saving = (self.saving if ok else None), None
         return self.save() if ok else []

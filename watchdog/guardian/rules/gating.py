@@ -186,7 +186,6 @@ class GateState:
         self._ahead = None
 
     def is_low(self, now: Instant, soft_ns: int) -> bool:
-        """Return True if less than half of the gate's timeout is left."""
         return self._open_until is not None and self._open_until.left_ns(now) < soft_ns // 2
 
     def has_shut(self, now: Instant) -> bool:

@@ -74,7 +74,6 @@ class PlanTransition:
         self._is_armed = True
 
     def poll(self, now: Instant, *, is_stopping: bool) -> None:
-        """Enforce the timeout, and take the next step if possible."""
         if (
             self._answer_by
             and self._answer_by.is_past(now)

@@ -127,7 +127,6 @@ class Claim:
 
     @property
     def soft(self) -> Due:
-        """The time at which teardown must begin."""
         return Due(self.s, self.soft_ns)
 
     def problem(self, now: Instant, policy: Policy) -> str:

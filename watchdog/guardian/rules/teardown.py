@@ -88,7 +88,6 @@ class Teardown:
 
     @property
     def is_done(self) -> bool:
-        """True once the VIPs, hooks, server and services are all confirmed gone."""
         is_any_left = self.vip_error or self.server or self.are_services_left
         return self._step is TeardownStep.DONE and not is_any_left
 
@@ -112,7 +111,6 @@ class Teardown:
         return dues
 
     def begin(self, server: str, *, has_services: bool) -> list[act.Action]:
-        """Return the first teardown actions. `server` is the primary to kill; empty for none."""
         self.server, self.are_services_left = server, has_services
         if not self._policy.has_vips:
             self.vip_error = ""
@@ -138,7 +136,6 @@ class Teardown:
             self.server = ""
 
     def on_hooks_killed(self, ticket: int, now: Instant) -> list[act.Action]:
-        """Continue after all hook processes have died. Replies to older requests are ignored."""
         if ticket != self.ticket:
             return []
         if self._step is TeardownStep.KILL_ESCALATION:
@@ -155,7 +152,6 @@ class Teardown:
         return self._kill_rest()
 
     def poll(self, now: Instant) -> list[act.Action]:
-        """Enforce the hook's timeout, and retry the steps that have not succeeded."""
         self._now = now
         actions: list[act.Action] = []
         is_early = self._step in (TeardownStep.KILL_ESCALATION, TeardownStep.DE_ESCALATION)

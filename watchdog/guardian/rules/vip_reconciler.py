@@ -77,7 +77,6 @@ class VipReconciler:
         return self.reannounce(now)
 
     def check_soon(self, now: Instant) -> None:
-        """Schedule a check of the interfaces, now or within 0.2 s."""
         is_early = self._next_extra_check and not self._next_extra_check.is_past(now)
         self._extra_check = self._next_extra_check if is_early else Due(now, 0)
 

@@ -129,7 +129,6 @@ class LedgerWriter:
 
 
 def read_server(path: str) -> str:
-    """Return the stored list of what must be killed; see `split_targets`."""
     return read_own(path, SERVER_SIZE).partition("\0")[0]
 
 

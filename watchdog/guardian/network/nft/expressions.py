@@ -30,7 +30,6 @@ _INVERTED: Final = 1
 
 
 def value(data: bytes) -> bytes:
-    """Encode `data` as NFTA_DATA_VALUE."""
     return raw(1, data)
 
 

@@ -75,7 +75,6 @@ def ticket_key(no: int, round_no: int) -> bytes:
 
 
 def opening(table: str) -> list[NftRequest]:
-    """Return the requests that add a round's ticket, replacing an existing one."""
     ticket = elements(table, TICKETS, element(_MARK, _MARK_TIME))
     put = NftRequest(NEWSETELEM, NLM_F_CREATE, INET, ticket)
     old = NftRequest(DELSETELEM, 0, INET, elements(table, TICKETS, element(_MARK)))
@@ -100,7 +99,6 @@ def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> li
 
 
 def closing(table: str, families: Sequence[int]) -> list[NftRequest]:
-    """Return the requests that delete the lease and all tickets, if there are any."""
     requests = [NftRequest(DELSETELEM, 0, family, elements(table, LEASE)) for family in families]
     return [*requests, NftRequest(DELSETELEM, 0, INET, elements(table, TICKETS))]
 

@@ -56,7 +56,6 @@ class NftObject(NamedTuple):
 
 
 def questions(table: str, families: Sequence[int], interfaces: Sequence[str]) -> list[NftRequest]:
-    """Return the queries that list all objects in the gate's tables."""
     found = []
     of_table = attribute.text(_TABLE, table)
     for family in families:
@@ -98,7 +97,6 @@ def generation(answers: Sequence[NftReply]) -> int:
 
 
 def difference(created: Sequence[NftObject], found: Sequence[NftObject]) -> str:
-    """Describe how the listed objects differ from those that were created."""
     if not found:
         return "all its tables are gone"
     for item in created:

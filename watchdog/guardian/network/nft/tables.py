@@ -250,7 +250,6 @@ def remove(kernel: NftSocket, table: str) -> None:
 
 
 def _present(vips: tuple[VipPlan, ...]) -> dict[str, int]:
-    """Return the index of each existing interface of `vips`, by name."""
     found = {}
     for interface in dict.fromkeys(vip.interface for vip in vips):
         with contextlib.suppress(OSError):
