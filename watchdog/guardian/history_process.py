@@ -12,9 +12,9 @@ import socket
 import sys
 from typing import Final, Never
 
-from watchdog.guardian.forks import separate
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.programs import processes
+from watchdog.guardian.programs.spawning import separate
 from watchdog.guardian.programs.users import Account
 from watchdog.history.file import HistoryFile
 from watchdog.history.sink import ROOM, open_pair

@@ -9,8 +9,8 @@ from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, Sample, damaged, noise, pick
 from watchdog.child import packets as wire_packets
 from watchdog.child.packets import Packet, PacketError
-from watchdog.guardian.hooks import hook_output
-from watchdog.guardian.hooks.hook_output import HookOutput
+from watchdog.guardian.hooks import hook_start
+from watchdog.guardian.hooks.hook_start import HookOutput
 from watchdog.guardian.loop import EventLoop
 from watchdog.timing.instant import Instant
 
@@ -145,7 +145,7 @@ def hook_lines() -> Target:
         output = HookOutput.__new__(HookOutput)
         output.is_open, output._fd, output._loop = True, out, cast("EventLoop", FakeLoop())
         output._line, output._rest = lines.append, b""
-        output._left, output._lines_left = hook_output.OUTPUT_MAX, hook_output.LINES_MAX
+        output._left, output._lines_left = hook_start.OUTPUT_MAX, hook_start.LINES_MAX
         try:
             half = len(data) // 2
             for piece in (data[:half], data[half:]):
@@ -155,8 +155,8 @@ def hook_lines() -> Target:
         finally:
             os.close(feed)
             os.close(out)
-        assert len(lines) <= hook_output.LINES_MAX + 3, f"{len(lines)} lines of log"
-        assert all(len(line) <= hook_output.LINE_MAX for line in lines), "a line too long"
+        assert len(lines) <= hook_start.LINES_MAX + 3, f"{len(lines)} lines of log"
+        assert all(len(line) <= hook_start.LINE_MAX for line in lines), "a line too long"
         return VALID if lines else PAST
 
     return Target("hook-output", mutate, judge, past_min=90, valid_min=40)

@@ -24,13 +24,13 @@ from watchdog.guardian.backstops.shared_page import (
     WatchedClaim,
 )
 from watchdog.guardian.exit_release import ExitReleaseSender
-from watchdog.guardian.forks import separate
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import Timer
 from watchdog.guardian.network import gate
 from watchdog.guardian.network.vip import VipSet
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.orphans import OrphanKiller
+from watchdog.guardian.programs.spawning import separate
 from watchdog.guardian.resources.database import ProcessKiller
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.guardian.rules.due import Due, wake_ns

@@ -16,8 +16,7 @@ from typing import Final
 
 from watchdog.child.packets import Notify
 from watchdog.guardian.hooks.hook_group import HookGroup
-from watchdog.guardian.hooks.hook_output import HookOutput
-from watchdog.guardian.hooks.hook_start import HookData, HookStarter
+from watchdog.guardian.hooks.hook_start import HookData, HookOutput, HookStarter
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop, WakeupTimer
 from watchdog.guardian.programs.reaper import Reaper

@@ -2,11 +2,15 @@
 
 A child in the normal scheduling class could wait seconds for a CPU on a busy host. So a real-time
 guardian starts the child in its own class at a lower priority, and demotes it right after the first
-exec. That first program is part of this package and does not fork.
+exec. That first program is part of this package and does not fork. The sentinel and the history
+process are plain forks instead; see `separate`.
 """
 
 import contextlib
+import gc
 import os
+import signal
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -64,3 +68,27 @@ def _our_class_is_inherited() -> Iterator[bool]:
         yield True
     finally:
         os.sched_setscheduler(0, ours, param)
+
+
+def separate(name: str, kept: set[int]) -> None:
+    """Detach a fork that does not exec: reset signals, start a session, keep only `kept` open."""
+    signal.set_wakeup_fd(-1)
+    for number in processes.OUR_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    _close_all_but(kept)
+    os.setsid()
+    gc.disable()
+    with contextlib.suppress(OSError), open("/proc/self/comm", "w") as file:
+        file.write(name)
+
+
+def _close_all_but(kept: set[int]) -> None:
+    with contextlib.suppress(OSError):
+        nothing = os.open(os.devnull, os.O_RDWR)
+        for standard in (0, 1):
+            os.dup2(nothing, standard)
+    for name in os.listdir("/proc/self/fd"):
+        if int(name) > sys.stderr.fileno() and int(name) not in kept:
+            with contextlib.suppress(OSError):  # the descriptor that listdir itself used
+                os.close(int(name))

@@ -3,7 +3,7 @@
 import contextlib
 import os
 
-from watchdog.guardian.hooks.hook_output import LINE_MAX, LINES_MAX, OUTPUT_MAX, HookOutput
+from watchdog.guardian.hooks.hook_start import LINE_MAX, LINES_MAX, OUTPUT_MAX, HookOutput
 from watchdog.guardian.loop import EventLoop
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
