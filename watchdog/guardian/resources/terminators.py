@@ -80,16 +80,13 @@ class PostgresTerminator:
         if left and is_first:
             self._log.warning("server_killed", left=left)
         if left:
-            self._wait()
+            if not self._is_waiting:
+                self._is_waiting = True
+                self._loop.call_in(POLL_NS, self._poll_again)
             return
         ended, self._killing = self._killing, ""
         self._forget(ended)
         self._feed(ServerKilled(ended))
-
-    def _wait(self) -> None:
-        if not self._is_waiting:
-            self._is_waiting = True
-            self._loop.call_in(POLL_NS, self._poll_again)
 
     def _poll_again(self) -> None:
         self._is_waiting = False

@@ -202,7 +202,7 @@ class ClaimState:
         """Validate a claim and begin to escalate. Reply with Off if it is refused."""
         if self.phase in TEARING_DOWN:
             return  # Off is sent after the teardown, with this command's number
-        if self.phase in (ClaimPhase.ARMING, ClaimPhase.ADDING, ClaimPhase.ON):
+        if self.phase in (ClaimPhase.ARMING, *ACTIVE):
             self.relinquish("escalate_while_on")
             return
         policy = self.policy

@@ -64,15 +64,11 @@ class Teardown:
         must_kill_first = is_escalation_running and is_hook_owed
         self._step = TeardownStep.KILL_ESCALATION if must_kill_first else TeardownStep.DE_ESCALATION
         self._now = now
-        self._hook_by = self._earlier(
-            Due(now, policy.deesc_ns), Due(s, hard_ns - policy.slack_ns - policy.drop_ns)
-        )
+        latest = Due(s, hard_ns - policy.slack_ns - policy.drop_ns)
+        self._hook_by = min(Due(now, policy.deesc_ns), latest, key=lambda due: due.left_ns(now))
         self._retry = Due(now, RETRY_NS)
         self._is_hook_running = False
         self._is_removing = False
-
-    def _earlier(self, one: Due, other: Due) -> Due:
-        return one if one.left_ns(self._now) <= other.left_ns(self._now) else other
 
     @property
     def is_leftover(self) -> bool:
@@ -119,8 +115,7 @@ class Teardown:
             actions += self._remove_vips()
         actions += self._kill_resources()
         if self._step is TeardownStep.KILL_ESCALATION:
-            actions.append(act.KillHooks(self.ticket))
-            return actions
+            return [*actions, act.KillHooks(self.ticket)]
         return actions + self._start_hook(self._now)
 
     def on_vips_removed(self, *, ok: bool, why: str) -> None:
