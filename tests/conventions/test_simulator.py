@@ -41,6 +41,8 @@ COMMON = {
     "link_opened": "the network tells both ends",
     "link_closed": "the network tells both ends",
     "machine": "the simulated machine of a process",
+    "log": "the simulator prints a trace",
+    "summary": "the simulator reports its results",
     "follow": "a simulated standby follows its primary",
     "finished": "a worker of the simulated machine ended",
 }

@@ -35,7 +35,7 @@ class ResourceManagers:
         self._reports = {name: ResourceReported("", 0) for name in names}
         self._services = ServicesReported()
         self._fenced = self._promoted = 0
-        """The highest epochs that were ever reported as completed."""
+        """The highest epochs that RUNNER and KEEPER have completed; used only with both."""
         self._promote_by_ns = 0
 
     def reported(self, event: ResourceReported, now: Instant) -> None:

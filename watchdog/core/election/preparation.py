@@ -51,14 +51,15 @@ class HandoverPreparation:
         self.plan: PendingResignation | None = None
         self._reports = dict.fromkeys(STOP_ORDER, PreparationReported())
         self._connected: set[str] = set()
+        self.is_keeper_ineligible = False
         self._no = 0
         self._paused_until_ns = 0
         self._pause_ns = PAUSE_MIN_NS
 
     @property
     def is_needed(self) -> bool:
-        """True if a workload must be stopped cleanly before a planned handover."""
-        return self._reports[KEEPER].is_needed or self._reports[RUNNER].is_needed
+        """True if the first manager has a workload that a successor can wait for."""
+        return self._reports[KEEPER].is_needed
 
     @property
     def is_heir(self) -> bool:
@@ -79,7 +80,12 @@ class HandoverPreparation:
         return plan if plan is not None and STOP_ORDER.index(manager) <= plan.stage else None
 
     def _awaited(self, *, must: bool) -> list[str]:
-        """Return the managers that have a workload. A forced stop skips disconnected ones."""
+        """Return the managers that have a workload. A forced stop skips disconnected ones.
+
+        Once the primary is gone, the failover does not wait for the services; they are killed.
+        """
+        if self.is_keeper_ineligible and not self.is_needed:
+            return []
         needed = [name for name in STOP_ORDER if self._reports[name].is_needed]
         return [name for name in needed if name in self._connected or not must]
 

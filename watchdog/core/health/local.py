@@ -83,6 +83,8 @@ class LocalHealth:
         """Apply the priority reduction and the veto that a health source has reported."""
         self._source_reported(event.source)
         self._sources.standing_reported(event)
+        if event.source == KEEPER:
+            self._parts.preparation.is_keeper_ineligible = bool(event.elsewhere)
         self._update_eligibility(now)
 
     def resource_reported(self, event: ResourceReported, now: Instant) -> None:

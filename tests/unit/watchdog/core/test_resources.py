@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from tests.unit.watchdog.core.rig import Rig, notes, phase
 from tests.unit.watchdog.core.support import PROMISE_MS, hello, settings
 from tests.wire.samples import FULL
@@ -169,3 +171,25 @@ def test_the_runner_sees_the_service_commands_and_which_peers_have_stored_them()
     assert (view.commands, view.stores) == ((stop,), (("b", False),))
     rig.hear("b", hello("b", commands=(stop,)))
     assert rig.node.cluster_view().stores == (("b", True),)
+
+
+@pytest.mark.parametrize("before", ["switchover", "failed switchover", "runner lost"])
+def test_the_services_never_delay_the_failover_of_a_crashed_primary(before):
+    rig = switching_over()
+    if before == "failed switchover":
+        rig.step(ev.PreparationReported(is_needed=True, done=1, manager=RUNNER))
+        rig.step(ev.PreparationReported(is_needed=True, done=1, failure="no standby"))
+    elif before == "runner lost":
+        rig.step(ev.LifecheckLost(RUNNER, "killed"))
+    rig.step(ev.StandingReported(KEEPER, 0, "", "PostgreSQL: it does not run", "postgresql"))
+    rig.step(ev.PreparationReported(is_needed=False))
+    assert notes(rig, "resigns")
+
+
+def test_a_switchover_to_a_standby_is_refused_while_no_primary_runs():
+    rig, _ = escalated_with_both()
+    rig.step(ev.PreparationReported(is_needed=True, manager=RUNNER))
+    rig.said_by = dict.fromkeys("bc", {"eligible": False, "heir": True})  # noqa: RUF024 read only
+    rig.advance(PROMISE_MS)
+    rig.step(ev.CommandReceived(1, ev.Command.SWITCHOVER, "b"))
+    assert (seen(rig, "preparation"), phase(rig)) == ((0, 0), "escalated")

@@ -101,7 +101,7 @@ class ElectionState(NamedTuple):
     is_blocked: bool = False
     """PostgreSQL is not the confirmed primary yet."""
     is_off: bool = True
-    """No PostgreSQL primary can be running here."""
+    """The guardian has confirmed that it holds nothing, so a managed primary is gone."""
     commands: tuple[MaintenanceEntry, ...] = ()
     """The service commands in the store of the node process."""
     servers: Mapping[str, str] = {}

@@ -137,7 +137,7 @@ class Cluster:
         if (own := self.stores.get(name)) is None:
             return election
         linked = {x.name: self.stores[x.name] for x in election.peers if x.name in self.stores}
-        received = [entry for store in linked.values() for entry in store.told]
+        received = [entry for store in linked.values() for entry in store.announced]
         for entry in self.nodes[name].commands.missing_from(own.services) + received:
             for store in (own, *linked.values()):
                 store.learn(entry, START)
