@@ -16,14 +16,13 @@ from harness.deadlines import daemon_logs
 from harness.hosts import NAMES, Hosts, create_hosts
 from harness.safety import Check, SafetyViolation, guarded
 from watchdog.cli.demo import timeline
-from watchdog.cli.demo.cluster import DemoCluster
+from watchdog.cli.demo.cluster import DemoCluster, DemoServices
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import Journal, read
 from watchdog.cli.demo.lab import VIP, VIP6
 from watchdog.cli.demo.namespaces import ASK_MS, ObserverProcess
 from watchdog.cli.demo.observer_loop import ObserverSpec
 from watchdog.cli.demo.processes import RunningNode
-from watchdog.cli.demo.services import DemoServices
 from watchdog.guardian import history_process
 from watchdog.guardian.programs import run_record
 

@@ -195,7 +195,6 @@ PURE = (
     "lifecheck.probes.icmp",
     "lifecheck.probes.lines",
     "lifecheck.processes.new_pids",
-    "lifecheck.restarts",
     "lifecheck.settings",
     "lifecheck.summary",
     "ipc.framing",

@@ -13,7 +13,7 @@ from watchdog.history.file import HistoryFile
 from watchdog.history.page import HistoryPage, HistoryQuery, unpacked
 from watchdog.history.sink import HistorySink, open_pair
 from watchdog.history.writer import HistoryWriter
-from watchdog.shell.handlers.history_link import HistoryLink
+from watchdog.shell.handlers.history import HistoryLink
 
 
 class Stage:

@@ -11,7 +11,7 @@ from watchdog.core.messages import INC_SIZE, PROTOCOL
 from watchdog.shell.transport import datagrams
 from watchdog.system import slot_format
 from watchdog.timing.instant import MS
-from watchdog.wire import codec, fields, frames, limits, seal, session, transports, window
+from watchdog.wire import codec, fields, frames, limits, seal, session, transports
 from watchdog.wire.layouts import LAYOUTS, REQUIRED, MessageLayout
 
 PAGE: Final = (REPOSITORY / "docs/protocol.md").read_text(encoding="utf-8")
@@ -74,7 +74,7 @@ def test_every_kind_has_its_bounds_on_the_page() -> None:
         f"At most {session.SIZE_MAX:,} bytes; what is longer goes by TCP alone",
         f"| 1 | {session.VERSION}: a round of version {session.VERSION - 128}",
         f"| {session.SESSION_TAG_SIZE} | tag",
-        f"Of the newest {window.SIZE} numbers",
+        f"Of the newest {transports.WINDOW_SIZE} numbers",
         f"after {datagrams.GARBAGE_MAX} of them within {datagrams.GARBAGE_NS // MS} ms",
         f"files of {slot_format.FILE_SIZE:,} bytes: two slots of {slot_format.SLOT_SIZE:,}",
         f"first {slot_format.SECTOR_SIZE} bytes",

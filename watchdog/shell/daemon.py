@@ -41,21 +41,19 @@ from watchdog.plan.model import Plan
 from watchdog.resources.api import KEEPER, ClusterView
 from watchdog.shell.connection_reset import ConnectionResetter
 from watchdog.shell.effect_executor import EffectExecutor
-from watchdog.shell.election_loop import ElectionLoop
+from watchdog.shell.election_loop import ElectionLoop, LoopLagMonitor
 from watchdog.shell.guardian_link import GuardianLink
 from watchdog.shell.handlers import control_socket
 from watchdog.shell.handlers.checks import CheckHandler
 from watchdog.shell.handlers.control import STOP_RID, ControlHandler
 from watchdog.shell.handlers.health import HealthRegistry
-from watchdog.shell.handlers.history import HistoryHandler
-from watchdog.shell.handlers.history_link import HistoryLink
+from watchdog.shell.handlers.history import HistoryHandler, HistoryLink
 from watchdog.shell.handlers.keys import KeyHandler
 from watchdog.shell.handlers.reload import ReloadHandler
 from watchdog.shell.handlers.subscribers import Subscribers
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.members import is_outside, with_members
 from watchdog.shell.monitors.hook_digests import HookDigests, hooks_of
-from watchdog.shell.monitors.loop_lag import LoopLagMonitor
 from watchdog.shell.monitors.moves import MoveTracker
 from watchdog.shell.monitors.rtt import RttMonitor
 from watchdog.shell.monitors.uplink import InterfaceWatch

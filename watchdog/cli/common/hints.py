@@ -4,7 +4,7 @@ Unambiguous input is accepted. Otherwise the error message suggests the correct 
 """
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,6 +23,8 @@ GROUP_HINTS: Final = {
     "hook": "to test a hook: `quorumdog hook test escalation`",
     "key": "to generate a key: `quorumdog key gen`; to replace it: `quorumdog key rotate`",
 }
+MULTI_VALUE_OPTIONS: Final = frozenset({"--nodes", "--vip", "--witness"})
+"""Options that consume all following arguments up to the next option."""
 
 
 class HintingGroup(click.Group):
@@ -71,3 +73,43 @@ def node(word: str, rows: Iterable[Mapping[str, Any]]) -> str:
     bare = word.strip("[]").lower()
     found = [name for name, places in known.items() if name.lower() == bare or bare in places]
     return found[0] if len(found) == 1 else word
+
+
+class RepeatedOptionsCommand(click.Command):
+    """A click command whose options accept several space-separated values.
+
+    The command must have no positional arguments and no flags.
+
+    `--nodes a=1,b=2`, `--nodes a=1, b=2`, `--nodes a=1 b=2` and `--nodes a=1 --nodes b=2` are
+    equivalent. No value is dropped, whereas click alone would silently keep only the last one.
+    """
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        return super().parse_args(ctx, list(_spread(args)))
+
+
+def _spread(args: list[str]) -> Iterator[str]:
+    option, has_value = "", True
+    for word in args:
+        if not has_value:
+            has_value = True
+        elif word.startswith("-"):
+            option, equals, _ = word.partition("=")
+            has_value = bool(equals)
+        elif option in MULTI_VALUE_OPTIONS:
+            yield option
+        yield word
+
+
+def once(
+    ctx: click.Context,  # noqa: ARG001 part of click's interface
+    param: click.Parameter,
+    values: tuple[str, ...],
+) -> str | None:
+    """Return the value of a single-valued option, rejecting repeats with different values."""
+    different = list(dict.fromkeys(values))
+    if len(different) > 1:
+        raise click.BadParameter(
+            f"conflicting values: given as {' and as '.join(different)}", param=param
+        )
+    return different[0] if different else None

@@ -43,7 +43,7 @@ class ClusterLayout:
     tables: str = ""
     """Extra TOML tables; `{home}` is replaced by the node's directory."""
     has_service: bool = False
-    """Add a check that monitors the node's demo service (see `services`)."""
+    """Add a check that monitors the node's demo service (see `DemoServices`)."""
 
     def text(self, key: Path, home: Path) -> str:
         lines = [
@@ -171,3 +171,35 @@ class DemoCluster:
 
         self.interrupt.wait(f"a coordinator (not {other_than})", is_there, seconds)
         return found[-1]
+
+
+class DemoServices:
+    """Manages one echo service process per node, each answering on `vips`."""
+
+    def __init__(self, cluster: DemoCluster, vips: Sequence[str]) -> None:
+        self._cluster = cluster
+        self._vips = tuple(vips)
+        self._running: dict[str, RunningNode] = {}
+
+    def start(self, name: str) -> None:
+        assert name not in self._running, f"the service of {name} runs already"
+        module = [sys.executable, "-I", "-m", "watchdog.cli.demo.service"]
+        argv = [*module, name, str(self._cluster.pidfile(name)), *self._vips]
+        command = argv if self._cluster.lab is None else self._cluster.lab.command(name, argv)
+        log = Path(self._cluster.folder, name, "service.log")
+        self._running[name] = RunningNode(command, log, {})
+
+    def start_all(self) -> None:
+        for name in self._cluster.names:
+            self.start(name)
+        self._cluster.interrupt.wait("the services", self._all_started, 10.0)
+
+    def _all_started(self) -> bool:
+        return all(self._cluster.pidfile(name).exists() for name in self._cluster.names)
+
+    def kill(self, name: str) -> None:
+        self._running.pop(name).kill()
+
+    def end(self) -> None:
+        for name in list(self._running):
+            self.kill(name)

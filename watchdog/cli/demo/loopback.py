@@ -15,13 +15,12 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster, DemoServices
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import LabError, run
 from watchdog.cli.demo.namespaces import end
 from watchdog.cli.demo.scenario import DemoContext
-from watchdog.cli.demo.services import DemoServices
 
 TOOLS: Final = {
     "unshare": "util-linux",

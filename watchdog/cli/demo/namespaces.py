@@ -7,13 +7,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster, DemoServices
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import VIP, VIP6, Lab, LabError
 from watchdog.cli.demo.observer_loop import ObserverSpec
 from watchdog.cli.demo.scenario import DemoContext
-from watchdog.cli.demo.services import DemoServices
 
 ASK_MS: Final = 5
 END_S: Final = 5.0

@@ -11,11 +11,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.cli.demo.cluster import DemoCluster
+from watchdog.cli.demo.cluster import DemoCluster, DemoServices
 from watchdog.cli.demo.journal import Journal, now_ns
 from watchdog.cli.demo.lab import LabError, run
 from watchdog.cli.demo.processes import RunningNode
-from watchdog.cli.demo.services import DemoServices
 
 CALM_S: Final = 0.7
 CUT_S: Final = 1.0

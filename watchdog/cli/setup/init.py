@@ -19,12 +19,11 @@ from typing import Final
 import click
 
 from watchdog.cli.common import clusters
-from watchdog.cli.common.as_root import as_root
 from watchdog.cli.common.configured import note, refuse, warn
+from watchdog.cli.common.hints import RepeatedOptionsCommand, once
 from watchdog.cli.common.local import fail
-from watchdog.cli.common.repeated_options import RepeatedOptionsCommand, once
 from watchdog.cli.keys.key import write_key
-from watchdog.cli.setup.privileges import best_scheduling
+from watchdog.cli.setup.privileges import as_root, best_scheduling
 from watchdog.cli.setup.unit import start_commands
 from watchdog.config.errors import ConfigDiagnostic, ConfigError
 from watchdog.config.load import LoadedConfig, validate

@@ -7,7 +7,10 @@ opened, because that would start it.
 
 import os
 import pwd
+import shlex
+import shutil
 import stat
+import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
@@ -22,6 +25,8 @@ RR_PRIORITY: Final = 10
 """Real-time priority of the guardian; the node process gets one less."""
 NICE: Final = -20
 ORDER: Final = ("rt", "nice", "normal")
+SUDO_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""Debian's `secure_path` (sudoers(5))."""
 
 
 def has_capability(number: int) -> bool:
@@ -141,3 +146,17 @@ def _device_error(path: str) -> str:
     if not stat.S_ISCHR(mode):
         return "is not a device"
     return "" if os.access(path, os.W_OK) else "is not writable by this process"
+
+
+def as_root(argv: list[str] | None = None) -> str:
+    """Return the current command line prefixed with `sudo`, or with "as root:" without sudo.
+
+    The result can be pasted into a shell. `sudo` searches only its own `secure_path`, so a program
+    installed elsewhere, such as in a virtual environment, is given with its full path.
+    """
+    program, *words = argv or sys.argv
+    name = Path(program).name
+    if shutil.which(name, path=SUDO_PATH) is None:
+        name = str(Path(shutil.which(program) or program).absolute())
+    typed = shlex.join([name, *words])
+    return f"sudo {typed}" if shutil.which("sudo") else f"as root: {typed}"

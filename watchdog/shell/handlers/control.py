@@ -50,9 +50,8 @@ from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
-from watchdog.shell.handlers import member_request
 from watchdog.shell.handlers.health import HealthRegistry
-from watchdog.shell.handlers.member_edit import EditError
+from watchdog.shell.handlers.member_edit import EditError, prepare
 from watchdog.shell.handlers.subscribers import Subscribers
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.views import pgpool
@@ -269,7 +268,7 @@ class ControlHandler:
         if not self._may_administer(client):
             return self._refuse(client, "change_members", "admin_uids")
         try:
-            change, body = member_request.prepare(verb, self._plan, self._core())
+            change, body = prepare(verb, self._plan, self._core())
         except EditError as error:
             return bad(str(error))
         if verb.dry_run:

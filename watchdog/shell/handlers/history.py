@@ -7,6 +7,7 @@ compressed here and the client decodes them, so that the election is not delayed
 
 import asyncio
 import base64
+import socket
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
@@ -14,9 +15,17 @@ from typing import Final
 from ipc.messages import History, Reply, bad, ok
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
 from watchdog.history.page import LOCAL_SIZE, SIZE, HistoryPage, HistoryQuery
-from watchdog.shell.handlers.history_link import HistoryLink
+from watchdog.history.requests import PACKET_MAX, PageRequest, pack_request, read_reply
+from watchdog.history.sink import FLAGS
 from watchdog.timing import clock
 
+PAGE_TIMEOUT_S: Final = 0.45
+"""Timeout for a page. It is slightly shorter than the timeout of the requesting node."""
+BUSY: Final = "its disk is too slow to read its history now"
+NOT_THERE: Final = "its process is not running: restart the daemon"
+
+PageCallback = Callable[[HistoryPage | str], None]
+"""A callback that receives the compressed page or an error message."""
 ANSWER_S: Final = 0.6
 """Timeout for all nodes' replies, so that a hung node does not keep the operator waiting."""
 PIECE: Final = 1024
@@ -26,6 +35,68 @@ SILENT: Final = "it did not answer in time"
 
 Found = dict[str, object]
 """One node's part of a `history` reply (see docs/ipc.md)."""
+
+
+class HistoryLink:
+    """A non-blocking connection to the history process, which does the disk I/O.
+
+    `connection` is None under a guardian of an earlier version, which keeps no history.
+    """
+
+    def __init__(self, connection: socket.socket | None) -> None:
+        self._connection = connection
+        self._request_id = clock.now_ms()
+        """The last request's ID. Replies meant for a previous node process have lower IDs."""
+        self._waiting: dict[int, PageCallback] = {}
+        self.state = ""
+        """Why the last history entry could not be written, or "" if it was written."""
+
+    def open(self) -> None:
+        if self._connection is None:
+            self.state = NOT_THERE
+            return
+        self._connection.setblocking(False)
+        asyncio.get_running_loop().add_reader(self._connection, self._receive)
+        self.ask(HistoryQuery(size=0), lambda _: None)  # the reply sets `state`
+
+    def ask(self, query: HistoryQuery, callback: PageCallback) -> None:
+        """Request a page and pass it to `callback`, or pass BUSY after PAGE_TIMEOUT_S."""
+        if self._connection is None:
+            callback(self.state)
+            return
+        self._request_id += 1
+        try:
+            self._connection.send(
+                pack_request(PageRequest(self._request_id, clock.now_ms(), query)), FLAGS
+            )
+        except OSError:
+            callback(BUSY)
+            return
+        self._waiting[self._request_id] = callback
+        asyncio.get_running_loop().call_later(PAGE_TIMEOUT_S, self._settle, self._request_id, BUSY)
+
+    def _receive(self) -> None:
+        assert self._connection is not None, "a reader without a connection"
+        try:
+            data = self._connection.recv(PACKET_MAX)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        if not data:
+            asyncio.get_running_loop().remove_reader(self._connection)
+            self._connection, self.state = None, NOT_THERE
+            return
+        answer = read_reply(data)
+        if answer is None:
+            return
+        self.state = answer.state
+        self._settle(answer.no, answer.error or answer.page)
+
+    def _settle(self, no: int, found: HistoryPage | str) -> None:
+        callback = self._waiting.pop(no, None)
+        if callback is not None:
+            callback(found)
 
 
 class HistoryHandler:

@@ -9,20 +9,65 @@ import asyncio
 import errno
 import ipaddress
 import socket
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Collection
 from typing import Final
 
 from ipc.reserve import Reserve
-from watchdog.shell.transport.admission import HandshakeLimiter
 from watchdog.shell.transport.connection import Connection, set_options
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 
+TOTAL_MAX: Final = 64
+PER_ADDRESS_MAX: Final = 4
+STRANGERS_MIN: Final = 4
 BACKLOG: Final = 1024
 """Listen backlog, large enough that a peer is queued instead of refused during a flood."""
 PAUSE_S: Final = 0.1
 _EXHAUSTED: Final = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 _IP_FREEBIND: Final = 15
 _IPV6_FREEBIND: Final = 78
+
+
+class HandshakeLimiter:
+    """Counts and limits incoming connections that have not completed their TLS handshake.
+
+    Member addresses have reserved slots, so that other hosts cannot lock out a member. An address
+    may be spoofed or shared (a cluster on loopback), but even then this node's outgoing connection
+    to the peer succeeds, and one direction is enough.
+    """
+
+    def __init__(self, members: Collection[str]) -> None:
+        self._by_address: Counter[str] = Counter()
+        self.reserve_for(members)
+
+    def reserve_for(self, members: Collection[str]) -> None:
+        self._members = frozenset(members)
+        reserved = PER_ADDRESS_MAX * len(self._members)
+        self._strangers_max = max(STRANGERS_MIN, TOTAL_MAX - reserved)
+        self._strangers = sum(n for at, n in self._by_address.items() if at not in self._members)
+
+    @property
+    def total(self) -> int:
+        return self._by_address.total()
+
+    def admit(self, address: str) -> bool:
+        """Take a handshake slot for `address`. Return False if none is available."""
+        is_stranger = address not in self._members
+        if self._by_address[address] >= PER_ADDRESS_MAX:
+            return False
+        if is_stranger and self._strangers >= self._strangers_max:
+            return False
+        self._by_address[address] += 1
+        self._strangers += is_stranger
+        return True
+
+    def release(self, address: str) -> None:
+        """Free a handshake slot. Call once for every `admit` that returned True."""
+        assert self._by_address[address] > 0, address
+        self._by_address[address] -= 1
+        if not self._by_address[address]:
+            del self._by_address[address]
+        self._strangers -= address not in self._members
 
 
 class ListenError(Exception):

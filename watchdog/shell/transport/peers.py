@@ -1,6 +1,6 @@
 """Maintains one TLS connection to each peer, dialling and accepting as needed.
 
-Both sides dial and accept; `arbitration` decides which connection is kept. The core receives
+Both sides dial and accept; `arbitrate` decides which connection is kept. The core receives
 LinkOpened after the handshake (and replies with HELLO, the first frame in each direction), then the
 peer's messages, and finally one LinkClosed. A certificate must name the member configured at the
 connection's address; otherwise it is rejected, even if signed with the right key. Once the member
@@ -32,13 +32,11 @@ from watchdog.core.messages import (
 )
 from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.transport.admission import HandshakeLimiter
-from watchdog.shell.transport.arbitration import ArbitrationResult, arbitrate
 from watchdog.shell.transport.connection import CloseReason, Connection, set_options
 from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.identity import Identity
-from watchdog.shell.transport.link import Backoff, LinkStats, PeerLink
-from watchdog.shell.transport.listener import PeerListener, canonical, family_of
+from watchdog.shell.transport.link import ArbitrationResult, Backoff, LinkStats, PeerLink, arbitrate
+from watchdog.shell.transport.listener import HandshakeLimiter, PeerListener, canonical, family_of
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 from watchdog.shell.transport.send_queue import slot_of
 from watchdog.timing.instant import MS, SECOND

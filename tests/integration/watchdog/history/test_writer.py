@@ -9,7 +9,7 @@ from tests.integration.history_stage import Stage, started, stored
 from watchdog.history.file import HistoryFile
 from watchdog.history.page import HistoryPage, HistoryQuery
 from watchdog.history.writer import LOCK_BUSY
-from watchdog.shell.handlers.history_link import BUSY, PATIENCE_S
+from watchdog.shell.handlers.history import BUSY, PAGE_TIMEOUT_S
 
 
 def test_entries_of_all_processes_are_written_and_read(tmp_path: Path) -> None:
@@ -80,7 +80,7 @@ def test_a_hanging_disk_delays_nothing_else(tmp_path: Path) -> None:
             stage.outlet.put("info", f"more{number}", {})
         began = time.monotonic()
         assert stage.ask()[0] == BUSY
-        assert time.monotonic() - began < 5 * PATIENCE_S
+        assert time.monotonic() - began < 5 * PAGE_TIMEOUT_S
         disk.before = lambda: None
         is_back.set()
     assert stored(tmp_path)[-1] == "more49"

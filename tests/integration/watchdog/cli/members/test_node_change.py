@@ -9,8 +9,7 @@ from ipc.requests import parse_verb
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.shell import samples
 from watchdog.cli import main
-from watchdog.shell.handlers.member_edit import EditError
-from watchdog.shell.handlers.member_request import prepare
+from watchdog.shell.handlers.member_edit import EditError, prepare
 from watchdog.shell.views.status import ProcessState, view
 
 

@@ -2,6 +2,9 @@
 
 import os
 import resource
+import shlex
+import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,6 +13,7 @@ from tests.unit.watchdog.config.samples import GOOD, loaded
 from watchdog.cli.setup import privileges
 from watchdog.cli.setup.privileges import (
     CAP_NET_ADMIN,
+    as_root,
     best_scheduling,
     has_capability,
     reset_problems,
@@ -105,3 +109,14 @@ def test_an_unwritable_sysrq_trigger_is_a_problem(tmp_path: Path) -> None:
     assert list(reset_problems(config, str(trigger))) == []
     assert trigger.read_bytes() == b""
     assert list(reset_problems(loaded(tmp_path).config, str(tmp_path / "x"))) == []
+
+
+def test_arguments_are_preserved() -> None:
+    """Spaces are quoted, and `sudo` is suggested only if it is installed."""
+    start = "sudo " if shutil.which("sudo") else "as root: "
+    assert as_root(["/bin/sh", "-c", "a b"]) == f"{start}sh -c 'a b'"
+
+
+def test_a_program_outside_the_sudo_path_gets_its_full_path() -> None:
+    """For example a program in a virtual environment."""
+    assert shlex.split(as_root([sys.executable, "x"]))[-2:] == [sys.executable, "x"]

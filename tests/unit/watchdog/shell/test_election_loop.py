@@ -4,7 +4,7 @@ import os
 
 from watchdog.core.events import Stalled, Ticked
 from watchdog.log.writer import LogWriter
-from watchdog.shell.monitors.loop_lag import LoopLagMonitor
+from watchdog.shell.election_loop import LoopLagMonitor
 from watchdog.system.cpu_steal import StealMeter
 from watchdog.timing.instant import MS
 

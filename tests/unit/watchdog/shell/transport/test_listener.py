@@ -1,6 +1,6 @@
 """Limits on connections that are not authenticated yet."""
 
-from watchdog.shell.transport.admission import PER_ADDRESS_MAX, TOTAL_MAX, HandshakeLimiter
+from watchdog.shell.transport.listener import PER_ADDRESS_MAX, TOTAL_MAX, HandshakeLimiter
 
 
 def test_one_address_gets_four_slots() -> None:
