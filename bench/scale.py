@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from bench.idle import Usage, spent
-from harness.cluster import SystemCluster, run_cluster
+from harness.cluster import SystemCluster, own_pids, run_cluster
 from watchdog.cli.demo.lab import INTERFACE, run
 
 COUNTS: Final = (3, 5, 9, 31)
@@ -57,7 +57,7 @@ def _row(count: int) -> dict[str, Any]:
 
 def _quiet(cluster: SystemCluster, coordinator: str) -> dict[str, float]:
     """CPU seconds a minute and packets a second of the coordinator, and of a standby on average."""
-    pids = {name: cluster.cluster.running[name].own_pids() for name in cluster.names}
+    pids = {name: own_pids(cluster.cluster.running[name]) for name in cluster.names}
     before = {name: _now(cluster, name, pids[name]) for name in cluster.names}
     started = time.monotonic()
     cluster.pause(QUIET_S)

@@ -22,12 +22,19 @@ from watchdog.cli.demo.journal import Journal, read
 from watchdog.cli.demo.lab import VIP, VIP6
 from watchdog.cli.demo.namespaces import ASK_MS, ObserverProcess
 from watchdog.cli.demo.observer_loop import ObserverSpec
-from watchdog.cli.demo.processes import RunningNode
+from watchdog.cli.demo.processes import NODE_MODULE, RunningNode, runs
 from watchdog.guardian import history_process
 from watchdog.guardian.programs import run_record
 
 VIPS: Final = (f"{VIP}/24", f"{VIP6}/64")
 LOG_LINES: Final = 40
+OWN_MODULES: Final = (NODE_MODULE, "lifecheck", "watchdog.web", "watchdog.guardian")
+"""Python modules run by the daemon's own processes; forks of the guardian show the last one."""
+
+
+def own_pids(daemon: RunningNode) -> set[int]:
+    """Return the processes of the daemon itself, without those of hooks and checks."""
+    return {pid for pid in daemon.family() if pid == daemon.pid or runs(pid, *OWN_MODULES)}
 
 
 def names_of(count: int) -> tuple[str, ...]:

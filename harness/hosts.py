@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from harness.lab import FaultLab
 from harness.release import use_release
 from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt
-from watchdog.cli.demo.lab import Lab
-from watchdog.cli.demo.namespaces import laboratory
+from watchdog.cli.demo.namespaces import built
 from watchdog.cli.setup.privileges import best_scheduling
 
 NAMES: Final = ("alpha", "beta", "gamma", "delta", "epsilon")
@@ -26,7 +26,7 @@ _serial = itertools.count()
 class Hosts:
     """Hosts on one bridge. Fixtures that run something on them extend this class."""
 
-    lab: Lab
+    lab: FaultLab
     names: tuple[str, ...]
     folder: Path
     interrupt: Interrupt
@@ -83,9 +83,9 @@ def create_hosts(
     """
     folder = Path(tempfile.mkdtemp(prefix="quorumdog-test-", dir=parent))
     folder.chmod(0o755)
+    lab = FaultLab(f"qt{os.getpid()}x{next(_serial)}", (*names, *outsiders), keeps_cgroups=cgroups)
     try:
-        with laboratory(f"qt{os.getpid()}x{next(_serial)}", (*names, *outsiders)) as lab:
-            lab.keeps_cgroups = cgroups
+        with built(lab):
             yield Hosts(lab, tuple(names), folder, interrupt or Interrupt(()))
     finally:
         shutil.rmtree(folder, ignore_errors=True)

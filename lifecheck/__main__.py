@@ -27,7 +27,7 @@ from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 
 NAME: Final = "lifecheck"
 TRACEBACK_SIZE_MAX: Final = 1900
-EXIT_FAULT: Final = 1
+EXIT_ERROR: Final = 1
 EXIT_REFUSED: Final = 2
 NEEDED: Final = ("plan-fd", "guard-fd")
 OPTIONAL: Final = ("icmp-fd", "icmp6-fd", "connector-fd", "perf-fds", "history-fd", "reload-fd")
@@ -67,10 +67,10 @@ def serve(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> int:
     except* LifecheckPlanError as refused:
         event, why, code = "cannot_start", str(refused.exceptions[0]), EXIT_REFUSED
     except* GuardianGoneError as gone:
-        event, why, code = "guardian_gone", str(gone.exceptions[0]), EXIT_FAULT
+        event, why, code = "guardian_gone", str(gone.exceptions[0]), EXIT_ERROR
     except* Exception as error:  # noqa: BLE001 a crash is logged before exiting
         trace = "".join(traceback.format_exception(error))
-        event, why, code = "crashed", trace[-TRACEBACK_SIZE_MAX:], EXIT_FAULT
+        event, why, code = "crashed", trace[-TRACEBACK_SIZE_MAX:], EXIT_ERROR
     log.error(event, why=why)
     return code
 

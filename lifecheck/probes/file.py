@@ -23,12 +23,8 @@ class FileProbe:
     async def run(self) -> ProbeOutcome:
         try:
             status = await self._offload.call(lambda: os.stat(self._path))
-        except HangingError as error:
-            return ProbeOutcome(False, str(error))
-        except OSError as error:
-            return ProbeOutcome(False, messages.describe_error(error, self._path))
-        except ValueError as error:
-            return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
+        except (HangingError, OSError, ValueError) as error:
+            return ProbeOutcome(False, messages.describe_file_error(error, self._path))
         return evaluate(self._path, time.time() - status.st_mtime, self._age_max_ms)
 
     def close(self) -> None:

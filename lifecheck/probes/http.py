@@ -122,7 +122,7 @@ class HttpProbe:
             if parts := split_head(received):
                 status = parse_status(parts[0])
                 if status not in INTERIM or status in self._statuses:
-                    return await self._judge(stream, *parts)
+                    return await self._evaluate(stream, *parts)
                 received = parts[1]
             elif not room:
                 return ProbeOutcome(False, f"{name} sent more than {HEAD_MAX} bytes of headers")
@@ -132,7 +132,7 @@ class HttpProbe:
                 text = f"{name} closed after saying {messages.quoted(received)}"
                 return ProbeOutcome(False, messages.clean(text))
 
-    async def _judge(
+    async def _evaluate(
         self, stream: PlainStream | TlsStream, head: bytes, rest: bytes
     ) -> ProbeOutcome:
         name, status = self._url.name, parse_status(head)

@@ -62,12 +62,8 @@ class LogGrowthProbe:
     async def run(self) -> ProbeOutcome:
         try:
             current = await self._offload.call(lambda: read_state(self._path))
-        except HangingError as error:
-            return ProbeOutcome(False, str(error))
-        except OSError as error:
-            return ProbeOutcome(False, messages.describe_error(error, self._path))
-        except ValueError as error:
-            return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
+        except (HangingError, OSError, ValueError) as error:
+            return ProbeOutcome(False, messages.describe_file_error(error, self._path))
         return self._growth.poll(time.monotonic() * 1000, current)
 
     def close(self) -> None:

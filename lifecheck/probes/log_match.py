@@ -131,12 +131,8 @@ class LogMatchProbe:
             count, note = await self._read()
         except TooSlowError:
             return ProbeOutcome(False, TOO_SLOW)
-        except HangingError as error:
-            return ProbeOutcome(False, str(error))
-        except OSError as error:
-            return ProbeOutcome(False, messages.describe_error(error, self._path))
-        except ValueError as error:
-            return ProbeOutcome(False, messages.clean(f"{self._path}: {error}"))
+        except (HangingError, OSError, ValueError) as error:
+            return ProbeOutcome(False, messages.describe_file_error(error, self._path))
         since_ms = _now_ms() - self._matched_ms
         if since_ms <= self._hold_ms:
             match = f"{since_ms / 1000:.1f} s ago: {self._line}"

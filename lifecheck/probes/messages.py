@@ -43,6 +43,13 @@ def last_line(text: str) -> str:
     return next((line.strip() for line in reversed(text.splitlines()) if line.strip()), "")
 
 
+def describe_file_error(error: Exception, path: str) -> str:
+    """Describe the failure of a file operation that ran in a `ThreadRunner`."""
+    if isinstance(error, OSError):
+        return describe_error(error, path)
+    return clean(f"{path}: {error}") if isinstance(error, ValueError) else str(error)
+
+
 def describe_error(error: OSError, subject: str) -> str:
     """Describe an OSError in one line that names `subject`, such as a path or an endpoint."""
     phrase = PHRASES.get(error.errno or 0)

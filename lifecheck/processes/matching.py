@@ -94,7 +94,7 @@ class Matcher:
         """True if some rule uses a pidfile or a unit, so that `refresh` can affect `find`."""
         self._cgroup_dirs: dict[int, str] = {}
         self._searched_ms: dict[int, int] = {}
-        self._faults: dict[int, str] = {}
+        self._errors: dict[int, str] = {}
         self._forbidden: set[int] = set()
         self._forbidden_before = 0
         self._own = os.getpid()
@@ -146,7 +146,7 @@ class Matcher:
                 f"the programs of {forbidden} processes of other users cannot be read: use"
                 " process= or pidfile= instead of exe="
             )
-        return self._faults.get(index, "")
+        return self._errors.get(index, "")
 
     def _program(self, pid: int) -> str:
         path = procfs.exe(pid)
@@ -156,7 +156,7 @@ class Matcher:
 
     def _list(self, index: int) -> frozenset[int]:
         rule = self._rules[index]
-        self._faults.pop(index, None)
+        self._errors.pop(index, None)
         groups = []
         if rule.pidfile is not None:
             groups.append(self._from_pidfile(index, rule.pidfile))
@@ -171,10 +171,10 @@ class Matcher:
             number = int(words[0]) if words else 0
         except (OSError, ValueError) as error:
             why = error.strerror if isinstance(error, OSError) else "does not begin with a number"
-            self._faults[index] = f"pidfile {path}: {why}"
+            self._errors[index] = f"pidfile {path}: {why}"
             return EMPTY
         if number < 1:
-            self._faults[index] = f"pidfile {path}: has no process number"
+            self._errors[index] = f"pidfile {path}: has no process number"
             return EMPTY
         return frozenset({number})
 
@@ -188,7 +188,7 @@ class Matcher:
             if folder := cgroups.find(unit):
                 self._cgroup_dirs[index] = folder
                 return cgroups.members(folder)
-        self._faults[index] = f"unit {unit}: no control group with processes has this name"
+        self._errors[index] = f"unit {unit}: no control group with processes has this name"
         return EMPTY
 
 

@@ -9,7 +9,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
-from watchdog.cli.demo.lab import INTERFACE, Lab, run
+from harness.lab import FaultLab
+from watchdog.cli.demo.lab import INTERFACE, run
 
 Pair = tuple[str, str]
 """(source, target): one direction."""
@@ -31,7 +32,7 @@ LOSS_PERCENT: Final = 20
 class NetworkFaults:
     """Injects partitions and packet loss on the bridge of one cluster."""
 
-    def __init__(self, lab: Lab) -> None:
+    def __init__(self, lab: FaultLab) -> None:
         self._lab = lab
         self._cut: Counter[Pair] = Counter()
         """How many faults cut each pair now: two faults may have it in common."""

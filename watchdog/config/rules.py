@@ -120,8 +120,8 @@ def notices(partial: PartialConfig) -> Iterator[OptionProblem]:
         is_watched = bool(partial.check or partial.service) or partial.postgresql is not None
         yield from lifecheck_notices(partial.lifecheck, partial.check, is_watched=is_watched)
     server, cluster = partial.postgresql, partial.cluster
-    is_ended = server is not None and server.failover == "auto"
-    if is_ended and cluster is not None and not cluster.watchdog_device:
+    has_failover = server is not None and server.failover == "auto"
+    if has_failover and cluster is not None and not cluster.watchdog_device:
         yield OptionProblem(
             ("postgresql", "failover"),
             "a PostgreSQL process that is blocked on an unresponsive disk cannot be killed",

@@ -327,8 +327,8 @@ class NodeDaemon:
         return self._election.node.summary()
 
     def _is_holder(self) -> bool:
-        glance = self._summary()
-        return glance.is_on and glance.is_ready
+        summary = self._summary()
+        return summary.is_on and summary.is_ready
 
     def _cluster_view(self, manager: str) -> ClusterView:
         return self._election.node.cluster_view(manager)
@@ -374,7 +374,7 @@ class NodeDaemon:
 
     def _detect_move(self) -> None:
         status = self._election.node.status()
-        move = self._moves.look(status, _wall_text)
+        move = self._moves.update(status, clock.timestamp)
         if move is not None:
             self._log.info(
                 "coordinator_changed",
@@ -487,7 +487,7 @@ class NodeDaemon:
         if self._history.state:
             found.append(f"the history cannot be written: {self._history.state}")
         if self._maintenance_file.error:
-            found.append(f"planned work is not stored on this node: {self._maintenance_file.error}")
+            found.append(f"maintenance is not stored on this node: {self._maintenance_file.error}")
         if self._inbox.dropped:
             found.append(f"messages dropped: {dict(self._inbox.dropped)}")
         return found
@@ -515,10 +515,6 @@ def read_ipc_key(path: str | None) -> bytes | None:
     except OSError as error:
         why = f"cannot read the key {path} ([ipc] authkey_file): {error.strerror}"
         raise NodeStartError(f"{why}; the daemon's user must be able to read it") from error
-
-
-def _wall_text() -> str:
-    return clock.timestamp()
 
 
 def _boot_ns() -> int:

@@ -42,10 +42,6 @@ class GuardianLink:
         self._is_open = True
         asyncio.get_running_loop().add_reader(self._connection, self._receive)
 
-    def stop(self) -> None:
-        """Stop receiving, but keep the socket open: the guardian treats EOF as our exit."""
-        self._stop_receiving()
-
     def send(self, packet: packets.ToGuardian) -> None:
         """Send `packet`, or queue it if the socket is full. Do nothing if the link is closed."""
         if not self._is_open:
@@ -106,12 +102,13 @@ class GuardianLink:
             except OSError:
                 data = b""
             if not data:
-                self._stop_receiving()
+                self.stop()
                 self._inbox.put_local(GuardianLost())
                 return
             self._inbox.put_local(packets.unpack_to_node(data))
 
-    def _stop_receiving(self) -> None:
+    def stop(self) -> None:
+        """Stop receiving, but keep the socket open: the guardian treats EOF as our exit."""
         if not self._is_open:
             return
         self._is_open = False

@@ -10,8 +10,6 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 RTM_NEWLINK: Final = 16
-RTM_DELLINK: Final = 17
-RTM_GETLINK: Final = 18
 RTM_SETLINK: Final = 19
 RTM_NEWADDR: Final = 20
 RTM_DELADDR: Final = 21

@@ -3,7 +3,7 @@
 Both incarnation IDs (one per process run) are exchanged over TLS. They yield one key per direction,
 so the strictly increasing datagram number can serve as the nonce, and datagrams to or from an
 earlier process cannot be decrypted. The header contains no node names, only a session tag that both
-sides derive; a datagram with an unknown tag is dropped before any cryptography. `wire.window`
+sides derive; a datagram with an unknown tag is dropped before any cryptography. `ReplayWindow`
 detects replays. See docs/protocol.md, "Rounds by UDP".
 """
 

@@ -14,6 +14,7 @@ from typing import Final
 
 import pytest
 
+from harness.cluster import own_pids
 from harness.deadlines import until
 from tests.system.security.refusal_checks import steady
 from tests.system.security.testbed import NodeSettings, SecurityTestbed, make_folder, opened
@@ -138,7 +139,7 @@ def has_tried(testbed: SecurityTestbed, before: int) -> bool:
 
 def strays(testbed: SecurityTestbed, name: str) -> list[int]:
     """Processes in a node's namespace that do not belong to the daemon."""
-    own = testbed.running(name).own_pids()
+    own = own_pids(testbed.running(name))
     return [pid for pid in labs.pids(testbed.lab.places[name].namespace) if pid not in own]
 
 

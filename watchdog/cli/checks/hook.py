@@ -26,7 +26,6 @@ from watchdog.guardian.hooks import hook_start
 from watchdog.plan.model import Plan, parse_plan
 
 KINDS: Final = ("escalation", "de_escalation", "state_change")
-HOOK_PATH: Final = hook_start.PATH
 FAILED_CODE: Final = 1
 UMASK: Final = 0o077
 
@@ -69,7 +68,7 @@ def test(*, kind: str, file: str, node: str | None, dry_run: bool, here: bool) -
     if argv is None:
         fail(FAILED_CODE, f"no {kind} hook is configured in {file}", f"add `{kind}` to [hooks]")
     data = event_of(plan, kind)
-    environment, event = environment_of(data), json.dumps(data)
+    environment, event = hook_start.environment(data), json.dumps(data)
     unit = "disabled by --here" if here else under_unit.installed(file)
     if dry_run:
         _print(argv, environment, event, plan["hooks"]["user"], unit)
@@ -108,10 +107,6 @@ def event_of(plan: Mapping[str, Any], kind: str) -> dict[str, str | int]:
         new_coordinator=plan["node"] if new else "",
     )
     return hook_start.stdin_payload(_parsed(plan), data)
-
-
-def environment_of(event: Mapping[str, str | int]) -> dict[str, str]:
-    return hook_start.environment(event)
 
 
 def _timeout_ms(plan: Mapping[str, Any], kind: str) -> int:

@@ -2,8 +2,7 @@
 
 The bridge has its own namespace, so the host's network is never touched and everything disappears
 with the namespaces. A partitioned node keeps its carrier: its frames are dropped at the bridge, as
-behind a broken switch. Namespace names have a prefix unique to the run. Needs root and `ip`, and
-`nft` to block traffic between individual nodes.
+behind a broken switch. Namespace names have a prefix unique to the run. Needs root and `ip`.
 """
 
 import signal
@@ -24,15 +23,6 @@ CLIENT_ADDRESS: Final = f"{SUBNET}.1"
 FIRST_HOST: Final = 11
 NETNS_FOLDER: Final = Path("/run/netns")
 _SECONDS_MAX: Final = 20
-_CUTS: Final = """
-table bridge quorumdog {
-    set cut { type ifname . ifname; }
-    chain forward {
-        type filter hook forward priority 0; policy accept;
-        iifname . oifname @cut drop
-    }
-}
-"""
 
 
 class LabError(Exception):
@@ -48,12 +38,7 @@ def run(command: Sequence[str], text: str | None = None) -> str:
     before = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
     try:
         done = subprocess.run(
-            command,
-            input=text,
-            capture_output=True,
-            text=True,
-            timeout=_SECONDS_MAX,
-            check=False,
+            command, input=text, capture_output=True, text=True, timeout=_SECONDS_MAX, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise LabError(f"{' '.join(command)}: {error}") from error
@@ -90,9 +75,6 @@ class Lab:
             )
             for number, name in enumerate(names)
         }
-        self.keeps_cgroups = False
-        """Enter namespaces with nsenter, because `ip netns exec` mounts a /sys without cgroups."""
-        self._has_cuts = False
 
     def build(self) -> None:
         """Create the bridge and the nodes' namespaces. Raises LabError."""
@@ -110,7 +92,7 @@ class Lab:
     def _add(self, place: NodeNamespace) -> None:
         run(["ip", "netns", "add", place.namespace])
         run(["ip", "-n", self.network, "netns", "set", place.namespace, str(place.nsid)])
-        port = _port(place.name)
+        port = bridge_port(place.name)
         wire = f"link add {port} netns {self.network} type veth peer name {INTERFACE}"
         run(["ip", *wire.split(), "netns", place.namespace])
         batch = (
@@ -145,37 +127,14 @@ class Lab:
         return errors
 
     def command(self, name: str, argv: Sequence[str]) -> list[str]:
-        namespace = self.places[name].namespace
-        if self.keeps_cgroups:
-            return ["nsenter", f"--net={NETNS_FOLDER / namespace}", "--", *argv]
-        return ["ip", "netns", "exec", namespace, *argv]
+        return ["ip", "netns", "exec", self.places[name].namespace, *argv]
 
     def cut(self, name: str) -> None:
         """Disconnect a node from the bridge without dropping its carrier."""
-        self._in_network(f"link set {_port(name)} nomaster")
+        self._in_network(f"link set {bridge_port(name)} nomaster")
 
     def heal(self, name: str) -> None:
-        self._in_network(f"link set {_port(name)} master br0")
-
-    def block(self, source: str, target: str) -> None:
-        """Drop all frames from one node to another, in this direction only."""
-        if not self._has_cuts:
-            run(["ip", "netns", "exec", self.network, "nft", "-f", "-"], _CUTS)
-            self._has_cuts = True
-        self._change_cut("add", source, target)
-
-    def unblock(self, source: str, target: str) -> None:
-        """Stop dropping frames from `source` to `target`."""
-        self._change_cut("delete", source, target)
-
-    def _change_cut(self, action: str, source: str, target: str) -> None:
-        pair = f'{{ "{_port(source)}" . "{_port(target)}" }}'
-        nft = ["nft", action, "element", "bridge", "quorumdog", "cut", pair]
-        run(["ip", "netns", "exec", self.network, *nft])
-
-    def set_carrier(self, name: str, *, up: bool) -> None:
-        """Switch the carrier of a node on or off, like a cable that is plugged in or out."""
-        self._in_network(f"link set {_port(name)} {'up' if up else 'down'}")
+        self._in_network(f"link set {bridge_port(name)} master br0")
 
     def add_address(self, name: str, address: str) -> None:
         run(["ip", "-n", self.places[name].namespace, "addr", "add", address, "dev", INTERFACE])
@@ -183,11 +142,8 @@ class Lab:
     def remove_address(self, name: str, address: str) -> None:
         run(["ip", "-n", self.places[name].namespace, "addr", "del", address, "dev", INTERFACE])
 
-    def addresses(self, name: str) -> str:
-        return run(["ip", "-n", self.places[name].namespace, "-o", "addr", "show"])
 
-
-def _port(name: str) -> str:
+def bridge_port(name: str) -> str:
     return f"p-{name}"[:15]
 
 

@@ -45,11 +45,11 @@ class ObserverProcess:
 
 
 @contextmanager
-def laboratory(prefix: str, names: tuple[str, ...]) -> Iterator[Lab]:
-    lab = Lab(prefix, names)
+def built(lab: Lab) -> Iterator[None]:
+    """Build `lab`, and destroy it on exit together with all processes in it."""
     try:
         lab.build()
-        yield lab
+        yield
     finally:
         for error in lab.destroy():
             print(f"could not clean up: {error}", file=sys.stderr)
@@ -79,7 +79,8 @@ def scene(
 ) -> Iterator[DemoContext]:
     journal = Journal(folder / "observations.jsonl")
     addresses = (VIP, VIP6)
-    with laboratory(prefix, names) as lab:
+    lab = Lab(prefix, names)
+    with built(lab):
         layout = ClusterLayout(
             {name: place.address for name, place in lab.places.items()},
             vips=(f"{VIP}/24", f"{VIP6}/64"),

@@ -41,15 +41,9 @@ class ObserverSpec:
     """Answer on the VIP from this process; False if the nodes have their own service."""
 
     def to_json(self) -> str:
+        nodes = list(self.nodes.items())
         return json.dumps(
-            [
-                self.journal,
-                self.network,
-                list(self.nodes.items()),
-                self.vips,
-                self.every_ms,
-                self.serves,
-            ]
+            [self.journal, self.network, nodes, self.vips, self.every_ms, self.serves]
         )
 
     @classmethod

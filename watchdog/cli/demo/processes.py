@@ -17,8 +17,6 @@ from typing import Final
 from watchdog.system import procfs
 
 NODE_MODULE: Final = "watchdog.shell"
-MODULES: Final = (NODE_MODULE, "lifecheck", "watchdog.web", "watchdog.guardian")
-"""Python modules run by the daemon's own processes; forks of the guardian show the last one."""
 POLL_S: Final = 0.02
 
 
@@ -48,11 +46,7 @@ class RunningNode:
 
     def node_pid(self) -> int | None:
         """Return the pid of the node process; None if there is none."""
-        return next((pid for pid in children(self.pid) if is_node(pid)), None)
-
-    def own_pids(self) -> set[int]:
-        """Return the processes of the daemon itself, without those of hooks and checks."""
-        return {pid for pid in self.family() if pid == self.pid or runs(pid, *MODULES)}
+        return next((pid for pid in children(self.pid) if runs(pid, NODE_MODULE)), None)
 
     def family(self) -> list[int]:
         """Return the guardian and all its descendants, the guardian first."""
@@ -95,10 +89,6 @@ def stop_all(nodes: Sequence[RunningNode], seconds: float) -> list[RunningNode]:
 
 def children(pid: int) -> list[int]:
     return [child for child in procfs.pids() if (stat := procfs.stat(child)) and stat.parent == pid]
-
-
-def is_node(pid: int) -> bool:
-    return runs(pid, NODE_MODULE)
 
 
 def runs(pid: int, *modules: str) -> bool:

@@ -108,12 +108,7 @@ class ConfigReport:
 
 
 def check_file(
-    file: str,
-    node: str | None,
-    settings: tuple[str, ...],
-    *,
-    strict: bool,
-    accepts: bool = False,
+    file: str, node: str | None, settings: tuple[str, ...], *, strict: bool, accepts: bool = False
 ) -> NoReturn:
     report = _load(file, node, settings, accepts=accepts)
     for validator in VALIDATORS:
@@ -300,8 +295,8 @@ def _membership(report: ConfigReport) -> None:
         report.unread.append(f"the stored membership: {memory.hidden}; run it as root")
     if memory.foreign:
         hint = (
-            "correct [cluster] name, data_dir or --node; or, if this machine now belongs here for "
-            "good, move the file away"
+            "correct [cluster] name, data_dir or --node; or, if this machine now belongs here "
+            "permanently, move the file away"
         )
         report.errors.append(
             ConfigDiagnostic(file, memory.foreign, "the daemon would not start", hint)

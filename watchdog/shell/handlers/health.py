@@ -272,7 +272,7 @@ class HealthRegistry:
     def inform(self, client: Client, inform: Inform) -> Reply:
         """Record one verdict. It persists, unless a registered client sent it and disconnects."""
         if inform.node not in self._names:
-            return self._no_node(inform.node)
+            return bad(f"no node is called {inform.node}; the nodes are: {', '.join(self._names)}")
         if self._inbox.is_crowded:
             return in_transition("too many verdicts at once, try again")
         reason = inform.message or f"reported {inform.verdict} by uid {client.uid}"
@@ -302,9 +302,6 @@ class HealthRegistry:
     @property
     def _names(self) -> list[str]:
         return [member.name for member in self._plan.node.members]
-
-    def _no_node(self, name: str) -> Reply:
-        return bad(f"no node is called {name}; the nodes are: {', '.join(self._names)}")
 
     # --- requests to the built-in lifecheck
 

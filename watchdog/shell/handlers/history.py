@@ -156,8 +156,8 @@ class HistoryHandler:
             # Larger pages are faster for a client that is paging backwards.
             size = LOCAL_SIZE if query.before else SIZE
             self._link.ask(query._replace(size=size), partial(_settle, future))
-        elif fault := self._objection(name):
-            future.set_result({"fault": fault})
+        elif error := self._objection(name):
+            future.set_result({"fault": error})
         else:
             self._rid += 1
             self._waiting[name, self._rid] = future
@@ -166,10 +166,10 @@ class HistoryHandler:
 
     def _answer(self, peer: str, rid: int, page: HistoryPage | str) -> None:
         self._answering.discard(peer)
-        fault = page[:FAULT_MAX] if isinstance(page, str) else ""
+        error = page[:FAULT_MAX] if isinstance(page, str) else ""
         lines, before = (b"", 0) if isinstance(page, str) else page
         pieces = tuple(lines[start : start + PIECE] for start in range(0, len(lines), PIECE))
-        self._send(peer, HistoryReply(rid, clock.wall_ms(), before, pieces, fault))
+        self._send(peer, HistoryReply(rid, clock.wall_ms(), before, pieces, error))
 
 
 def _settle(future: asyncio.Future[Found], page: HistoryPage | str) -> None:
@@ -181,9 +181,9 @@ def _settle(future: asyncio.Future[Found], page: HistoryPage | str) -> None:
         future.set_result(_found(page, clock.wall_ms(), ""))
 
 
-def _found(page: HistoryPage, wall_ms: int, fault: str) -> Found:
-    if fault:
-        return {"fault": fault}
+def _found(page: HistoryPage, wall_ms: int, error: str) -> Found:
+    if error:
+        return {"fault": error}
     ahead_ms = wall_ms - clock.wall_ms()
     data = base64.b64encode(page.lines).decode()
     return {"ahead_ms": ahead_ms, "before": page.before, "page": data}

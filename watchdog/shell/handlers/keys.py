@@ -95,11 +95,11 @@ class KeyHandler:
             self._wake.clear()
             async with self._changing:
                 ring = key_rotation.advanced(self._store.ring, self._members(), self._seen_in_use)
-                if ring != self._store.ring or self._store.fault:
+                if ring != self._store.ring or self._store.error:
                     await self._change(ring)
             self._announce()
             try:
-                async with asyncio.timeout(RETRY_S if ring.new or self._store.fault else None):
+                async with asyncio.timeout(RETRY_S if ring.new or self._store.error else None):
                     await self._wake.wait()
             except TimeoutError:
                 self._log_waiting()
@@ -131,7 +131,7 @@ class KeyHandler:
             self._members(),
             self._store.fingerprint,
             unsaved=[] if self._saved == self._store.ring.used else [node],
-            fault=self._store.fault or self._store.damage,
+            fault=self._store.error or self._store.damage,
             pki=self._peers.identity.is_from_files,
         )
 
@@ -192,7 +192,7 @@ class KeyHandler:
         self._wake.set()
         if is_stored:
             return ok({"MESSAGE": text, **more})
-        return bad(f"cannot write {self._store.fault}; repair that, and try again")
+        return bad(f"cannot write {self._store.error}; repair that, and try again")
 
     # --- stages
 
@@ -208,10 +208,10 @@ class KeyHandler:
 
     async def _change(self, ring: KeyRing) -> bool:
         store = self._store
-        before, fault = store.ring, store.fault
+        before, error = store.ring, store.error
         if not await store.save(ring):
-            if store.fault != fault:
-                self._log.warning("keys_not_stored", why=store.fault)
+            if store.error != error:
+                self._log.warning("keys_not_stored", why=store.error)
             return False
         if ring.new and ring.new != before.new:
             self._log.info("key_accepted", fingerprint=store.fingerprint(ring.new))
@@ -257,7 +257,7 @@ class KeyHandler:
             retired=ring.retired[-1].mark if ring.retired else None,
             proofs=tuple(keyring.proof(key, store.cluster_id, public_key) for key in ring.accepted),
             saved=self._saved == ring.used,
-            fault=store.fault[-TEXT_SIZE_MAX:],
+            fault=store.error[-TEXT_SIZE_MAX:],
         )
 
     def _members(self) -> list[key_rotation.PeerKeys]:

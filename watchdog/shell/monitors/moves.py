@@ -23,14 +23,14 @@ class LastMove:
 
 
 class MoveTracker:
-    """`last` is None until there is a move."""
+    """Tracks the coordinator. `last` is None until the first one is seen."""
 
     def __init__(self) -> None:
         self.coordinator: str | None = None
         self.last: LastMove | None = None
 
-    def look(self, core: CoreStatus, clock: Callable[[], str]) -> LastMove | None:
-        """The move, if `core` (Node.status()) shows a new coordinator. `clock` returns the time."""
+    def update(self, core: CoreStatus, clock: Callable[[], str]) -> LastMove | None:
+        """Record and return the move if `core` has a new coordinator; `clock` gives its time."""
         winner, former = core["coordinator"], self.coordinator
         if winner is None or winner == former:
             return None

@@ -33,7 +33,7 @@ class KeyStore:
         """The key that was in `authkey_file` when the daemon started."""
         self.damage = ""
         """The error from reading the key ring file; cleared by the next successful write."""
-        self.fault = ""
+        self.error = ""
         """The error from the last write, or "" if it succeeded."""
         self.ring = self._load(plan.node.authkey_file) or KeyRing(self.configured)
         """The key ring as last written to disk."""
@@ -55,10 +55,10 @@ class KeyStore:
             writer.start()
         except RuntimeError as error:  # a task or memory limit must not crash the node
             done.set_result(f"{self.path}: {error}")
-        self.fault = await asyncio.wrap_future(done)
-        if not self.fault:
+        self.error = await asyncio.wrap_future(done)
+        if not self.error:
             self.ring, self.damage = ring, ""
-        return not self.fault
+        return not self.error
 
     def _write(self, ring: KeyRing, done: Future[str]) -> None:
         random = secrets.token_bytes(keyring.RANDOM_SIZE)

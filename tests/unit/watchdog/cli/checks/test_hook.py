@@ -7,7 +7,7 @@ import pytest
 
 from tests.unit.watchdog.cli.runs import configured, run
 from tests.unit.watchdog.config.samples import loaded
-from watchdog.cli.checks.hook import HOOK_PATH, environment_of, event_of
+from watchdog.cli.checks.hook import event_of
 from watchdog.config.plan import resolve
 from watchdog.guardian.hooks import hook_start
 
@@ -29,13 +29,12 @@ def test_the_event_has_the_same_fields_as_a_real_one(kind: str, tmp_path: Path) 
         "vips",
         "interfaces",
     }
-    assert HOOK_PATH == hook_start.PATH
 
 
 def test_environment_and_event_have_the_same_content(tmp_path: Path) -> None:
     """Shell scripts read the environment; programs read the event."""
     event = event_of(plan(tmp_path), "state_change")
-    environment = environment_of(event)
+    environment = hook_start.environment(event)
     assert environment["QUORUMDOG_EVENT"] == "state_change"
     assert environment["QUORUMDOG_VIPS"] == "10.0.0.100/24"
     assert environment["QUORUMDOG_DEADLINE_MS"] == "10000"

@@ -25,34 +25,34 @@ def led_by(name: str | None, end: str = "", **reasons: str) -> dict[str, Any]:
 def test_the_first_coordinator_is_a_move_without_a_giver() -> None:
     """A new process cannot know the coordinator before."""
     moves = MoveTracker()
-    assert moves.look(led_by(None), lambda: "1") is None
-    assert moves.look(led_by("alpha"), lambda: "2") == LastMove(None, "alpha", "2", FIRST_SEEN)
+    assert moves.update(led_by(None), lambda: "1") is None
+    assert moves.update(led_by("alpha"), lambda: "2") == LastMove(None, "alpha", "2", FIRST_SEEN)
 
 
 def test_time_without_a_coordinator_is_no_move() -> None:
     """It belongs to the next move. If the same coordinator returns, there was none."""
     moves = MoveTracker()
-    moves.look(led_by("alpha"), lambda: "1")
-    assert moves.look(led_by(None), lambda: "2") is None
-    assert moves.look(led_by("alpha"), lambda: "3") is None
+    moves.update(led_by("alpha"), lambda: "1")
+    assert moves.update(led_by(None), lambda: "2") is None
+    assert moves.update(led_by("alpha"), lambda: "3") is None
     assert moves.last == LastMove(None, "alpha", "1", FIRST_SEEN)
 
 
 def test_the_end_of_the_old_tenure_gives_the_reason_once() -> None:
     """The next move has a reason of its own."""
     moves, end = MoveTracker(), "alpha: kernel update"
-    moves.look(led_by("alpha"), lambda: "1")
-    moved = moves.look(led_by("beta", end), lambda: "2")
+    moves.update(led_by("alpha"), lambda: "1")
+    moved = moves.update(led_by("beta", end), lambda: "2")
     assert moved == LastMove("alpha", "beta", "2", Reason(ReasonCode.SWITCHOVER, "kernel update"))
-    back = moves.look(led_by("alpha", end), lambda: "3")
+    back = moves.update(led_by("alpha", end), lambda: "3")
     assert back == LastMove("beta", "alpha", "3", Reason(ReasonCode.OTHER, "beta handed over"))
 
 
 def test_lost_coordinator_is_the_reason_as_far_as_it_was_seen() -> None:
     """Another node only knows why it lost the connection to it."""
     moves = MoveTracker()
-    moves.look(led_by("beta"), lambda: "1")
-    move = moves.look(led_by("alpha", beta="connection closed"), lambda: "2")
+    moves.update(led_by("beta"), lambda: "1")
+    move = moves.update(led_by("alpha", beta="connection closed"), lambda: "2")
     assert move is not None
     assert move.reason == (ReasonCode.SILENT, "beta is lost: connection closed")
 
@@ -61,7 +61,7 @@ def test_a_coordinator_that_is_there_and_unwell_is_not_lost() -> None:
     """Its reason explains why it does not lead now, not why it stopped."""
     moves, core = MoveTracker(), led_by("alpha", beta="unhealthy")
     core["nodes"][1] |= {"reachable": True}
-    moves.look(led_by("beta"), lambda: "1")
-    move = moves.look(core, lambda: "2")
+    moves.update(led_by("beta"), lambda: "1")
+    move = moves.update(core, lambda: "2")
     assert move is not None
     assert move.reason == Reason(ReasonCode.OTHER, "beta handed over")
