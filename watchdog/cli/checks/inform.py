@@ -4,11 +4,13 @@ A report holds until the opposite is reported or, for a remote node, until that 
 restarts. The coordinator changes only if a quorum of nodes has the same report.
 """
 
+from typing import Unpack
+
 import click
 
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import HintingCommand, text
-from watchdog.cli.common.local import DaemonOptions, daemon_options, find, printable
+from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions, find, printable
 
 
 @click.command(cls=HintingCommand)
@@ -17,8 +19,7 @@ from watchdog.cli.common.local import DaemonOptions, daemon_options, find, print
 @click.option(
     "-m", "--message", default="", callback=text, help="A reason for the log and `status`."
 )
-@daemon_options
-def command(*, name: str, verdict: str, message: str, where: DaemonOptions) -> None:
+def command(*, name: str, verdict: str, message: str, **where: Unpack[DaemonOptions]) -> None:
     """Report a node to the local daemon as dead or alive.
 
     NODE is a configured name, or an address shown by `status`. Reporting the local node as dead
@@ -27,10 +28,13 @@ def command(*, name: str, verdict: str, message: str, where: DaemonOptions) -> N
 
     Exit code: 0 accepted, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
-    daemon = find(*where)
+    daemon = find(**where)
     is_name = name.islower() and not name.replace(".", "").isdigit() and ":" not in name
-    if where.node is not None or not is_name:
+    if where["node"] is not None or not is_name:
         name = hints.node(name, daemon.status()["nodes"])
     fields: dict[str, object] = {"node": name, "verdict": verdict.lower(), "message": message}
     body = daemon.ask("inform", fields)
     click.echo(printable(body["MESSAGE"] or "taken"))
+
+
+command.params += DAEMON_PARAMS

@@ -4,14 +4,13 @@ Only three configuration values are read, with `tomllib` alone: `status` must fi
 and must work even if the rest of the configuration file has errors.
 """
 
-import functools
 import os
 import sys
 import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NamedTuple, NoReturn, TypeVar
+from typing import Any, Final, NoReturn, TypedDict, TypeVar
 
 import click
 
@@ -31,6 +30,13 @@ CONFIG_HELP: Final = "The configuration file."
 NODE_HELP: Final = "Fail unless the local daemon is this node."
 SET_HELP: Final = "The overrides passed to `run`; only cluster.run_dir and cluster.port are used."
 SOCKET_HELP: Final = "The control socket; by default derived from the configuration file."
+DAEMON_PARAMS: Final = (
+    click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=CONFIG_HELP),
+    click.Option(["--node"], metavar="NAME", help=NODE_HELP),
+    click.Option(["--set", "settings"], multiple=True, metavar="KEY=VALUE", help=SET_HELP),
+    click.Option(["--socket"], metavar="PATH", help=SOCKET_HELP),
+)
+"""The command-line options that select the local daemon."""
 SUDO: Final = "only root and members of the [ipc] group have access: try `sudo quorumdog ...`"
 T = TypeVar("T")
 UNREACHABLE_CODE: Final = 3
@@ -161,28 +167,13 @@ def find(
     return DaemonSocket(path, _key(ipc.get("authkey_file")), config, node)
 
 
-class DaemonOptions(NamedTuple):
-    """The command-line options that select the local daemon; the arguments of `find`."""
+class DaemonOptions(TypedDict):
+    """The values of DAEMON_PARAMS, which are the arguments of `find`."""
 
     config: str
     node: str | None
     settings: tuple[str, ...]
     socket: str | None
-
-
-def daemon_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add --config, --node, --set and --socket to a command, which receives them as `where`."""
-
-    @click.option("--config", default=CONFIG_FILE, show_default=True, help=CONFIG_HELP)
-    @click.option("--node", metavar="NAME", help=NODE_HELP)
-    @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
-    @click.option("--socket", metavar="PATH", help=SOCKET_HELP)
-    @functools.wraps(command)
-    def wrapper(**options: Any) -> None:  # noqa: ANN401
-        where = DaemonOptions(*map(options.pop, DaemonOptions._fields))
-        command(where=where, **options)
-
-    return wrapper
 
 
 def socket_in(tables: dict[str, Any], config: str, settings: tuple[str, ...]) -> Path:

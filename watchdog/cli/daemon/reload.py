@@ -14,7 +14,7 @@ import tomllib
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Unpack
 
 import click
 
@@ -23,10 +23,10 @@ from ipc.key import clean
 from watchdog.cli.common import clusters, local
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import (
+    DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
     DaemonSocket,
-    daemon_options,
     fail,
     printable,
 )
@@ -41,12 +41,13 @@ START_PAUSE_S: Final = 0.1
 _SOCKET_OPTION: Final = re.compile(r"^\s*(?:run_dir|port)\s*=.*$", re.MULTILINE)
 
 
-@click.command(cls=HintingCommand)
-@daemon_options
+@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
 @click.option("--pid", type=click.IntRange(1, PID_MAX), help="Find the daemon by its main process.")
 @click.option("--dry-run", is_flag=True, help="Print what would change, and change nothing.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
-def command(*, where: DaemonOptions, pid: int | None, dry_run: bool, as_json: bool) -> None:
+def command(
+    *, pid: int | None, dry_run: bool, as_json: bool, **where: Unpack[DaemonOptions]
+) -> None:
     """Reload the configuration file of the local daemon. Run this on each node.
 
     If the file has any error, nothing changes. Options that need a restart keep their values and
@@ -56,8 +57,8 @@ def command(*, where: DaemonOptions, pid: int | None, dry_run: bool, as_json: bo
     Exit code: 0 done, 1 refused (the reason is printed), 2 the file has errors, 3 the file cannot
     be read or the daemon is unreachable.
     """
-    config, node, settings, socket = where
-    socket = socket or _socket_of(pid)
+    config, node, settings = where["config"], where["node"], where["settings"]
+    socket = where["socket"] or _socket_of(pid)
     daemon = _find(config, settings, socket)
     if pid is not None:
         _wait_for(daemon.socket)

@@ -7,15 +7,15 @@ command is interrupted.
 import json
 import time
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Unpack
 
 import click
 
 from watchdog.cli.common.local import (
+    DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
     DaemonSocket,
-    daemon_options,
     fail,
     fail_too_old,
     find,
@@ -35,24 +35,22 @@ The old key is still accepted. Next:
   quorumdog key save      on every node: writes the new key to authkey_file"""
 
 
-timeout_option: Final = click.option(
-    "--timeout",
-    type=Duration(hours_max=24),
-    default="10s",
-    show_default=True,
-    metavar="TIME",
-    help="How long to wait for the other nodes.",
-)
-json_option: Final = click.option(
-    "--json", "as_json", is_flag=True, help="Print `key` of `status --json`."
+OPTIONS: Final = (
+    click.Option(
+        ["--timeout"],
+        type=Duration(hours_max=24),
+        default="10s",
+        show_default=True,
+        metavar="TIME",
+        help="How long to wait for the other nodes.",
+    ),
+    click.Option(["--json", "as_json"], is_flag=True, help="Print `key` of `status --json`."),
+    *DAEMON_PARAMS,
 )
 
 
-@click.command()
-@timeout_option
-@json_option
-@daemon_options
-def rotate(*, timeout: float, as_json: bool, where: DaemonOptions) -> None:
+@click.command(params=[*OPTIONS])
+def rotate(*, timeout: float, as_json: bool, **where: Unpack[DaemonOptions]) -> None:
     """Rotate the key of the running cluster. The VIPs do not move.
 
     This node generates the key and sends it to the others over TLS. All members switch to it once
@@ -62,19 +60,16 @@ def rotate(*, timeout: float, as_json: bool, where: DaemonOptions) -> None:
     Exit code: 0 all members use the new key, 1 refused or still waiting, 3 the daemon is
     unreachable.
     """
-    daemon = _require_rotation_support(find(*where))
+    daemon = _require_rotation_support(find(**where))
     click.echo(daemon.command("key_rotate", {}, "key rotate"), err=as_json)
     key = _poll(daemon, timeout, _is_rotated)
     _finish(key, is_done=_is_rotated(key), as_json=as_json)
     click.echo(f"All members use the new key {key['used']}.\n{NEXT}", err=as_json)
 
 
-@click.command()
-@timeout_option
-@json_option
-@daemon_options
+@click.command(params=[*OPTIONS])
 @click.option("--force", is_flag=True, help="Proceed even if members may be locked out.")
-def retire(*, force: bool, timeout: float, as_json: bool, where: DaemonOptions) -> None:
+def retire(*, force: bool, timeout: float, as_json: bool, **where: Unpack[DaemonOptions]) -> None:
     """Revoke the old key on all nodes, after `key rotate`.
 
     If that may lock out members, the command lists them and changes nothing. --force revokes the
@@ -82,7 +77,7 @@ def retire(*, force: bool, timeout: float, as_json: bool, where: DaemonOptions) 
 
     Exit code: 0 done, 1 refused or still waiting, 3 the daemon is unreachable.
     """
-    daemon = _require_rotation_support(find(*where))
+    daemon = _require_rotation_support(find(**where))
     answer = daemon.ask("key_retire", {"force": force}, typed="key retire")
     click.echo(printable(answer["MESSAGE"]), err=as_json)
     if locked_out := answer.get("locked_out", []):

@@ -1,17 +1,17 @@
 """`quorumdog drain`: makes a node temporarily ineligible to be the coordinator."""
 
 import time
-from typing import Final
+from typing import Final, Unpack
 
 import click
 
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import (
+    DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
     DaemonSocket,
-    daemon_options,
     fail,
     find,
     printable,
@@ -28,9 +28,14 @@ WAIT_S: Final = 30.0
 @click.option("--forever", is_flag=True, help=options.FOREVER_HELP)
 @click.option("--off", is_flag=True, help="Cancel the drain, so that the node is eligible again.")
 @click.option("--reason", default="", callback=options.reason, help=options.REASON_HELP)
-@daemon_options
 def command(
-    *, name: str, span: str | None, forever: bool, off: bool, reason: str, where: DaemonOptions
+    *,
+    name: str,
+    span: str | None,
+    forever: bool,
+    off: bool,
+    reason: str,
+    **where: Unpack[DaemonOptions],
 ) -> None:
     """Keep a node from being the coordinator during maintenance. It still votes.
 
@@ -50,13 +55,16 @@ def command(
     fields: dict[str, object] = {"off": True}
     if not off:
         fields = {"reason": reason, **options.duration_fields(span, forever=forever)}
-    daemon = find(*where)
+    daemon = find(**where)
     status = daemon.status()
     name = hints.node(name, status["nodes"])
     fields |= {"node": name, "by": options.user()}
     click.echo(daemon.command("drain", fields))
     if not off and status["coordinator"] == name:
         _wait(daemon, name)
+
+
+command.params += DAEMON_PARAMS
 
 
 def _wait(daemon: DaemonSocket, name: str) -> None:

@@ -3,12 +3,12 @@
 Leases still apply, because they prevent two nodes from holding the VIPs.
 """
 
-from typing import Final
+from typing import Final, Unpack
 
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import DaemonOptions, daemon_options, find
+from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions, find
 from watchdog.cli.maintenance import options
 
 NOTICE: Final = """\
@@ -21,8 +21,9 @@ whose checks pass. `quorumdog resume` cancels the pause."""
 @click.option("--for", "span", metavar="TIME", help=options.FOR_HELP)
 @click.option("--forever", is_flag=True, help=options.FOREVER_HELP)
 @click.option("--reason", default="", callback=options.reason, help=options.REASON_HELP)
-@daemon_options
-def command(*, span: str | None, forever: bool, reason: str, where: DaemonOptions) -> None:
+def command(
+    *, span: str | None, forever: bool, reason: str, **where: Unpack[DaemonOptions]
+) -> None:
     """Keep health checks from moving the VIPs while you work on the services.
 
     Example: quorumdog pause --for 30m --reason "new database version"
@@ -35,7 +36,10 @@ def command(*, span: str | None, forever: bool, reason: str, where: DaemonOption
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
     fields = options.duration_fields(span, forever=forever)
-    daemon = find(*where)
+    daemon = find(**where)
     daemon.status()
     click.echo(daemon.command("pause", {**fields, "reason": reason, "by": options.user()}))
     click.echo(NOTICE)
+
+
+command.params += DAEMON_PARAMS

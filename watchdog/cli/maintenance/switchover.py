@@ -6,17 +6,17 @@ stored on all nodes, and does not need a waiting client.
 
 import time
 from datetime import UTC, datetime
-from typing import Final
+from typing import Final, Unpack
 
 import click
 
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import HintingCommand, text
 from watchdog.cli.common.local import (
+    DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
     DaemonSocket,
-    daemon_options,
     fail,
     find,
     printable,
@@ -34,9 +34,8 @@ SETTLED_S: Final = 0.5
 HANDOVER_FAILED: Final = "HANDOVER_FAILED"
 
 
-@click.command(cls=HintingCommand)
+@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
 @click.argument("node_to", metavar="[TO]", required=False)
-@daemon_options
 @click.option("--to", help="The new coordinator; by default the best other node.")
 @click.option(
     "--reason",
@@ -58,7 +57,7 @@ def command(
     cancel: bool,
     dry_run: bool,
     wait: bool,
-    where: DaemonOptions,
+    **where: Unpack[DaemonOptions],
 ) -> None:
     """Move the coordinator (and its VIPs) to another node: `quorumdog switchover beta`.
 
@@ -87,7 +86,7 @@ def command(
     if at is not None and wait:
         raise click.UsageError("--at and --wait cannot be combined")
     at_ms = None if at is None else _parse_at(at)
-    daemon = find(*where)
+    daemon = find(**where)
     status = daemon.status()
     if cancel:
         fields = {"cancel": True, "by": options.user()}

@@ -4,19 +4,19 @@ Without --accept-loss, the command only reports what may be lost.
 """
 
 import sys
+from typing import Unpack
 
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, daemon_options, find, printable
+from watchdog.cli.common.local import DAEMON_PARAMS, REFUSED_CODE, DaemonOptions, find, printable
 
 REPLY_TIMEOUT_S = 10.0
 
 
-@click.command(cls=HintingCommand)
-@daemon_options
+@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
 @click.option("--accept-loss", is_flag=True, help="Proceed, and accept the reported data loss.")
-def command(*, where: DaemonOptions, accept_loss: bool) -> None:
+def command(*, accept_loss: bool, **where: Unpack[DaemonOptions]) -> None:
     """Promote this node's PostgreSQL standby although commits may be lost.
 
     Use this when the last primary is lost and `quorumdog status` shows that the cluster waits for
@@ -26,7 +26,7 @@ def command(*, where: DaemonOptions, accept_loss: bool) -> None:
     Exit code: 0 the node stands for election, 1 refused or not confirmed (the reason is printed), 3
     the daemon is unreachable.
     """
-    daemon = find(*where)
+    daemon = find(**where)
     answer = daemon.ask("takeover", {"accept_loss": accept_loss}, timeout_s=REPLY_TIMEOUT_S)
     click.echo(printable(str(answer.get("MESSAGE", ""))))
     if not accept_loss:

@@ -5,15 +5,15 @@ one. If both sides of a partition continue, both hold the VIPs.
 """
 
 import sys
-from typing import Final
+from typing import Final, Unpack
 
 import click
 
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import (
+    DAEMON_PARAMS,
     DaemonOptions,
     DaemonSocket,
-    daemon_options,
     fail,
     find,
     printable,
@@ -37,8 +37,7 @@ following, so you must:
 @click.command(cls=HintingCommand)
 @click.option("--without", metavar="NAMES", help=WITHOUT_HELP)
 @click.option("--yes", is_flag=True, help=YES_HELP)
-@daemon_options
-def command(*, without: str | None, yes: bool, where: DaemonOptions) -> None:
+def command(*, without: str | None, yes: bool, **where: Unpack[DaemonOptions]) -> None:
     """Form a cluster without missing or lost nodes.
 
     If a configured node is missing at the very first start, run this without options on a node that
@@ -49,7 +48,7 @@ def command(*, without: str | None, yes: bool, where: DaemonOptions) -> None:
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
-    daemon = find(*where)
+    daemon = find(**where)
     if without is None:
         body = daemon.ask("form", timeout_s=TIMEOUT_S)
     else:
@@ -58,6 +57,9 @@ def command(*, without: str | None, yes: bool, where: DaemonOptions) -> None:
             fail(REFUSED, "--without needs the names of the lost nodes, as `--without b,c`")
         body = _leave_out(daemon, names, is_confirmed=yes)
     click.echo(printable(body.get("MESSAGE") or "accepted"))
+
+
+command.params += DAEMON_PARAMS
 
 
 def _leave_out(daemon: DaemonSocket, names: list[str], *, is_confirmed: bool) -> dict[str, object]:

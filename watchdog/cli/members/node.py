@@ -3,14 +3,14 @@
 This module parses the command line; `node_change` executes the change.
 """
 
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, Unpack
 
 import click
 
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import HintingGroup
-from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, daemon_options, fail, find
+from watchdog.cli.common.local import DAEMON_PARAMS, REFUSED_CODE, DaemonOptions, fail, find
 from watchdog.cli.common.times import Duration
 from watchdog.cli.members.node_change import MemberOperation
 from watchdog.config.local.addresses import broadcasts, interface_addresses
@@ -21,19 +21,18 @@ EXIT_CODES: Final = (
 TIE_HELP: Final = "The node whose vote decides a tie from now on."
 WAIT_HELP: Final = "Return only when the new machine runs and has its vote."
 TIMEOUT_HELP: Final = "How long to wait for upgrades of other nodes, and for a new machine."
-
-
-def _shared_options(command: Callable[..., None]) -> Callable[..., None]:
-    dry_run = click.option("--dry-run", is_flag=True, help="Only print what would change.")
-    timeout = click.option(
-        "--timeout",
+OPTIONS: Final = (
+    click.Option(["--dry-run"], is_flag=True, help="Only print what would change."),
+    click.Option(
+        ["--timeout"],
         default="60s",
         show_default=True,
         metavar="TIME",
         type=Duration(allows_zero=False),
         help=TIMEOUT_HELP,
-    )
-    return dry_run(timeout(daemon_options(command)))
+    ),
+    *DAEMON_PARAMS,
+)
 
 
 @click.group(cls=HintingGroup)
@@ -49,8 +48,7 @@ def command(ctx: click.Context) -> None:
         ctx.default_map = {ctx.invoked_subcommand or "": ctx.default_map}
 
 
-@command.command(epilog=EXIT_CODES)
-@_shared_options
+@command.command(params=[*OPTIONS], epilog=EXIT_CODES)
 @click.argument("machines", metavar="NAME=ADDRESS...", nargs=-1, required=True)
 @click.option("--witness", is_flag=True, help="The new nodes vote, and never hold the VIPs.")
 @click.option("--tie-breaker", metavar="NAME", help=TIE_HELP)
@@ -63,8 +61,7 @@ def add(*, machines: tuple[str, ...], witness: bool, **options: Any) -> None:  #
     _execute({"add": _machines(machines), "witness": witness}, **options)
 
 
-@command.command(epilog=EXIT_CODES)
-@_shared_options
+@command.command(params=[*OPTIONS], epilog=EXIT_CODES)
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("--tie-breaker", metavar="NAME", help=TIE_HELP)
 def remove(*, names: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
@@ -76,8 +73,7 @@ def remove(*, names: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
     _execute({"remove": list(names)}, **options)
 
 
-@command.command(epilog=EXIT_CODES)
-@_shared_options
+@command.command(params=[*OPTIONS], epilog=EXIT_CODES)
 @click.argument("machines", metavar="NAME=ADDRESS...", nargs=-1, required=True)
 @click.option("--wait", is_flag=True, help=WAIT_HELP)
 def replace(*, machines: tuple[str, ...], **options: Any) -> None:  # noqa: ANN401
@@ -89,8 +85,7 @@ def replace(*, machines: tuple[str, ...], **options: Any) -> None:  # noqa: ANN4
     _execute({"replace": _machines(machines)}, **options)
 
 
-@command.command("tie-breaker", epilog=EXIT_CODES)
-@_shared_options
+@command.command("tie-breaker", params=[*OPTIONS], epilog=EXIT_CODES)
 @click.argument("tie_breaker", metavar="NAME")
 def choose_tie_breaker(**options: Any) -> None:  # noqa: ANN401
     """Make this node the tie-breaker, whose vote decides an even split."""
@@ -100,13 +95,13 @@ def choose_tie_breaker(**options: Any) -> None:  # noqa: ANN401
 def _execute(
     fields: dict[str, Any],
     *,
-    where: DaemonOptions,
     dry_run: bool,
     timeout: float,
     tie_breaker: str | None = None,
     wait: bool = False,
+    **where: Unpack[DaemonOptions],
 ) -> None:
-    daemon = find(*where)
+    daemon = find(**where)
     status = daemon.status()
     if "remove" in fields:
         fields["remove"] = [hints.node(word, status["nodes"]) for word in fields["remove"]]

@@ -4,12 +4,12 @@ import contextlib
 import json
 import time
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, Unpack
 
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import DaemonOptions, daemon_options, printable
+from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions, printable
 from watchdog.cli.common.stdout import has_reader
 from watchdog.cli.common.times import moment, read_moment
 from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
@@ -25,8 +25,7 @@ BATCH_LINES: Final = 1000
 STDOUT: Final = 1
 
 
-@click.command(cls=HintingCommand)
-@daemon_options
+@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
 @click.option(
     "--since",
     default=DEFAULT_SINCE,
@@ -38,7 +37,7 @@ STDOUT: Final = 1
 @click.option("--follow", is_flag=True, help="Keep running and print new events.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 def command(
-    *, where: DaemonOptions, since: str, only_moves: bool, follow: bool, as_json: bool
+    *, since: str, only_moves: bool, follow: bool, as_json: bool, **where: Unpack[DaemonOptions]
 ) -> None:
     """List what happened on all nodes, in the order of the elections.
 
@@ -49,7 +48,7 @@ def command(
     if only_moves and follow:
         raise click.UsageError("--follow shows events; leave --moves out")
     since_ms = read_moment(since)
-    fetch = HistoryFetcher(*where)
+    fetch = HistoryFetcher(**where)
     histories = run(everything(since_ms), fetch)
     for one in histories:
         if one.error:

@@ -4,12 +4,12 @@ It is for scripts that were written for pgpool; `status` shows more, with reason
 """
 
 import json
-from typing import Final
+from typing import Final, Unpack
 
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import DaemonOptions, daemon_options, find, printable
+from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions, find, printable
 from watchdog.cli.common.table import table
 
 SCHEMA: Final = 1
@@ -17,17 +17,16 @@ QUORUM: Final = {1: "yes", -1: "no", -2: "yes, but nobody leads"}
 HEADINGS: Final = ("ID", "NODE", "ADDRESS", "PGPOOL", "STATE", "NAME OF STATE", "PRI")
 
 
-@click.command(cls=HintingCommand)
-@daemon_options
+@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
-def command(*, where: DaemonOptions, as_json: bool) -> None:
+def command(*, as_json: bool, **where: Unpack[DaemonOptions]) -> None:
     """Show the nodes as an external lifecheck sees them; the local one stands first.
 
     STATE is pgpool's number: 4 coordinator, 7 standby, 8 not reachable, 10 stopped, 0 never seen.
 
     Exit code: 0 shown, 1 refused, 3 the daemon cannot be reached.
     """
-    body = find(*where).nodes()
+    body = find(**where).nodes()
     if as_json:
         click.echo(json.dumps({"schema": SCHEMA, **body}, indent=2))
         return

@@ -9,12 +9,12 @@ import sys
 import textwrap
 import time
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, Unpack
 
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import DaemonOptions, daemon_options, find, printable
+from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions, find, printable
 from watchdog.cli.common.stdout import has_reader
 from watchdog.cli.common.table import columns, cut, fitted
 from watchdog.cli.maintenance import options
@@ -56,17 +56,16 @@ HOUR_S: Final = 60 * MINUTE_S
 DAY_S: Final = 24 * HOUR_S
 
 
-@click.command(cls=HintingCommand)
-@daemon_options
+@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
 @click.option("--watch", is_flag=True, help="Refresh every second until interrupted.")
-def command(*, where: DaemonOptions, as_json: bool, watch: bool) -> None:
+def command(*, as_json: bool, watch: bool, **where: Unpack[DaemonOptions]) -> None:
     """Show the nodes, the quorum, the VIPs and the last move.
 
     Exit code: 0 healthy, 1 degraded, 2 no quorum, 3 the daemon cannot be reached, 4 the answer
     cannot be written.
     """
-    daemon = find(*where)
+    daemon = find(**where)
     raw = daemon.raw_status()
     body = normalize(raw)
     try:

@@ -6,7 +6,7 @@ continues with the new one. The timeout limits the total time.
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, Unpack
 
 import click
 
@@ -14,10 +14,10 @@ from ipc.client import RefusedError, Subscription, UnreachableError
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import (
+    DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
     DaemonSocket,
-    daemon_options,
     fail,
     find,
     printable,
@@ -67,7 +67,6 @@ Condition = Callable[[Nodes], bool]
     type=Duration(),
     help="How long to wait.",
 )
-@daemon_options
 def command(
     *,
     state: str | None,
@@ -75,7 +74,7 @@ def command(
     quorum: str | None,
     ready: bool,
     timeout_s: float,
-    where: DaemonOptions,
+    **where: Unpack[DaemonOptions],
 ) -> None:
     """Wait until the local node reports the given cluster state.
 
@@ -86,7 +85,7 @@ def command(
     if state is None and coordinator is None and quorum is None and not ready:
         raise click.UsageError("say for what: --state, --coordinator or --quorum, or --ready")
     deadline_s = time.monotonic() + timeout_s
-    daemon = find(*where)
+    daemon = find(**where)
     subscription = daemon.subscribe(NAME)
     if coordinator is not None:
         fields = {"name": "NodeName", "address": "HostName", "port": "WdPort"}
@@ -114,6 +113,9 @@ def command(
         )
         fail(REFUSED_CODE, f"not within {timeout_s:g} s: {_summary(seen)}{hook}")
     click.echo(_summary(seen))
+
+
+command.params += DAEMON_PARAMS
 
 
 def wait(

@@ -5,12 +5,12 @@ The daemon collects the histories of all nodes; `watchdog.history.causes` finds 
 
 import json
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, Unpack
 
 import click
 
 from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, daemon_options, fail, printable
+from watchdog.cli.common.local import DAEMON_PARAMS, REFUSED_CODE, DaemonOptions, fail, printable
 from watchdog.cli.common.times import moment, read_moment
 from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
 from watchdog.history.answers import why_json
@@ -20,8 +20,7 @@ from watchdog.history.reading import last_move, nearest_move, run
 LAST_MAX: Final = 1000
 
 
-@click.command(cls=HintingCommand)
-@daemon_options
+@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
 @click.option(
     "--last",
     type=click.IntRange(1, LAST_MAX),
@@ -31,7 +30,7 @@ LAST_MAX: Final = 1000
 )
 @click.option("--at", metavar="TIME", help="The move nearest to this time: 03:12, or 2h ago.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
-def command(*, where: DaemonOptions, last: int, at: str | None, as_json: bool) -> None:
+def command(*, last: int, at: str | None, as_json: bool, **where: Unpack[DaemonOptions]) -> None:
     """Explain why the VIPs moved: the cause, and what followed.
 
     Run it on any node. All nodes are queried, and unreachable ones are listed.
@@ -40,7 +39,7 @@ def command(*, where: DaemonOptions, last: int, at: str | None, as_json: bool) -
     """
     at_ms = None if at is None else read_moment(at)
     steps = last_move(last) if at_ms is None else nearest_move(at_ms)
-    move, known, is_first, histories = run(steps, HistoryFetcher(*where))
+    move, known, is_first, histories = run(steps, HistoryFetcher(**where))
     if move is None:
         text = f"the histories of all nodes have {known} moves"
         silent = [f"{one.name}: {one.error}" for one in histories if one.error]

@@ -29,14 +29,6 @@ POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
 """How long to wait for a command, in addition to the services' own timeouts."""
 PROGRESS_AFTER_S: Final = 2.0
-DAEMON_PARAMS: Final = (
-    click.Option(
-        ["--config"], default=local.CONFIG_FILE, show_default=True, help=local.CONFIG_HELP
-    ),
-    click.Option(["--node"], metavar="NAME", help=local.NODE_HELP),
-    click.Option(["--set", "settings"], multiple=True, metavar="KEY=VALUE", help=local.SET_HELP),
-    click.Option(["--socket"], metavar="PATH", help=local.SOCKET_HELP),
-)
 JSON: Final = click.Option(["--json", "as_json"], is_flag=True, help="Print one JSON object.")
 COMMAND_PARAMS: Final = (
     click.Argument(["name"]),
@@ -44,11 +36,13 @@ COMMAND_PARAMS: Final = (
         ["--reason"], default="", callback=maintenance.reason, help=maintenance.REASON_HELP
     ),
     click.Option(["--no-wait"], is_flag=True, help="Return as soon as the command is stored."),
-    *DAEMON_PARAMS,
+    *local.DAEMON_PARAMS,
 )
 
 
-@click.group(cls=hints.HintingGroup, invoke_without_command=True, params=[JSON, *DAEMON_PARAMS])
+@click.group(
+    cls=hints.HintingGroup, invoke_without_command=True, params=[JSON, *local.DAEMON_PARAMS]
+)
 @click.pass_context
 def command(ctx: click.Context, /, **options: Any) -> None:
     """List the services with state, node and fail count; restart, stop, start or test one.
@@ -63,7 +57,7 @@ def command(ctx: click.Context, /, **options: Any) -> None:
         ctx.default_map = {ctx.invoked_subcommand: given}
 
 
-@command.command("list", params=[JSON, *DAEMON_PARAMS])
+@command.command("list", params=[JSON, *local.DAEMON_PARAMS])
 def show(*, as_json: bool, **where: Any) -> None:
     """List the services; the same as `service` alone."""
     raw = local.find(**where).raw_status()
@@ -106,7 +100,7 @@ def start(**options: Any) -> None:
     _execute("start", **options)
 
 
-@command.command(params=[click.Argument(["name"], required=False), *DAEMON_PARAMS])
+@command.command(params=[click.Argument(["name"], required=False), *local.DAEMON_PARAMS])
 def reset(name: str | None, **where: Any) -> None:
     """Clear the fail counts of a service, or of all.
 
@@ -118,7 +112,7 @@ def reset(name: str | None, **where: Any) -> None:
     click.echo(_send(daemon, "reset", "" if name is None else _service_or_exit(body, name)["name"]))
 
 
-@command.command(params=[click.Argument(["name"], metavar="NODE"), *DAEMON_PARAMS])
+@command.command(params=[click.Argument(["name"], metavar="NODE"), *local.DAEMON_PARAMS])
 def fenced(name: str, **where: Any) -> None:
     """Confirm that you have powered off a node.
 
@@ -129,7 +123,7 @@ def fenced(name: str, **where: Any) -> None:
     click.echo(_send(daemon, "fenced", hints.node(name, daemon.status()["nodes"])))
 
 
-@command.command(params=[click.Argument(["name"]), *DAEMON_PARAMS])
+@command.command(params=[click.Argument(["name"]), *local.DAEMON_PARAMS])
 @click.option("--force", is_flag=True, help="Run even if the service may run on another node.")
 def test(name: str, *, force: bool, **where: Any) -> None:
     """Test the agent of a service on this node.
