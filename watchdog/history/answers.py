@@ -14,11 +14,11 @@ from watchdog.timing import clock
 
 SCHEMA: Final = 1
 NOISE_MS: Final = 20
-"""A smaller difference of wall clocks is the time that the answer took."""
+"""Smaller clock offsets are attributed to network latency and ignored."""
 
 
 def histories_in(body: Mapping[str, Any]) -> list[NodeHistory]:
-    """The histories in a reply, the node that was asked first."""
+    """Return the node histories in a `history` reply, that of the queried node first."""
     nodes = body.get("nodes")
     if not isinstance(nodes, dict):
         return []

@@ -28,7 +28,7 @@ BEFORE_MS: Final = 15_000
 """An event can explain a move only if it precedes it by at most this time."""
 AFTER_MS: Final = 5_000
 CLOCK_STEP_MAX_MS: Final = 30_000
-"""A wall clock is rarely set by more than this while the daemon is started again."""
+"""A larger change of the computed boot time indicates a reboot rather than a clock step."""
 CLOCK_OFFSET_MAX_MS: Final = 1_000
 """Clock offsets above this are reported."""
 OPENED: Final = "history_opened"
@@ -44,9 +44,9 @@ class ResignationReason(NamedTuple):
     """How to explain one reason for which a coordinator steps down."""
 
     events: tuple[str, ...]
-    """Events that explain it, the best first."""
+    """The log events that can explain the reason, in order of preference."""
     text: str
-    """The text to use if none of the events was recorded; a template with `former` and `rest`."""
+    """The template for the cause if none of the events was recorded."""
     hint: str
 
 
@@ -150,23 +150,23 @@ class Explanation(NamedTuple):
 
     move: Move
     cause: str
-    """What happened first. "" if it is not known."""
+    """The event that triggered the move; "" if unknown."""
     then: tuple[str, ...]
-    """What followed, in this order."""
+    """The consequences, in chronological order."""
     away_ms: int | None
-    """How long no node had the VIPs; None if it is not known."""
+    """How long no node held the VIPs; None if unknown."""
     allowed_ms: int
     """The upper bound of the outage after a silent failure; 0 if unknown."""
     besides: tuple[str, ...]
-    """What else happened at about the same time."""
+    """Other notable events near the time of the move."""
     unknown: tuple[str, ...]
-    """What could not be found out, and why."""
+    """The information that is missing, and why."""
     hint: str
     """Where the operator should investigate."""
 
 
 class _Cause(NamedTuple):
-    """The cause, and the entries that are part of its chain."""
+    """The cause of a move. `used` lists the history entries that its text covers."""
 
     text: str
     hint: str
@@ -217,7 +217,7 @@ def _cause(context: _MoveContext) -> _Cause:
     is_complete = bool(context.entries) and context.entries[0].event == WON
     for index, entry in enumerate(context.entries):
         if not is_complete and not _is_near(context, entry):
-            continue  # the history does not reach back to the beginning of the tenure
+            continue  # the history does not reach back to the former coordinator's election
         match entry.event:
             case "resigns":
                 return _resigned(context, reason_of(entry), entry)
@@ -343,9 +343,9 @@ def _observed_by_peers(context: _MoveContext) -> _Cause:
 
 
 def _last_before(entries: Sequence[HistoryEntry], index: int) -> HistoryEntry | None:
-    """The last entry of the daemon that ran before the start at `index`; None if it is not known.
+    """Return the last entry before the daemon start at `index`, or None if there is none.
 
-    The new node process writes OPENED before it reads what its guardian has sent so far.
+    A starting daemon writes `history_opened` before the entries that its guardian has queued.
     """
     opened = [number for number in range(index) if entries[number].event == OPENED]
     end = opened[-1] if opened else index
@@ -372,7 +372,7 @@ def _command_with(context: _MoveContext, reason: str) -> NodeEvent | None:
     return None
 
 
-# --- what is near
+# --- events near the move
 
 
 def _is_near(context: _MoveContext, entry: HistoryEntry) -> bool:
@@ -381,7 +381,7 @@ def _is_near(context: _MoveContext, entry: HistoryEntry) -> bool:
 
 
 def _near(context: _MoveContext) -> list[NodeEvent]:
-    """The entries of all nodes around the move, in the order of their times."""
+    """Return the entries of all nodes near the time of the move, in chronological order."""
     since_ms = max(context.since_ms, context.move.at_ms - BEFORE_MS)
     result = [
         NodeEvent(history, entry, context.move.term)
@@ -392,7 +392,7 @@ def _near(context: _MoveContext) -> list[NodeEvent]:
     return sorted(result, key=lambda event: event.at_ms)
 
 
-# --- what followed
+# --- the consequences
 
 
 def _then(context: _MoveContext) -> tuple[str, ...]:
@@ -442,7 +442,7 @@ def _then(context: _MoveContext) -> tuple[str, ...]:
 
 
 def _services(context: _MoveContext) -> tuple[str, ...]:
-    """The first start of each service on the new coordinator; later ones are restarts."""
+    """Describe the first start of each service on the new coordinator, ignoring restarts."""
     texts: dict[str, str] = {}
     for entry in _winner_entries(context):
         if entry.event in ("service_started", "service_promoted"):
@@ -466,7 +466,7 @@ def _step_down_suffix(reason: Reason, former: str) -> str:
 
 
 def _winner_entries(context: _MoveContext) -> tuple[HistoryEntry, ...]:
-    """The entries of the new coordinator, from just before its election until its next one."""
+    """Return the new coordinator's entries from its election until it resigns or is re-elected."""
     entries, term = context.winner.entries, context.move.term
     start = next(
         (n for n, e in enumerate(entries) if e.event == "elected" and e.integer("term") == term),
@@ -489,7 +489,7 @@ def _vips_up(context: _MoveContext) -> HistoryEntry | None:
 
 
 def _teardown(context: _MoveContext) -> HistoryEntry | None:
-    """The removal of the VIPs on the former coordinator; not the clean-up at its next start."""
+    """Return the entry for the former coordinator's removal of the VIPs, if it logged one."""
     kinds = ("going_off", "sentinel_acted")
     off = (e for e in context.entries if e.event in kinds and e.text("why") != AT_START)
     return next((entry for entry in off if _is_near(context, entry)), None)
@@ -509,7 +509,7 @@ def _away_ms(context: _MoveContext) -> int | None:
 
 
 def _last_heard_ms(context: _MoveContext) -> int | None:
-    """When the last message of the former coordinator came to any node."""
+    """Return the last time that any node received a message from the former coordinator."""
     heard = [
         event.at_ms - event.entry.integer("silent_ms")
         for event in _near(context)
@@ -525,7 +525,7 @@ def _allowed_ms(histories: Sequence[NodeHistory]) -> int:
     return max((entry.integer("outage_ms") for entry in opened), default=0)
 
 
-# --- what else is to be said
+# --- other events and missing information
 
 
 def _besides(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
@@ -534,7 +534,7 @@ def _besides(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
     for event in _near(context):
         text = finding(event.entry)
         if event.entry.text("on") not in ("", event.history.name):
-            continue  # planned work, which every node logs: it is said for the node where it began
+            continue  # every node logs maintenance; report it only where it was issued
         if text and event.entry not in result.used and not _is_same(event, result):
             texts.setdefault(f"on {event.history.name}, {text}")
     return tuple(texts)
@@ -583,7 +583,7 @@ def _has_left(context: _MoveContext) -> bool:
 
 
 def _reaches_back(context: _MoveContext) -> bool:
-    """True if the history of the former coordinator begins before the move."""
+    """Return whether the former coordinator's history begins before the move."""
     entries = context.former.entries
     return bool(entries) and context.former.at_ms(entries[0]) <= context.move.at_ms
 

@@ -1,8 +1,8 @@
-"""One event in the history of a node, as bytes and back. Pure.
+"""Encodes and decodes the entries of a node's event history. Pure.
 
-An entry is a line: version, checksum, number, then a JSON array. A line that is damaged, or of a
-newer version, is counted and left out; all others still count. So there is no header that could be
-lost, and an older version of quorumdog can continue a file of a newer one.
+An entry is one line: format version, checksum, sequence number and a JSON array. Damaged lines and
+lines of a newer format are counted and skipped. There is no file header that could be lost, and an
+older version of quorumdog can append to the file of a newer one.
 """
 
 import json
@@ -14,9 +14,9 @@ Value = str | int | float | bool | None
 
 VERSION: Final = b"1"
 SIZE_MAX: Final = 4000
-"""Bytes of the JSON array. Longer texts are cut."""
+"""The size limit of an entry's JSON array, in bytes."""
 TEXT_MAX: Final = 600
-"""Characters of one value. The end of a long text says more than its middle."""
+"""The length limit of one field value. Longer values are shortened in the middle."""
 SHORT_TEXT_MAX: Final = 60
 """The limit per value if the entry would otherwise exceed SIZE_MAX."""
 COLUMNS: Final = 4
@@ -24,28 +24,27 @@ FIELDS: Final = 6
 
 
 class HistoryEntry(NamedTuple):
-    """What happened, when, and in which process of the node."""
+    """One logged event in the history of a node."""
 
     no: int
-    """Rises with each entry of the node."""
+    """The sequence number within the node's history."""
     at_ms: int
-    """Wall clock of the node: ms since 1970."""
+    """Unix time on the node."""
     boot_ms: int
-    """CLOCK_BOOTTIME of the machine. It never jumps."""
+    """CLOCK_BOOTTIME on the node, which is not affected by clock steps."""
     part: str
-    """The process: guardian, node, lifecheck or web."""
+    """The process that logged the event: guardian, node, lifecheck or web."""
     level: str
     event: str
-    """The same name as in the log."""
     fields: Mapping[str, Value]
 
     def text(self, name: str) -> str:
-        """A field as text; "" if it is missing."""
+        """Return a field as a string, or "" if it is missing."""
         value = self.fields.get(name)
         return "" if value is None or value == "none" else str(value)
 
     def integer(self, name: str) -> int:
-        """A field as an integer; 0 if it is missing or something else."""
+        """Return a field as an integer, or 0 if it is missing or not an integer."""
         value = self.fields.get(name)
         if isinstance(value, str) and value.isdecimal():
             return int(value)
@@ -53,19 +52,17 @@ class HistoryEntry(NamedTuple):
 
 
 class HistoryEntries(NamedTuple):
-    """What was read, in the order of the numbers."""
+    """The decoded entries, and the number of lines skipped as damaged or of a newer format."""
 
     entries: tuple[HistoryEntry, ...]
     damaged: int
-    """Lines whose checksum is wrong."""
     newer: int
-    """Lines of a newer version of quorumdog."""
 
 
 def pack(
     part: str, level: str, event: str, fields: Mapping[str, Value], at_ms: int, boot_ms: int
 ) -> bytes:
-    """The JSON array of an entry, at most SIZE_MAX bytes."""
+    """Encode an event as a JSON array of at most SIZE_MAX bytes."""
     for size_max in (TEXT_MAX, SHORT_TEXT_MAX):
         short = {name: _cut(value, size_max) for name, value in fields.items()}
         data = _json([at_ms, boot_ms, part, level, event, short])
@@ -75,13 +72,13 @@ def pack(
 
 
 def line(no: int, packed: bytes) -> bytes:
-    """The line of entry `no`."""
+    """Prefix a packed entry with the format version, a checksum and the sequence number `no`."""
     body = b"%d %s" % (no, packed)
     return b"%s %08x %s\n" % (VERSION, zlib.crc32(body), body)
 
 
 def head(data: bytes) -> tuple[int, int] | None:
-    """Number and wall clock of a line, without a check of the rest; None if it has none."""
+    """Return a line's sequence number and time, ignoring its checksum; None if it is malformed."""
     columns = data.split(b" ", COLUMNS - 1)
     if len(columns) != COLUMNS or columns[0] != VERSION:
         return None
@@ -90,7 +87,7 @@ def head(data: bytes) -> tuple[int, int] | None:
 
 
 def read(data: bytes) -> HistoryEntries:
-    """All entries in `data`, which are whole lines."""
+    """Decode the complete lines in `data`."""
     valid: list[tuple[int, bytes]] = []
     damaged = newer = 0
     for text in data.splitlines():
@@ -108,7 +105,7 @@ def read(data: bytes) -> HistoryEntries:
 
 
 def _checked(text: bytes) -> tuple[int, bytes] | None:
-    """Number and JSON array of a line; None if it is damaged or of another version."""
+    """Return a line's sequence number and JSON array; None if damaged or of another format."""
     version, _, rest = text.partition(b" ")
     checksum, _, body = rest.partition(b" ")
     if version != VERSION or checksum != b"%08x" % zlib.crc32(body):
@@ -118,7 +115,7 @@ def _checked(text: bytes) -> tuple[int, bytes] | None:
 
 
 def _arrays(valid: list[tuple[int, bytes]]) -> list[object]:
-    """The arrays of all lines. One call for all of them takes half the time."""
+    """Decode the JSON arrays of all lines, in one call if possible, which takes half the time."""
     try:
         arrays = json.loads(b"[%s]" % b",".join(packed for _, packed in valid))
     except (ValueError, RecursionError):

@@ -1,8 +1,7 @@
-"""The entries of a node on disk, in two files of limited size.
+"""Stores a node's event history in two files of limited size.
 
-Entries are added at the end of `history`. When it is full, it becomes `history.old`, and the one
-before is deleted. After a power cut the end of the file may be torn: the next start cuts it off
-after the last whole line.
+Entries are appended to `history`. When that file is full, it replaces `history.old`. A power
+failure may leave a partial last line, which is truncated at the next start.
 """
 
 import contextlib
@@ -20,10 +19,10 @@ from watchdog.history.page import MOVES, HistoryPage, HistoryQuery
 NAME: Final = "history"
 OLD_NAME: Final = "history.old"
 SIZE: Final = 8 << 20
-"""Bytes of both files together, unless configured."""
+"""The default size limit of both files together, in bytes."""
 CHUNK: Final = 64 * 1024
 PROBE: Final = 10 * 1024
-"""Bytes that contain at least one whole line."""
+"""A read of this many bytes contains at least one complete line."""
 SCAN: Final = 1 << 20
 SCAN_MAX: Final = 64 << 20
 """The maximum number of bytes to scan for one page of moves."""
@@ -32,7 +31,7 @@ STEPS: Final = 256
 
 
 class HistoryFile:
-    """The files in `directory`. Every method may wait for the disk, and raise OSError."""
+    """The history files in `directory`. Every method may block on the disk and raise OSError."""
 
     def __init__(self, directory: str, size: int = SIZE) -> None:
         self._directory = directory
@@ -45,7 +44,7 @@ class HistoryFile:
         self._lock = -1
 
     def lock(self, *, wait: bool) -> bool:
-        """Become the only writer, until `unlock`. False if there is another one."""
+        """Acquire the exclusive writer lock. Return False if it is taken and `wait` is false."""
         if self._lock < 0:
             self._lock = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
@@ -55,12 +54,11 @@ class HistoryFile:
         return True
 
     def unlock(self) -> None:
-        """Release the writer lock."""
         os.close(self._lock)
         self._lock = -1
 
     def append(self, packed: Sequence[bytes]) -> None:
-        """Write entries. If that fails, the file ends as before."""
+        """Append packed entries. On failure, truncate the file to its previous size."""
         self._open()
         if self._size >= self._size_max:
             self._rotate()
@@ -78,7 +76,6 @@ class HistoryFile:
         self._next += len(packed)
 
     def sync(self) -> None:
-        """Return when the entries would survive a power cut."""
         if self._fd >= 0:
             os.fdatasync(self._fd)
 
@@ -86,11 +83,11 @@ class HistoryFile:
         """Close the file. The next `append` opens it again."""
         fd, self._fd = self._fd, -1
         if fd >= 0:
-            with contextlib.suppress(OSError):  # it is closed in any case
+            with contextlib.suppress(OSError):  # the descriptor is released even on error
                 os.close(fd)
 
     def page(self, query: HistoryQuery) -> HistoryPage:
-        """The newest entries that match."""
+        """Return the newest entries that match `query`."""
         with contextlib.ExitStack() as files:
             parts = []
             for path in (self._old_path, self._path):
@@ -126,7 +123,7 @@ class HistoryFile:
 
 
 def _end_of_lines(fd: int) -> int:
-    """The size of the file without a torn last line."""
+    """Return the size of the file, excluding a partial last line."""
     end = os.fstat(fd).st_size
     while end > 0:
         start = max(0, end - CHUNK)
@@ -188,7 +185,7 @@ def _end_of_matches(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> in
 
 
 def _end_below(parts: Sequence[tuple[int, int]], end: int, before: int) -> int:
-    """Where the last line with a number below `before` ends. Numbers only rise, so it bisects."""
+    """Bisect for the end offset of the last line whose sequence number is below `before`."""
 
     def is_behind(start: int) -> bool:
         found = _first_line(parts, start, end)
@@ -199,9 +196,9 @@ def _end_below(parts: Sequence[tuple[int, int]], end: int, before: int) -> int:
 
 
 def _end_until(parts: Sequence[tuple[int, int]], end: int, until_ms: int) -> int:
-    """Where the last line up to this time ends, before `end`.
+    """Return the end offset of the last line before `end` that is not later than `until_ms`.
 
-    A wall clock may have been set back, so this looks at one line of each step from the end.
+    The wall clock may have been set back, so bisection is impossible: lines are sampled backwards.
     """
     step = max(CHUNK, end // STEPS)
     while end > 0:
@@ -222,20 +219,18 @@ def _end_until(parts: Sequence[tuple[int, int]], end: int, until_ms: int) -> int
 
 
 class _Line(NamedTuple):
-    """A line of the history and its start offset."""
-
     start: int
     number: int
     at_ms: int
 
 
 def _first_line(parts: Sequence[tuple[int, int]], start: int, end: int) -> _Line | None:
-    """The first whole line that begins at `start` or later."""
+    """Return the first complete line that begins at or after the offset `start`."""
     at = max(0, start - 1)  # a line begins there only if a line ends before it
     while at < end:
         data = _read(parts, at, min(end, at + PROBE))
         if not data:
-            break  # the writer has just cut the file
+            break  # the writer has just truncated the file
         begin = data.find(b"\n") + 1 if at else 0
         while (stop := data.find(b"\n", begin)) >= 0:
             if known := head(data[begin : stop + 1]):
@@ -246,13 +241,13 @@ def _first_line(parts: Sequence[tuple[int, int]], start: int, end: int) -> _Line
 
 
 def _lines_before(parts: Sequence[tuple[int, int]], end: int, size: int) -> tuple[int, list[bytes]]:
-    """The lines in the last `size` bytes before `end`, and where they start."""
+    """Return the start offset and the lines of the last `size` bytes before `end`."""
     start = max(0, end - size)
     data = _read(parts, start, end)
     cut = data.find(b"\n") + 1 if start > 0 else 0
     if cut < len(data):
         return start + cut, data[cut:].splitlines(keepends=True)
-    return start, []  # one line that is longer than that: it is damaged
+    return start, []  # a line longer than `size` must be damaged
 
 
 def _read(parts: Sequence[tuple[int, int]], start: int, end: int) -> bytes:

@@ -36,7 +36,7 @@ _SIGNALS: Final = {
     15: "SIGTERM",
     31: "SIGSYS",
 }
-"""The numbers are the same on all machines that quorumdog runs on."""
+"""These signal numbers are the same on all supported architectures."""
 
 
 def _node_exited(entry: HistoryEntry) -> str:
@@ -66,7 +66,7 @@ def _alarm(entry: HistoryEntry) -> str:
 
 
 _REDUNDANT_ALARMS: Final = ("HOOK_FAILED", "GUARDIAN_LOST", "SERVICE_FAILED")
-"""Alarms that another entry explains better."""
+"""Alarms that are omitted because another history entry describes the same failure."""
 
 
 def _hook_ended(entry: HistoryEntry) -> str:
@@ -86,7 +86,7 @@ def _stalled(entry: HistoryEntry) -> str:
 
 def _command(entry: HistoryEntry) -> str:
     if entry.text("command") in ("drain", "pause"):
-        return ""  # `planned_work` says it
+        return ""  # described by the `planned_work` event
     target, reason = entry.text("to"), entry.text("reason")
     to = f" to {target}" if target else ""
     why = f', with the reason "{reason}"' if reason not in ("", "operator") else ""

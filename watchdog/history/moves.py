@@ -22,7 +22,7 @@ class NodeHistory(NamedTuple):
     name: str
     entries: tuple[HistoryEntry, ...] = ()
     ahead_ms: int = 0
-    """How far its wall clock is ahead of that of the node that was asked."""
+    """The offset of this node's wall clock from that of the queried node."""
     error: str = ""
     """Why the node's history is unavailable; "" if it is available."""
     damaged: int = 0
@@ -43,27 +43,26 @@ class Move(NamedTuple):
     reason: Reason
     """Why the former coordinator stepped down, as the other nodes saw it."""
     tried: tuple[tuple[int, str], ...] = ()
-    """Elections in between (term, winner) after which the winner did not take the VIPs."""
+    """The (term, winner) of intermediate elections whose winner never took the VIPs."""
 
 
 class NodeEvent(NamedTuple):
-    """An entry, with the node on which it happened."""
+    """A history entry together with the node that logged it."""
 
     history: NodeHistory
     entry: HistoryEntry
     term: int
-    """The highest term that the node had seen."""
+    """The highest term that the node had seen when it logged the entry."""
 
     @property
     def at_ms(self) -> int:
-        """Return the time of the entry, corrected to the wall clock of the queried node."""
         return self.history.at_ms(self.entry)
 
 
 class _Election(NamedTuple):
     at_ms: int
     has_vips: bool
-    """The winner took the VIPs, as far as is known."""
+    """Whether the winner took the VIPs; assumed if its history is unavailable."""
     formers: Counter[str]
     reasons: Counter[Reason]
 
@@ -74,9 +73,9 @@ def reason_of(entry: HistoryEntry, field: str = "reason") -> Reason:
 
 
 def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
-    """All moves, in the order of their terms.
+    """Return all moves, ordered by term.
 
-    An election after which the winner did not take the VIPs is a part of the next move.
+    An election whose winner never took the VIPs is merged into the next move.
     """
     elections: dict[tuple[int, str], _Election] = {}
     for history in histories:
@@ -104,7 +103,7 @@ def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
 
 
 def _won(history: NodeHistory) -> Iterator[tuple[HistoryEntry, bool]]:
-    """The elections that this node has won, and whether it took the VIPs afterwards."""
+    """Yield each election that the node won, and whether it then took the VIPs."""
     won: HistoryEntry | None = None
     has_vips = False
     for entry in history.entries:
@@ -130,14 +129,14 @@ def _add_observation(
         election = _Election(history.at_ms(entry), True, Counter(), Counter())
         elections[term, winner] = election
     else:
-        return  # this node has just started, and sees a coordinator that has led for long
+        return  # the node has just started and found an existing coordinator
     if former:
         election.formers[former] += 1
         election.reasons[reason_of(entry)] += 1
 
 
 def tenure(history: NodeHistory, term: int) -> tuple[HistoryEntry, ...]:
-    """The entries of a node from its last election before `term` until its next one."""
+    """Return a node's entries from the last election it won before `term` until the next one."""
     entries = history.entries
     won = [n for n, entry in enumerate(entries) if entry.event == WON]
     before = [n for n in won if entries[n].integer("term") < term]
@@ -146,7 +145,7 @@ def tenure(history: NodeHistory, term: int) -> tuple[HistoryEntry, ...]:
 
 
 def in_order(histories: Sequence[NodeHistory]) -> tuple[NodeEvent, ...]:
-    """All entries: by term first, then by time. The entries of one node keep their order."""
+    """Merge the entries of all nodes by term, then by time, preserving each node's own order."""
     events = [event for history in histories for event in _with_terms(history)]
     return tuple(event for _, event in sorted(events, key=lambda pair: pair[0]))
 

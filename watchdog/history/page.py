@@ -1,7 +1,6 @@
-"""A part of the history of one node, as it travels to the reader. Pure.
+"""Compresses pages of a node's history for transfer, and decompresses them. Pure.
 
-Lines travel compressed, because they are much alike, and a message between nodes must stay short.
-The reader limits what it unpacks: the page may come from a broken or hostile peer.
+Decompression is limited in size, because a page may come from a faulty or hostile peer.
 """
 
 import zlib
@@ -10,7 +9,7 @@ from typing import Final, NamedTuple
 from watchdog.history.entry import HistoryEntries, head, read
 
 SIZE: Final = 64 * 1024
-"""Bytes of a page for another node, before it is compressed. It travels beside the election."""
+"""The uncompressed size of a page for a peer. Small, so that it does not delay election traffic."""
 LOCAL_SIZE: Final = 512 * 1024
 """The uncompressed size of a page for a local reader, in bytes."""
 RATIO: Final = 4
@@ -26,24 +25,23 @@ class PageError(ValueError):
 
 
 class HistoryQuery(NamedTuple):
-    """Which entries are wanted: the newest ones that fit into `size` bytes."""
+    """A request for the newest matching history entries that fit into `size` bytes."""
 
     size: int = SIZE
     before: int = 0
-    """Only entries with a lower number; 0: all."""
+    """Match only entries with a lower sequence number; 0 for no limit."""
     until_ms: int = 0
-    """Only entries up to this time of the node's wall clock; 0: all."""
+    """Match only entries up to this Unix time on the node; 0 for no limit."""
     moves: bool = False
-    """Only entries that show a move (MOVES)."""
+    """Match only the events in MOVES."""
 
     @property
     def packed_max(self) -> int:
-        """The size limit of the compressed page, in bytes."""
         return self.size // RATIO
 
 
 class HistoryPage(NamedTuple):
-    """Whole lines, as `entry.read` takes them, or the same compressed."""
+    """Consecutive lines of a history file, either plain or compressed."""
 
     lines: bytes
     before: int
@@ -51,7 +49,7 @@ class HistoryPage(NamedTuple):
 
 
 def packed(page: HistoryPage, size_max: int = PACKED_MAX) -> HistoryPage:
-    """The page, compressed. Above `size_max` bytes, its oldest lines are left for the next page."""
+    """Compress a page, leaving its oldest lines for the next page if it exceeds `size_max`."""
     lines, before = page
     while len(data := zlib.compress(lines, LEVEL)) > size_max:
         lines = lines[lines.find(b"\n", len(lines) // 2) + 1 :]
@@ -61,7 +59,7 @@ def packed(page: HistoryPage, size_max: int = PACKED_MAX) -> HistoryPage:
 
 
 def unpacked(data: bytes) -> HistoryEntries:
-    """The entries in a compressed page. Raises PageError."""
+    """Decompress and decode a page. Raise PageError if it is invalid."""
     unpacker = zlib.decompressobj()
     try:
         lines = unpacker.decompress(data, LOCAL_SIZE + 1)

@@ -14,11 +14,11 @@ from watchdog.history.moves import Move, NodeHistory, find, joined
 PAGES_MAX: Final = 4000
 """The maximum number of pages to request, in case a faulty node never reports the last one."""
 MARGIN_MS: Final = 60_000
-"""Clocks differ, and some entries about a move are written after it."""
+"""How much history after a move is read, to cover its consequences and clock offsets."""
 BEFORE_MS: Final = 20_000
 """How much history before a move is needed to explain it."""
 NEAR: Final = 1000
-"""Entries before a move that are enough to explain it."""
+"""The number of entries before a move that suffices to explain it."""
 
 Fields = dict[str, object]
 T = TypeVar("T")
@@ -26,14 +26,12 @@ Steps = Generator[Fields, Mapping[str, Any], T]
 
 
 class MoveDetails(NamedTuple):
-    """A move, with what is known around it."""
+    """A move, or None if it was not found, with the history entries that surround it."""
 
     move: Move | None
-    """None: there is no such move."""
     known: int
-    """How many moves the histories have, as far as they were read."""
+    """The number of moves in the part of the histories that was read."""
     is_first: bool
-    """No earlier move is known."""
     histories: list[NodeHistory]
 
 
@@ -49,7 +47,7 @@ def run(steps: Steps[T], ask: Callable[[Fields], Mapping[str, Any]]) -> T:
 
 
 def last_move(last: int = 1) -> Steps[MoveDetails]:
-    """The last move, or an earlier one: 2 is the one before the last."""
+    """Read the `last`-th most recent move and its surrounding entries."""
     first = PageCache()
     first.add((yield {}))
     if len(first.moves) >= last and not first.older(first.moves[-last].at_ms - BEFORE_MS):
@@ -60,7 +58,7 @@ def last_move(last: int = 1) -> Steps[MoveDetails]:
 
 
 def nearest_move(at_ms: int) -> Steps[MoveDetails]:
-    """The move that is nearest to a time."""
+    """Read the move that is nearest to `at_ms` and its surrounding entries."""
     index = yield from _index(
         lambda found: not found.older(at_ms) and any(one.at_ms <= at_ms for one in found.moves), ()
     )
@@ -69,12 +67,12 @@ def nearest_move(at_ms: int) -> Steps[MoveDetails]:
 
 
 def newest() -> Steps[list[NodeHistory]]:
-    """The newest page of each node."""
+    """Read the newest history page of each node."""
     return histories_in((yield {}))
 
 
 def everything(since_ms: int) -> Steps[list[NodeHistory]]:
-    """All entries since a time, and some before it."""
+    """Read history pages until they include every entry since `since_ms`."""
     pages = PageCache()
     pages.add((yield {}))
     while fields := pages.older(since_ms):
@@ -84,7 +82,7 @@ def everything(since_ms: int) -> Steps[list[NodeHistory]]:
 
 
 def near(histories: list[NodeHistory], move: Move) -> list[NodeHistory]:
-    """The same histories with only the entries that can explain `move`."""
+    """Return the histories reduced to the entries that can explain `move`."""
     found = []
     for history in histories:
         entries = history.entries
@@ -97,9 +95,9 @@ def near(histories: list[NodeHistory], move: Move) -> list[NodeHistory]:
 def _index(
     is_enough: "Callable[[PageCache], bool]", replies: Sequence[NodeHistory]
 ) -> "Steps[PageCache]":
-    """Only the entries that show moves, of all nodes, as far back as needed.
+    """Read only the move-related entries of all nodes, backwards until `is_enough` is true.
 
-    `replies`: the answers so far. A node that has not answered would cost the time limit again.
+    Nodes that have failed in `replies` are not queried again, because each would cost a timeout.
     """
     pages = PageCache()
     if any(node.error for node in replies):
@@ -117,7 +115,7 @@ def _index(
 
 
 def _with_context(move: Move | None, index: "PageCache") -> Steps[MoveDetails]:
-    """Read what all nodes that answer have written around `move`."""
+    """Read the entries near the time of `move` from every reachable node."""
     if move is None:
         return MoveDetails(None, len(index.moves), False, index.all)
     pages = PageCache()
@@ -133,7 +131,7 @@ def _with_context(move: Move | None, index: "PageCache") -> Steps[MoveDetails]:
 
 
 class PageCache:
-    """The pages that were read so far, by node. The node that was asked is first."""
+    """The history pages that have been read so far, by node. The queried node is first."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -143,33 +141,30 @@ class PageCache:
         self._moves: tuple[Move, ...] | None = None
 
     def add(self, body: Mapping[str, Any]) -> None:
-        """Add the pages in a reply."""
         for node in histories_in(body):
             self._before[node.name] = before_in(body, node.name)
             self.keep(node)
 
     def keep(self, node: NodeHistory) -> None:
-        """Add one page, or the fault of a node."""
+        """Add one node's page or error."""
         self._count += 1
         self._read.setdefault(node.name, []).append(node)
         self._all = self._moves = None
 
     @property
     def all(self) -> list[NodeHistory]:
-        """Return the histories that have been read so far."""
         if self._all is None:
             self._all = [joined(pages) for pages in self._read.values()]
         return self._all
 
     @property
     def moves(self) -> tuple[Move, ...]:
-        """The moves that are known now, the oldest first."""
         if self._moves is None:
             self._moves = find(self.all)
         return self._moves
 
     def older(self, since_ms: int, only: str = "") -> list[Fields]:
-        """The requests for the next older page of each node, as far as that is needed."""
+        """Return a request for the next older page of each node not yet read back to `since_ms`."""
         if self._count >= PAGES_MAX:
             return []
         return [
@@ -179,6 +174,5 @@ class PageCache:
         ]
 
     def _first_ms(self, name: str) -> int:
-        """The time of the oldest entry that is known."""
         node = self._read[name][-1]
         return node.at_ms(node.entries[0]) if node.entries else 0

@@ -49,7 +49,7 @@ class RecordingError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class RecordedStart:
-    """The constructor arguments of a Node; `seed` is what its random.Random began with."""
+    """The constructor arguments of a recorded `Node`. `seed` initializes its random generator."""
 
     settings: Settings
     hard_state: HardState | None
@@ -75,17 +75,16 @@ class RecordedStep:
 
 
 class ReplayedStep(NamedTuple):
-    """One step of a replay."""
+    """One replayed step, with the effects computed now and those that were recorded."""
 
     now: Instant
     event: Event
     effects: tuple[Effect, ...]
     recorded: tuple[Effect, ...]
-    """Equal to `effects`, unless the recording was made by another version."""
 
 
 class Recording:
-    """The recording in a file. Raises OSError, or RecordingError if it is none."""
+    """A recording file opened for replay. Raises OSError or RecordingError."""
 
     def __init__(self, path: Path) -> None:
         self._lines = _read(path)
@@ -93,10 +92,9 @@ class Recording:
         if not isinstance(header, dict) or header.get("schema") != SCHEMA:
             raise RecordingError(f"{path} is not a recording of `quorumdog run --record`")
         self.version: str = header.get("version", "0.1.0")
-        """The version of quorumdog that made it."""
         self.start: RecordedStart = _decoded(header["start"])
         self.is_complete = True
-        """False after the last step if the disk was too slow for the whole recording."""
+        """Becomes false during replay if the recorder had to stop early, as on a slow disk."""
 
     def replay(self, *, is_strict: bool = True) -> Iterator[ReplayedStep]:
         """Run the steps through a new node. Raises RecordingError for an unknown step.
@@ -116,7 +114,6 @@ class Recording:
 
 
 def first_line(start: RecordedStart) -> str:
-    """The line that begins a recording."""
     return line({"schema": SCHEMA, "version": __version__, "start": start})
 
 
@@ -131,7 +128,7 @@ def recorded_name(kind: type) -> str:
 
 
 def encode(value: object) -> Any:  # noqa: ANN401 - any JSON value
-    """`value`, built of our dataclasses, tuples, enums and scalars, as JSON values."""
+    """Convert nested dataclasses, tuples, enums and scalars to JSON values."""
     if is_dataclass(value) and not isinstance(value, type):
         members = {field.name: encode(getattr(value, field.name)) for field in fields(value)}
         return {_TYPE: recorded_name(type(value)), **members}

@@ -14,24 +14,23 @@ STATE: Final = 0
 
 
 class PageRequest(NamedTuple):
-    """Asks for a page."""
+    """The node process's request for a page of the local history."""
 
     no: int
     """The request ID, which the reply repeats."""
     asked_ms: int
-    """CLOCK_BOOTTIME. Old questions are dropped."""
+    """CLOCK_BOOTTIME when the request was sent, so that expired requests can be dropped."""
     query: HistoryQuery
 
 
 class PageReply(NamedTuple):
-    """A compressed page, or why there is none."""
+    """The history process's reply: a compressed page, or a non-empty `error`."""
 
     no: int
     page: HistoryPage
     error: str
-    """Why there is no page; "" if there is one."""
     state: str
-    """Why the last entry could not be written; "" if it was."""
+    """The error of the last write to the history; "" if it succeeded."""
 
 
 def pack_request(request: PageRequest) -> bytes:

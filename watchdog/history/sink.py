@@ -1,8 +1,8 @@
-"""Sends the log lines of a process to the history of its node. It never waits.
+"""Sends the log events of a process to its node's history, without ever blocking.
 
-All processes of a node write to one socket, which the guardian keeps open. So entries wait there
-while the node process, which reads them, is dead or its disk hangs. When the socket is full,
-entries are lost; they are counted, and the next entry that fits is preceded by their number.
+All processes of a node write to one socket that the guardian keeps open, so entries are queued
+while the history process is down or its disk hangs. Entries that do not fit are dropped, and their
+number is logged once there is room again.
 """
 
 import contextlib
@@ -20,15 +20,14 @@ LOST: Final = "history_lost"
 LEFT_OUT: Final = frozenset(
     ("peer_refused", "log_dropped", "log_lines_dropped", "command_refused", "recording")
 )
-"""Events that explain no move, and that strangers or a slow reader of the log can cause often."""
+"""Events that are not stored: they explain no move, and outsiders or a slow log can flood them."""
 PER_S: Final = 1 / 60
-"""Entries of one event per second, in the long run: a check that flaps for days must not push out
-everything else."""
+"""The sustained rate limit per event name, so that a flapping check cannot fill the history."""
 FLAGS: Final = int(socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)
 
 
 def open_pair() -> tuple[socket.socket, socket.socket]:
-    """The end that the node process reads, and the end that all processes write to."""
+    """Create the history socket. Return the reading end and the end that all processes write to."""
     readable, writable = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     writable.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, ROOM)
     readable.setblocking(False)
@@ -43,7 +42,7 @@ class HistorySink:
         self._part = part
         self._rate_limiter = EventRateLimiter(PER_S)
         self.lost = 0
-        """Entries that did not fit and are not reported yet."""
+        """The number of dropped entries that have not been reported yet."""
 
     def put(self, level: str, event: str, fields: Mapping[str, Value]) -> None:
         """Send one entry, or count it as lost."""

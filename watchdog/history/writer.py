@@ -1,10 +1,8 @@
-"""Writes the history of this node, and reads pages of it, in a process of its own.
+"""The main loop of the history process, which appends entries to the history and serves pages.
 
-All processes of the node send their entries to one socket (`watchdog.history.sink`), and the node
-process sends its questions to another one. Only the process with this writer waits for the disk. If
-the disk hangs, entries wait in the socket until it is full. If the disk is full, entries are lost,
-and counted in the next one that can be written. Entries are made durable a second later, so that
-this does not slow down the state file, which an election waits for.
+No other process waits for the history files. If the disk hangs, entries queue in their socket until
+it is full. If the disk is full, entries are dropped, and their number is logged later. The fsync is
+delayed by a second so that it does not slow down the state file, which an election waits for.
 """
 
 import select
@@ -45,19 +43,19 @@ class HistoryWriter:
         requests: socket.socket,
         outage_ms: int = 0,
     ) -> None:
-        """`outage_ms`: the longest outage that this configuration allows, for the first entry."""
+        """`outage_ms`, the longest outage that the timing allows, is logged in the first entry."""
         self._first: dict[str, Value] = {"version": __version__, "outage_ms": outage_ms}
         self._file = file
         self._entries = entries
         self._requests = requests
         self._poll = select.poll()
         self._has_writers = True
-        """A process that could send entries is alive."""
+        """Whether any process still holds the sending end of `entries`."""
         self._has_clients = True
-        """The guardian or the node process is alive: both have the other end of `requests`."""
+        """Whether the guardian or the node process still holds the other end of `requests`."""
         self._lost = 0
         self._state = ""
-        """Why the last entry could not be written; "" if it was."""
+        """The error of the last write; "" if it succeeded."""
 
     def run(self) -> None:
         """Write entries and serve requests until every sending process has exited."""
@@ -71,7 +69,7 @@ class HistoryWriter:
         is_synced = False
         while self._has_writers:
             if self._poll.poll(None if is_synced and self._has_clients else SYNC_MS):
-                request = self._next_request()  # first: the answer has all that was sent before it
+                request = self._next_request()  # first, so the reply includes all earlier entries
                 if entries := self._received():
                     self._write(entries)
                     is_synced = False
@@ -81,11 +79,9 @@ class HistoryWriter:
                 is_synced = True
                 self._sync()
             elif not self._has_clients:
-                break  # what is left of a dead daemon has nothing more to say
+                break  # the daemon is dead; do not wait for its orphans
         self._file.close()
         self._file.unlock()
-
-    # --- inside
 
     def _received(self) -> list[bytes]:
         found: list[bytes] = []
@@ -146,7 +142,7 @@ class HistoryWriter:
         self._send(PageReply(request.no, page, error, self._state))
 
     def _page(self, query: HistoryQuery) -> tuple[HistoryPage, str]:
-        """The page, compressed, or why there is none."""
+        """Return the compressed page for `query` and an error text, which is "" on success."""
         if not query.size:
             return NO_PAGE, ""
         try:
@@ -158,7 +154,7 @@ class HistoryWriter:
         try:
             self._requests.send(pack_reply(reply), FLAGS)
         except OSError:
-            return  # the node process has ended, or does not read; it asks again
+            return  # the node process has exited or is not reading; it will retry
 
 
 def _packed(event: str, fields: Mapping[str, Value]) -> bytes:

@@ -1,8 +1,8 @@
-"""Problems that would prevent a PostgreSQL failover, on their way from a keeper to `status`. Pure.
+"""Encodes and decodes the problems that would prevent a PostgreSQL failover. Pure.
 
-A keeper publishes them in the JSON object that ends its note. Every node process reads the notes
-itself, so a witness and a node whose own keeper is down report the same problems as the others.
-Notes and status replies may come from another version: malformed values count as missing.
+The keeper (the PostgreSQL manager) publishes them in the JSON object at the end of its payload.
+Every node process reads the payloads itself, so a witness or a node whose keeper is down reports
+the same problems. The sender may run another version, so malformed values count as missing.
 """
 
 import json
@@ -13,12 +13,12 @@ from typing import Any, Final, NamedTuple
 from watchdog.status.reply import StatusReply
 
 KEY: Final = "problems"
-"""The key among a keeper's published values, and in its report to the node process."""
+"""The JSON key of the problems, in a keeper's payload and in its report to the node process."""
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
 ROWS_MAX: Final = 256
 NO_RECORD: Final = "0"
-"""Begins a note that has problems only. No keeper accepts this version."""
+"""The format version of a payload that has problems but no primary record. Keepers ignore it."""
 _code: Final = re.compile(r"[a-z][a-z0-9_]{0,62}")
 _password: Final = re.compile(
     r"(password\s*=\s*)(?:'(?:[^'\\]|\\.)*'?)?(?:\\.|\S)*|(://[^:/@\s]*:)\S*(?=@)", re.IGNORECASE
@@ -26,7 +26,7 @@ _password: Final = re.compile(
 
 
 class NodeProblem(NamedTuple):
-    """`node` is the affected node, which need not be the one that found the problem."""
+    """An obstacle to a PostgreSQL failover. `node` is affected; another node may have found it."""
 
     node: str
     code: str
@@ -34,12 +34,11 @@ class NodeProblem(NamedTuple):
     remedy: str
 
     def __str__(self) -> str:
-        """The line in `status`."""
         return f"PostgreSQL on {self.node}: {self.cause}; {self.remedy}"
 
 
 def encode(problems: Iterable[NodeProblem]) -> list[dict[str, str]]:
-    """Return as many problems as fit into a note, without passwords."""
+    """Return as many problems as fit into a keeper's payload, with passwords masked."""
     rows = [
         {key: _shortened(_password.sub(r"\1\2***", text)) for key, text in one._asdict().items()}
         for one in problems
@@ -66,14 +65,13 @@ def in_note(note: str) -> list[NodeProblem]:
 
 
 def replace_in_note(note: str, problems: Iterable[NodeProblem]) -> str:
-    """Return the note with other problems. Whatever a failover depends on stays as it is."""
+    """Replace the problems in a keeper's payload, leaving the failover data unchanged."""
     head, values = _split(note)
     values["published"][KEY] = encode(problems)
     return f"{head.rstrip() or NO_RECORD} {json.dumps(values)}"
 
 
 def in_status(body: StatusReply) -> list[NodeProblem]:
-    """Return the problems of a status reply."""
     return decode(body["postgresql_problems"])
 
 

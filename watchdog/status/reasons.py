@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 
 class ReasonCode(StrEnum):
-    """The kind of a reason."""
+    """The machine-readable kind of a `Reason`."""
 
     NONE = ""
     OTHER = "other"
@@ -82,11 +82,11 @@ ELSEWHERE_CODES: Final = (
     ReasonCode.FENCE_FAILED,
     *SERVICE_CODES,
 )
-"""The node is healthy, but the VIPs belong on another one."""
+"""The codes which mean that the node is healthy, but that the VIPs belong on another node."""
 
 
 class Reason(NamedTuple):
-    """A code for programs, and a text for operators."""
+    """Why something happened: a stable code for programs, and a text for operators."""
 
     code: ReasonCode
     text: str

@@ -20,7 +20,7 @@ class QuorumStatus(TypedDict):
 
 
 class MemberStatus(TypedDict):
-    """An entry of the member list."""
+    """An entry of the stored member list."""
 
     name: str
     address: str
@@ -43,7 +43,7 @@ class MembershipStatus(TypedDict):
 
 
 class ProbeStatus(TypedDict):
-    """One probe of a health check."""
+    """The results of one probe of a health check."""
 
     kind: str
     verdict: str
@@ -55,7 +55,7 @@ class ProbeStatus(TypedDict):
 
 
 class CheckStatus(TypedDict):
-    """A health check of the local node."""
+    """The verdict of one health check on the local node."""
 
     name: str
     verdict: str
@@ -158,7 +158,7 @@ class StandbyStatus(TypedDict):
 
 
 class PostgresqlStatus(TypedDict):
-    """The local PostgreSQL server."""
+    """The role and the replication state of the local PostgreSQL server."""
 
     role: str
     synchronous: str
@@ -261,7 +261,7 @@ class RefusalCount(TypedDict):
 
 
 class AlarmStatus(TypedDict):
-    """An active alarm."""
+    """An active alarm on the local node."""
 
     name: str
     text: str
@@ -275,7 +275,7 @@ class PastAlarmStatus(AlarmStatus):
 
 
 class ElectionStatus(TypedDict):
-    """The fields that the core reports and the reply repeats unchanged."""
+    """The status fields that the election core computes and the reply includes unchanged."""
 
     state: str
     phase: str

@@ -13,7 +13,6 @@ BROKEN: Final = {"failed": "has failed", "stop_failed": "could not be stopped"}
 
 
 def services(body: StatusReply) -> list[ServiceStatus]:
-    """Return the services in start order."""
     return body["services"]["list"] if body["services"] else []
 
 

@@ -1,7 +1,6 @@
-"""`python -I -m watchdog.web`: the health port; only the guardian starts it.
+"""Entry point of the health port. The guardian starts it and passes it the plan.
 
-It gets only the plan and its feed of new ones. Exit codes: 0 ended by SIGTERM, 2 cannot run with
-this configuration, 1 internal error. Each end is logged.
+Exit codes, each of which is logged: 0 after SIGTERM, 1 internal error, 2 unusable configuration.
 """
 
 import argparse
@@ -23,11 +22,10 @@ TRACEBACK_SIZE_MAX: Final = 1900
 EXIT_CRASHED: Final = 1
 EXIT_REFUSED: Final = 2
 MEMORY_MAX: Final = 192 << 20
-"""Limit of data memory in bytes: hundreds of clients must not use up the machine's memory."""
+"""The RLIMIT_DATA of this process, so that many clients cannot exhaust the host's memory."""
 
 
 def main() -> int:
-    """Run the health port and return its exit code."""
     parser = argparse.ArgumentParser(prog=NAME, description=__doc__)
     parser.add_argument("--plan-fd", type=int, required=True)
     parser.add_argument("--reload-fd", type=int)
@@ -41,7 +39,7 @@ def main() -> int:
 
 
 def serve(node: NodePlan, log: WebLog, feed: PlanFeed | None) -> int:
-    """Run the health port, and log the exception that ends it."""
+    """Run the health port and return its exit code, logging any fatal exception."""
     try:
         asyncio.run(run(node, log, feed))
         return 0
@@ -55,7 +53,6 @@ def serve(node: NodePlan, log: WebLog, feed: PlanFeed | None) -> int:
 
 
 def limit_memory() -> None:
-    """Limit the memory of this process; an allocation above MEMORY_MAX fails."""
     _, hard = resource.getrlimit(resource.RLIMIT_DATA)
     limit = MEMORY_MAX if hard == resource.RLIM_INFINITY else min(MEMORY_MAX, hard)
     resource.setrlimit(resource.RLIMIT_DATA, (limit, limit))

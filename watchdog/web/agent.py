@@ -1,8 +1,8 @@
-"""The agent check of HAProxy: one line for each connection, on a port of its own.
+"""Serves HAProxy's agent check: one line per connection, on a separate port.
 
-HAProxy may send a text first, which does not matter. The connection is closed only after it
-has closed its side: data that is still unread would reset the connection, and the answer with it.
-Clients that do not close are disconnected by the same limits as those of the health port.
+Input is ignored, but it is read until HAProxy closes the connection, because closing with unread
+data would reset the connection and discard the answer. The connection limits of the health port
+apply.
 """
 
 import asyncio
@@ -18,14 +18,14 @@ from watchdog.web.node_client import NodeClient
 
 CHUNK: Final = 4096
 READS_MAX: Final = 4
-"""A client that sends more than this is disconnected."""
+"""A client that is still sending after this many reads is disconnected."""
 
 
 class AgentServer:
-    """Answers connections to the port of the agent check."""
+    """Answers each connection from HAProxy with the node's state."""
 
     full = b""
-    """Without an answer HAProxy keeps the state that it knows."""
+    """Nothing is sent at the connection limit, so HAProxy keeps the server's previous state."""
 
     def __init__(self, node: NodeClient, limiter: ConnectionLimiter) -> None:
         self._node = node

@@ -12,14 +12,14 @@ from watchdog.status.reply import NodeStatus, StatusReply
 
 
 class HealthAnswer(NamedTuple):
-    """Yes or no, with the reason in one line."""
+    """The result of an HTTP health check, with a one-line reason."""
 
     is_yes: bool
     why: str
 
 
 def leader(status: StatusReply, age_s: float) -> HealthAnswer:
-    """True if this node is the coordinator, has the VIPs, and its lease is valid."""
+    """Succeed if this node is the coordinator, holds the VIPs, and has a valid lease."""
     me = status["local"]
     if status["state"] != "COORDINATOR":
         led_by = status["coordinator"] or "none that this node knows"
@@ -39,7 +39,7 @@ def leader(status: StatusReply, age_s: float) -> HealthAnswer:
 
 
 def serving(status: StatusReply, age_s: float) -> HealthAnswer:
-    """Like `leader`, and the escalation hook has succeeded."""
+    """Succeed if `leader` does, the escalation hook has succeeded and the services are running."""
     found = leader(status, age_s)
     if found.is_yes and status.get("hook_runs_s") is not None:
         is_starting = services.waiting(status)
@@ -49,7 +49,7 @@ def serving(status: StatusReply, age_s: float) -> HealthAnswer:
 
 
 def standby(status: StatusReply, age_s: float) -> HealthAnswer:
-    """True if this node is a standby that may take over."""
+    """Succeed if this node is a standby that is eligible to become coordinator."""
     del age_s
     if status["state"] != "STANDBY":
         return HealthAnswer(False, f"{status['local']} is {status['state']}")
@@ -61,7 +61,7 @@ def standby(status: StatusReply, age_s: float) -> HealthAnswer:
 
 
 def quorum(status: StatusReply, age_s: float) -> HealthAnswer:
-    """True if this node receives messages of a quorum; its own weight counts."""
+    """Succeed if the reachable vote weight, including this node's own, forms a quorum."""
     del age_s
     weights = f"{status['quorum']['have']}, needed {status['quorum']['need']}"
     if not status["quorum"]["ok"]:
@@ -70,7 +70,7 @@ def quorum(status: StatusReply, age_s: float) -> HealthAnswer:
 
 
 def healthy(status: StatusReply, age_s: float) -> HealthAnswer:
-    """True if this node has no problem, whichever node leads."""
+    """Succeed if this node's checks, network and stored state are all in working order."""
     del age_s
     me = status["local"]
     if not local_node(status)["healthy"]:
@@ -87,16 +87,16 @@ def healthy(status: StatusReply, age_s: float) -> HealthAnswer:
 
 
 def ready(status: StatusReply, age_s: float) -> HealthAnswer:
-    """True if the node process answers."""
+    """Always succeed: having a status proves that the node process responds."""
     return HealthAnswer(
         True, f"{status['local']} answers ({status['state']}), asked {age_s:.3f} s ago"
     )
 
 
 def agent(status: StatusReply, age_s: float) -> str:
-    """Return the words for HAProxy's agent check; after `#` it shows a reason to its users.
+    """Return the line for HAProxy's agent check. HAProxy displays the text after `#`.
 
-    A drained node gets no new connections, and those that it has may end by themselves.
+    A drained node gets no new connections, but keeps its existing ones.
     """
     if local_node(status)["drained"]:
         return "drain"
@@ -117,4 +117,4 @@ CHECKS: Final[Mapping[str, Callable[[StatusReply, float], HealthAnswer]]] = {
     "/readyz": ready,
     "/serving": serving,
 }
-"""By path: the function that decides between 200 and 503. It gets a status and its age."""
+"""The function that decides between 200 and 503 for each path, given a status and its age."""

@@ -1,7 +1,6 @@
-"""Collects what the page shows, once a second for all browsers together.
+"""Collects the data for the web page on demand, at most once a second for all browsers.
 
-Without a browser nothing is requested. The histories of all nodes cost the most, so they are
-read again only after a move, or after HISTORY_S.
+Reading the histories of all nodes is expensive, so it is repeated only after a move or HISTORY_S.
 """
 
 import asyncio
@@ -24,7 +23,7 @@ MOVES_MAX: Final = 8
 
 
 class PageCollector:
-    """The page as bytes, at most FRESH_S old."""
+    """Renders the web page and caches it for FRESH_S."""
 
     def __init__(
         self,
@@ -35,7 +34,7 @@ class PageCollector:
         history: HistoryClient,
         now_s: Callable[[], float] = clock.boot_s,
     ) -> None:
-        """`names`: the members until the node process has answered. `local`: this node."""
+        """`names` is the member list to use until the node process has returned a status."""
         self._names = names
         self._local = local
         self._node = node
@@ -46,7 +45,7 @@ class PageCollector:
         self._page = b""
         self._until_s = 0.0
         self._moves: dict[int, Explanation] = {}
-        """By term, the newest first."""
+        """The explanations of the most recent moves by term, the newest first."""
         self._silent = ""
         self._moves_of: object = None
         self._moves_until_s = 0.0
@@ -89,7 +88,7 @@ class PageCollector:
         self._silent = f"Without the history of {'; '.join(silent)}" if silent else ""
 
     async def _explain(self, histories: list[NodeHistory]) -> None:
-        """Explain the newest moves. What was known when more nodes answered is kept."""
+        """Explain the newest moves, keeping a cached explanation if it is more complete."""
         found = dict(self._moves)
         for move in find(histories)[-MOVES_MAX:]:
             explanation, old = explain(move, histories), found.get(move.term)

@@ -1,9 +1,8 @@
-"""Limits the connections to the health port, and decides which one is closed if there are too many.
+"""Limits the connections to the health port, and chooses which one to close at the limit. Pure.
 
-A connection is idle unless a request is being answered. An idle one is closed after QUIET_S;
-that also ends clients that send their request byte by byte, or do not read. If its place is needed
-for a new connection, it is closed earlier, the longest idle one first. So idle connections never
-block a health check, and one address cannot take all places. Pure.
+A connection is idle unless a request is being answered, and is closed after QUIET_S of idleness.
+That includes clients that send slowly or do not read. At the limit, a new connection displaces the
+longest idle one, so idle connections never block a health check. Each source has its own limit.
 """
 
 import ipaddress
@@ -16,7 +15,7 @@ TOTAL_MAX: Final = 128
 PER_SOURCE_MAX: Final = 32
 QUIET_S: Final = 10.0
 _IPV6_SITE: Final = 64
-"""Length of the IPv6 prefix that belongs to one user's network, in bits."""
+"""The length of the IPv6 prefix that counts as a single source, in bits."""
 
 
 def _nothing() -> None:
@@ -25,19 +24,18 @@ def _nothing() -> None:
 
 @dataclass(slots=True, eq=False)
 class ClientConnection:
-    """One connection."""
+    """An open HTTP connection. `is_busy` is true while one of its requests is being answered."""
 
     source: str
     idle_since_s: float
     is_busy: bool = False
-    """True while a request is being answered."""
     is_closed: bool = False
     end: Callable[[], None] = field(default=_nothing, repr=False)
-    """Closes the connection at once."""
+    """Aborts the connection."""
 
 
 class ConnectionLimiter:
-    """All open connections of the health port."""
+    """Tracks the open connections of one port and enforces the limits."""
 
     def __init__(self) -> None:
         self._clients: set[ClientConnection] = set()

@@ -1,7 +1,6 @@
 """Requests the histories of all nodes over the control socket, for `/v1/why` and `/v1/history`.
 
-An answer is reused until FRESH_S after its request.  So many clients cause few requests,
-which also cost the other nodes something.
+Replies are cached for FRESH_S, so that many HTTP clients cause little load on the cluster.
 """
 
 import asyncio
@@ -27,7 +26,7 @@ T = TypeVar("T")
 
 
 class CachedHistory(Generic[T]):
-    """An answer, and until when it is fresh."""
+    """A cached result and its expiry time."""
 
     def __init__(self) -> None:
         self.value: T | None = None
@@ -35,19 +34,16 @@ class CachedHistory(Generic[T]):
 
 
 class HistoryRefusedError(Exception):
-    """The node process has refused the request; the text says why."""
+    """The node process has refused a `history` request."""
 
 
 class HistoryClient:
-    """The client of the node process whose control socket is at `path`.
-
-    Its methods return a text that says why, if there is no answer.
-    """
+    """Reads histories over the control socket at `path`. Errors are returned as strings."""
 
     def __init__(
         self, path: Path, key: str | None, now_s: Callable[[], float] = clock.boot_s
     ) -> None:
-        """`key`: the IPCAuthKey that every request must contain; None if there is none."""
+        """`key` is the IPCAuthKey to send with every request, if one is configured."""
         self._path = path
         self.use_key(key)
         self._now_s = now_s
@@ -57,7 +53,6 @@ class HistoryClient:
         self._last_move = CachedHistory[MoveDetails | str]()
 
     def use_key(self, key: str | None) -> None:
-        """Send this key with the next requests."""
         self._key: Fields = {} if key is None else {AUTH_KEY_FIELD: key}
 
     async def latest(self) -> list[NodeHistory] | str:
@@ -65,7 +60,7 @@ class HistoryClient:
         return await self._once(self._latest, newest())
 
     async def last_move(self) -> MoveDetails | str:
-        """Return the last move and what is known around it, read at most FRESH_S ago."""
+        """Return the last move and its surrounding entries, read at most FRESH_S ago."""
         return await self._once(self._last_move, last_move())
 
     async def _once(self, cache: "CachedHistory[T | str]", steps: Steps[T]) -> T | str:
@@ -76,7 +71,7 @@ class HistoryClient:
             return cache.value
 
     async def _result(self, steps: Steps[T]) -> T | str:
-        """As `reading.run`."""
+        """Send each request of `steps`, and return the generator's result or an error text."""
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 fields = next(steps)
@@ -95,7 +90,7 @@ class HistoryClient:
             return f"it refused: {error}"
 
     async def _ask(self, fields: Fields) -> Mapping[str, object]:
-        """Ask the node process. Both methods begin with the same question, which is asked once."""
+        """Send a `history` request. The reply for the newest pages is cached across queries."""
         cache = CachedHistory[Mapping[str, object]]() if fields else self._newest
         if cache.value is None or self._now_s() >= cache.until_s:
             until_s = self._now_s() + FRESH_S
@@ -109,14 +104,12 @@ class HistoryClient:
 
 
 def why_page(found: MoveDetails) -> bytes:
-    """Return the explanation of a move as JSON."""
     move, histories = found.move, found.histories
     text = why_json(explain(move, histories)) if move else {"schema": SCHEMA, "to": None}
     return _json({**text, "silent": errors_json(histories)})
 
 
 def history_page(histories: list[NodeHistory]) -> bytes:
-    """Return the newest events of all nodes as JSON."""
     events = [event_json(event) for event in in_order(histories)[-EVENTS_MAX:]]
     return _json({"schema": SCHEMA, "events": events, "silent": errors_json(histories)})
 

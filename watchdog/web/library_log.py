@@ -12,11 +12,14 @@ from aiohttp.http_exceptions import HttpProcessingError
 from watchdog.web.log import WebLog
 
 HTTP: Final = "aiohttp.server"
-"""The logger that reports invalid requests, some of them at level DEBUG."""
+"""The aiohttp logger that reports invalid requests, some of them at level DEBUG."""
 
 
 class LibraryLog(logging.Handler):
-    """Handles warnings and errors of all libraries, and counts invalid requests."""
+    """Forwards library warnings and errors to the log, and counts invalid HTTP requests.
+
+    Remote clients must not be able to fill the log, so only the 1st, 2nd, 4th, ... error is logged.
+    """
 
     def __init__(self, log: WebLog) -> None:
         super().__init__(logging.DEBUG)
@@ -25,12 +28,10 @@ class LibraryLog(logging.Handler):
         self.bad_requests = 0
 
     def install(self) -> None:
-        """Add this handler to the loggers of the libraries."""
         logging.getLogger().addHandler(self)
         logging.getLogger(HTTP).setLevel(logging.DEBUG)
 
     def remove(self) -> None:
-        """Undo `install`."""
         logging.getLogger().removeHandler(self)
         logging.getLogger(HTTP).setLevel(logging.NOTSET)
 

@@ -1,7 +1,7 @@
-"""The log of the health port: one line per event on stderr, written without waiting.
+"""Writes the health port's log to stderr without blocking.
 
-A line that cannot be written at once is dropped and counted, because a health check must not wait
-for the reader of the log.
+A line that cannot be written immediately is dropped and counted, so health checks never wait for
+it.
 """
 
 import os
@@ -13,7 +13,7 @@ from watchdog.timing import clock
 
 
 class WebLog:
-    """Writes events as lines to `fd`."""
+    """Writes log events to `fd`, as text or JSON lines."""
 
     def __init__(self, node: str, *, as_json: bool = False, fd: int = 2) -> None:
         self._style = LogStyle(node, "web", as_json)
@@ -23,19 +23,15 @@ class WebLog:
         self.dropped = 0
 
     def use_json(self, *, is_json: bool) -> None:
-        """Choose the format of the next lines."""
         self._style = self._style._replace(as_json=is_json)
 
     def info(self, event: str, /, **fields: Value) -> None:
-        """Log an event."""
         self._put("info", event, fields)
 
     def warning(self, event: str, /, **fields: Value) -> None:
-        """Log an event that an operator should look at during working hours."""
         self._put("warning", event, fields)
 
     def error(self, event: str, /, **fields: Value) -> None:
-        """Log an event that an operator should look at now."""
         self._put("error", event, fields)
 
     def _put(self, level: Level, event: str, fields: dict[str, Value]) -> None:

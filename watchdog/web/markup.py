@@ -1,21 +1,20 @@
 """Builds HTML from elements. Pure.
 
-A `str` is always text and is escaped, whatever it contains. Only `element` makes markup, so
-nothing that came from a user, a peer or the output of a check can become an element. Characters
-that are not printable, such as those that reverse the direction of writing, are replaced.
+Every `str` is escaped and only `element` creates tags, so text from a user, a peer or a check
+cannot inject HTML. Unprintable characters, such as bidirectional overrides, are replaced.
 """
 
 from html import escape
 from typing import Final, NamedTuple
 
 TEXT_SIZE_MAX: Final = 600
-"""Characters of one text; longer ones are cut."""
+"""Longer texts are truncated to this many characters."""
 VOID: Final = frozenset(("meta", "link", "br"))
 """Elements without an end tag."""
 
 
 class Markup(NamedTuple):
-    """HTML. Only `element` and `page` create it."""
+    """Trusted HTML, which is inserted without escaping."""
 
     html: str
 
@@ -24,9 +23,9 @@ Inside = str | Markup | None
 
 
 def element(tag: str, /, *inside: Inside, **attributes: str | None) -> Markup:
-    """Return an element. In names of attributes `_` stands for `-`, and one at the end is cut.
+    """Return an HTML element, omitting attributes whose value is None.
 
-    An attribute with the value None is left out.
+    In attribute names, a trailing `_` is removed and any other `_` becomes `-`.
     """
     start = "".join(
         f' {key.rstrip("_").replace("_", "-")}="{escape(printable(value))}"'
@@ -39,7 +38,7 @@ def element(tag: str, /, *inside: Inside, **attributes: str | None) -> Markup:
 
 
 def joined(*inside: Inside) -> Markup:
-    """Return the parts one after the other; texts are escaped, None is left out."""
+    """Concatenate the parts, escaping strings and skipping None."""
     return Markup(
         "".join(
             part.html if isinstance(part, Markup) else escape(printable(part), quote=False)
@@ -50,7 +49,7 @@ def joined(*inside: Inside) -> Markup:
 
 
 def printable(text: str) -> str:
-    """Return the text, cut, with a replacement for each character that is not printable."""
+    """Truncate `text` and replace its unprintable characters."""
     text = text if len(text) <= TEXT_SIZE_MAX else f"{text[:TEXT_SIZE_MAX]}..."
     if text.isprintable():
         return text

@@ -1,8 +1,7 @@
-"""The metrics page for Prometheus, made of a status and the counters of the health port. Pure.
+"""Builds the Prometheus metrics from a status reply and the health port's counters. Pure.
 
-Every metric is in SERIES, with its type, labels and help, and in docs/http.md. If the status
-lacks a value (an older node, no lifecheck), the metric has no sample instead of a false zero.
-Units are seconds and ratios; booleans are 0 or 1; labels are names, never free text.
+`series.SERIES` defines every metric. If the status lacks a value (an older node, no lifecheck), the
+sample is omitted rather than reported as zero. Labels are names, never free text.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -38,16 +37,16 @@ class WebCounters:
     """Counters of the health port since its start, and its current connections."""
 
     requests: Mapping[tuple[str, int], int]
-    """Number of answers by (path, code)."""
+    """The number of responses by (path, status code)."""
     connections: int
     ended: Mapping[str, int]
-    """Number of connections that we ended, by reason."""
+    """The number of connections that the health port closed or refused, by reason."""
     bad_requests: int
     status_requests: int
 
 
 def page(status: StatusReply | None, age_s: float, counts: WebCounters) -> bytes:
-    """Return the page; without a status it has `quorumdog_up 0` and the port's own counters."""
+    """Return the body of `/metrics`. Without a status, it has only the port's own metrics."""
     found = list(_own(status is not None, counts))
     if status is not None:
         found += [*_node(status, age_s), *_peers(status), *_lifecheck(status)]
@@ -148,7 +147,7 @@ def _operations(body: StatusReply) -> Iterator[Sample]:
 
 
 def _server(body: StatusReply) -> Iterator[Sample]:
-    """The database server of this node, and the problems of all servers."""
+    """Yield the metrics of the local PostgreSQL server and the failover problems of all nodes."""
     if body["postgresql_problems"] is not None:
         problems = postgresql.in_status(body)
         yield Sample("postgresql_problems", (), len(problems))

@@ -1,8 +1,7 @@
-"""Requests the status of the node over the control socket, once for all waiting clients.
+"""Requests the local node's status over the control socket, once for all waiting HTTP clients.
 
-An answer or an error is reused until FRESH_S after its request. So many health checks, or a
-dead node, cause at most ten requests per second. Each request ends within TIMEOUT_S, even if this
-process was stopped meanwhile.
+Replies and errors are cached for FRESH_S, which limits the load to ten requests per second. A reply
+that is older than TIMEOUT_S is discarded, even if the delay was a stall of this process.
 """
 
 import asyncio
@@ -41,7 +40,7 @@ class StatusResult:
 
 
 class NodeClient:
-    """The client of the node process whose control socket is at `path`."""
+    """Fetches and caches the status from the control socket at `path`."""
 
     def __init__(
         self,
@@ -50,7 +49,7 @@ class NodeClient:
         tasks: asyncio.TaskGroup,
         now_s: Callable[[], float] = clock.boot_s,
     ) -> None:
-        """`key`: the IPCAuthKey that every request must contain; None if there is none."""
+        """`key` is the IPCAuthKey to send with every request, if one is configured."""
         self._path = path
         self.use_key(key)
         self._tasks = tasks
@@ -60,7 +59,6 @@ class NodeClient:
         self.status_requests = 0
 
     def use_key(self, key: str | None) -> None:
-        """Send this key with the next requests."""
         body: dict[str, object] = {"verb": "status"}
         if key is not None:
             body[AUTH_KEY_FIELD] = key
@@ -98,7 +96,7 @@ class NodeClient:
 
 
 async def exchange(path: Path, request: bytes) -> Frame:
-    """Return the reply of the node process to one request. Raises OSError, FramingError."""
+    """Send a request to the control socket and return the reply. Raise OSError or FramingError."""
     loop, reader = asyncio.get_running_loop(), FrameReader(REPLY_SIZE_MAX)
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
         await loop.sock_connect(connection, str(path))

@@ -1,8 +1,7 @@
-"""Requests the status of the other nodes from their health ports, while a browser shows the page.
+"""Requests the status of the peers from their health ports, for the web page.
 
-Rule: `/v1/cluster` is all that is requested, because every released version answers it. An answer
-is text from another machine: its size, its time and its fields are checked. A node that did not
-answer is left alone for PAUSE_S.
+Only `/v1/cluster` is used, because every released version serves it. Responses are untrusted: their
+size, duration and fields are checked. After a failure, a peer is not queried again for PAUSE_S.
 """
 
 import asyncio
@@ -24,11 +23,11 @@ PAUSE_S: Final = 5.0
 SIZE_MAX: Final = 1 << 20
 CHUNK: Final = 64 * 1024
 REQUEST: Final = b"GET /v1/cluster HTTP/1.0\r\nHost: quorumdog\r\n\r\n"
-"""With HTTP/1.0 the answer ends with the connection."""
+"""HTTP/1.0 makes the server close the connection after the response."""
 
 
 class OtherNodes:
-    """The health ports of `peers`, which all listen on the port of this node's own one."""
+    """An HTTP client for the peers' health ports, which share the local port number."""
 
     def __init__(
         self, http: HttpPlan, peers: Sequence[MemberPlan], now_s: Callable[[], float] = clock.boot_s
@@ -39,7 +38,7 @@ class OtherNodes:
         self._failed: dict[str, tuple[float, NodeReport]] = {}
 
     def follow(self, status: StatusReply) -> tuple[str, ...]:
-        """Ask the members in this node's status from now on. Returns the names of all."""
+        """Update the peers to query from the local node's status, and return all member names."""
         found = {row["name"]: row["address"] for row in status["nodes"]}
         peers = {name: at for name, at in found.items() if name != status["local"]}
         if peers != self._peers:
@@ -76,7 +75,7 @@ class OtherNodes:
 
 
 async def _get(address: str, port: int) -> bytes:
-    """Return the whole answer. Raises OSError."""
+    """Send REQUEST and return the complete HTTP response. Raise OSError on failure."""
     reader, writer = await asyncio.open_connection(address, port)
     try:
         writer.write(REQUEST)

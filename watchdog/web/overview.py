@@ -22,7 +22,7 @@ STATES: Final = {
     "WAITING_FOR_QUORUM": "Waits for a quorum",
     "IN_NW_TROUBLE": "Network trouble",
 }
-"""The states of a node, as words for people."""
+"""The label of each node state on the web page."""
 INELIGIBLE: Final = "Standby, may not lead"
 SETTLED: Final = ("COORDINATOR", "STANDBY")
 WITNESS: Final = "witness"
@@ -36,11 +36,11 @@ class Severity(IntEnum):
 
     WELL = 0
     NOTE = 1
-    """Worth knowing; `quorumdog status` exits with 0 nevertheless."""
+    """Informational; `quorumdog status` still exits with 0."""
     CARE = 2
-    """The VIPs are where they should be, but something is broken."""
+    """Degraded: the VIPs are held, but something is broken."""
     FAULT = 3
-    """No node has the VIPs, or nothing is known."""
+    """No node holds the VIPs, or the state of the cluster is unknown."""
 
 
 class NodeReport(NamedTuple):
@@ -52,7 +52,7 @@ class NodeReport(NamedTuple):
 
 
 class ProblemRow(NamedTuple):
-    """Something that an operator should look at."""
+    """A problem or a warning that the web page lists."""
 
     level: Severity
     title: str
@@ -60,7 +60,7 @@ class ProblemRow(NamedTuple):
 
 
 class CheckRow(NamedTuple):
-    """A check of a node, with its verdict in a word."""
+    """A health check or a service of one node, as the web page lists it."""
 
     level: Severity
     name: str
@@ -73,15 +73,15 @@ class MaintenanceRow(NamedTuple):
 
     kind: str
     node: str
-    """The drained node, stopped service or next coordinator; "" if there is none, or any."""
+    """The drained node, the stopped service or the switchover target; "" if not applicable."""
     by: str
     reason: str
     until: str
-    """UTC; "" if it has no end."""
+    """The expiry time in UTC; "" if there is none."""
 
 
 class NodeRow(NamedTuple):
-    """A node with its checks. `checks_why` says why there are none."""
+    """A node and its checks on the web page. `checks_why` explains an empty list of checks."""
 
     level: Severity
     name: str
@@ -102,7 +102,7 @@ class LinkRow(NamedTuple):
 
 
 class VipRow(NamedTuple):
-    """A virtual address, and the node that has it: "" if none does, None if it is not known."""
+    """A VIP and the node that holds it: "" if no node does, None if unknown."""
 
     address: str
     holder: str | None
@@ -110,12 +110,12 @@ class VipRow(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Overview:
-    """Everything that the page shows."""
+    """The contents of the web page. Problems are sorted by severity, moves by recency."""
 
     local: str
-    """The node whose health port answers."""
+    """The node that serves the page."""
     seen_by: str
-    """The node whose view it is; "" if no node answers."""
+    """The node whose status the page is based on; "" if no node returned one."""
     cluster: str
     leader: str | None
     """The coordinator: "" if there is none, None if it is not known."""
@@ -125,20 +125,17 @@ class Overview:
     """The nodes that could take over now."""
     quorum: str
     loss_bytes: float | None
-    """What a failover of PostgreSQL would lose now; None without it, or if it is not known."""
+    """The WAL that a PostgreSQL failover would lose now; None if unknown or not applicable."""
     problems: tuple[ProblemRow, ...]
-    """The worst first."""
     maintenance: tuple[MaintenanceRow, ...]
     vips: tuple[VipRow, ...]
     nodes: tuple[NodeRow, ...]
     links: Mapping[tuple[str, str], LinkRow]
-    """By (listener, speaker)."""
+    """The connectivity by (receiving node, sending node)."""
     moves: tuple[Explanation, ...]
-    """The newest first."""
     silent: str
-    """What is missing in `moves`, and why."""
+    """A message about the histories that could not be read; "" if all were read."""
     at_ms: int
-    """Wall clock of this node."""
 
 
 def overview(
@@ -148,7 +145,7 @@ def overview(
     silent: str,
     at_ms: int,
 ) -> Overview:
-    """Return what the page shows. `views` has every member, in the order of the file."""
+    """Build the contents of the web page. `views` lists every member, in configuration order."""
     by_name = {view.name: view for view in views}
     base = by_name[local].status or next((view.status for view in views if view.status), None)
     links = {
@@ -207,7 +204,7 @@ def _problems(
         yield ProblemRow(Severity.CARE, f"The {what}", why)
     missing = {row["name"] for row in nodes if row["drained"] or not row["reachable"]}
     working = [row for row in nodes if not row["drained"]]  # a drained node may be off
-    for row in sorted(working, key=lambda row: row["reachable"]):  # missing ones first
+    for row in sorted(working, key=lambda row: row["reachable"]):  # unreachable nodes first
         name = row["name"]
         yield from _node_problems(base, row, views.get(name, NodeReport(name, None)))
     for one in postgresql.in_status(base):
@@ -362,7 +359,7 @@ def _nodes(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[NodeR
 
 
 def _services(base: StatusReply, node: str) -> Iterator[CheckRow]:
-    """The services of a node, which are shown like its checks."""
+    """Yield the services of `node` as rows of its check list."""
     for service in services.services(base):
         if instance := service["nodes"].get(node):
             level = Severity.WELL if instance["state"] in services.UP else Severity.NOTE
@@ -388,7 +385,7 @@ def _checks(view: NodeReport) -> Iterator[CheckRow]:
         yield CheckRow(level, row["name"], "not here" if is_elsewhere else verdict, detail)
 
 
-# --- who hears whom, and the rest
+# --- connectivity and cluster facts
 
 
 def _link(listener: NodeReport, speaker: str, base: StatusReply | None) -> LinkRow:

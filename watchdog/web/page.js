@@ -1,7 +1,7 @@
 
 "use strict";
 // Replaces what has changed, so that focus, scrolling and open details stay as they are.
-const EVERY_MS = 2000, PATIENCE_MS = 5000;
+const EVERY_MS = 2000, TIMEOUT_MS = 5000;
 const lost = document.getElementById("lost");
 let timer = 0;
 
@@ -45,7 +45,7 @@ function ask() {
   request.open("GET", "/");
   request.setRequestHeader("Accept", "text/html");
   request.responseType = "document";
-  request.timeout = PATIENCE_MS;
+  request.timeout = TIMEOUT_MS;
   request.onloadend = () => {
     const page = request.status === 200 ? request.response : null;
     if (page && page.getElementById("page")) show(page); else miss();

@@ -1,8 +1,8 @@
-"""The page for people: an `Overview` as HTML, with its style and its script.
+"""Renders an `Overview` as a self-contained HTML page.
 
-The page loads nothing, from no host. Its headers forbid everything but this style, this
-script and requests to the port that it came from. It can be read without the script, which only
-replaces the contents every few seconds, and says when there is no answer.
+The Content-Security-Policy allows only the inline style, the inline script and same-origin
+requests. The page works without the script, which refreshes the contents and reports a lost
+connection.
 """
 
 import base64
@@ -42,7 +42,7 @@ HEADERS: Final = {
             f"style-src {_digest(STYLE)}",
             f"script-src {_digest(SCRIPT)}",
             "connect-src 'self'",
-            "img-src data:",  # the sign in the tab
+            "img-src data:",  # the favicon
             "base-uri 'none'",
             "form-action 'none'",
             "frame-ancestors 'none'",
@@ -65,16 +65,15 @@ SHAPES: Final = {
     "care": "M8 1.4 15.2 14.4H.8zM8 6.2v3.9M8 12.2v.2",
     "fault": "M4.9 1h6.2L15 4.9v6.2L11.1 15H4.9L1 11.1V4.9zM5.4 5.4l5.2 5.2M10.6 5.4l-5.2 5.2",
 }
-"""An outline and what is in it, in a square of 16 units: each level has a shape of its own."""
+"""The SVG path of each severity's symbol, in a 16x16 box."""
 COLOURS: Final = {"well": "#1d7a58", "note": "#1d7a58", "care": "#b06a00", "fault": "#b3261e"}
-"""Of the sign in the tab. Those of the page are in its style."""
+"""The favicon colour of each severity. The colours of the page are in page.css."""
 DETAILS_MAX: Final = 12
-"""Lines below a move."""
+"""The maximum number of detail lines per move."""
 SEEN: Final = {True: "yes", False: "no", None: "unknown"}
 
 
 def render(view: Overview) -> bytes:
-    """Return the whole page."""
     worst = CLASSES[view.problems[0].level] if view.problems else "well"
     worst = "well" if worst == "note" else worst
     head = (
@@ -108,7 +107,7 @@ def render(view: Overview) -> bytes:
 
 
 def _symbol(name: str) -> Markup:
-    """The shape of a level. The text beside it says the same, so screen readers skip it."""
+    """Return a severity symbol, hidden from screen readers because the adjacent text repeats it."""
     return element(
         "svg", element("use", href=f"#{name}"), class_=f"sign {name}", aria_hidden="true"
     )
@@ -128,9 +127,6 @@ def _icon(level: str) -> str:
         f" stroke='#fff' fill='{COLOURS[level]}'><path d='{SHAPES[level]}'/></svg>"
     )
     return f"data:image/svg+xml,{quote(svg, safe='')}"
-
-
-# --- the top
 
 
 def _headline(view: Overview) -> str:
@@ -223,11 +219,8 @@ def _known(name: str | None, none: str) -> str:
 
 
 def _listed(names: Sequence[str]) -> str:
-    """Return `a, b and c`."""
+    """Join names as in `a, b and c`."""
     return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
-
-
-# --- the nodes
 
 
 def _nodes(view: Overview) -> Markup | None:
@@ -260,9 +253,6 @@ def _check(check: CheckRow) -> Iterator[Inside]:
     yield element(
         "div", element("b", check.name), f" {check.verdict}", element("span", check.detail)
     )
-
-
-# --- who hears whom
 
 
 def _links(view: Overview) -> Markup | None:
@@ -302,7 +292,7 @@ def _links(view: Overview) -> Markup | None:
 
 
 def _cell(link: LinkRow | None, *, is_planned: bool) -> Markup:
-    """`is_planned`: one of the two is drained, so it may be off."""
+    """Return one cell of the connectivity table. `is_planned` is true if either node is drained."""
     if link is None:
         return element("td", class_="self")
     word = SEEN[link.is_heard]
@@ -330,9 +320,6 @@ def _summary(view: Overview) -> str:
         f"{_listed(nodes)} {'do' if nodes[1:] else 'does'} not hear {_listed(speakers)}."
         for nodes, speakers in silent.items()
     )
-
-
-# --- the last moves
 
 
 def _moves(view: Overview) -> Markup:
@@ -381,7 +368,7 @@ def _move(found: Explanation, view: Overview) -> Iterator[Inside]:
 
 
 def _sentence(text: str) -> Iterator[Inside]:
-    """Yield the text as a sentence. Names of nodes keep their spelling, and `...` is code."""
+    """Format `text` as a sentence without capitalizing node names; backticks become `<code>`."""
     for word in ("on ", "no "):
         if text.startswith(word):
             text = f"{word.capitalize()}{text[len(word) :]}"
@@ -391,12 +378,9 @@ def _sentence(text: str) -> Iterator[Inside]:
 
 
 def _moment(at: str, now_ms: int) -> str:
-    """The time of day of a timestamp; with the date if it is not today."""
+    """Format a timestamp as a time of day, with the date unless it is today."""
     day, _, time = at[:19].partition("T")
     return time if day == clock.timestamp(now_ms)[:10] else f"{day} {time}"
-
-
-# --- the rest
 
 
 def _notes(view: Overview) -> Markup | None:

@@ -1,8 +1,7 @@
-"""Creates the HTTP response for each path.
+"""Creates the HTTP response for each path (docs/http.md, "Paths").
 
-docs/http.md, "Paths". GET, HEAD and OPTIONS get the same code, because load balancers use
-any of them. Requests change nothing, and responses must not be cached. `/` is a page only for
-browsers; for programs it is an unknown path.
+GET, HEAD and OPTIONS return the same status code, because load balancers may use any of them. `/`
+serves the web page to browsers and 404 to other clients.
 """
 
 import json
@@ -38,7 +37,7 @@ HEADERS: Final = {
 
 
 class HttpRoutes:
-    """Responses for all paths."""
+    """Dispatches HTTP requests by path, and counts the responses for the metrics."""
 
     def __init__(
         self,
@@ -48,7 +47,6 @@ class HttpRoutes:
         limiter: ConnectionLimiter,
         library_log: LibraryLog,
     ) -> None:
-        """`limiter` and `library_log` are used only for their counters."""
         self._collector = collector
         self._node = node
         self._history = history
@@ -57,7 +55,7 @@ class HttpRoutes:
         self._library_log = library_log
 
     async def respond(self, method: str, path: str, accept: str = "") -> web.Response:
-        """Return the response to one request. `accept`: its header of this name."""
+        """Return the response to one request. `accept` is the value of its Accept header."""
         if path == PAGE and method in METHODS and _is_browser(accept):
             self._requests[PAGE, HTTPStatus.OK] += 1
             headers = {**HEADERS, **page.HEADERS, "Content-Type": page.CONTENT_TYPE}
@@ -110,7 +108,7 @@ class HttpRoutes:
 
 
 def _is_browser(accept: str) -> bool:
-    """True if the client asks for HTML by name; programs that accept anything do not."""
+    """Return whether an Accept header lists text/html explicitly, rather than only `*/*`."""
     return "text/html" in (kind.partition(";")[0].strip().lower() for kind in accept.split(","))
 
 

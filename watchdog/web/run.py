@@ -23,7 +23,7 @@ from watchdog.web.server import HttpServer, WebListenError, accept, listen, swee
 
 
 class KeyFileError(Exception):
-    """The key of the control socket cannot be read; the text says why."""
+    """The key file for the control socket cannot be read."""
 
 
 START_ERRORS: Final = (WebListenError, KeyFileError)
@@ -51,7 +51,7 @@ class PortListener:
 
 
 async def run(plan: NodePlan, log: WebLog, feed: PlanFeed | None = None) -> None:
-    """Serve until SIGTERM. Raises START_FAULTS."""
+    """Serve HTTP until SIGTERM. Raise one of START_ERRORS if the configuration is unusable."""
     assert plan.http is not None, "started without [http]"
     task = asyncio.current_task()
     assert task is not None
@@ -124,7 +124,7 @@ async def serve(
 
 
 async def serve_agent(endpoint: Listen, node: NodeClient, log: WebLog) -> None:
-    """Answer the agent check of HAProxy. Its faults do not end the health port."""
+    """Serve HAProxy's agent check. A failure to listen is logged, but is not fatal."""
     try:
         listener = await listen(endpoint, "agent_check", log)
     except WebListenError as error:

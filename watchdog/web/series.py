@@ -1,14 +1,13 @@
-"""All series of the metrics page: name (without `quorumdog_`) -> type, labels, help. Pure.
+"""Defines the type, labels and help text of every metric, by name without `quorumdog_`. Pure.
 
-docs/http.md has the same list, and a test compares both. Never rename a series: dashboards of
-users depend on the names.
+A test compares this list with docs/http.md. Never rename a metric: dashboards depend on the names.
 """
 
 from typing import Final, Literal, NamedTuple
 
 
 class Series(NamedTuple):
-    """The definition of a series."""
+    """The type, label names and help text of a Prometheus metric."""
 
     kind: Literal["gauge", "counter"]
     labels: tuple[str, ...]
@@ -27,80 +26,74 @@ SERIES: Final[dict[str, Series]] = {
     # The health port itself; these always have a sample.
     "up": _gauge("1 if the node process answered this scrape."),
     "build_info": _gauge("Version of the health port.", "version"),
-    "http_requests_total": _counter("Answers of the health port.", "path", "code"),
+    "http_requests_total": _counter("HTTP responses of the health port.", "path", "code"),
     "http_bad_requests_total": _counter("Malformed HTTP requests."),
-    "http_connections": _gauge("Connections to the health port now."),
+    "http_connections": _gauge("Open connections to the health port."),
     "http_connections_ended_total": _counter(
-        "Connections that the health port ended or refused: idle, displaced, refused.", "reason"
+        "Connections that the port closed or refused.", "reason"
     ),
     "http_questions_total": _counter("Status requests sent to the node process."),
     # This node.
     "node_info": _gauge("Cluster and name of this node.", "cluster", "node"),
-    "status_age_seconds": _gauge("How old the node's answer may be at most."),
-    "state": _gauge("1 for the present state of this node, 0 for the others.", "state"),
+    "status_age_seconds": _gauge("Maximum age of the status behind these metrics."),
+    "state": _gauge("1 for the current state of this node, 0 for the others.", "state"),
     "is_coordinator": _gauge("1 if this node is in state COORDINATOR."),
-    "escalated": _gauge("1 if this node is on: it has its VIPs up."),
+    "escalated": _gauge("1 if this node holds the VIPs."),
     "escalation_hook_running": _gauge("1 while the escalation hook of this node runs."),
-    "lease_left_seconds": _gauge("How long this node may lead without another answer."),
+    "lease_left_seconds": _gauge("Time until this node's lease expires unless it is renewed."),
     "coordinator_known": _gauge("1 if this node knows a coordinator."),
-    "coordinator_info": _gauge("Who leads, in the view of this node.", "coordinator"),
-    "term": _gauge("Number of the last election that this node knows; only rises."),
-    "epoch": _gauge("Number of the present escalation here, 0 if there is none."),
-    "quorum_ok": _gauge("1 if this node hears a quorum."),
+    "coordinator_info": _gauge("The coordinator, as this node sees it.", "coordinator"),
+    "term": _gauge("Highest election term that this node has seen."),
+    "epoch": _gauge("Epoch of this node's current escalation, 0 if there is none."),
+    "quorum_ok": _gauge("1 if this node can reach a quorum."),
     "quorum_have_weight": _gauge("Reachable vote weight, including this node's."),
-    "quorum_need_weight": _gauge("Weight that is a quorum."),
-    "member_weight": _gauge("Weight of the vote of a member; 0 while it has none.", "member"),
-    "healthy": _gauge("0 while the lifecheck says DEAD of this node."),
-    "fit": _gauge("1 if this node may lead."),
+    "quorum_need_weight": _gauge("Vote weight required for a quorum."),
+    "member_weight": _gauge("Vote weight of a member; 0 while it is joining.", "member"),
+    "healthy": _gauge("0 while the lifecheck reports this node as dead."),
+    "fit": _gauge("1 if this node is eligible to be coordinator."),
     "priority": _gauge("Election priority of this node; the highest wins."),
     "uplink_ok": _gauge("1 if this node's own interface and address are usable."),
-    "memory_intact": _gauge("1 if this node's stored state may be believed."),
-    "sitout_left_seconds": _gauge("How long this node will not vote yet, after its start."),
+    "memory_intact": _gauge("1 if this node's stored election state is intact."),
+    "sitout_left_seconds": _gauge("Time until this node may vote again after its start."),
     "vip_held": _gauge("1 if this node has the VIP up.", "vip", "address"),
-    "alarm": _gauge("1 for each alarm that stands on this node.", "name"),
+    "alarm": _gauge("1 for each active alarm on this node.", "name"),
     "alarms": _gauge("Active alarms on this node."),
     "warnings": _gauge("Number of warnings in `quorumdog status`."),
-    "planned_work_age_seconds": _gauge(
-        "How long ago a drain, pause or later switchover was ordered.", "kind", "node"
-    ),
-    "planned_work_left_seconds": _gauge(
-        "How long it lasts, or how far away the switchover is; nothing if it has no end.",
-        "kind",
-        "node",
-    ),
-    "last_move_timestamp_seconds": _gauge("When the coordinator moved last, since 1970."),
+    "planned_work_age_seconds": _gauge("Age of a maintenance command.", "kind", "node"),
+    "planned_work_left_seconds": _gauge("Time until a maintenance command ends.", "kind", "node"),
+    "last_move_timestamp_seconds": _gauge("Unix time of the last change of coordinator."),
     "last_move_info": _gauge("Former and new coordinator of the last move.", "from", "to"),
-    "last_reload_timestamp_seconds": _gauge("When the last reload ended, since 1970."),
-    "last_reload_successful": _gauge("The last reload has succeeded."),
-    "restart_needed": _gauge("The reloaded file has changes that need a restart."),
-    "peer_config_differs": _gauge("The peer runs other values in this table.", "peer", "table"),
-    "postgresql_is_primary": _gauge("The database server of this node takes writes."),
+    "last_reload_timestamp_seconds": _gauge("Unix time of the last reload."),
+    "last_reload_successful": _gauge("1 if the last reload succeeded."),
+    "restart_needed": _gauge("1 if configuration changes are waiting for a restart."),
+    "peer_config_differs": _gauge("1 if the peer's configuration table differs.", "peer", "table"),
+    "postgresql_is_primary": _gauge("1 if the local PostgreSQL server is the primary."),
     "postgresql_loss_bytes": _gauge("WAL that a failover would lose now."),
-    "postgresql_loss_seconds": _gauge("Age of the oldest change that it would lose."),
+    "postgresql_loss_seconds": _gauge("Age of the oldest change that a failover would lose."),
     "postgresql_standby_behind_bytes": _gauge("WAL that a standby does not have yet.", "node"),
-    "postgresql_standby_behind_seconds": _gauge("How late it confirmed the last WAL.", "node"),
-    "postgresql_standby_replay_behind_bytes": _gauge("WAL that it has not replayed yet.", "node"),
+    "postgresql_standby_behind_seconds": _gauge("Replication lag of a standby.", "node"),
+    "postgresql_standby_replay_behind_bytes": _gauge(
+        "WAL that a standby has yet to replay.", "node"
+    ),
     "postgresql_problems": _gauge("Problems that would prevent a failover or a rejoin."),
-    "postgresql_problem": _gauge("One of these problems.", "node", "code"),
-    "stalls_total": _counter("How often the node process woke too late."),
+    "postgresql_problem": _gauge(
+        "1 for each problem that would prevent a failover.", "node", "code"
+    ),
+    "stalls_total": _counter("Scheduling delays of the node process."),
     "stall_worst_seconds": _gauge("Longest scheduling delay of the node process."),
     "stall_stolen_seconds_total": _counter("CPU steal time during the scheduling delays."),
     "refused_total": _counter("Refusals at the peer port, by kind.", "kind"),
     # Peers, as this node sees them.
-    "peer_reachable": _gauge("1 if this node counts the peer.", "peer"),
+    "peer_reachable": _gauge("1 if the peer is reachable.", "peer"),
     "peer_rtt_seconds": _gauge("Round trip to the peer.", "peer"),
     "peer_last_heard_seconds": _gauge("Time since the last message from the peer.", "peer"),
-    "peer_healthy": _gauge("0 while the peer says that it is unhealthy.", "peer"),
-    "peer_eligible": _gauge("1 if the peer may lead.", "peer"),
+    "peer_healthy": _gauge("0 while the peer reports that it is unhealthy.", "peer"),
+    "peer_eligible": _gauge("1 if the peer is eligible to be coordinator.", "peer"),
     "peer_alarms": _gauge("Active alarms on the peer.", "peer"),
     # Services.
     "service_up": _gauge("1 if the service runs where it should, as this node sees it.", "service"),
-    "service_state": _gauge(
-        "1 for the present state of the service on this node.", "service", "state"
-    ),
-    "service_stopped_by_operator": _gauge(
-        "1 from `service stop` until `service start`.", "service"
-    ),
+    "service_state": _gauge("1 for the service's current local state.", "service", "state"),
+    "service_stopped_by_operator": _gauge("1 while `service stop` is in effect.", "service"),
     "service_failures": _gauge("Fail count on this node; `service reset` clears it.", "service"),
     "service_barred_seconds": _gauge("Time left of the service's ban from this node.", "service"),
     "service_starts_total": _counter("Starts of the service on this node.", "service"),
@@ -108,21 +101,22 @@ SERIES: Final[dict[str, Series]] = {
     "service_probe_timeout_seconds": _gauge("Timeout of the monitor action.", "service"),
     # The lifecheck of this node.
     "lifecheck_expected": _gauge("1 if the configuration has a lifecheck for this node."),
-    "lifecheck_running": _gauge("1 if the lifecheck process is there."),
-    "check_up": _gauge("1 up, 0 down; nothing while the check does not know.", "check"),
+    "lifecheck_running": _gauge("1 if the lifecheck process is running."),
+    "check_up": _gauge("1 if the check is up, 0 if down; absent if unknown.", "check"),
     "check_state": _gauge("1 for the present verdict of the check.", "check", "verdict"),
     "check_fail_points": _gauge("Fail count of the check; `check reset` clears it.", "check"),
     "check_verdict_age_seconds": _gauge("Time since the verdict last changed.", "check"),
     "check_look_age_seconds": _gauge("Time since the check was last probed.", "check"),
-    "check_overdue": _gauge("1 if it is not down only because of `check set`.", "check"),
+    "check_overdue": _gauge("1 if only a `check set` override keeps the check up.", "check"),
     "check_changed": _gauge("1 while `check set` has changed the check.", "check"),
     "probe_runs_total": _counter("Runs of a probe.", "check", "number", "kind"),
     "probe_failures_total": _counter("Runs of a probe that failed.", "check", "number", "kind"),
-    "heartbeat_alive": _gauge("1 if the peer is heard, 0 if not any more.", "peer"),
-    "heartbeat_heard_by_peer": _gauge("1 if what this node sends arrives there.", "peer"),
+    "heartbeat_alive": _gauge(
+        "1 if messages from the peer arrive, 0 if they have stopped.", "peer"
+    ),
+    "heartbeat_heard_by_peer": _gauge("1 if the peer receives this node's messages.", "peer"),
     "heartbeat_last_heard_seconds": _gauge("Time since the last message from the peer.", "peer"),
     "heartbeat_rtt_seconds": _gauge("Round trip to the peer.", "peer"),
     "heartbeat_loss_ratio": _gauge("Share of the peer's datagrams that were lost.", "peer"),
     "accelerator_in_use": _gauge("1 for each accelerator of process checks in use.", "name"),
 }
-"""Sorted as on the page."""

@@ -1,8 +1,7 @@
 """The HTTP server of the health port: accepts connections and passes requests to `HttpRoutes`.
 
-Clients can use only limited resources. Connections are accepted one at a time, so that other
-requests are answered even during a flood. Headers are limited, and idle clients or clients that do
-not read are disconnected (visitors.py).
+Connections are accepted one at a time, so that requests are answered even during a flood. Header
+sizes are limited, and `ConnectionLimiter` disconnects clients that are idle or do not read.
 """
 
 import asyncio
@@ -38,13 +37,13 @@ FULL: Final = (
 
 
 class WebListenError(Exception):
-    """The port cannot be opened, now or later; the text says why and what to do."""
+    """The port cannot be opened, and retrying would not help."""
 
 
 async def listen(endpoint: Listen, option: str, log: WebLog) -> socket.socket:
-    """Return the listening socket; waits while the port is taken. Raises ListenError.
+    """Return a listening socket, retrying while the address is in use or not yet assigned.
 
-    `option`: the key in [http] that has the place.
+    Raise WebListenError otherwise. `option` is the [http] key to mention in its message.
     """
     where, pause_s, attempt = f"{endpoint.address} port {endpoint.port}", RETRY_MIN_S, 0
     while True:
@@ -80,7 +79,7 @@ def _bind(address: str, port: int) -> socket.socket:
 
 
 class HttpServer(web.Server):
-    """aiohttp's server; it also remembers the entry in `limiter` for each connection."""
+    """An aiohttp server that reports the activity of each connection to a `ConnectionLimiter`."""
 
     full = FULL
 
@@ -99,7 +98,6 @@ class HttpServer(web.Server):
         self._by_handler: dict[web.RequestHandler, ClientConnection] = {}
 
     async def receive(self, connection: socket.socket, client: ClientConnection) -> None:
-        """Serve an accepted connection."""
         handler = self()
         self._by_handler[handler] = client
         try:
@@ -109,7 +107,7 @@ class HttpServer(web.Server):
             self.connection_lost(handler)
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
-        """The connection can be closed from now on; close it if that was requested before."""
+        """Let the limiter abort the connection, and abort it now if it was already displaced."""
         super().connection_made(handler, transport)
         client = self._by_handler[handler]
         client.end = transport.abort
@@ -119,7 +117,6 @@ class HttpServer(web.Server):
     def connection_lost(
         self, handler: web.RequestHandler, exc: BaseException | None = None
     ) -> None:
-        """Remove the connection from `limiter`."""
         super().connection_lost(handler, exc)
         if (client := self._by_handler.pop(handler, None)) is not None:
             self._limiter.leave(client)
@@ -130,7 +127,7 @@ class HttpServer(web.Server):
             return web.Response()
         client.is_busy = True
         if request.transport is not None:
-            # Further data of the client stays in the kernel until this request is answered.
+            # Pipelined requests stay in the kernel until this request is answered.
             request.transport.pause_reading()
         try:
             accept = request.headers.get("Accept", "")

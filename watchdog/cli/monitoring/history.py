@@ -21,7 +21,7 @@ from watchdog.history.reading import everything, near, run
 DEFAULT_SINCE: Final = "24h"
 POLL_S: Final = 1.0
 BATCH_LINES: Final = 1000
-"""Lines that are printed at once, which is much faster."""
+"""The number of lines per write; printing them one by one is much slower."""
 STDOUT: Final = 1
 
 
@@ -91,7 +91,7 @@ def _format(event: NodeEvent) -> Iterator[str]:
 
 
 def _follow(fetch: HistoryFetcher, histories: list[NodeHistory], *, as_json: bool) -> None:
-    """Print new entries until the reader is gone. Each poll reads one page of each node."""
+    """Poll every node's history and print new entries until standard output is closed."""
     last = {one.name: one.entries[-1].no if one.entries else 0 for one in histories}
     while has_reader(STDOUT):
         time.sleep(POLL_S)

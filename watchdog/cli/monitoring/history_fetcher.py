@@ -1,6 +1,6 @@
-"""Asks the daemon for the histories of all nodes.
+"""Requests the histories of all nodes from the local daemon.
 
-If it is not reachable, root can still read that of this node, from the files in `data_dir`.
+If the daemon is unreachable, root can still read the local history from the files in `data_dir`.
 """
 
 import base64
@@ -26,11 +26,11 @@ class HistoryFetcher:
     def __init__(
         self, config: str, node: str | None, settings: tuple[str, ...], socket: str | None
     ) -> None:
-        """The options of the command line. With a `socket`, no files are read."""
+        """Locate the daemon. An explicit `socket` disables the fallback to the history files."""
         self._daemon: DaemonSocket = find(config, node, settings, socket)
         self._options = None if socket else (config, node, settings)
         self._nodes: list[str] = []
-        """This node and the others, if only the files of this one can be read."""
+        """All node names, the local one first. Set only when falling back to the history files."""
         self._file: HistoryFile | None = None
 
     def __call__(self, fields: Fields) -> Mapping[str, Any]:
@@ -63,7 +63,7 @@ class HistoryFetcher:
         return HistoryFile(directory)
 
     def _stored(self, file: HistoryFile, fields: Fields) -> Mapping[str, Any]:
-        """The same body as the daemon would return."""
+        """Build a `history` reply from the local files, in the same format as the daemon's."""
         name, *others = self._nodes
         query = HistoryQuery(
             LOCAL_SIZE,

@@ -1,7 +1,4 @@
-"""`quorumdog nodes`: prints the node list as pgpool's clients get it, with pgpool's state numbers.
-
-It is for scripts that were written for pgpool; `status` shows more, with reasons.
-"""
+"""`quorumdog nodes`: prints the node list with pgpool's state numbers, for pgpool scripts."""
 
 import json
 from typing import Final, Unpack
@@ -20,7 +17,7 @@ HEADINGS: Final = ("ID", "NODE", "ADDRESS", "PGPOOL", "STATE", "NAME OF STATE", 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
 def command(*, as_json: bool, **where: Unpack[DaemonOptions]) -> None:
-    """Show the nodes as an external lifecheck sees them; the local one stands first.
+    """List the nodes as pgpool's clients see them, the local node first.
 
     STATE is pgpool's number: 4 coordinator, 7 standby, 8 not reachable, 10 stopped, 0 never seen.
 

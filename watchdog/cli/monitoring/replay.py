@@ -1,7 +1,7 @@
-"""`quorumdog replay`: shows what a recorded node did and why, by running its decisions again.
+"""`quorumdog replay`: feeds a recording through the election core and prints each step.
 
-The events go through the same core as in the daemon. So a different decision is a difference
-between two versions, or a bug; the first one is shown, and the exit code is 1.
+The core is deterministic, so a result that differs from the recording indicates a change between
+versions, or a bug.
 """
 
 from collections.abc import Iterator
@@ -35,13 +35,12 @@ ROUTINE: Final = (
     packets.RoundOpened,
     packets.ReadyChecked,
 )
-"""Events that come all the time; they are shown only if something new follows."""
+"""Periodic events, which are shown only if they cause a notable effect."""
 RENEWAL: Final = (effects.Save, packets.OpenRound, packets.Extend, packets.CheckReady)
 """Effects that renew the lease of a healthy cluster."""
 ROUTINE_MESSAGES: Final = (messages.Hello, messages.Beacon, messages.Nack)
-"""Messages that healthy nodes exchange all the time, with the grants that answer a Beacon."""
+"""Messages that healthy nodes exchange continuously; hidden without --all."""
 HELLO: Final = ("state", "leader", "term", "unfit", "alarms")
-"""The fields of a HELLO that are shown."""
 BYTES_SHOWN: Final = 4
 
 
@@ -49,13 +48,12 @@ BYTES_SHOWN: Final = 4
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option("--all", "shows_all", is_flag=True, help="Also steps that only renew the lease.")
 def command(*, file: Path, shows_all: bool) -> None:
-    """Show what the node of a recording did, step by step.
+    """Replay a recording and print each event with the node's decisions.
 
-    FILE was written by `quorumdog run --record FILE`. Each event is followed by what the node
-    decided because of it.
+    FILE is the output of `quorumdog run --record FILE`.
 
-    Exit code: 0 this version decides the same, 1 it does not (the first such step is shown), 2 the
-    file is no recording that this version knows, 3 it cannot be read.
+    Exit code: 0 the replay matches the recording, 1 it differs (the first difference is shown), 2
+    the file is not a supported recording, 3 the file cannot be read.
     """
     try:
         _replay(Recording(file), shows_all=shows_all)
@@ -116,7 +114,6 @@ def _differs(recording: Recording, step: ReplayedStep) -> None:
 
 
 def _time(start: RecordedStart, now: Instant) -> str:
-    """Return the date and time, as in the log."""
     return clock.timestamp(start.wall_ms + (now.boot_ns - start.now.boot_ns) // MS)
 
 

@@ -55,7 +55,7 @@ def _lag(row: StandbyStatus) -> str:
 
 
 def _size(count: float) -> str:
-    """Bytes in the largest unit that gives a number above one."""
+    """Format a byte count in the largest unit that fits, such as `1.5 MB`."""
     power = 0
     while count >= KIB and power < len(UNITS) - 1:
         count, power = count / KIB, power + 1

@@ -38,14 +38,13 @@ STARTING: Final = {
 """Explanations for the ineligibility reasons that are normal during start-up."""
 TEXT_LINES_MAX: Final = 6
 MEMORY: Final = {"amnesiac": "no stored election state; recovering it from the other nodes"}
-"""Explanations for the values of the field `memory`."""
 HEADINGS: Final = ("  NODE", "ADDRESS", "STATE", "ROLE", "PRI", "HEARD", "RTT", "LOSS", "REACHABLE")
 SPARE: Final = ("LOSS", "RTT", "ROLE", "HEARD", "PRI", "ADDRESS")
-"""Columns that are left out on a narrow screen, in this order."""
+"""The columns that are omitted on a narrow terminal, in this order."""
 CHECK_HEADINGS: Final = ("CHECK", "VERDICT", "FOR", "LOOKED", "FAILED", "ON FAIL", "SAYS")
 CHECK_SPARE: Final = ("FAILED", "LOOKED", "ON FAIL", "FOR")
 DETAIL_WIDTH_MIN: Final = 30
-"""Width in characters to which the last column may shrink before another column is left out."""
+"""The width to which the last column of the check table shrinks before a column is omitted."""
 ELSEWHERE: Final = "elsewhere"
 """With this on_fail, DOWN means that the VIP belongs to another node; it is not a fault."""
 LIFECHECK: Final = "lifecheck"
@@ -82,9 +81,9 @@ def command(*, as_json: bool, watch: bool, **where: Unpack[DaemonOptions]) -> No
 
 
 def _screen(body: StatusReply) -> str:
-    """Return the text; on a terminal it begins with what is wrong.
+    """Return the output of `status`, preceded by a summary of the problems on a terminal.
 
-    Programs that read the text get it without these lines, as in earlier versions.
+    Pipes get no summary, so that scripts written for earlier versions still work.
     """
     width = columns(1, WIDTH)
     if not sys.stdout.isatty():
@@ -101,17 +100,14 @@ def verdict(body: StatusReply, width: int = WIDTH) -> list[str]:
 
 
 def exit_code(body: StatusReply) -> int:
-    """Return 0 if healthy, 2 without quorum, 1 if anything else needs attention.
-
-    A drained node may be off, restarting or unhealthy: that is planned.
-    """
+    """Return 0 if healthy, 2 without quorum, or 1 for a problem on a node that is not drained."""
     if not body["quorum"]["ok"]:
         return 2
     return 1 if any(problems(body)) else 0
 
 
 def problems(body: StatusReply) -> Iterator[str]:
-    """Yield each reason for another exit code than 0, the worst first."""
+    """Yield each problem that causes a non-zero exit code, the most severe first."""
     leader = body["coordinator"]
     if member_lines.is_outside(body):
         yield f"{body['local']} is no member of the cluster"
@@ -125,7 +121,7 @@ def problems(body: StatusReply) -> Iterator[str]:
     for what, why in services.problems(body):
         yield f"{what}: {why}" if why else what
     working = [row for row in body["nodes"] if not row["drained"]]
-    for row in sorted(working, key=lambda row: row["reachable"]):  # missing ones first
+    for row in sorted(working, key=lambda row: row["reachable"]):  # unreachable nodes first
         yield from _node_problems(row)
     yield from map(str, postgresql.in_status(body))
     if not any(row["drained"] for row in body["nodes"] if row["name"] == body["local"]):
@@ -147,7 +143,7 @@ def _node_problems(row: NodeStatus) -> Iterator[str]:
 
 
 def _own_problems(body: StatusReply) -> Iterator[str]:
-    """Yield problems of the node that answers. If it is drained, it has no service that matters."""
+    """Yield the problems of the local node's stored state and health checks."""
     if body["memory"] != "intact":
         yield f"the stored state of {body['local']} is not usable: {body['memory']}"
     lifecheck = body["lifecheck"]
@@ -165,7 +161,7 @@ def _is_bad(check: CheckStatus) -> bool:
 
 
 def render(body: StatusReply, width: int = WIDTH) -> str:
-    """Return the table, cut to `width`, and the lines below it, wrapped."""
+    """Return the node table, truncated to `width`, followed by the wrapped detail lines."""
     edges = body["lifecheck"]["heartbeat"]
     losses = {edge["node"]: edge["loss_in_percent"] for edge in edges}
     rows = [_node_row(row, body, losses.get(row["name"])) for row in body["nodes"]]
@@ -206,7 +202,6 @@ def _node_row(row: NodeStatus, body: StatusReply, loss: float | None) -> tuple[s
 
 
 def _check_table(body: StatusReply, width: int) -> Iterator[str]:
-    """Yield the table of this node's checks; its lines may be cut at the end."""
     lifecheck = body["lifecheck"]
     if lifecheck["checks"]:
         rows = [row for check in lifecheck["checks"] for row in _check_rows(check)]
@@ -246,7 +241,7 @@ def _last_run(row: CheckStatus | ProbeStatus) -> str:
 
 
 def rough_duration(seconds: float | None) -> str:
-    """Return a duration in one unit, such as `8 min`; the age of a check needs no more."""
+    """Format a duration in a single unit, such as `8 min`."""
     if seconds is None:
         return NONE
     if seconds < MINUTE_S:
@@ -344,7 +339,7 @@ def _hook(body: StatusReply) -> Iterator[str]:
 
 
 def _health(body: StatusReply) -> Iterator[str]:
-    """Yield sentences about nodes reported as dead, lost connections, and lifechecks."""
+    """Yield the lines about nodes reported as dead, one-way links, overrides and lifechecks."""
     for row in body["nodes"]:
         if row["called_dead_by"]:
             yield f"{row['name']}: called dead by {', '.join(row['called_dead_by'])}"
@@ -352,7 +347,7 @@ def _health(body: StatusReply) -> Iterator[str]:
         for subject, reason in verdicts.items():
             is_own = subject == body["local"]
             if is_own and source == LIFECHECK:
-                continue  # the line of the lifecheck has this already
+                continue  # already shown in the lifecheck line
             who = "itself" if is_own else subject
             yield f"{body['local']} calls {who} dead: {reason or 'no reason'} (from {source})"
     yield from _missing_service(body)
@@ -363,7 +358,7 @@ def _health(body: StatusReply) -> Iterator[str]:
 
 
 def _missing_service(body: StatusReply) -> Iterator[str]:
-    """Report that no reachable node has the service that the VIP follows."""
+    """Explain a missing coordinator if no reachable node runs the service that the VIPs follow."""
     reached = [row for row in body["nodes"] if row["reachable"]]
     if not any(row["elsewhere"] for row in reached) or not body["quorum"]["ok"]:
         return
@@ -382,7 +377,7 @@ def _missing_service(body: StatusReply) -> Iterator[str]:
 
 
 def _one_way_links(body: StatusReply) -> Iterator[str]:
-    """Report peers whose messages arrive here, but which do not receive ours."""
+    """Report peers whose messages arrive here, but which receive none from this node."""
     for row in body["lifecheck"]["heartbeat"]:
         if row["verdict"] == "alive" and row["heard_by_it"] is False:
             yield f"{row['node']} reaches this node, but receives nothing from it"
@@ -431,7 +426,7 @@ def _host_summary(body: StatusReply) -> str:
 
 
 def _recovery_hint(body: StatusReply) -> str:
-    """Return what the operator can do instead of waiting, if it would have an effect."""
+    """Return the operator's alternative to waiting for the missing nodes, if there is one."""
     if body["may_form"]:
         return " (new cluster: `quorumdog form`; to join: `quorumdog node add`)"
     if body["memory"] == "amnesiac":

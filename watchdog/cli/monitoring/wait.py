@@ -1,7 +1,6 @@
-"""`quorumdog wait`: returns when the cluster is in the wanted state.
+"""`quorumdog wait`: blocks until the cluster reaches the requested state.
 
-The daemon reports each change, so nothing is polled. If the daemon is restarted, the wait
-continues with the new one. The timeout limits the total time.
+It subscribes to the daemon's notifications, and subscribes again if the daemon restarts.
 """
 
 import time
@@ -34,7 +33,7 @@ STATES: Final = {
     "STANDBY": (7, 6),
     "IN_NW_TROUBLE": (9,),
 }
-"""Our states with pgpool's numbers; a candidate (6) counts as a standby."""
+"""The pgpool state numbers of each node state. A candidate (6) counts as a standby."""
 READY: Final = "LeaderReady"
 NO_QUORUM: Final = -1
 NOBODY: Final = "Not Set"
@@ -137,7 +136,7 @@ def wait(
 def _reconnect(
     daemon: DaemonSocket, last_error: UnreachableError, deadline_s: float
 ) -> Subscription:
-    """Connect to the daemon again; ends the program (3) if that fails until the deadline."""
+    """Subscribe to the daemon again. Exit with code 3 if that keeps failing until the deadline."""
     while (left_s := deadline_s - time.monotonic()) > 0:
         time.sleep(min(RETRY_S, left_s))
         try:

@@ -1,7 +1,4 @@
-"""`quorumdog why`: explains the last move of the VIPs, or an earlier one, in a few sentences.
-
-The daemon collects the histories of all nodes; `watchdog.history.causes` finds the explanation.
-"""
+"""`quorumdog why`: explains the last move of the VIPs, or an earlier one, in a few sentences."""
 
 import json
 from collections.abc import Iterator
@@ -58,7 +55,6 @@ def command(*, last: int, at: str | None, as_json: bool, **where: Unpack[DaemonO
 
 
 def lines(found: Explanation) -> Iterator[str]:
-    """Yield the explanation as lines of text."""
     move = found.move
     where = f"from {move.former} to {move.winner}" if move.former else f"to {move.winner}"
     if move.former == move.winner:

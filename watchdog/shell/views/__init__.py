@@ -1,1 +1,1 @@
-"""Replies of the control socket that describe the node. Pure."""
+"""Builds the control socket replies that describe the node and the cluster. Pure."""

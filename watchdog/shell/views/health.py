@@ -13,7 +13,7 @@ from watchdog.status.reply import CheckStatus, ClientStatus, HeartbeatStatus, Li
 
 ROWS_MAX: Final = 256
 NUMBER_MAX: Final = 10**15
-"""Larger numbers are no valid counts or times, and some cannot be converted to a float."""
+"""Larger numbers are rejected: they are implausible, and may overflow a float."""
 SINCE: Final = "since_boot_s"
 LAST: Final = "last_boot_s"
 
@@ -25,7 +25,7 @@ class LifecheckState:
     details: Mapping[str, object]
     is_running: bool = False
     is_starting: bool = False
-    """This process has just started, and its lifecheck has not reported yet."""
+    """The node process has just started, and the lifecheck has not reported yet."""
     is_answering: bool = False
     own: tuple[str | None, str] = (None, "")
     clients: Sequence[Mapping[str, Any]] = ()
@@ -40,7 +40,6 @@ def lifecheck(
     now_s: float,
     heartbeat: Sequence[HeartbeatStatus] = (),
 ) -> LifecheckStatus:
-    """The `lifecheck` of a `status` reply."""
     verdict, reason = health.own
     return {
         "method": plan.method,
@@ -58,7 +57,7 @@ def lifecheck(
 
 
 def checks(health: LifecheckState, now_s: float) -> dict[str, CheckStatus]:
-    """The checks of this node by name, with ages instead of times."""
+    """Return the local health checks by name, with timestamps converted to ages."""
     return {
         str(row["name"]): cast("CheckStatus", _aged(row, now_s) | {"probes": _probes(row, now_s)})
         for row in rows(health.details, "checks")
@@ -67,7 +66,7 @@ def checks(health: LifecheckState, now_s: float) -> dict[str, CheckStatus]:
 
 
 def rows(body: Mapping[str, object], field: str) -> list[dict[str, object]]:
-    """The objects in a list of the answer. Other values in it are left out."""
+    """Return the JSON objects in the list `body[field]`, ignoring any other values."""
     value = body.get(field)
     if not isinstance(value, list):
         return []
@@ -94,7 +93,7 @@ def _ago(stamp: object, now_s: float) -> float | None:
 
 
 def _plain(row: Mapping[str, object]) -> dict[str, object]:
-    """The fields of a row that are texts, booleans, null or reasonable numbers."""
+    """Return the fields of `row` that are strings, booleans, null or plausible numbers."""
     return {key: value for key, value in row.items() if _is_plain(value)}
 
 

@@ -16,7 +16,7 @@ def view(
     fault: str,
     pki: bool,
 ) -> KeyStatus:
-    """`unsaved` has the name of this node if its `authkey_file` lacks the key in use."""
+    """Build the key status. `unsaved` lists the local node if its `authkey_file` is outdated."""
     others = [peer.name for peer in peers if peer.state and not peer.state.saved]
     return KeyStatus(
         used=fingerprint(ring.used),
@@ -31,7 +31,7 @@ def view(
 
 
 def warnings(key: KeyStatus) -> Iterator[str]:
-    """One sentence for each step of a rotation that is not done."""
+    """Yield a warning for each unfinished step of a key rotation."""
     if key["waiting_for"]:
         yield f"the rotation of the key waits: {key_rotation.listed(key['waiting_for'])}"
     if key["old"]:

@@ -1,7 +1,7 @@
-"""The node list and the three variables in the format of pgpool's watchdog, for its clients. Pure.
+"""Builds the node list and the runtime variables in the format of pgpool's watchdog. Pure.
 
-Our states are mapped to the numbers and names that `wd_cli` knows (docs/ipc.md has the table). The
-node that answers comes first, as with pgpool. `ID` is the place in the configuration file.
+Node states are mapped to the numbers and names that `wd_cli` expects (see docs/ipc.md). As with
+pgpool, the local node comes first. `ID` is a node's position in the configuration file.
 """
 
 from typing import Any, Final, NamedTuple
@@ -12,7 +12,7 @@ from watchdog.plan.model import MemberPlan, Plan
 from watchdog.status.reasons import ReasonCode
 
 CANDIDATE: Final = "candidate"
-"""The phase of a node that stands for election. For pgpool this is a state."""
+"""The election phase of a candidate, which pgpool reports as a separate state."""
 NUMBERS: Final = {
     "LOADING": 1,
     "WAITING_FOR_QUORUM": 3,
@@ -26,7 +26,7 @@ STANDBY: Final = 7
 NOT_REACHABLE: Final = 8
 STOPPED: Final = 10
 LOST_NUMBERS: Final = {ReasonCode.NEVER_SEEN: NEVER_SEEN, ReasonCode.STOPPED: STOPPED}
-"""The number of a member that is not counted, by its reason; all others: NOT_REACHABLE."""
+"""The pgpool state of an unreachable member, by reason. The default is NOT_REACHABLE."""
 STATE_NAMES: Final = {
     0: "DEAD",
     1: "LOADING",
@@ -38,7 +38,7 @@ STATE_NAMES: Final = {
     9: "IN NETWORK TROUBLE",
     10: "SHUTDOWN",
 }
-"""pgpool's names. Its clients abort if one has more than 127 bytes."""
+"""pgpool's state names. Its clients abort on a name longer than 127 bytes."""
 NO_COORDINATOR: Final = "Not Set"
 NOT_SET: Final = "Not_Set"
 UNKNOWN_ID: Final = -1
@@ -55,9 +55,9 @@ class PgpoolVariable(NamedTuple):
 
 
 def node_list(plan: Plan, core: CoreStatus, *, is_checked: bool, node_id: int = UNKNOWN_ID) -> Body:
-    """All nodes, or the one with `node_id`. `core` is Node.status().
+    """Return pgpool's node list: all nodes, or only the one with `node_id`.
 
-    `is_checked`: whether a lifecheck has reported to this node.
+    `is_checked` is true if a lifecheck has reported to this node.
     """
     rows = {row["name"]: row for row in core["nodes"]}
     nodes = [
@@ -86,7 +86,7 @@ def node_list(plan: Plan, core: CoreStatus, *, is_checked: bool, node_id: int = 
 
 
 def variable(plan: Plan, core: CoreStatus, name: str) -> PgpoolVariable | None:
-    """The variable `name` in upper or lower case; None if there is none."""
+    """Return pgpool's runtime variable `name` (case-insensitive), or None if it is unknown."""
     match name.lower():
         case "wdstate":
             own = next(row for row in core["nodes"] if row["name"] == plan.node.name)
@@ -100,9 +100,9 @@ def variable(plan: Plan, core: CoreStatus, name: str) -> PgpoolVariable | None:
 
 
 def quorum_status(core: CoreStatus) -> int:
-    """1: quorum and coordinator; -1: no quorum; -2: a quorum, but no coordinator yet.
+    """Return pgpool's quorum status: 1 with a coordinator, -2 without one, -1 without a quorum.
 
-    pgpool's 0 (exactly half) does not exist here, because half of the weight is no quorum.
+    pgpool's 0 (exactly half) is never returned, because half of the vote weight is not a quorum.
     """
     if not core["quorum"]["ok"]:
         return -1
@@ -110,7 +110,7 @@ def quorum_status(core: CoreStatus) -> int:
 
 
 def state_number(row: CoreNodeStatus, phase: str) -> int:
-    """pgpool's number for one row of Node.status(). `phase` is that of the node, if known."""
+    """Return pgpool's state number for a node. `phase` is its election phase, or "" if unknown."""
     if not row["reachable"]:
         return LOST_NUMBERS.get(row["reason_code"], NOT_REACHABLE)
     if phase == CANDIDATE and row["state"] == "STANDBY":
@@ -146,7 +146,7 @@ def _node(
 
 
 def _empty_row() -> dict[str, Any]:
-    """pgpool's answer for an id that does not exist."""
+    """Return the placeholder row that pgpool sends for an unknown node ID."""
     texts = ("MembershipString", "NodeName", "HostName", "StateName", "DelegateIP")
     numbers = {"ID": -1, "State": -1, "Membership": -1, "WdPort": 0, "PgpoolPort": 0}
     return {**numbers, "Priority": 0, "LifecheckStarted": 0, **dict.fromkeys(texts, NOT_SET)}

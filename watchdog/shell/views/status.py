@@ -1,8 +1,4 @@
-"""The body of a `status` reply: from the core, the connections and this process. Pure.
-
-The core has the election and its reasons. Addresses, round trips, refusals and wall clock times are
-added here. Fields are only ever added; `schema` is the version of their meaning.
-"""
+"""Builds a `status` reply from the core's election state and the node process's own data. Pure."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -46,7 +42,7 @@ class ProcessState:
     """`Peers.stats()`: peer name -> connected, rtt_ms, error, ..."""
     refusals: Mapping[str, RefusalCount]
     scheduling: str
-    """The scheduling class that the process really has."""
+    """The effective scheduling class, which may differ from the configured one."""
     warnings: Sequence[str] = ()
     health: LifecheckState = NOTHING
     services: object = None
@@ -60,18 +56,15 @@ class ProcessState:
     paths: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     """`DatagramPaths.stats()`: peer name -> udp, last_round, ..."""
     datagrams: Mapping[str, int] = field(default_factory=dict)
-    """`Datagrams.stats()`"""
     absent: frozenset[str] = frozenset()
-    """Names of VIPs that are not on their interface here."""
+    """The names of the VIPs that are missing from their local interface."""
     stalls: Mapping[str, int] = field(default_factory=dict)
-    """`LoopLagMonitor.stats()`"""
     key: KeyStatus | None = None
-    """`KeyHandler.status()`"""
     last_reload: Mapping[str, object] | None = None
     problems: Sequence[NodeProblem] = ()
     """What would prevent a PostgreSQL failover, as found on this node."""
     notes: Sequence[str] = ()
-    """The notes of the reachable peers' keepers."""
+    """The payloads of the PostgreSQL managers on the reachable peers."""
 
 
 def view(
@@ -80,7 +73,7 @@ def view(
     process: ProcessState,
     move: LastMove | None,
 ) -> StatusReply:
-    """Build a `status` reply. What helper processes have reported is passed on unchecked."""
+    """Build a `status` reply. Reports from helper processes are included without validation."""
     rows = {row["name"]: row for row in core["nodes"]}
     is_on, hook_ms = core["escalated"], core["hook_runs_ms"]
     election = {key: value for key, value in core.items() if key in ElectionStatus.__annotations__}
@@ -132,14 +125,13 @@ def view(
 
 
 def _problems(nodes: Mapping[str, CoreNodeStatus], process: ProcessState) -> list[dict[str, str]]:
-    """The PostgreSQL problems of all nodes, except drained ones: their server may be off."""
+    """Return the PostgreSQL problems of all nodes that are not drained."""
     found = set(process.problems).union(*map(postgresql.in_note, process.notes))
     working = {name for name, row in nodes.items() if not row["drained"]}
     return [problem._asdict() for problem in sorted(found) if problem.node in working]
 
 
 def warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
-    """Return the warnings of a status reply."""
     found = [f"{name}: {text}" for name, text in core["alarms"]]
     for row in core["nodes"]:
         if row["name"] != plan.node.name and row["alarms"]:
@@ -173,7 +165,7 @@ def _blocked(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
 
 
 def _datagrams(process: ProcessState) -> dict[str, int]:
-    """The counters of all peers together."""
+    """Return the UDP counters, summed over all peers."""
     paths = process.paths.values()
     sums = {key: sum(path[key] for path in paths) for key in ("received", "sent", "copies")}
     return {**sums, **process.datagrams}
@@ -214,7 +206,7 @@ def _node(
     reachable = bool(row["reachable"])
     heard_ms = row["last_heard_ms"]
     is_local = member.name == plan.node.name
-    # Without a link, show why there is none. Otherwise the core says why a member is not counted.
+    # A connection error is more specific than the core's reason, so it takes precedence.
     error = "" if link.get("connected", True) else link["error"]
     is_closed = error in (CLOSED_BY_PEER, RESET_BY_PEER)
     link_code = ReasonCode.CLOSED_BY_PEER if is_closed else ReasonCode.DISCONNECTED
@@ -266,7 +258,7 @@ def _heartbeat_row(
     name: str, node: CoreNodeStatus, link: Mapping[str, Any], path: Mapping[str, Any]
 ) -> HeartbeatStatus:
     heard_ms, is_heard = node["last_heard_ms"], bool(node["reachable"])
-    # A connection ends within about a second if the peer does not confirm what we send.
+    # A TCP connection is closed within about a second if the peer does not acknowledge data.
     hears_us = bool(path.get("udp")) or link.get("connected")
     return {
         "node": name,
