@@ -36,7 +36,7 @@ def wait_healthy(*machines: Systemd) -> None:
 def wait_outside(machine: Systemd) -> None:
     """Wait until the node reports that it is not a member."""
     machine.wait(
-        "no member", lambda: "is no member" in machine.run("quorumdog", "status", check=False)
+        "removed", lambda: "is not a member" in machine.run("quorumdog", "status", check=False)
     )
 
 

@@ -45,7 +45,7 @@ def _history(name: str, answer: object) -> NodeHistory:
         case {"fault": str(error)}:
             return NodeHistory(name, error=error or "it gave no reason")
         case _:
-            return NodeHistory(name, error="its answer has another form")
+            return NodeHistory(name, error="its reply is malformed")
 
 
 def why_json(found: Explanation) -> dict[str, object]:

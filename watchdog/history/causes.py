@@ -51,16 +51,16 @@ class ResignationReason(NamedTuple):
 
 
 _SERVICE: Final = "the service on {former}, and `quorumdog status` there"
-_GUARDIAN: Final = "the lines of the guardian in the log of {former}"
+_GUARDIAN: Final = "the guardian's messages in the log of {former}"
 _NETWORK: Final = "the network between {former} and the other nodes"
 _CLOCK: Final = "what the machine {former} was doing, or its hypervisor: `scheduling` in its status"
 REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ReasonCode.UNHEALTHY: ResignationReason(
-        ("check_down", "inform_received"), "{former} was called unhealthy: {rest}", _SERVICE
+        ("check_down", "inform_received"), "{former} was reported as unhealthy: {rest}", _SERVICE
     ),
     ReasonCode.ELSEWHERE: ResignationReason(
         ("check_elsewhere",),
-        "the service was on another node than {former}: {rest}",
+        "the service was not running on {former}: {rest}",
         "what moves the service",
     ),
     ReasonCode.POSTGRESQL: ResignationReason(
@@ -73,12 +73,12 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ),
     ReasonCode.PRIORITY_LOWERED: ResignationReason(
         ("check_down",),
-        "a check lowered the priority of {former}, and another node was better",
+        "a check lowered the priority of {former}, so another node was preferred",
         _SERVICE,
     ),
     ReasonCode.CALLED_DEAD: ResignationReason(
         ("inform_received",),
-        "nodes of quorum weight called {former} dead",
+        "a quorum of nodes called {former} dead",
         "`event=verdict` in the logs of the other nodes",
     ),
     ReasonCode.STOP: ResignationReason(
@@ -101,11 +101,11 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ),
     ReasonCode.GUARDIAN_WENT_OFF: ResignationReason(
         ("guardian_stalled", "node_stalled", "vip_failed", "watchdog_failed", "sentinel_lost"),
-        "the guardian of {former} gave up the VIPs: {rest}",
+        "the guardian of {former} released the VIPs: {rest}",
         _GUARDIAN,
     ),
     ReasonCode.GUARDIAN_SILENT: ResignationReason(
-        ("guardian_stalled",), "the guardian of {former} did not answer any more", _GUARDIAN
+        ("guardian_stalled",), "the guardian of {former} stopped responding", _GUARDIAN
     ),
     ReasonCode.GUARDIAN_LOST: ResignationReason((), KILLED, KILLED_HINT),
     ReasonCode.HOOK_FAILED: ResignationReason(
@@ -122,7 +122,9 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
         "the machine with this hardware address",
     ),
     ReasonCode.SPLIT_BRAIN: ResignationReason(
-        (), "two coordinators met, and both gave up", "report it with the logs of all nodes"
+        (),
+        "two coordinators found each other, and both stepped down",
+        "report it with the logs of all nodes",
     ),
     ReasonCode.STORAGE_BAD: ResignationReason(
         ("alarm",), "{former} could not save its state", "`df` and `dmesg` on {former}"
@@ -223,7 +225,7 @@ def _cause(context: _MoveContext) -> _Cause:
                 return _resigned(context, reason_of(entry), entry)
             case "node_exited":
                 text = f"on {move.former}, {finding(entry)}"
-                hint = f"`event=crashed` or the kernel's log on {move.former}: what ended it?"
+                hint = f"`event=crashed` or the kernel's log on {move.former}: why did it exit?"
                 return _Cause(text, hint, (entry,), move.former)
             case "sentinel_acted" if reason_of(entry, "why").code is ReasonCode.GUARDIAN_LOST:
                 hint = KILLED_HINT.format(former=move.former)
@@ -252,11 +254,13 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
         return _Cause(f"{former} was {reason.text}", "", _maintenance_entries(context, "drain"))
     if reason.code is ReasonCode.SCHEDULED_SWITCHOVER:
         return _Cause(
-            f"it was the time of the {reason.text}", "", _maintenance_entries(context, "switchover")
+            f"the time had come for the {reason.text}",
+            "",
+            _maintenance_entries(context, "switchover"),
         )
     why = REASONS.get(reason.code)
     if why is None:
-        return _Cause(f"{former} gave up the lead: {reason.text}", f"the log of {former}")
+        return _Cause(f"{former} stepped down: {reason.text}", f"the log of {former}")
     events, delay = why.events, legacy.scheduling_delay(reason.text)
     if reason.code in REPORT_DELAYS and not delay:
         events = tuple(name for name in events if not name.endswith("_stalled"))
@@ -317,8 +321,7 @@ def _restarted(context: _MoveContext, index: int) -> _Cause:
     used = (entries[index],)
     last = _last_before(entries, index)
     if last is not None and _is_other_boot(last, entries[index]):
-        text = f"the machine {former} started again without a shutdown: its power was cut, it was"
-        text += " reset, or its kernel crashed"
+        text = f"the machine {former} rebooted without a shutdown: power loss, reset or panic"
         return _Cause(text, f"power supply, remote console and kernel log of {former}", used)
     if context.move.reason.code is ReasonCode.NODE_DIED:
         return _Cause(KILLED.format(former=former), KILLED_HINT.format(former=former), used)
@@ -335,7 +338,7 @@ def _observed_by_peers(context: _MoveContext) -> _Cause:
         text = f"the daemon of {former} died: its guardian or its node process exited unexpectedly"
         return _Cause(text, f"the unit's log and `journalctl -k` on {former}")
     if reason.code is ReasonCode.SILENT:
-        text = f"{former} fell silent: it lost power or its network, or its processes hung"
+        text = f"{former} stopped responding: it lost power or its network, or its processes hung"
         return _Cause(text, f"power, cable and console of {former}")
     if reason.code not in (ReasonCode.NONE, ReasonCode.FIRST_SEEN):
         return _resigned(context, reason, None)
@@ -542,8 +545,8 @@ def _besides(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
 
 def _is_same(event: NodeEvent, result: _Cause) -> bool:
     """Return whether the cause already covers this event, as logged by another process."""
-    kind = event.entry.event.removeprefix("guardian_").removeprefix("node_")
-    kinds = [one.event.removeprefix("guardian_").removeprefix("node_") for one in result.used]
+    entries = (event.entry, *result.used)
+    kind, *kinds = (one.event.removeprefix("guardian_").removeprefix("node_") for one in entries)
     return kind in kinds and event.history.name == result.node
 
 

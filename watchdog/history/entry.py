@@ -116,16 +116,14 @@ def _checked(text: bytes) -> tuple[int, bytes] | None:
 
 def _arrays(valid: list[tuple[int, bytes]]) -> list[object]:
     """Decode the JSON arrays of all lines, in one call if possible, which takes half the time."""
-    try:
-        arrays = json.loads(b"[%s]" % b",".join(packed for _, packed in valid))
-    except (ValueError, RecursionError):
-        arrays = None
-    if arrays is not None and len(arrays) == len(valid):
-        return list(arrays)
-    return [_array(packed) for _, packed in valid]
+    arrays = loads(b"[%s]" % b",".join(packed for _, packed in valid))
+    if isinstance(arrays, list) and len(arrays) == len(valid):
+        return arrays
+    return [loads(packed) for _, packed in valid]
 
 
-def _array(packed: bytes) -> object:
+def loads(packed: bytes) -> object:
+    """Decode JSON; return None if it is malformed."""
     try:
         return json.loads(packed)
     except (ValueError, RecursionError):

@@ -104,7 +104,7 @@ class HistoryFile:
         self._fd = os.open(self._path, flags, 0o600)
         try:
             if not stat.S_ISREG(os.fstat(self._fd).st_mode):
-                raise OSError(0, "it is no regular file")
+                raise OSError(0, "not a regular file")
             self._size = _end_of_lines(self._fd)
             os.ftruncate(self._fd, self._size)
             self._next = max(self._next, self._last_number() + 1)

@@ -3,6 +3,7 @@
 Each text continues a sentence that starts with a node name: "on a, the node process was killed".
 """
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -11,6 +12,8 @@ from watchdog.history.entry import HistoryEntry
 
 def finding(entry: HistoryEntry) -> str:
     """Describe the entry; return "" if it cannot explain a move."""
+    if template := _TEMPLATES.get(entry.event):
+        return re.sub(r"\{(\w+)\}", lambda field: entry.text(field[1]), template)
     describe = _DESCRIBERS.get(entry.event)
     return describe(entry) if describe else ""
 
@@ -21,11 +24,8 @@ def ending(how: str) -> str:
     if not number.removeprefix("-").isdecimal():
         return f"ended ({how})"
     code = -int(number) if word == "signal" else int(number)
-    return f"ended with exit code {code}" if code >= 0 else f"was killed by {_name(-code)}"
-
-
-def _name(number: int) -> str:
-    return _SIGNALS.get(number, f"signal {number}")
+    name = _SIGNALS.get(-code, f"signal {-code}")
+    return f"ended with exit code {code}" if code >= 0 else f"was killed by {name}"
 
 
 _SIGNALS: Final = {
@@ -44,25 +44,13 @@ def _node_exited(entry: HistoryEntry) -> str:
     return "" if code == "code 0" else f"the node process {ending(code)}"
 
 
-def _check_down(entry: HistoryEntry) -> str:
-    return f"the check {entry.text('check')} went down: {entry.text('reason')}"
-
-
-def _check_elsewhere(entry: HistoryEntry) -> str:
-    return f"the check {entry.text('check')} found the service elsewhere: {entry.text('reason')}"
-
-
-def _service_failed(entry: HistoryEntry) -> str:
-    return f"the service {entry.text('service')} failed: {entry.text('why')}"
-
-
 def _network_lost(entry: HistoryEntry) -> str:
     return f"the network was lost: {entry.text('reason') or 'its interface or address is gone'}"
 
 
 def _alarm(entry: HistoryEntry) -> str:
     name, text = entry.text("name"), entry.text("text")
-    return "" if name in _REDUNDANT_ALARMS else f"there was the alarm {name}: {text}"
+    return "" if name in _REDUNDANT_ALARMS else f"the alarm {name} was raised: {text}"
 
 
 _REDUNDANT_ALARMS: Final = ("HOOK_FAILED", "GUARDIAN_LOST", "SERVICE_FAILED")
@@ -104,7 +92,7 @@ def _planned(entry: HistoryEntry) -> str:
     node, reason = entry.text("node"), entry.text("reason")
     what = {
         "drain": f"drained {node}",
-        "pause": "began a pause, in which no check moves the VIPs",
+        "pause": "paused failover on failing checks",
         "switchover": f"planned a switchover to {node or 'the best other node'}",
     }.get(entry.text("kind"))
     return f"{entry.text('by')} {what}{f': {reason}' if reason else ''}" if what else ""
@@ -114,14 +102,6 @@ def _takeover(entry: HistoryEntry) -> str:
     if entry.text("is_done").lower() != "true":
         return ""
     return f"an operator asked for a takeover of PostgreSQL: {entry.text('why')}"
-
-
-def _claimed(entry: HistoryEntry) -> str:
-    return f"another machine announced a VIP: {entry.text('why')}"
-
-
-def _guardian_alarm(entry: HistoryEntry) -> str:
-    return f"the guardian raised the alarm {entry.event}: {entry.text('why')}"
 
 
 _GUARDIAN_ALARMS: Final = (
@@ -139,11 +119,17 @@ _GUARDIAN_ALARMS: Final = (
     "watchdog_failed",
 )
 
+_TEMPLATES: Final = {
+    "check_down": "the check {check} went down: {reason}",
+    "check_elsewhere": "the check {check} found the service elsewhere: {reason}",
+    "service_failed": "the service {service} failed: {why}",
+    "vip_claimed": "another machine announced a VIP: {why}",
+    "stop_requested": "the daemon received SIGTERM",
+    "clock_jumped": "the machine was suspended or paused",
+    **{name: f"the guardian raised the alarm {name}: {{why}}" for name in _GUARDIAN_ALARMS},
+}
 _DESCRIBERS: Final[Mapping[str, Callable[[HistoryEntry], str]]] = {
     "node_exited": _node_exited,
-    "check_down": _check_down,
-    "check_elsewhere": _check_elsewhere,
-    "service_failed": _service_failed,
     "network_lost": _network_lost,
     "alarm": _alarm,
     "hook_ended": _hook_ended,
@@ -153,8 +139,4 @@ _DESCRIBERS: Final[Mapping[str, Callable[[HistoryEntry], str]]] = {
     "inform_received": _inform,
     "planned_work": _planned,
     "takeover_ordered": _takeover,
-    "vip_claimed": _claimed,
-    "stop_requested": lambda _: "the daemon received SIGTERM",
-    "clock_jumped": lambda _: "the machine was suspended or paused",
-    **dict.fromkeys(_GUARDIAN_ALARMS, _guardian_alarm),
 }

@@ -73,7 +73,7 @@ def reason_of(entry: HistoryEntry, field: str = "reason") -> Reason:
 
 
 def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
-    """Return all moves, ordered by term.
+    """Return all moves, requested by term.
 
     An election whose winner never took the VIPs is merged into the next move.
     """

@@ -1,13 +1,18 @@
-"""Compresses pages of a node's history for transfer, and decompresses them. Pure.
+"""Encodes pages of a node's history, and the packets with which the node process requests them.
 
-Decompression is limited in size, because a page may come from a faulty or hostile peer.
+Pure. Decompression is limited in size, because a page may come from a faulty or hostile peer. A
+packet of the history process is a JSON array on one line, followed by the compressed page.
 """
 
+import json
 import zlib
 from typing import Final, NamedTuple
 
-from watchdog.history.entry import HistoryEntries, head, read
+from watchdog.history.entry import HistoryEntries, head, loads, read
 
+PACKET_MAX: Final = 160 * 1024
+STATE: Final = 0
+"""The ID of an unsolicited reply, which only reports a change of the writer's state."""
 SIZE: Final = 64 * 1024
 """The uncompressed size of a page for a peer. Small, so that it does not delay election traffic."""
 LOCAL_SIZE: Final = 512 * 1024
@@ -64,9 +69,55 @@ def unpacked(data: bytes) -> HistoryEntries:
     try:
         lines = unpacker.decompress(data, LOCAL_SIZE + 1)
     except zlib.error as error:
-        raise PageError(f"no compressed page: {error}") from None
+        raise PageError(f"invalid compressed page: {error}") from None
     if len(lines) > LOCAL_SIZE:
         raise PageError(f"a page of more than {LOCAL_SIZE} bytes")
     if not unpacker.eof:
-        raise PageError("a page that is not complete")
+        raise PageError("the page is truncated")
     return read(lines)
+
+
+class PageRequest(NamedTuple):
+    """The node process's request for a page of the local history."""
+
+    no: int
+    """The request ID, which the reply repeats."""
+    asked_ms: int
+    """CLOCK_BOOTTIME when the request was sent, so that expired requests can be dropped."""
+    query: HistoryQuery
+
+
+class PageReply(NamedTuple):
+    """The history process's reply: a compressed page, or a non-empty `error`."""
+
+    no: int
+    page: HistoryPage
+    error: str
+    state: str
+    """The error of the last write to the history; "" if it succeeded."""
+
+
+def pack_request(request: PageRequest) -> bytes:
+    return json.dumps([request.no, request.asked_ms, *request.query]).encode()
+
+
+def read_request(data: bytes) -> PageRequest | None:
+    """Decode a request; return None if the packet is malformed."""
+    match loads(data):
+        case [int(no), int(asked_ms), int(size), int(before), int(until_ms), bool(moves)]:
+            return PageRequest(no, asked_ms, HistoryQuery(size, before, until_ms, moves))
+    return None
+
+
+def pack_reply(reply: PageReply) -> bytes:
+    header = [reply.no, reply.page.before, reply.error, reply.state]
+    return json.dumps(header).encode() + b"\n" + reply.page.lines
+
+
+def read_reply(data: bytes) -> PageReply | None:
+    """Decode a reply; return None if the packet is malformed."""
+    header, _, lines = data.partition(b"\n")
+    match loads(header):
+        case [int(no), int(before), str(error), str(state)]:
+            return PageReply(no, HistoryPage(lines, before), error, state)
+    return None

@@ -176,7 +176,7 @@ def _decoded(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
         return decode(value)
     except (KeyError, TypeError) as error:
         raise RecordingError(
-            f"it has something that this version does not know: {error}; "
+            f"the recording has an unknown type or field: {error}; "
             f"replay it with the version of quorumdog that made it"
         ) from None
 
@@ -189,4 +189,4 @@ def _read(path: Path) -> Iterator[dict[str, Any]]:
             try:
                 yield json.loads(text)
             except ValueError:
-                raise RecordingError(f"{path}: line {number} is no line of a recording") from None
+                raise RecordingError(f"{path}: line {number} is not valid JSON") from None

@@ -13,13 +13,15 @@ from typing import Final
 from watchdog import __version__
 from watchdog.history.entry import SIZE_MAX, Value, pack
 from watchdog.history.file import HistoryFile
-from watchdog.history.page import HistoryPage, HistoryQuery, packed
-from watchdog.history.requests import (
+from watchdog.history.page import (
     PACKET_MAX,
     STATE,
+    HistoryPage,
+    HistoryQuery,
     PageReply,
     PageRequest,
     pack_reply,
+    packed,
     read_request,
 )
 from watchdog.history.sink import FLAGS, LOST
@@ -29,7 +31,7 @@ BATCH_MAX: Final = 256
 SYNC_MS: Final = 1000
 PATIENCE_MS: Final = 500
 """Older requests are dropped, because their sender has already timed out."""
-LOCK_BUSY: Final = "the history process of an earlier daemon still waits for the disk"
+LOCK_BUSY: Final = "the previous daemon's history process is still blocked on the disk"
 NO_PAGE: Final = HistoryPage(b"", 0)
 
 

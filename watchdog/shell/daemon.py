@@ -315,6 +315,7 @@ class NodeDaemon:
             now_s=_boot_ns() / SECOND,
             wall_ms=clock.wall_ms(),
             warnings=[*self._warnings(), *self._lifecheck.warnings(), *keys.warnings(key)],
+            keeper_warnings=self._lifecheck.keeper_warnings(),
             last_reload=self._reloads.last,
         )
         return dict(view(self._plan, self._core_status(), process, self._moves.last))

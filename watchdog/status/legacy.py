@@ -93,14 +93,11 @@ def is_promotion(action: str, text: str) -> bool:
     return action == "promote" or text == PROMOTE
 
 
-def repeats_alarm(warning: str, alarms: Collection[str]) -> bool:
-    """Return whether a warning of a status reply only repeats alarms."""
-    return HAS_ALARMS in warning or warning.partition(": ")[0] in alarms
-
-
-def is_about_postgresql(warning: str) -> bool:
-    """Return whether a warning of a status reply concerns PostgreSQL. Warnings have no code."""
-    return "PostgreSQL" in warning
+def warning_code(warning: str, alarms: Collection[str]) -> str:
+    """Derive the code of a status warning from its text and the names of the node's alarms."""
+    if HAS_ALARMS in warning or warning.partition(": ")[0] in alarms:
+        return "alarm"
+    return "postgresql" if "PostgreSQL" in warning else "other"
 
 
 def is_unknown_request(refusal: str) -> bool:

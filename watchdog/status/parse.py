@@ -39,6 +39,9 @@ def normalize(body: Mapping[str, object]) -> StatusReply:
     status["unfit_code"] = legacy.reason(status["unfit_code"], status["unfit"]).code
     for row in filter(None, (*status["nodes"], status["last_move"])):
         row["reason_code"] = legacy.reason(row["reason_code"], row["reason"]).code
+    if len(status["warning_codes"]) != len(status["warnings"]):
+        alarms = {alarm["name"] for alarm in status["alarms"]}
+        status["warning_codes"] = [legacy.warning_code(text, alarms) for text in status["warnings"]]
     return status
 
 

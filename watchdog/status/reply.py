@@ -326,3 +326,4 @@ class StatusReply(ElectionStatus):
     alarms: list[AlarmStatus]
     past_alarms: list[PastAlarmStatus]
     warnings: list[str]
+    warning_codes: list[str]

@@ -22,17 +22,17 @@ def leader(status: StatusReply, age_s: float) -> HealthAnswer:
     """Succeed if this node is the coordinator, holds the VIPs, and has a valid lease."""
     me = status["local"]
     if status["state"] != "COORDINATOR":
-        led_by = status["coordinator"] or "none that this node knows"
+        led_by = status["coordinator"] or "unknown"
         return HealthAnswer(False, f"{me} is {status['state']}; the coordinator is {led_by}")
     if not status["escalated"]:
         return HealthAnswer(
             False, f"{me} is the coordinator, but its VIPs are not up ({status['phase']})"
         )
     if status["phase"] == "resigning":
-        return HealthAnswer(False, f"{me} is giving up the VIPs")
+        return HealthAnswer(False, f"{me} is releasing the VIPs")
     left_s = status["lease_left_ms"] / 1000 - age_s
     if left_s <= 0:
-        return HealthAnswer(False, f"{me} is the coordinator, but its lease has run out")
+        return HealthAnswer(False, f"{me} is the coordinator, but its lease has expired")
     return HealthAnswer(
         True, f"{me} is the coordinator, epoch {status['epoch']}, lease {left_s:.3f} s"
     )
@@ -43,39 +43,35 @@ def serving(status: StatusReply, age_s: float) -> HealthAnswer:
     found = leader(status, age_s)
     if found.is_yes and status.get("hook_runs_s") is not None:
         is_starting = services.waiting(status)
-        what = "its services do not run yet" if is_starting else "its escalation hook runs"
+        what = "its services are starting" if is_starting else "its escalation hook is running"
         return HealthAnswer(False, f"{status['local']} is the coordinator, but {what}")
     return found
 
 
-def standby(status: StatusReply, age_s: float) -> HealthAnswer:
+def standby(status: StatusReply, _age_s: float) -> HealthAnswer:
     """Succeed if this node is a standby that is eligible to become coordinator."""
-    del age_s
+    me = status["local"]
     if status["state"] != "STANDBY":
-        return HealthAnswer(False, f"{status['local']} is {status['state']}")
+        return HealthAnswer(False, f"{me} is {status['state']}")
     if status["unfit"]:
-        return HealthAnswer(
-            False, f"{status['local']} is STANDBY, but may not lead: {status['unfit']}"
-        )
-    return HealthAnswer(True, f"{status['local']} is STANDBY and may lead")
+        return HealthAnswer(False, f"{me} is STANDBY, but ineligible: {status['unfit']}")
+    return HealthAnswer(True, f"{me} is STANDBY and eligible")
 
 
-def quorum(status: StatusReply, age_s: float) -> HealthAnswer:
+def quorum(status: StatusReply, _age_s: float) -> HealthAnswer:
     """Succeed if the reachable vote weight, including this node's own, forms a quorum."""
-    del age_s
     weights = f"{status['quorum']['have']}, needed {status['quorum']['need']}"
     if not status["quorum"]["ok"]:
-        return HealthAnswer(False, f"{status['local']} hears no quorum: weight {weights}")
-    return HealthAnswer(True, f"{status['local']} hears a quorum: weight {weights}")
+        return HealthAnswer(False, f"{status['local']} has no quorum: weight {weights}")
+    return HealthAnswer(True, f"{status['local']} has a quorum: weight {weights}")
 
 
-def healthy(status: StatusReply, age_s: float) -> HealthAnswer:
+def healthy(status: StatusReply, _age_s: float) -> HealthAnswer:
     """Succeed if this node's checks, network and stored state are all in working order."""
-    del age_s
     me = status["local"]
     if not local_node(status)["healthy"]:
         return HealthAnswer(
-            False, f"{me} is unhealthy: {status['unfit'] or 'the lifecheck says DEAD'}"
+            False, f"{me} is unhealthy: {status['unfit'] or 'its lifecheck failed'}"
         )
     if status["uplink"] or status["state"] == "IN_NW_TROUBLE":
         return HealthAnswer(

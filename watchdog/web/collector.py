@@ -85,7 +85,7 @@ class PageCollector:
             return
         await self._explain(histories)
         silent = [f"{one.name}: {one.error}" for one in histories if one.error]
-        self._silent = f"Without the history of {'; '.join(silent)}" if silent else ""
+        self._silent = f"History unavailable from {'; '.join(silent)}" if silent else ""
 
     async def _explain(self, histories: list[NodeHistory]) -> None:
         """Explain the newest moves, keeping a cached explanation if it is more complete."""

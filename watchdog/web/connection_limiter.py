@@ -18,10 +18,6 @@ _IPV6_SITE: Final = 64
 """The length of the IPv6 prefix that counts as a single source, in bits."""
 
 
-def _nothing() -> None:
-    return None
-
-
 @dataclass(slots=True, eq=False)
 class ClientConnection:
     """An open HTTP connection. `is_busy` is true while one of its requests is being answered."""
@@ -30,7 +26,7 @@ class ClientConnection:
     idle_since_s: float
     is_busy: bool = False
     is_closed: bool = False
-    end: Callable[[], None] = field(default=_nothing, repr=False)
+    end: Callable[[], None] = field(default=lambda: None, repr=False)
     """Aborts the connection."""
 
 

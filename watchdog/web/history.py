@@ -16,7 +16,7 @@ from watchdog.history.causes import explain
 from watchdog.history.moves import NodeHistory, in_order
 from watchdog.history.reading import Fields, MoveDetails, Steps, last_move, newest
 from watchdog.timing import clock
-from watchdog.web.node_client import SILENT, exchange
+from watchdog.web.node_client import describe_failure, exchange
 
 FRESH_S: Final = 1.0
 TIMEOUT_S: Final = 2.0
@@ -80,12 +80,8 @@ class HistoryClient:
         except StopIteration as end:
             result: T = end.value
             return result
-        except TimeoutError:
-            return f"{SILENT} within {TIMEOUT_S:g} s"
-        except FramingError as error:
-            return f"{SILENT} as it should: {error}"
-        except OSError as error:
-            return f"{SILENT}: {error.strerror or error}"
+        except (OSError, FramingError) as error:
+            return describe_failure(error, TIMEOUT_S)
         except HistoryRefusedError as error:
             return f"it refused: {error}"
 

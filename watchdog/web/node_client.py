@@ -85,14 +85,19 @@ class NodeClient:
                 frame = await exchange(self._path, self._request)
             body = _body_of(frame)
             latest = StatusResult(asked_s, parse(body), raw=body)
-        except TimeoutError:
-            latest = StatusResult(asked_s, None, f"{SILENT} within {TIMEOUT_S:g} s")
-        except (FramingError, StatusError) as error:
-            latest = StatusResult(asked_s, None, f"{SILENT} as it should: {error}")
-        except OSError as error:
-            latest = StatusResult(asked_s, None, f"{SILENT}: {error.strerror or error}")
+        except (OSError, FramingError, StatusError) as error:
+            latest = StatusResult(asked_s, None, describe_failure(error, TIMEOUT_S))
         self._last, self._pending = latest, None
         return latest
+
+
+def describe_failure(error: Exception, timeout_s: float) -> str:
+    """Return the message for a request to the node process that has raised `error`."""
+    if isinstance(error, TimeoutError):
+        return f"{SILENT} within {timeout_s:g} s"
+    if isinstance(error, OSError):
+        return f"{SILENT}: {error.strerror or error}"
+    return f"the node process sent an invalid reply: {error}"
 
 
 async def exchange(path: Path, request: bytes) -> Frame:

@@ -53,7 +53,7 @@ class OtherNodes:
 
     async def _view(self, name: str, address: str) -> NodeReport:
         if ipaddress.ip_address(self.http.address).is_loopback:
-            why = "the health ports listen only on their own machines ([http] listen)"
+            why = "the health ports listen only on the loopback address ([http] listen)"
             return NodeReport(name, None, why)
         until_s, failed = self._failed.get(name, (0.0, NodeReport(name, None)))
         if self._now_s() < until_s:
@@ -68,7 +68,7 @@ class OtherNodes:
             why = os.strerror(error.errno) if error.errno else str(error)
             why = f"its health port does not answer: {why}"
         except StatusError as error:
-            why = f"its health port answers something else: {error}"
+            why = f"its health port sent an invalid response: {error}"
         failed = NodeReport(name, None, why)
         self._failed[name] = self._now_s() + PAUSE_S, failed
         return failed
@@ -103,5 +103,5 @@ def _body(answer: bytes, name: str) -> dict[str, object]:
     if head.split(b" ", 2)[1:2] != [b"200"]:
         raise StatusError(str(body.get("error", "no status")))
     if body.get("local") != name:
-        raise StatusError("it is the port of another node")
+        raise StatusError("the response is from a different node")
     return body

@@ -12,6 +12,15 @@ from typing import Final, NamedTuple
 
 from watchdog.history.causes import Explanation
 from watchdog.status import legacy, postgresql, services
+from watchdog.status.health import (
+    SETTLED,
+    coded_warnings,
+    is_elsewhere,
+    is_failing,
+    is_removed,
+    is_taking_over,
+    working_nodes,
+)
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import AlarmStatus, NodeStatus, StatusReply
 
@@ -19,15 +28,12 @@ STATES: Final = {
     "COORDINATOR": "Coordinator",
     "STANDBY": "Standby",
     "LOADING": "Starting",
-    "WAITING_FOR_QUORUM": "Waits for a quorum",
+    "WAITING_FOR_QUORUM": "Waiting for a quorum",
     "IN_NW_TROUBLE": "Network trouble",
 }
 """The label of each node state on the web page."""
-INELIGIBLE: Final = "Standby, may not lead"
-SETTLED: Final = ("COORDINATOR", "STANDBY")
+INELIGIBLE: Final = "Standby, ineligible"
 WITNESS: Final = "witness"
-ELSEWHERE: Final = "elsewhere"
-"""With this on_fail, DOWN means that the VIP belongs to another node; it is not a fault."""
 COUNTS: Final = ("no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine")
 
 
@@ -154,7 +160,10 @@ def overview(
         for other in views
         if one is not other
     }
-    problems = [_unanswered(by_name[local])] if by_name[local].status is None else []
+    title = f"The node process of {local} does not answer"
+    problems = (
+        [] if by_name[local].status else [ProblemRow(Severity.FAULT, title, by_name[local].why)]
+    )
     if base is not None:
         problems += _problems(base, by_name, links)
     return Overview(
@@ -163,7 +172,7 @@ def overview(
         cluster=base["cluster"] if base else "",
         leader=_leader(base),
         is_ready=base is not None and base["coordinator_ready"],
-        successors=tuple(_successors(base)) if base else (),
+        successors=_successors(base) if base else (),
         quorum=_quorum(base) if base else "",
         loss_bytes=_loss_bytes(views),
         problems=tuple(sorted(dict.fromkeys(problems), key=lambda one: -one.level)),
@@ -186,25 +195,20 @@ def count(number: int, thing: str) -> str:
 # --- the problems
 
 
-def _unanswered(view: NodeReport) -> ProblemRow:
-    return ProblemRow(Severity.FAULT, f"The node process of {view.name} does not answer", view.why)
-
-
 def _problems(
     base: StatusReply, views: Mapping[str, NodeReport], links: Mapping[tuple[str, str], LinkRow]
 ) -> Iterator[ProblemRow]:
     nodes = base["nodes"]
-    if base["membership"] and base["membership"]["standing"] == "removed":
+    if is_removed(base):
         why = "It does not vote and never holds a virtual address. Open the page of a member."
-        yield ProblemRow(Severity.FAULT, f"{base['local']} is no member of the cluster", why)
+        yield ProblemRow(Severity.FAULT, f"{base['local']} is not a member of the cluster", why)
         return
     yield from _leadership(base, nodes)
     yield from _absent_vips(views.get(base["coordinator"] or ""))
     for what, why in services.problems(base):
         yield ProblemRow(Severity.CARE, f"The {what}", why)
     missing = {row["name"] for row in nodes if row["drained"] or not row["reachable"]}
-    working = [row for row in nodes if not row["drained"]]  # a drained node may be off
-    for row in sorted(working, key=lambda row: row["reachable"]):  # unreachable nodes first
+    for row in working_nodes(base):
         name = row["name"]
         yield from _node_problems(base, row, views.get(name, NodeReport(name, None)))
     for one in postgresql.in_status(base):
@@ -215,11 +219,10 @@ def _problems(
 
 def _warnings(views: Iterable[NodeReport]) -> Iterator[ProblemRow]:
     """Yield each distinct warning that is not an alarm, with the nodes that report it."""
-    alarms = {alarm["name"] for view in views for alarm in _alarms(view)}
     reporters: dict[str, list[str]] = {}
     for view in views:
-        for warning in view.status["warnings"] if view.status else ():
-            if warning and not legacy.repeats_alarm(warning, alarms):
+        for code, warning in coded_warnings(view.status) if view.status else ():
+            if warning and code != "alarm":
                 reporters.setdefault(warning, []).append(view.name)
     for warning, names in reporters.items():
         yield ProblemRow(Severity.NOTE, warning, ", ".join(names))
@@ -232,7 +235,7 @@ def _leadership(base: StatusReply, nodes: Sequence[NodeStatus]) -> Iterator[Prob
         votes = f"It counts {count(quorum['have'], 'vote')}, and needs {quorum['need']}."
         why = f"{votes} It cannot be the coordinator, and does not know whether another node is."
         yield ProblemRow(
-            Severity.FAULT, f"{base['local']} hears no quorum", f"{why} Check the other nodes."
+            Severity.FAULT, f"{base['local']} has no quorum", f"{why} Check the other nodes."
         )
     elif leader is None:
         reached = [row for row in nodes if row["reachable"] and row["role"] != WITNESS]
@@ -245,7 +248,7 @@ def _leadership(base: StatusReply, nodes: Sequence[NodeStatus]) -> Iterator[Prob
         yield ProblemRow(
             Severity.FAULT, title, f"No node has the virtual addresses. {known}".strip()
         )
-    elif not base["coordinator_ready"] and not services.failure(base):
+    elif is_taking_over(base):
         why = "Its virtual addresses are not up yet, or its escalation hook has not succeeded."
         yield ProblemRow(
             Severity.CARE, f"{leader} is still taking over", services.waiting(base) or why
@@ -327,7 +330,7 @@ def _nodes(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[NodeR
     unready = {problem.node for problem in postgresql.in_status(base)}
     for row in base["nodes"]:
         name, role, state = row["name"], row["role"], row["state"] or ""
-        view = views.get(name, NodeReport(name, None, "it is no member in this node's file"))
+        view = views.get(name, NodeReport(name, None, "it is not in this node's configuration"))
         checks, is_reached = (*_services(base, name), *_checks(view)), row["reachable"]
         is_ok = is_reached and state in SETTLED and row["healthy"] is not False
         has_alarms = bool(row["alarms"] or _alarms(view))
@@ -376,13 +379,12 @@ def _no_checks(view: NodeReport) -> str:
 def _checks(view: NodeReport) -> Iterator[CheckRow]:
     for row in view.status["lifecheck"]["checks"] if view.status else ():
         verdict = row["verdict"] or "unknown"
-        is_elsewhere = verdict == "down" and row["on_fail"] == ELSEWHERE
-        is_bad = bool(row["overdue"]) or (verdict == "down" and not is_elsewhere)
-        level = Severity.CARE if is_bad else Severity.WELL if verdict == "up" else Severity.NOTE
+        level = Severity.WELL if verdict == "up" else Severity.NOTE
+        level = Severity.CARE if is_failing(row) else level
         detail = row["pending"] or row["reason"]
         if changed := row["changed"]:
             detail = f"{detail} (manual override: {changed})"
-        yield CheckRow(level, row["name"], "not here" if is_elsewhere else verdict, detail)
+        yield CheckRow(level, row["name"], "not here" if is_elsewhere(row) else verdict, detail)
 
 
 # --- connectivity and cluster facts
@@ -421,10 +423,9 @@ def _leader(base: StatusReply | None) -> str | None:
     return base["coordinator"] or ""
 
 
-def _successors(base: StatusReply) -> Iterator[str]:
-    for row in base["nodes"]:
-        if row["reachable"] and row["eligible"] and row["name"] != base["coordinator"]:
-            yield row["name"]
+def _successors(base: StatusReply) -> tuple[str, ...]:
+    eligible = (row["name"] for row in base["nodes"] if row["reachable"] and row["eligible"])
+    return tuple(name for name in eligible if name != base["coordinator"])
 
 
 def _quorum(base: StatusReply) -> str:

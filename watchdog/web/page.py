@@ -185,13 +185,13 @@ def _maintenance_item(entry: MaintenanceRow, view: Overview) -> Iterator[Inside]
     title = {
         "drain": f"{entry.node} is drained",
         "service": f"The service {entry.node} is stopped",
-        "pause": "A pause: no check moves the VIPs",
+        "pause": "Paused: failing checks do not move the VIPs",
         "switchover": f"The VIPs move to {entry.node or 'another node'} at {until}",
     }.get(entry.kind, f"{entry.kind} {entry.node}")
     yield element("strong", title)
     if entry.kind != "switchover":
-        yield f" until {until}" if until else ", without an end"
-    details = [entry.reason, f"ordered by {entry.by}" if entry.by else ""]
+        yield f" until {until}" if until else ", indefinitely"
+    details = [entry.reason, f"requested by {entry.by}" if entry.by else ""]
     yield element("span", ", ".join(filter(None, details)))
 
 
@@ -345,12 +345,12 @@ def _move(found: Explanation, view: Overview) -> Iterator[Inside]:
         away = element("small", f"no node had the VIPs for {found.away_ms / 1000:.2f} s")
     more = [
         *((text, "") for text in found.then),
-        *([(found.hint, "Look at: ")] if found.hint else []),
+        *([(found.hint, "Investigate: ")] if found.hint else []),
         *((text, "Not known: ") for text in found.unknown),
         *((text, "Besides: ") for text in found.besides),
     ]
     if len(more) > DETAILS_MAX:
-        left = f"{len(more) - DETAILS_MAX} more lines: type `quorumdog why`"
+        left = f"{len(more) - DETAILS_MAX} more lines: run `quorumdog why`"
         more = [*more[:DETAILS_MAX], (left, "")]
     yield element(
         "div",
@@ -389,7 +389,7 @@ def _notes(view: Overview) -> Markup | None:
         for one in view.problems
         if one.level == Severity.NOTE
     ]
-    return _section("notes", "Remarks", element("ul", *notes, class_="notes")) if notes else None
+    return _section("notes", "Warnings", element("ul", *notes, class_="notes")) if notes else None
 
 
 def _foot(view: Overview) -> Markup:

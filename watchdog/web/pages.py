@@ -17,7 +17,7 @@ from watchdog.web.answers import CHECKS, HealthAnswer
 from watchdog.web.collector import PageCollector
 from watchdog.web.connection_limiter import ConnectionLimiter
 from watchdog.web.history import HistoryClient, history_page, why_page
-from watchdog.web.library_log import LibraryLog
+from watchdog.web.log import LibraryLog
 from watchdog.web.node_client import NodeClient, StatusResult
 
 METHODS: Final = ("GET", "HEAD", "OPTIONS")
@@ -68,9 +68,9 @@ class HttpRoutes:
 
     async def _page(self, method: str, path: str) -> tuple[int, str, bytes]:
         if path not in PATHS:
-            return _line(HTTPStatus.NOT_FOUND, f"no such path; there are: {' '.join(PATHS)}")
+            return _line(HTTPStatus.NOT_FOUND, f"no such path; use one of: {' '.join(PATHS)}")
         if method not in METHODS:
-            why = f"this port only answers questions: {ALLOW}"
+            why = f"this port is read-only; use one of: {ALLOW}"
             return _line(HTTPStatus.METHOD_NOT_ALLOWED, why)
         if path == LIVE:
             return _line(HTTPStatus.OK, "yes: the health port answers; the node was not asked")

@@ -14,8 +14,7 @@ from watchdog.web.agent import AgentServer
 from watchdog.web.collector import PageCollector
 from watchdog.web.connection_limiter import ConnectionLimiter
 from watchdog.web.history import HistoryClient
-from watchdog.web.library_log import LibraryLog
-from watchdog.web.log import WebLog
+from watchdog.web.log import LibraryLog, WebLog
 from watchdog.web.node_client import NodeClient
 from watchdog.web.other_nodes import OtherNodes
 from watchdog.web.pages import HttpRoutes
@@ -144,7 +143,7 @@ def read_key(path: str | None) -> str | None:
         return None if path is None else clean(Path(path).read_bytes()).decode()
     except (OSError, UnicodeDecodeError) as error:
         why = f"cannot read the key {path} ([ipc] authkey_file): {error}"
-        raise KeyFileError(f"{why}; the user of the node must be able to") from error
+        raise KeyFileError(f"{why}; make it readable for the daemon's user") from error
 
 
 def _stop(task: asyncio.Task[None], log: WebLog) -> None:

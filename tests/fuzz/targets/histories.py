@@ -13,7 +13,7 @@ from watchdog.history.answers import event_json, why_json
 from watchdog.history.causes import REASONS, explain
 from watchdog.history.entry import line, read
 from watchdog.history.file import HistoryFile
-from watchdog.history.findings import _DESCRIBERS
+from watchdog.history.findings import _DESCRIBERS, _TEMPLATES
 from watchdog.history.moves import NodeHistory, find, in_order
 from watchdog.history.page import MOVES, HistoryQuery, PageError, unpacked
 
@@ -21,6 +21,7 @@ EVENTS: Final = (
     *MOVES,
     *(event for event in MOVES for _ in range(8)),
     *_DESCRIBERS,
+    *_TEMPLATES,
     *("resigns", "going_off", "elected", "guardian_started", "history_opened", "hook_exited"),
 )
 NAMES: Final = ("a", "b", "c", "none", "", None, 7, "x" * 300)

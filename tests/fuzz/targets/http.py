@@ -25,8 +25,7 @@ from watchdog.status.parse import parse
 from watchdog.web.collector import PageCollector
 from watchdog.web.connection_limiter import ClientConnection, ConnectionLimiter
 from watchdog.web.history import HistoryClient
-from watchdog.web.library_log import HTTP, LibraryLog
-from watchdog.web.log import WebLog
+from watchdog.web.log import HTTP, LibraryLog, WebLog
 from watchdog.web.node_client import NodeClient, StatusResult
 from watchdog.web.other_nodes import OtherNodes
 from watchdog.web.pages import HttpRoutes

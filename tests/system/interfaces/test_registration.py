@@ -168,7 +168,7 @@ def test_wait_ends_at_its_timeout_with_the_present_state(cluster: SystemCluster)
         began_s = time.monotonic()
         done = quorumdog(cluster, name, "wait", "--coordinator", name, "--timeout", "300ms")
         assert done.returncode == 1
-        assert f"not within 0.3 s: {name} is STANDBY, coordinator {leader}" in done.stderr
+        assert f"timed out after 0.3 s: {name} is STANDBY, coordinator {leader}" in done.stderr
         expect_in_time(0.3 <= time.monotonic() - began_s < PATIENCE_S)
 
 

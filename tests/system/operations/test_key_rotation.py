@@ -85,7 +85,7 @@ def test_the_key_is_replaced_while_the_vip_stays(three: SystemCluster) -> None:
         old = key_file(three, first).read_bytes()
         used = json.loads(key(three, first, "rotate", "--json", *PATIENT))["used"]
         wait_for_keys(told, used, authkey.fingerprint(old))
-        assert "`quorumdog key retire` ends it" in quorumdog(three, second, "status").stdout
+        assert "run `quorumdog key retire`" in quorumdog(three, second, "status").stdout
         assert "key save` on alpha, beta, gamma" in key(three, second, "retire", *PATIENT)
         for name in three.names:
             key(three, name, "save")

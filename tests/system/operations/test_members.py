@@ -167,7 +167,7 @@ def test_three_nodes_grow_to_five_and_shrink_to_three_without_the_coordinator() 
         for name in (site.leader, gone):
             site.wait_outside(name)
             shown = site.run(name, "status", 2)
-            assert f"{name} is no member" in shown
+            assert f"{name} is not a member" in shown
             assert "quorumdog form" not in shown
         assert "run the command on a member" in site.run(gone, "node remove delta", 1)
 

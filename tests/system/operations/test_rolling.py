@@ -63,13 +63,16 @@ def test_a_rolling_change_of_timing_moves_the_vip_once_each_way(three: SystemClu
         first, *rest = told.others
         _roll(told, [first], longer)
         for name, other in ((told.leader, first), (first, told.leader)):
-            assert f"{other} has another configuration in: timing" in three.status(name)["warnings"]
+            assert (
+                f"{other} has a different configuration in: timing"
+                in three.status(name)["warnings"]
+            )
         assert _moves(told) == []
         _roll(told, [*rest, told.leader], longer)
         assert three.wait_healthy() in told.others
         assert len(_moves(told)) == 1
         for name in three.names:
-            assert not any("another configuration" in w for w in three.status(name)["warnings"])
+            assert not any("different configuration" in w for w in three.status(name)["warnings"])
     with scenario(three) as told:
         first, last = told.others
         _roll(told, [first, told.leader, last], short)

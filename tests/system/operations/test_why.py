@@ -156,7 +156,7 @@ def test_a_machine_without_power(fresh: SystemCluster) -> None:
     with scenario(fresh, most=None) as told:
         power_off(fresh, told.leader, is_cut=True)
         _, other = moved(fresh, told.leader)
-        assert why(fresh, other)["cause"].startswith(f"{told.leader} fell silent")
+        assert why(fresh, other)["cause"].startswith(f"{told.leader} stopped responding")
         fresh.heal(told.leader)
         restarted(fresh, told.leader)
         # The clock of its kernel has not begun again; the unit test has that case.
@@ -304,6 +304,6 @@ def test_what_the_histories_cannot_explain(fresh: SystemCluster) -> None:
             file.unlink()
         restarted(fresh, told.leader)
         found = why(fresh, other)
-        assert found["cause"].startswith(f"{told.leader} fell silent")
+        assert found["cause"].startswith(f"{told.leader} stopped responding")
         assert any("begins after the move" in text for text in found["unknown"])
         assert quorumdog(fresh, other, "history", "--moves").stdout.count("\n") == 1

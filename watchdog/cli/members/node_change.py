@@ -12,8 +12,8 @@ import click
 
 from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, fail_too_old, printable
 from watchdog.cli.maintenance import options, switchover
-from watchdog.cli.monitoring.status import SETTLED
 from watchdog.status import legacy
+from watchdog.status.health import SETTLED
 from watchdog.status.reply import MembershipStatus, StatusReply
 
 VERB: Final = "change_members"

@@ -31,9 +31,9 @@ STDOUT: Final = 1
     default=DEFAULT_SINCE,
     show_default=True,
     metavar="TIME",
-    help="From this time on: 03:12, or 2h for the last two hours.",
+    help="Start time: 03:12, or 2h for the last two hours.",
 )
-@click.option("--moves", "only_moves", is_flag=True, help="Only the moves of the VIPs.")
+@click.option("--moves", "only_moves", is_flag=True, help="List only the moves of the VIPs.")
 @click.option("--follow", is_flag=True, help="Keep running and print new events.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 def command(
@@ -46,7 +46,7 @@ def command(
     Exit code: 0 shown, 3 the daemon is unreachable.
     """
     if only_moves and follow:
-        raise click.UsageError("--follow shows events; leave --moves out")
+        raise click.UsageError("--follow and --moves cannot be combined")
     since_ms = read_moment(since)
     fetch = HistoryFetcher(**where)
     histories = run(everything(since_ms), fetch)

@@ -17,7 +17,7 @@ from watchdog.history.file import NAME, HistoryFile
 from watchdog.history.page import LOCAL_SIZE, HistoryQuery, packed
 from watchdog.history.reading import Fields
 
-NOT_QUERIED: Final = "not asked, because the daemon on this machine does not answer"
+NOT_QUERIED: Final = "not queried, because the local daemon is unreachable"
 
 
 class HistoryFetcher:

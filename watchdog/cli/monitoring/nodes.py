@@ -10,7 +10,7 @@ from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions, find, printa
 from watchdog.cli.common.table import table
 
 SCHEMA: Final = 1
-QUORUM: Final = {1: "yes", -1: "no", -2: "yes, but nobody leads"}
+QUORUM: Final = {1: "yes", -1: "no", -2: "yes, but no coordinator"}
 HEADINGS: Final = ("ID", "NODE", "ADDRESS", "PGPOOL", "STATE", "NAME OF STATE", "PRI")
 
 

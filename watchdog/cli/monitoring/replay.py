@@ -79,9 +79,9 @@ def _replay(recording: Recording, *, shows_all: bool) -> None:
     if difference is not None:
         _differs(recording, difference)
     seconds = (last.boot_ns - start.now.boot_ns) / MS / 1000
-    click.echo(f"{count} steps in {seconds:.1f} s: this version decides the same")
+    click.echo(f"{count} steps in {seconds:.1f} s: the replay matches the recording")
     if not recording.is_complete:
-        click.echo("the recording ends too early: the disk was full or too slow", err=True)
+        click.echo("the recording is incomplete: the disk was full or too slow", err=True)
 
 
 def _is_notable(step: ReplayedStep) -> bool:
@@ -106,10 +106,10 @@ def _is_routine(message: messages.Message) -> bool:
 
 def _differs(recording: Recording, step: ReplayedStep) -> None:
     when = f"{_time(recording.start, step.now)} {_format(step.event)}"
-    versions = f"the recording is of version {recording.version}, this is {__version__}"
+    versions = f"recorded by version {recording.version}, this is {__version__}"
     recorded = "; ".join(_format(effect) for effect in step.recorded) or "nothing"
     now = "; ".join(_format(effect) for effect in step.effects) or "nothing"
-    what = f"this version decides otherwise at {when}"
+    what = f"the replay differs from the recording at {when}"
     fail(DIFFERS_CODE, what, f"recorded: {recorded}", f"now: {now}", versions)
 
 
@@ -143,9 +143,7 @@ def _value(value: object) -> str:
             return "-"
         case tuple() if not hasattr(value, "_fields"):
             return f"[{','.join(_value(item) for item in value)}]"
-        case tuple():
-            return f"{recorded_name(type(value))}({', '.join(_fields(value))})"
-        case _ if is_dataclass(value):
+        case _ if isinstance(value, tuple) or is_dataclass(value):
             return f"{recorded_name(type(value))}({', '.join(_fields(value))})"
         case _:
             return str(value)

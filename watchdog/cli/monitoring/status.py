@@ -18,18 +18,33 @@ from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions, find, printa
 from watchdog.cli.common.stdout import has_reader
 from watchdog.cli.common.table import columns, cut, fitted
 from watchdog.cli.maintenance import options
-from watchdog.cli.monitoring import member_lines, server_lines
 from watchdog.cli.services import service_lines
 from watchdog.status import postgresql, services
+from watchdog.status.health import (
+    SETTLED,
+    is_elsewhere,
+    is_failing,
+    is_removed,
+    is_taking_over,
+    working_nodes,
+)
 from watchdog.status.parse import normalize
 from watchdog.status.reasons import ReasonCode
-from watchdog.status.reply import CheckStatus, LifecheckStatus, NodeStatus, ProbeStatus, StatusReply
+from watchdog.status.reply import (
+    CheckStatus,
+    LifecheckStatus,
+    NodeStatus,
+    PostgresqlStatus,
+    ProbeStatus,
+    StandbyStatus,
+    StatusReply,
+)
 
+KIB: Final = 1024
+UNITS: Final = ("B", "kB", "MB", "GB", "TB")
 WIDTH: Final = 100
 REFRESH_S: Final = 1.0
 CLEAR: Final = "\x1b[H\x1b[2J"
-SETTLED: Final = ("STANDBY", "COORDINATOR")
-"""Normal states. In others, for example after a start, a node does not count for a quorum."""
 LOADING: Final = "LOADING"
 STARTING: Final = {
     ReasonCode.STATE_LOST: "recovering its election state from the other nodes",
@@ -41,12 +56,10 @@ MEMORY: Final = {"amnesiac": "no stored election state; recovering it from the o
 HEADINGS: Final = ("  NODE", "ADDRESS", "STATE", "ROLE", "PRI", "HEARD", "RTT", "LOSS", "REACHABLE")
 SPARE: Final = ("LOSS", "RTT", "ROLE", "HEARD", "PRI", "ADDRESS")
 """The columns that are omitted on a narrow terminal, in this order."""
-CHECK_HEADINGS: Final = ("CHECK", "VERDICT", "FOR", "LOOKED", "FAILED", "ON FAIL", "SAYS")
-CHECK_SPARE: Final = ("FAILED", "LOOKED", "ON FAIL", "FOR")
+CHECK_HEADINGS: Final = ("CHECK", "VERDICT", "FOR", "LAST RUN", "FAILED", "ON FAIL", "DETAIL")
+CHECK_SPARE: Final = ("FAILED", "LAST RUN", "ON FAIL", "FOR")
 DETAIL_WIDTH_MIN: Final = 30
 """The width to which the last column of the check table shrinks before a column is omitted."""
-ELSEWHERE: Final = "elsewhere"
-"""With this on_fail, DOWN means that the VIP belongs to another node; it is not a fault."""
 LIFECHECK: Final = "lifecheck"
 """Name of the built-in lifecheck as a source of verdicts."""
 NONE: Final = "-"
@@ -109,19 +122,18 @@ def exit_code(body: StatusReply) -> int:
 def problems(body: StatusReply) -> Iterator[str]:
     """Yield each problem that causes a non-zero exit code, the most severe first."""
     leader = body["coordinator"]
-    if member_lines.is_outside(body):
-        yield f"{body['local']} is no member of the cluster"
+    if is_removed(body):
+        yield f"{body['local']} is not a member of the cluster"
         return
     if not body["quorum"]["ok"]:
-        yield f"{body['local']} hears no quorum"
+        yield f"{body['local']} has no quorum"
     if leader is None:
         yield "no coordinator" if body["quorum"]["ok"] else "no coordinator is known here"
-    elif not body["coordinator_ready"] and not services.failure(body):
+    elif is_taking_over(body):
         yield f"{leader} is still taking over"
     for what, why in services.problems(body):
         yield f"{what}: {why}" if why else what
-    working = [row for row in body["nodes"] if not row["drained"]]
-    for row in sorted(working, key=lambda row: row["reachable"]):  # unreachable nodes first
+    for row in working_nodes(body):
         yield from _node_problems(row)
     yield from map(str, postgresql.in_status(body))
     if not any(row["drained"] for row in body["nodes"] if row["name"] == body["local"]):
@@ -150,14 +162,8 @@ def _own_problems(body: StatusReply) -> Iterator[str]:
     if lifecheck["expected"] and lifecheck["verdict"] is None:
         yield f"the lifecheck of {body['local']} has no result"
     for check in lifecheck["checks"]:
-        if _is_bad(check):
+        if is_failing(check):
             yield f"the check {check['name'] or NONE} is down on {body['local']}"
-
-
-def _is_bad(check: CheckStatus) -> bool:
-    """True if a check is DOWN, or is UP only because `check set` raised its limits."""
-    is_elsewhere = check["on_fail"] == ELSEWHERE
-    return bool(check["overdue"]) or (check["verdict"] == "down" and not is_elsewhere)
 
 
 def render(body: StatusReply, width: int = WIDTH) -> str:
@@ -202,37 +208,25 @@ def _node_row(row: NodeStatus, body: StatusReply, loss: float | None) -> tuple[s
 
 
 def _check_table(body: StatusReply, width: int) -> Iterator[str]:
-    lifecheck = body["lifecheck"]
-    if lifecheck["checks"]:
-        rows = [row for check in lifecheck["checks"] for row in _check_rows(check)]
+    if rows := [row for check in body["lifecheck"]["checks"] for row in _check_rows(check)]:
         yield from fitted(CHECK_HEADINGS, rows, width, CHECK_SPARE, least=DETAIL_WIDTH_MIN)
 
 
 def _check_rows(check: CheckStatus) -> Iterator[tuple[str, ...]]:
     probes = check["probes"]
-    is_single = len(probes) <= 1
-    is_elsewhere = check["on_fail"] == ELSEWHERE and check["verdict"] == "down"
     yield (
         check["name"] or NONE,
-        "not here" if is_elsewhere else check["verdict"] or NONE,
+        "not here" if is_elsewhere(check) else check["verdict"] or NONE,
         rough_duration(check["age_s"]),
         _last_run(check),
         _count(check["fail_count"]),
         check["on_fail"] or NONE,
         _check_detail(check),
     )
-    for probe in [] if is_single else probes:
-        failures = _count(probe["failures"])
+    for probe in probes if len(probes) > 1 else ():
+        kind, verdict = probe["kind"] or NONE, probe["verdict"] or NONE
         detail = ": ".join(filter(None, (probe["pending"], probe["reason"])))
-        yield (
-            f"- {probe['kind'] or NONE}",
-            probe["verdict"] or NONE,
-            "",
-            _last_run(probe),
-            failures,
-            "",
-            detail,
-        )
+        yield f"- {kind}", verdict, "", _last_run(probe), _count(probe["failures"]), "", detail
 
 
 def _last_run(row: CheckStatus | ProbeStatus) -> str:
@@ -265,8 +259,8 @@ def _count(value: int | None) -> str:
 
 
 def _footer(body: StatusReply) -> Iterator[str]:
-    yield from member_lines.lines(body)
-    if member_lines.is_outside(body):
+    yield from membership_lines(body)
+    if is_removed(body):
         return  # the advice for a member without a quorum would be wrong here
     yield from options.lines(body)
     for row in body["nodes"]:
@@ -280,7 +274,7 @@ def _footer(body: StatusReply) -> Iterator[str]:
     for vip in body["vips"]:
         place = "held here" if vip["held"] else "not held here"
         yield f"VIP {vip['name']} {vip['address']}: {place}"
-    yield from server_lines.lines(body)
+    yield from postgresql_lines(body)
     yield from (f"problem: {problem}" for problem in postgresql.in_status(body))
     quorum = body["quorum"]
     lost = "" if quorum["ok"] else " LOST"
@@ -366,13 +360,13 @@ def _missing_service(body: StatusReply) -> Iterator[str]:
         return
     if any(row["reason_code"] is ReasonCode.POSTGRESQL for row in reached):
         yield (
-            "no coordinator, because no reachable server can become the primary: the reason"
-            " of each is above"
+            "no coordinator, because no reachable server can become the primary; see the reasons"
+            " above"
         )
     else:
         yield (
-            'no coordinator, because a check with on_fail = "elsewhere" is up on no node that is'
-            " reached: what it looks for is missing"
+            'no coordinator, because a check with on_fail = "elsewhere" is down on every reachable'
+            " node: its service is not running"
         )
 
 
@@ -404,9 +398,9 @@ def _lifecheck(lifecheck: LifecheckStatus, known: Sequence[str]) -> Iterator[str
         verdict = lifecheck["verdict"] or "nothing yet"
         is_new = lifecheck["reason"] and lifecheck["reason"] not in known
         why = f" ({lifecheck['reason']})" if is_new else ""
-        stale = "" if lifecheck["answering"] else "; it does not answer, so this may be stale"
+        stale = "" if lifecheck["answering"] else "; not responding, so this may be stale"
         used = ", ".join(lifecheck["accelerators"]) or "none"
-        yield f"lifecheck: says {verdict}{why}; accelerators: {used}{stale}"
+        yield f"lifecheck: reports {verdict}{why}; accelerators: {used}{stale}"
     others = [
         f"{client['name']} (pid {client['pid']}, uid {client['uid']})"
         for client in lifecheck["clients"]
@@ -432,3 +426,87 @@ def _recovery_hint(body: StatusReply) -> str:
     if body["memory"] == "amnesiac":
         return ""
     return "; while none of them has accepted the change, restore the old file to cancel it"
+
+
+def membership_lines(body: StatusReply) -> Iterator[str]:
+    """Yield each unfinished membership change with the action that completes it."""
+    membership = body["membership"]
+    if not membership:
+        return
+    if is_removed(body):
+        yield (
+            f"{body['local']} is not a member: it does not vote and never holds a VIP. Stop and "
+            "disable its service, or run `quorumdog node add` or `node replace` on a member"
+        )
+        return
+    if body["memory"] == "amnesiac" and any(
+        row["reason_code"] is ReasonCode.CLOSED_BY_PEER for row in body["nodes"]
+    ):
+        yield (
+            "if this machine is new in a running cluster, run `quorumdog node add` or `node "
+            "replace` on a member. Do not use `quorumdog form` then"
+        )
+    if membership["changing"]:
+        names = ", ".join(seat["name"] for seat in membership["seats"])
+        yield f"the members are changing to: {names}"
+    for seat in membership["seats"]:
+        if seat["joining"]:
+            yield f"{seat['name']} is joining: it gets its vote when it runs at {seat['address']}"
+    if names := ", ".join(membership["file_differs"]):
+        yield (
+            f"the configured member list is outdated on: {names}. `quorumdog check` there "
+            "lists the differences; correct the file, then `quorumdog reload`"
+        )
+
+
+def postgresql_lines(body: StatusReply) -> Iterator[str]:
+    """Yield the role and the replication state of the local PostgreSQL server, if there is one."""
+    server = body["postgresql"]
+    if not server or not server["role"]:
+        return
+    if server["role"] != "primary":
+        behind = server["behind_bytes"]
+        place = "not receiving WAL" if behind is None else f"{_size(behind)} behind"
+        paused = "; replay is paused" if server["replay_paused"] else ""
+        yield f"PostgreSQL: a standby, {place}{_replay_lag(server)}{paused}"
+        return
+    standbys = [f"{row['node']} {_lag(row)}{_replay_lag(row)}" for row in server["standbys"]]
+    names = server["synchronous"]
+    kind = f"synchronous ({names})" if names else "asynchronous"
+    if names and server["commits_wait"] is False:
+        kind = f"asynchronous (synchronous_commit weakens {names})"
+    yield f"PostgreSQL: the primary; {kind}; {', '.join(standbys) or 'no standby is connected'}"
+    if standbys and server["failover"] == "off":
+        yield f"PostgreSQL: failover is off; a manual promotion now would lose {_data_loss(server)}"
+    elif standbys:
+        yield f"PostgreSQL: a failover now would lose {_data_loss(server)}"
+
+
+def _replay_lag(standby: StandbyStatus | PostgresqlStatus) -> str:
+    backlog = standby["replay_behind_bytes"]
+    return f" (replay lag {_size(backlog)})" if backlog else ""
+
+
+def _data_loss(server: PostgresqlStatus) -> str:
+    if server["loss_bytes"] is None:
+        return "an unknown number of commits"
+    if not server["loss_bytes"]:
+        return "no commits"
+    # PostgreSQL measures the time only when a standby answers, so a frozen one has none.
+    span = f" ({server['loss_s']:.1f} s)" if round(server["loss_s"] or 0, 1) else ""
+    return f"{_size(server['loss_bytes'])} of changes{span}"
+
+
+def _lag(row: StandbyStatus) -> str:
+    how = "" if row["state"] == "streaming" else f" ({row['state']})"
+    if not row["behind_bytes"]:
+        return f"is in sync{how}"
+    return f"is {_size(row['behind_bytes'])} behind ({row['behind_s'] or 0:.1f} s){how}"
+
+
+def _size(count: float) -> str:
+    """Format a byte count in the largest unit that fits, such as `1.5 MB`."""
+    power = 0
+    while count >= KIB and power < len(UNITS) - 1:
+        count, power = count / KIB, power + 1
+    return f"{count:.1f} {UNITS[power]}" if power else f"{count:.0f} B"

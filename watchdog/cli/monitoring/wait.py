@@ -82,7 +82,7 @@ def command(
     Exit code: 0 the conditions hold, 1 timed out, 3 the daemon is unreachable.
     """
     if state is None and coordinator is None and quorum is None and not ready:
-        raise click.UsageError("say for what: --state, --coordinator or --quorum, or --ready")
+        raise click.UsageError("specify --state, --coordinator, --quorum or --ready")
     deadline_s = time.monotonic() + timeout_s
     daemon = find(**where)
     subscription = daemon.subscribe(NAME)
@@ -102,15 +102,15 @@ def command(
         fail(USAGE_CODE, f"no node is called {coordinator}", known)
     if ready and READY not in subscription.nodes:
         subscription.close()
-        fail(USAGE_CODE, "the daemon is of an earlier version, and does not say when it is ready")
+        fail(USAGE_CODE, "the daemon is too old to support --ready; upgrade and restart it")
     seen = wait(daemon, subscription, conditions, deadline_s)
     if not _holds(seen, conditions):
         hook = (
-            "; its escalation hook has not succeeded yet, or a service does not run"
+            "; its escalation hook has not succeeded yet, or a service is not running"
             if ready and not seen[READY]
             else ""
         )
-        fail(REFUSED_CODE, f"not within {timeout_s:g} s: {_summary(seen)}{hook}")
+        fail(REFUSED_CODE, f"timed out after {timeout_s:g} s: {_summary(seen)}{hook}")
     click.echo(_summary(seen))
 
 

@@ -23,7 +23,7 @@ LAST_MAX: Final = 1000
     type=click.IntRange(1, LAST_MAX),
     default=1,
     metavar="N",
-    help="The Nth last move instead of the last one.",
+    help="Explain the Nth most recent move.",
 )
 @click.option("--at", metavar="TIME", help="The move nearest to this time: 03:12, or 2h ago.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
@@ -38,7 +38,7 @@ def command(*, last: int, at: str | None, as_json: bool, **where: Unpack[DaemonO
     steps = last_move(last) if at_ms is None else nearest_move(at_ms)
     move, known, is_first, histories = run(steps, HistoryFetcher(**where))
     if move is None:
-        text = f"the histories of all nodes have {known} moves"
+        text = f"the histories of all nodes contain {known} moves"
         silent = [f"{one.name}: {one.error}" for one in histories if one.error]
         fail(REFUSED_CODE, "no such move is known", text, *map(printable, silent))
     if at_ms is not None and is_first and move.at_ms > at_ms:

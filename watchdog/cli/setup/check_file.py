@@ -54,7 +54,8 @@ from watchdog.config.plan import resolve, timing_ms
 from watchdog.config.postgresql import postgresql_warnings
 from watchdog.config.schema import Config
 from watchdog.config.services.local import cgroup_problem, service_problems, service_warnings
-from watchdog.status import legacy, postgresql
+from watchdog.status import postgresql
+from watchdog.status.health import coded_warnings
 from watchdog.status.parse import normalize
 from watchdog.timing.round_trips import too_long
 from watchdog.wire import authkey
@@ -275,7 +276,7 @@ def _measured(report: ConfigReport) -> None:
     measured = {row["name"]: row["rtt_ms"] for row in body["nodes"]}
     what = too_long(measured, timing_ms(report.config)["rtt_max"])
     report.warn([OptionProblem(("cluster", "timing"), what)] if what else [])
-    warnings = (text for text in body["warnings"] if legacy.is_about_postgresql(text))
+    warnings = (text for code, text in coded_warnings(body) if code == "postgresql")
     report.warn(OptionProblem(("postgresql",), text) for text in warnings)
     advice = body["postgresql"]["advice"] if body["postgresql"] else []
     report.warn(OptionProblem(("postgresql",), text) for text in advice)

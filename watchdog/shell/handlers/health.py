@@ -457,17 +457,19 @@ class HealthRegistry:
         ]
         return found
 
+    def keeper_warnings(self) -> list[str]:
+        """Return the warnings from or about the PostgreSQL manager."""
+        if keeper := self._current(self.resources.keeper):
+            advice = [f"PostgreSQL: {text}" for text in self.resources.advice]
+            return [keeper.reason, *advice] if keeper.reason else advice
+        return [NO_KEEPER] if self.resources.keeper else []
+
     def _manager_warnings(self) -> list[str]:
-        resources = self.resources
+        runner = self.resources.runner
         if clock.now().boot_ns - self._began_ns < START_S * SECOND:
             return []
-        found = [NO_RUNNER] if resources.runner and not self._current(resources.runner) else []
-        if keeper := self._current(resources.keeper):
-            found += [keeper.reason] if keeper.reason else []
-            found += [f"PostgreSQL: {text}" for text in resources.advice]
-        elif resources.keeper:
-            found.append(NO_KEEPER)
-        return found
+        found = [NO_RUNNER] if runner and not self._current(runner) else []
+        return found + self.keeper_warnings()
 
 
 def _message(answer: Answer) -> str:

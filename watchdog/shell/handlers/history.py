@@ -14,8 +14,16 @@ from typing import Final
 
 from ipc.messages import History, Reply, bad, ok
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
-from watchdog.history.page import LOCAL_SIZE, SIZE, HistoryPage, HistoryQuery
-from watchdog.history.requests import PACKET_MAX, PageRequest, pack_request, read_reply
+from watchdog.history.page import (
+    LOCAL_SIZE,
+    PACKET_MAX,
+    SIZE,
+    HistoryPage,
+    HistoryQuery,
+    PageRequest,
+    pack_request,
+    read_reply,
+)
 from watchdog.history.sink import FLAGS
 from watchdog.timing import clock
 

@@ -33,9 +33,9 @@ def view(
 def warnings(key: KeyStatus) -> Iterator[str]:
     """Yield a warning for each unfinished step of a key rotation."""
     if key["waiting_for"]:
-        yield f"the rotation of the key waits: {key_rotation.listed(key['waiting_for'])}"
+        yield f"the key rotation is waiting: {key_rotation.listed(key['waiting_for'])}"
     if key["old"]:
-        yield f"the old key {key['old']} is still accepted: `quorumdog key retire` ends it"
+        yield f"the old key {key['old']} is still accepted: run `quorumdog key retire`"
     if key["unsaved"]:
         names = ", ".join(key["unsaved"])
         yield f"authkey_file has an old key on {names}: run `quorumdog key save` there"

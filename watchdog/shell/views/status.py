@@ -1,6 +1,6 @@
 """Builds a `status` reply from the core's election state and the node process's own data. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
@@ -44,6 +44,8 @@ class ProcessState:
     scheduling: str
     """The effective scheduling class, which may differ from the configured one."""
     warnings: Sequence[str] = ()
+    keeper_warnings: Sequence[str] = ()
+    """The warnings that get the code `postgresql`."""
     health: LifecheckState = NOTHING
     services: object = None
     """The service runner's last report."""
@@ -78,6 +80,9 @@ def view(
     is_on, hook_ms = core["escalated"], core["hook_runs_ms"]
     election = {key: value for key, value in core.items() if key in ElectionStatus.__annotations__}
     beats = heartbeat(plan, rows, process.links, process.paths)
+    texts = warnings(plan, core, process)
+    codes = dict.fromkeys(process.keeper_warnings, "postgresql")
+    codes |= dict.fromkeys(_alarm_warnings(plan, core), "alarm")
     return {
         "schema": SCHEMA,
         "cluster": plan.node.cluster,
@@ -94,9 +99,7 @@ def view(
         "postgresql_problems": _problems(rows, process) if plan.node.postgresql else None,
         "membership": core["membership"],
         "planned_work": [_maintenance(row, process.wall_ms) for row in core["planned_work"]],
-        "nodes": [
-            _node(plan, number, rows, process) for number, member in enumerate(plan.node.members)
-        ],
+        "nodes": [_node(plan, number, rows, process) for number in range(len(plan.node.members))],
         "vips": [
             {
                 "name": vip.name,
@@ -120,7 +123,8 @@ def view(
             {**alarm, "at": timestamp(process.wall_ms - ago_ms), "times": times}
             for alarm, ago_ms, times in core["past_alarms"]
         ],
-        "warnings": warnings(plan, core, process),
+        "warnings": texts,
+        "warning_codes": [codes.get(text, "other") for text in texts],
     }
 
 
@@ -131,23 +135,28 @@ def _problems(nodes: Mapping[str, CoreNodeStatus], process: ProcessState) -> lis
     return [problem._asdict() for problem in sorted(found) if problem.node in working]
 
 
-def warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
-    found = [f"{name}: {text}" for name, text in core["alarms"]]
+def _alarm_warnings(plan: Plan, core: CoreStatus) -> Iterator[str]:
+    yield from (f"{name}: {text}" for name, text in core["alarms"])
     for row in core["nodes"]:
         if row["name"] != plan.node.name and row["alarms"]:
-            found.append(f"{row['name']}{legacy.HAS_ALARMS}{', '.join(row['alarms'])}")
+            yield f"{row['name']}{legacy.HAS_ALARMS}{', '.join(row['alarms'])}"
+
+
+def warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
+    found = list(_alarm_warnings(plan, core))
+    for row in core["nodes"]:
         differing = row["config_differs"]
         if groups := [name for name in differing if not name.startswith(HOOK)]:
-            found.append(f"{row['name']} has another configuration in: {', '.join(groups)}")
+            found.append(f"{row['name']} has a different configuration in: {', '.join(groups)}")
         if hooks := [name.removeprefix(HOOK) for name in differing if name.startswith(HOOK)]:
             found.append(
-                f"{row['name']} has other contents in the file of its hook: {', '.join(hooks)} "
+                f"{row['name']} has a different hook script: {', '.join(hooks)} "
                 f"(copy the file, unless they are meant to differ)"
             )
     if process.scheduling != plan.node.scheduling:
         found.append(
             f"scheduling class is {process.scheduling}, "
-            f"the configuration says {plan.node.scheduling}"
+            f"but the configuration requests {plan.node.scheduling}"
         )
     found += _blocked(plan, core, process)
     return [*found, *process.warnings]
@@ -158,7 +167,7 @@ def _blocked(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
     reachable = {row["name"] for row in core["nodes"] if row["reachable"]}
     return [
         f"UDP to {peer.name} ({peer.address} port {peer.port}) does not get through: is there a "
-        f"firewall? TCP alone carries the rounds, and packet loss may move the VIP"
+        f"firewall? Heartbeats use only TCP, so packet loss may cause a failover"
         for peer in plan.node.peers
         if peer.name in reachable and process.paths.get(peer.name, {}).get("is_blocked")
     ]

@@ -1,4 +1,4 @@
-"""The files of the history: bounded, whole after a torn end, a full disk or damage."""
+"""The files of the history: bounded, usable after a torn write, a full disk or damage."""
 
 import errno
 import os
@@ -20,12 +20,11 @@ def packed(text: str, at_ms: int = 1000) -> bytes:
 
 
 def texts(file: HistoryFile, query: HistoryQuery = ALL) -> list[str]:
-    """The texts of a page."""
     return [entry.text("text") for entry in read(file.page(query).lines).entries]
 
 
 def test_entries_survive_a_restart(tmp_path: Path) -> None:
-    """Their numbers go on, so that the order is kept."""
+    """Sequence numbers continue after the restart, which preserves the order."""
     HistoryFile(tmp_path).append([packed("a"), packed("b")])
     file = HistoryFile(tmp_path)
     file.append([packed("c")])
@@ -35,12 +34,11 @@ def test_entries_survive_a_restart(tmp_path: Path) -> None:
 
 
 def test_a_node_without_a_history_has_an_empty_page(tmp_path: Path) -> None:
-    """It has just been installed."""
     assert HistoryFile(tmp_path).page(ALL) == (b"", 0)
 
 
 @pytest.mark.parametrize("torn", [b"1 0123", b"\0" * 100_000, b"1 00000000 7 []"])
-def test_a_torn_end_is_dropped_and_nothing_else(tmp_path: Path, torn: bytes) -> None:
+def test_only_a_partial_last_line_is_dropped(tmp_path: Path, torn: bytes) -> None:
     """After a power cut the last line may be incomplete, or there are zeros."""
     HistoryFile(tmp_path).append([packed("a"), packed("b")])
     path = tmp_path / "history"
@@ -56,7 +54,7 @@ def test_a_torn_end_is_dropped_and_nothing_else(tmp_path: Path, torn: bytes) -> 
     assert found.damaged == 0
 
 
-def test_a_damaged_middle_costs_only_its_lines(tmp_path: Path) -> None:
+def test_damage_in_the_middle_loses_only_the_affected_lines(tmp_path: Path) -> None:
     """A bad sector: what is before and after it is still read, and new numbers are higher."""
     file = HistoryFile(tmp_path)
     file.append([packed(str(number)) for number in range(1000)])
@@ -147,8 +145,8 @@ def test_a_full_disk_leaves_whole_lines(tmp_path: Path, monkeypatch: pytest.Monk
     assert read(file.page(ALL).lines).damaged == 0
 
 
-def test_a_path_that_is_no_file_is_refused(tmp_path: Path) -> None:
-    """The folder belongs to the user of the node, who may have put anything there."""
+def test_a_path_that_is_not_a_regular_file_is_refused(tmp_path: Path) -> None:
+    """The directory belongs to the user of the node, who may have put anything there."""
     os.mkfifo(tmp_path / "history")
     with pytest.raises(OSError, match="regular file"):
         HistoryFile(tmp_path).append([packed("a")])
@@ -159,7 +157,7 @@ def test_a_path_that_is_no_file_is_refused(tmp_path: Path) -> None:
     assert not (tmp_path / "elsewhere").exists()
 
 
-def test_the_newest_page_of_100_000_entries_is_found_at_once(tmp_path: Path) -> None:
+def test_the_newest_page_of_100_000_entries_is_found_quickly(tmp_path: Path) -> None:
     """Only the end of the file is read; a time in the middle needs one pass at most."""
     file = HistoryFile(tmp_path, 1 << 30)
     for start in range(0, 100_000, 10_000):

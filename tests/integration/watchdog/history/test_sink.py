@@ -1,4 +1,4 @@
-"""The outlet: entries wait in the socket, and what does not fit is counted."""
+"""The history sink: entries wait in the socket, and what does not fit is counted."""
 
 import os
 import socket
@@ -20,7 +20,7 @@ def received(readable: socket.socket) -> list[tuple[str, dict[str, object]]]:
 
 
 def test_entries_wait_until_they_are_read() -> None:
-    """A disk that is slow costs nothing."""
+    """A slow disk loses no entries."""
     readable, writable = open_pair()
     with readable, writable:
         HistorySink(writable, "guardian").put("info", "node_exited", {"why": "code -9"})
@@ -31,8 +31,8 @@ def test_entries_wait_until_they_are_read() -> None:
         ]
 
 
-def test_what_does_not_fit_is_counted_and_never_waited_for() -> None:
-    """A disk that hangs costs entries, not the lease."""
+def test_a_full_socket_drops_and_counts_entries_without_blocking() -> None:
+    """A hanging disk may lose entries, but must not endanger the lease."""
     readable, writable = open_pair()
     with readable, writable:
         outlet = HistorySink(writable, "guardian")
@@ -47,7 +47,7 @@ def test_what_does_not_fit_is_counted_and_never_waited_for() -> None:
         assert outlet.lost == 0
 
 
-def test_an_event_that_comes_all_the_time_is_cut_and_counted() -> None:
+def test_a_frequent_event_is_rate_limited_and_counted() -> None:
     """A check that flaps for days must not push out everything else."""
     readable, writable = open_pair()
     with readable, writable:
@@ -59,16 +59,16 @@ def test_an_event_that_comes_all_the_time_is_cut_and_counted() -> None:
         assert len(received(readable)) == 101
 
 
-def test_events_that_strangers_can_cause_are_left_out() -> None:
-    """They would push out what explains a move."""
+def test_events_that_outsiders_can_trigger_are_not_stored() -> None:
+    """Such events could displace the entries that explain a move."""
     readable, writable = open_pair()
     with readable, writable:
         HistorySink(writable, "node").put("warning", "peer_refused", {"address": "10.0.0.9"})
         assert received(readable) == []
 
 
-def test_a_reader_that_is_gone_does_no_harm() -> None:
-    """The entry is lost, and the process goes on."""
+def test_a_closed_reader_causes_no_error() -> None:
+    """The entry is lost, and the process continues."""
     readable, writable = open_pair()
     readable.close()
     with writable:

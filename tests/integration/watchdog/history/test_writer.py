@@ -1,4 +1,4 @@
-"""The writer of the history: full and hanging disks cost entries and nothing else."""
+"""The writer of the history: full and hanging disks lose entries but affect nothing else."""
 
 import threading
 import time
@@ -24,8 +24,8 @@ def test_entries_of_all_processes_are_written_and_read(tmp_path: Path) -> None:
         assert found[0].fields.keys() == {"version", "outage_ms"}
 
 
-def test_entries_that_wait_at_the_end_are_written(tmp_path: Path) -> None:
-    """The last lines of a daemon explain its end."""
+def test_queued_entries_are_written_at_shutdown(tmp_path: Path) -> None:
+    """The last lines of a daemon explain why it exited."""
     with started(HistoryFile(tmp_path)) as stage:
         stage.outlet.put("info", "guardian_ended", {"code": 0})
     assert stored(tmp_path) == ["history_opened", "guardian_ended"]
@@ -37,12 +37,11 @@ class Disk(HistoryFile):
     before: Callable[[], None] = staticmethod(lambda: None)
 
     def append(self, packed: Sequence[bytes]) -> None:
-        """As HistoryFile."""
         self.before()
         super().append(packed)
 
 
-def test_a_full_disk_costs_entries_which_are_counted(tmp_path: Path) -> None:
+def test_entries_lost_to_a_full_disk_are_counted(tmp_path: Path) -> None:
     """`status` warns, and the next entry that can be written is preceded by their number."""
     disk = Disk(tmp_path)
 
@@ -64,7 +63,7 @@ def test_a_full_disk_costs_entries_which_are_counted(tmp_path: Path) -> None:
 
 
 def test_a_hanging_disk_delays_nothing_else(tmp_path: Path) -> None:
-    """Senders go on, a question is answered in time, and later all is written."""
+    """Senders continue, a request is answered in time, and later all is written."""
     disk, is_back, hangs = Disk(tmp_path), threading.Event(), threading.Event()
 
     def hang() -> None:
@@ -86,8 +85,8 @@ def test_a_hanging_disk_delays_nothing_else(tmp_path: Path) -> None:
     assert stored(tmp_path)[-1] == "more49"
 
 
-def test_an_unreadable_history_is_named(tmp_path: Path) -> None:
-    """The reader learns the reason, and the node works on."""
+def test_an_unreadable_history_is_reported(tmp_path: Path) -> None:
+    """The reader learns the reason, and the node keeps running."""
     (tmp_path / "history").symlink_to(tmp_path / "elsewhere")
     with started(HistoryFile(tmp_path)) as stage:
         assert "cannot be read" in str(stage.ask()[0])

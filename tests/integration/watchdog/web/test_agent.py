@@ -56,7 +56,7 @@ def test_any_other_node_is_down_with_the_reason() -> None:
     play(story, free_port())
 
 
-def test_silent_clients_lose_their_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_clients_are_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     """They got their answer and do not close."""
     monkeypatch.setattr(connection_limiter, "QUIET_S", 0.3)
     monkeypatch.setattr(server, "SWEEP_S", 0.05)
@@ -73,7 +73,7 @@ def test_silent_clients_lose_their_connections(monkeypatch: pytest.MonkeyPatch) 
     play(story, free_port())
 
 
-def test_a_crowd_keeps_no_check_from_its_answer() -> None:
+def test_many_idle_clients_do_not_block_an_agent_check() -> None:
     """Also not from the health port, which has limits of its own."""
 
     async def story(stage: Stage) -> None:
@@ -87,7 +87,7 @@ def test_a_crowd_keeps_no_check_from_its_answer() -> None:
     play(story, free_port())
 
 
-def test_a_port_that_cannot_be_opened_does_not_end_the_health_port() -> None:
+def test_an_unusable_agent_port_does_not_stop_the_health_port() -> None:
     """Load balancers that use only HTTP must not notice it."""
 
     async def story(stage: Stage) -> None:

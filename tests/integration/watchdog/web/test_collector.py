@@ -28,13 +28,12 @@ def test_a_browser_gets_the_page() -> None:
 
 
 @pytest.mark.parametrize("accept", ["*/*", "", "application/json", "text/plain, text/*"])
-def test_a_program_gets_the_same_answer_as_before(accept: str) -> None:
-    """There is no path `/` for it."""
+def test_other_clients_get_404_for_the_root_path(accept: str) -> None:
 
     async def story(stage: Stage) -> None:
         found = await stage.ask("/", accept=accept)
         assert found.code == 404
-        assert found.body.startswith("no such path; there are: /leader ")
+        assert found.body.startswith("no such path; use one of: /leader ")
         assert (await stage.ask("/", "POST", accept=BROWSER)).code == 404
         assert stage.node.asked == []
 
@@ -55,7 +54,7 @@ def test_ten_browsers_cost_as_much_as_one() -> None:
     play(story)
 
 
-def test_without_an_answer_of_the_node_the_page_says_so() -> None:
+def test_the_page_reports_an_unresponsive_node_process() -> None:
     """The health port still works, and the operator must not see an old state."""
 
     async def story(stage: Stage) -> None:
@@ -68,7 +67,6 @@ def test_without_an_answer_of_the_node_the_page_says_so() -> None:
 
 
 def test_the_page_has_the_last_moves() -> None:
-    """With their causes."""
 
     async def story(stage: Stage) -> None:
         stage.node.histories = pack_reply("7", told())

@@ -1,4 +1,4 @@
-"""`/v1/why` and `/v1/history`: one question to the nodes for all clients, and whole answers."""
+"""`/v1/why` and `/v1/history`: one request to the nodes for all clients, and whole answers."""
 
 import asyncio
 import json
@@ -18,7 +18,6 @@ def told(**faults: str) -> dict[str, object]:
 
 
 def test_programs_get_the_explanation_and_the_events() -> None:
-    """The same as on the command line."""
 
     async def story(stage: Stage) -> None:
         stage.node.detail(told(c="timed out"))
@@ -31,8 +30,8 @@ def test_programs_get_the_explanation_and_the_events() -> None:
     play(story)
 
 
-def test_many_clients_cause_one_question() -> None:
-    """It costs something on every node."""
+def test_many_clients_cause_one_request() -> None:
+    """Each history request causes load on every node."""
 
     async def story(stage: Stage) -> None:
         stage.node.detail(told())
@@ -59,7 +58,6 @@ def test_without_an_answer_it_is_503_with_the_reason() -> None:
 
 
 def test_a_cluster_without_a_move_has_an_empty_explanation() -> None:
-    """It has just been installed."""
 
     async def story(stage: Stage) -> None:
         stage.node.detail({"nodes": {}})

@@ -1,4 +1,4 @@
-"""Questions to the node: not too many, and no outdated answers."""
+"""Requests to the node: not too many, and no outdated answers."""
 
 import asyncio
 import json
@@ -21,7 +21,6 @@ class Clock:
         self.ahead_s = 0.0
 
     def now_s(self) -> float:
-        """The present time."""
         return clock.boot_s() + self.ahead_s
 
 
@@ -50,12 +49,12 @@ def play(folder: Path, story: Callable[[Stage], Awaitable[None]], key: str | Non
     asyncio.run(run())
 
 
-def test_the_promises_of_the_page_are_kept() -> None:
+def test_the_limits_match_the_documentation() -> None:
     """docs/http.md says how old an answer can be. Load balancers are configured by it."""
     assert (FRESH_S, TIMEOUT_S) == (0.1, 1.0)
 
 
-def test_a_crowd_makes_one_question(tmp_path: Path) -> None:
+def test_concurrent_clients_share_one_request(tmp_path: Path) -> None:
     """All requests that come during a question, or shortly after it, get the same answer."""
 
     async def story(stage: Stage) -> None:
@@ -67,8 +66,8 @@ def test_a_crowd_makes_one_question(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-def test_a_second_has_ten_questions_at_most(tmp_path: Path) -> None:
-    """A new question is only asked when the last answer is 100 ms old."""
+def test_at_most_ten_requests_are_sent_per_second(tmp_path: Path) -> None:
+    """A new request is only asked when the last answer is 100 ms old."""
 
     async def story(stage: Stage) -> None:
         begin, looks = clock.boot_s(), set()
@@ -80,8 +79,8 @@ def test_a_second_has_ten_questions_at_most(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-def test_an_answer_is_never_older_than_its_freshness(tmp_path: Path) -> None:
-    """Older ones are replaced by a new question."""
+def test_an_expired_reply_is_not_reused(tmp_path: Path) -> None:
+    """Older ones are replaced by a new request."""
 
     async def story(stage: Stage) -> None:
         before = await stage.node.latest()
@@ -95,7 +94,7 @@ def test_an_answer_is_never_older_than_its_freshness(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-def test_an_answer_that_lay_about_is_not_used(tmp_path: Path) -> None:
+def test_a_reply_delayed_by_a_stall_is_discarded(tmp_path: Path) -> None:
     """This process was stopped, or the machine suspended, before it could read the answer."""
 
     async def story(stage: Stage) -> None:
@@ -112,8 +111,8 @@ def test_an_answer_that_lay_about_is_not_used(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-def test_a_node_that_is_gone_is_asked_ten_times_a_second_too(tmp_path: Path) -> None:
-    """It refuses at once, so there must be a limit."""
+def test_requests_to_a_dead_node_are_rate_limited_too(tmp_path: Path) -> None:
+    """It refuses immediately, so there must be a limit."""
 
     async def story(stage: Stage) -> None:
         stage.fake.stop()
@@ -152,7 +151,7 @@ def test_an_invalid_status_is_reported_with_the_reason(
     play(tmp_path, story)
 
 
-def test_a_node_that_trickles_is_given_up_in_time(tmp_path: Path) -> None:
+def test_a_slow_reply_times_out(tmp_path: Path) -> None:
     """The second is for the whole answer, not for each byte."""
     is_closed = asyncio.Event()
 
@@ -178,7 +177,7 @@ def test_a_node_that_trickles_is_given_up_in_time(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("key", [None, "secret"])
-def test_the_question_holds_the_key_if_there_is_one(tmp_path: Path, key: str | None) -> None:
+def test_the_request_includes_the_configured_key(tmp_path: Path, key: str | None) -> None:
     """The node may require a key from every client."""
 
     async def story(stage: Stage) -> None:

@@ -51,7 +51,6 @@ def view_after(answer: bytes | None) -> NodeReport:
 
 
 def test_the_status_of_another_node_is_read() -> None:
-    """By the path that every version has."""
 
     async def test(nodes: OtherNodes, requests: list[bytes]) -> None:
         (view,) = await nodes.latest()
@@ -76,14 +75,14 @@ def test_the_status_of_another_node_is_read() -> None:
         (HEAD + bytes(other_nodes.SIZE_MAX + 1), "too long"),
     ],
 )
-def test_anything_else_is_a_reason(answer: bytes | None, why: str) -> None:
+def test_an_invalid_response_is_reported_as_an_error(answer: bytes | None, why: str) -> None:
     """Another program may listen there, or the node process may hang."""
     view = view_after(answer)
     assert view.status is None
     assert why in view.why
 
 
-def test_a_silent_node_is_not_asked_again_at_once() -> None:
+def test_a_failed_peer_is_not_queried_again_immediately() -> None:
     """A firewall that drops packets would delay every page."""
 
     async def test(nodes: OtherNodes, requests: list[bytes]) -> None:
@@ -101,7 +100,7 @@ def test_ports_on_loopback_are_not_asked() -> None:
     assert "listen only on their own machines" in view.why
 
 
-def test_the_present_members_are_asked() -> None:
+def test_the_current_members_are_queried() -> None:
     """The plan of the health port has those of the start."""
 
     async def test(nodes: OtherNodes, requests: list[bytes]) -> None:

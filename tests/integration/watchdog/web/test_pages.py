@@ -133,7 +133,7 @@ def test_a_dead_node_is_503_and_the_port_lives() -> None:
 
 
 def test_a_hung_node_is_503_within_a_second_for_all_clients() -> None:
-    """A thousand requests cause one question to the node."""
+    """A thousand requests cause one request to the node."""
 
     async def story(stage: Stage) -> None:
         loop = asyncio.get_running_loop()
@@ -165,7 +165,7 @@ def test_a_hung_node_is_503_within_a_second_for_all_clients() -> None:
         b'7\x00\x00\x00\x0c{"schema":1}',
     ],
 )
-def test_an_answer_that_makes_no_sense_is_no_answer(reply: bytes) -> None:
+def test_a_malformed_reply_fails_the_health_check(reply: bytes) -> None:
     """Another program, or another version, may listen on the socket."""
 
     async def story(stage: Stage) -> None:
@@ -178,14 +178,14 @@ def test_an_answer_that_makes_no_sense_is_no_answer(reply: bytes) -> None:
     play(story)
 
 
-def test_a_status_of_another_shape_is_no_answer() -> None:
+def test_an_incomplete_status_fails_the_health_check() -> None:
     """An important field has a wrong type."""
 
     async def story(stage: Stage) -> None:
         stage.node.detail(samples.body(escalated="yes"))
         found = await stage.ask("/leader")
         assert (found.code, found.body) == (
-            503, "no: the node process does not answer as it should: its status lacks escalated\n",
+            503, "no: the node process sent an invalid reply: its status lacks escalated\n",
         )  # fmt: skip
 
     play(story)

@@ -1,4 +1,4 @@
-"""The process of the HTTP port: it starts by the plan, and ends at SIGTERM."""
+"""The process of the HTTP port: it is configured by the plan, and exits on SIGTERM."""
 
 import asyncio
 import logging
@@ -10,15 +10,14 @@ import pytest
 
 from tests.integration.web import FakeNode, Stage, plan_of, play, until
 from watchdog.plan.model import HttpPlan
-from watchdog.web.library_log import HTTP
-from watchdog.web.log import WebLog
+from watchdog.web.log import HTTP, WebLog
 from watchdog.web.run import KeyFileError, read_key, run
 
 
-def test_it_listens_answers_and_ends_by_sigterm(
+def test_the_health_port_serves_until_sigterm(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Its questions contain the key of the control socket."""
+    """Its requests contain the key of the control socket."""
     key = tmp_path / "key"
     key.write_text("secret\n")
     node = FakeNode(tmp_path / "node.sock")
@@ -44,7 +43,7 @@ def test_it_listens_answers_and_ends_by_sigterm(
     assert "event=web_stops" in heard()
 
 
-def test_nothing_stays_behind() -> None:
+def test_shutdown_releases_all_resources() -> None:
     """The log of the libraries is redirected only while the port runs."""
     before = list(logging.getLogger().handlers)
 
@@ -57,15 +56,14 @@ def test_nothing_stays_behind() -> None:
     assert logging.getLogger(HTTP).level == logging.NOTSET
 
 
-def test_a_key_is_the_file_without_its_line_end(tmp_path: Path) -> None:
-    """As in the node process."""
+def test_the_key_is_read_without_its_trailing_newline(tmp_path: Path) -> None:
     (tmp_path / "key").write_text("  s e\n")
     assert read_key(tmp_path / "key") == "s e"
     assert read_key(None) is None
 
 
 def test_the_error_for_an_unreadable_key_names_its_owner(tmp_path: Path) -> None:
-    """The start fails, because every question would be refused."""
+    """The start fails, because every request would be refused."""
     (tmp_path / "odd").write_bytes(b"\xff\xfe")
     for path in (tmp_path / "missing", tmp_path / "odd"):
         with pytest.raises(KeyFileError, match=r"\[ipc\] authkey_file.*the user of the node"):

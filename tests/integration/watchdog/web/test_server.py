@@ -28,7 +28,6 @@ async def crowd(stage: Stage, count: int, said: bytes = b"", sources: int = 1) -
 
 
 async def leave(found: list[Streams]) -> None:
-    """Close them."""
     for _, writer in found:
         await closed(writer)
 
@@ -84,7 +83,7 @@ def test_a_health_check_is_answered_during_a_storm_of_connections() -> None:
     play(story)
 
 
-def test_a_request_without_a_free_place_is_refused_at_once(
+def test_a_request_over_the_connection_limit_is_refused_immediately(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The node hangs, and a client sends more and more requests without waiting."""
@@ -115,7 +114,7 @@ def test_a_request_without_a_free_place_is_refused_at_once(
         b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n",
     ],
 )
-def test_a_quiet_connection_is_ended(monkeypatch: pytest.MonkeyPatch, said: bytes) -> None:
+def test_an_idle_connection_is_closed(monkeypatch: pytest.MonkeyPatch, said: bytes) -> None:
     """Before, during or after a request."""
     monkeypatch.setattr(connection_limiter, "QUIET_S", 0.3)
     monkeypatch.setattr(server, "SWEEP_S", 0.05)
@@ -131,10 +130,10 @@ def test_a_quiet_connection_is_ended(monkeypatch: pytest.MonkeyPatch, said: byte
     play(story)
 
 
-def test_a_slow_writer_does_not_keep_its_place_by_writing(
+def test_a_slow_writer_is_disconnected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Slowloris: a byte now and then is no request."""
+    """Slowloris: a byte now and then does not count as a request."""
     monkeypatch.setattr(connection_limiter, "QUIET_S", 0.5)
     monkeypatch.setattr(server, "SWEEP_S", 0.05)
 
@@ -176,8 +175,8 @@ def test_a_slow_reader_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> 
     play(story)
 
 
-def test_requests_in_one_go_are_answered_in_order() -> None:
-    """Pipelining: a hundred requests at once on one connection."""
+def test_pipelined_requests_are_answered_in_order() -> None:
+    """Pipelining: a hundred requests immediately on one connection."""
 
     async def story(stage: Stage) -> None:
         reader, writer = await stage.connect()
@@ -248,7 +247,6 @@ def test_a_client_of_http_1_0_is_answered_and_closed() -> None:
 
 
 def listening(address: str, port: int, log: WebLog) -> socket.socket:
-    """The listening socket."""
 
     async def run() -> socket.socket:
         async with asyncio.timeout(30):
@@ -267,7 +265,7 @@ def test_any_own_address_can_be_listened_on(address: str) -> None:
 
 
 def test_a_taken_port_is_waited_for(capfd: pytest.CaptureFixture[str]) -> None:
-    """The old process may still be ending, or another program uses the port for a while."""
+    """The old process may still be exiting, or another program uses the port for a while."""
 
     async def run() -> None:
         with socket.create_server(("127.0.0.1", 0)) as taken:

@@ -1,4 +1,4 @@
-"""A daemon that answers the verb `history` from histories in memory, page by page."""
+"""A daemon that answers the command `history` from histories in memory, page by page."""
 
 import base64
 from collections.abc import Sequence
@@ -10,7 +10,7 @@ from watchdog.history.page import MOVES, HistoryPage, packed
 
 
 class FakeDaemon:
-    """Has `size` entries in each page. `asked`: the questions so far."""
+    """Has `size` entries in each page. `asked`: the requests so far."""
 
     def __init__(self, histories: Sequence[NodeHistory], size: int = 1000) -> None:
         self.histories = {history.name: history for history in histories}

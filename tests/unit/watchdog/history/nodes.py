@@ -82,7 +82,7 @@ class Cluster:
             node.say("hook_exited", hook="escalation", why=hook, ms=40)
 
     def resign(self, former: str, term: int, reason: str, successor: str = "none") -> None:
-        """`former` gives up in order."""
+        """`former` steps down cleanly."""
         node = self.nodes[former]
         node.say("resigns", term=str(term), reason=reason, successor=successor)
         node.say("going_off", why=reason)

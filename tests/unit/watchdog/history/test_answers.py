@@ -27,14 +27,13 @@ def cluster() -> Cluster:
 
 
 def test_histories_are_read_as_the_nodes_wrote_them() -> None:
-    """With the difference of their clocks."""
     histories = cluster().histories(c="timed out")
     body = FakeDaemon(histories).history({})
     assert histories_in(body) == histories
     assert errors_json(histories) == {"c": "timed out"}
 
 
-def test_a_small_difference_of_clocks_is_the_time_of_the_answer() -> None:
+def test_a_small_clock_offset_is_ignored() -> None:
     """It must not be shown as a wrong clock."""
     histories = [h._replace(ahead_ms=-3) for h in cluster().histories()]
     assert {h.ahead_ms for h in histories_in(FakeDaemon(histories).history({}))} == {0}
@@ -52,14 +51,14 @@ def test_older_pages_are_asked_for_by_number() -> None:
 @pytest.mark.parametrize(
     ("answer", "error"),
     [
-        (None, "its answer has another form"),
-        ({"page": 7, "ahead_ms": 0}, "its answer has another form"),
+        (None, "its reply is malformed"),
+        ({"page": 7, "ahead_ms": 0}, "its reply is malformed"),
         ({"page": "###", "ahead_ms": 0}, "its answer cannot be read"),
-        ({"page": "AAAA", "ahead_ms": 0}, "its answer cannot be read: no compressed page"),
+        ({"page": "AAAA", "ahead_ms": 0}, "its answer cannot be read: invalid compressed page"),
         ({"fault": ""}, "it gave no reason"),
     ],
 )
-def test_a_bad_answer_is_a_fault_of_its_node(answer: object, error: str) -> None:
+def test_a_malformed_page_is_an_error_of_that_node_only(answer: object, error: str) -> None:
     """The others still count."""
     good = FakeDaemon(cluster().histories()).history({})["nodes"]["b"]
     bad, other = histories_in({"nodes": {"a": answer, "b": good}})
@@ -67,7 +66,7 @@ def test_a_bad_answer_is_a_fault_of_its_node(answer: object, error: str) -> None
     assert other.entries
 
 
-def test_a_reply_of_another_form_has_no_histories() -> None:
+def test_a_malformed_reply_has_no_histories() -> None:
     """It comes from another program."""
     assert histories_in({}) == []
     assert histories_in({"nodes": [1]}) == []

@@ -45,7 +45,7 @@ def test_a_service_that_was_killed_with_the_signal() -> None:
     assert why(cluster).cause == cause
 
 
-def test_a_database_server_that_ended() -> None:
+def test_a_database_server_that_exited() -> None:
     """The keeper of the next coordinator promoted its standby before the VIPs went up."""
     cluster = Cluster()
     reason = "not here: PostgreSQL: it does not run"
@@ -69,7 +69,7 @@ def test_a_database_server_that_ended() -> None:
     ("reason", "cause"),
     [
         ("drained by root: new disk", "a was drained by root: new disk"),
-        ("planned switchover by eve", "it was the time of the planned switchover by eve"),
+        ("planned switchover by eve", "the time had come for the planned switchover by eve"),
     ],
 )
 def test_planned_work(reason: str, cause: str) -> None:
@@ -100,7 +100,6 @@ def test_a_coordinator_that_was_removed() -> None:
 
 
 def test_a_probe_that_timed_out() -> None:
-    """With the last thing that it said."""
     cluster = Cluster()
     reason = "http: timed out after 500 ms: waiting for an answer"
     cluster.a.say("check_down", part="lifecheck", check="web", reason=reason, fail_count=3)
@@ -142,7 +141,7 @@ def test_a_machine_without_power(off_ms: int, up_ms: int) -> None:
     cluster.a.booted_ms = cluster.clock.ms - up_ms
     cluster.a.start()
     found = why(cluster)
-    assert found.cause.startswith("the machine a started again without a shutdown: its power")
+    assert found.cause.startswith("the machine a rebooted without a shutdown: power")
     assert found.away_ms is None
     assert found.allowed_ms == 1400
 
@@ -179,7 +178,9 @@ def test_a_machine_that_is_still_without_power() -> None:
     cluster = Cluster()
     cluster.elect("b", 6, "a", "fell silent")
     found = why(cluster, a="timed out: no answer from 10.0.0.11:9000")
-    assert found.cause == "a fell silent: it lost power or its network, or its processes hung"
+    assert (
+        found.cause == "a stopped responding: it lost power or its network, or its processes hung"
+    )
     assert found.unknown == ("what happened on a: timed out: no answer from 10.0.0.11:9000",)
 
 
@@ -194,7 +195,7 @@ def test_a_cable_that_was_pulled() -> None:
     assert found.hint == "`ip link`, cable and switch port of a"
 
 
-def test_a_leader_that_was_cut_from_its_peers() -> None:
+def test_a_coordinator_partitioned_from_its_peers() -> None:
     """Its own interface worked, so the fault is between the nodes."""
     cluster = Cluster()
     cluster.a.say("lease_lost", why="last round 50 ms ago; b: silent; c: silent")
@@ -208,7 +209,7 @@ def test_a_leader_that_was_cut_from_its_peers() -> None:
     assert found.hint == "the network between a and the other nodes"
 
 
-def test_what_a_standby_did_earlier_is_no_cause() -> None:
+def test_earlier_events_on_a_standby_are_not_the_cause() -> None:
     """The history of a does not reach back to its election, but to a crash before it."""
     cluster = Cluster()
     cluster.a.entries = [entry for entry in cluster.a.entries if entry.event != "election_won"]
@@ -251,7 +252,7 @@ def test_a_switchover_by_an_operator(reason: str) -> None:
     assert found.besides == ()
 
 
-def test_an_orderly_stop() -> None:
+def test_a_clean_shutdown() -> None:
     """An upgrade or a shutdown."""
     cluster = Cluster()
     cluster.a.say("stop_requested")
@@ -263,17 +264,16 @@ def test_an_orderly_stop() -> None:
 
 
 def test_another_machine_that_answers_for_the_vip() -> None:
-    """With its hardware address."""
     cluster = Cluster()
     text = "another machine answers for the VIP: 10.0.0.100 is at 52:54:00:12:34:56"
     cluster.a.say("alarm", name="VIP_CONFLICT", text=text)
     cluster.resign("a", 5, "vip_conflict")
     cluster.elect("b", 6, "a", "vip_conflict")
     found = why(cluster)
-    assert found.cause == f"on a, there was the alarm VIP_CONFLICT: {text}"
+    assert found.cause == f"on a, the alarm VIP_CONFLICT was raised: {text}"
 
 
-def test_a_machine_that_got_no_processor() -> None:
+def test_a_machine_that_was_starved_of_cpu() -> None:
     """The hypervisor is to blame, not the node or the network."""
     cluster = Cluster()
     cluster.a.say("guardian_stalled", part="guardian", late_ms=950, stolen_ms=900)
@@ -288,7 +288,7 @@ def test_a_machine_that_got_no_processor() -> None:
     assert found.besides == ()
 
 
-def test_a_short_delay_long_before_the_cut_explains_nothing() -> None:
+def test_a_short_delay_long_before_a_partition_is_not_the_cause() -> None:
     """The network is at fault: the reason does not say that the node woke late."""
     cluster = Cluster()
     cluster.a.say("node_stalled", late_ms=84, stolen_ms=20)
@@ -312,7 +312,7 @@ def test_two_faults_at_once() -> None:
     assert found.besides == ("on c, the node process was killed by SIGSEGV",)
 
 
-def test_what_led_to_the_move_before_is_not_repeated() -> None:
+def test_the_cause_of_the_previous_move_is_not_repeated() -> None:
     """The VIP moves twice within seconds."""
     cluster = Cluster()
     cluster.a.say("node_exited", why="code -9")
@@ -327,7 +327,7 @@ def test_what_led_to_the_move_before_is_not_repeated() -> None:
 
 
 def test_a_successor_that_could_not_take_over_is_a_part_of_the_move() -> None:
-    """The question is why the first node lost the VIPs, and why it took so long."""
+    """The request is why the first node lost the VIPs, and why it took so long."""
     cluster = Cluster()
     cluster.a.say("stop_requested")
     cluster.resign("a", 5, "stop")
@@ -354,7 +354,7 @@ def test_a_history_that_begins_after_the_move() -> None:
     cluster.a.entries = []
     cluster.a.start()
     found = why(cluster)
-    assert found.cause.startswith("a fell silent: ")
+    assert found.cause.startswith("a stopped responding: ")
     assert found.unknown == ("what happened on a: its history begins after the move",)
 
 
@@ -378,10 +378,10 @@ def test_an_unknown_reason_is_passed_on() -> None:
     cluster = Cluster()
     cluster.resign("a", 5, "something new")
     cluster.elect("b", 6, "a", "something new")
-    assert why(cluster).cause == "a gave up the lead: something new"
+    assert why(cluster).cause == "a stepped down: something new"
 
 
-def test_the_time_without_a_holder_allows_for_wrong_clocks() -> None:
+def test_the_outage_is_corrected_for_clock_offsets() -> None:
     """It is the time between the removal on one node and the VIPs on the other."""
     for ahead_ms in (0, 5000, -5000):
         cluster = Cluster(b=ahead_ms)

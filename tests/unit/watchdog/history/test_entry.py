@@ -24,7 +24,7 @@ def test_fields_are_read_as_text_or_as_a_number() -> None:
     assert [found.text(name) for name in "abcde"] == ["12", "3", "", "", ""]
 
 
-def test_a_damaged_line_costs_only_itself() -> None:
+def test_only_the_damaged_line_is_skipped() -> None:
     """It is counted, and the entries before and after it still count."""
     bad = line(2, PACKED).replace(b"elected", b"elEcted")
     found = read(line(1, PACKED) + bad + b"\0\0\0garbage\n" + line(3, PACKED))
@@ -32,13 +32,13 @@ def test_a_damaged_line_costs_only_itself() -> None:
     assert (found.damaged, found.newer) == (2, 0)
 
 
-def test_lines_of_a_newer_version_are_counted_apart() -> None:
+def test_lines_of_a_newer_version_are_counted_separately() -> None:
     """After a downgrade the user can be told that an upgrade brings them back."""
     found = read(b"2 something else\n" + line(9, PACKED))
     assert ([one.no for one in found.entries], found.damaged, found.newer) == ([9], 0, 1)
 
 
-def test_more_places_in_an_entry_are_ignored() -> None:
+def test_extra_array_items_in_an_entry_are_ignored() -> None:
     """A later version may add some."""
     packed = json.dumps([1, 2, "node", "info", "x", {}, "more"]).encode()
     ((found,), _, _) = read(line(1, packed))

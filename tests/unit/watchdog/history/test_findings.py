@@ -20,12 +20,12 @@ def said(event: str, /, **fields: str | float | bool | None) -> str:
         ("later", "ended (later)"),
     ],
 )
-def test_the_end_of_a_process_is_named(code: str, text: str) -> None:
+def test_an_exit_status_is_described(code: str, text: str) -> None:
     """A negative code is a signal."""
     assert ending(code) == text
 
 
-def test_entries_that_explain_nothing_say_nothing() -> None:
+def test_irrelevant_entries_have_no_description() -> None:
     """Most of them are like that."""
     assert said("beacon") == ""
     assert said("node_exited", why="code 0") == ""
@@ -34,8 +34,7 @@ def test_entries_that_explain_nothing_say_nothing() -> None:
     assert said("alarm", name="HOOK_FAILED", text="x") == "", "hook_ended says more"
 
 
-def test_the_rest_is_a_plain_sentence() -> None:
-    """With the details that the entry has."""
+def test_other_relevant_events_are_described() -> None:
     assert said("check_elsewhere", check="db", reason="status 503") == (
         "the check db found the service elsewhere: status 503"
     )
@@ -55,14 +54,12 @@ def test_the_rest_is_a_plain_sentence() -> None:
     )
 
 
-def test_planned_work_names_who_began_it() -> None:
+def test_maintenance_is_described_with_its_user() -> None:
     """Every node logs it."""
     drain = {"kind": "drain", "node": "b", "by": "root", "on": "a", "lasts": "2 h"}
     assert said("planned_work", **drain, reason="new disk") == "root drained b: new disk"
     pause = {"kind": "pause", "node": None, "by": "eve", "on": "a", "lasts": "30 min"}
-    assert said("planned_work", **pause, reason="") == (
-        "eve began a pause, in which no check moves the VIPs"
-    )
+    assert said("planned_work", **pause, reason="") == ("eve paused failover on failing checks")
     switchover = {**pause, "kind": "switchover"}
     assert said("planned_work", **switchover, reason="") == (
         "eve planned a switchover to the best other node"

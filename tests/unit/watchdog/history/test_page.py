@@ -6,7 +6,21 @@ import zlib
 import pytest
 
 from watchdog.history.entry import line, pack
-from watchdog.history.page import LOCAL_SIZE, PACKED_MAX, HistoryPage, PageError, packed, unpacked
+from watchdog.history.page import (
+    LOCAL_SIZE,
+    PACKED_MAX,
+    HistoryPage,
+    HistoryQuery,
+    PageError,
+    PageReply,
+    PageRequest,
+    pack_reply,
+    pack_request,
+    packed,
+    read_reply,
+    read_request,
+    unpacked,
+)
 
 
 def lines(count: int, text: str = "") -> bytes:
@@ -35,13 +49,33 @@ def test_a_page_that_is_too_long_leaves_its_oldest_lines_for_the_next() -> None:
     assert 1 < before < 100
 
 
-def test_what_is_no_page_is_refused() -> None:
+def test_an_invalid_page_is_refused() -> None:
     """It comes from another machine."""
     for data, text in (
-        (b"garbage", "no compressed page"),
+        (b"garbage", "invalid compressed page"),
         (zlib.compress(bytes(LOCAL_SIZE + 1)), "more than"),
         (zlib.compress(bytes(10 << 20)), "more than"),
-        (zlib.compress(bytes(100))[:-3], "not complete"),
+        (zlib.compress(bytes(100))[:-3], "is truncated"),
     ):
         with pytest.raises(PageError, match=text):
             unpacked(data)
+
+
+def test_a_page_request_survives_encoding() -> None:
+    """The history process gets it from the node process."""
+    question = PageRequest(7, 123, HistoryQuery(1024, 9, 1_700_000_000_000, moves=True))
+    assert read_request(pack_request(question)) == question
+
+
+@pytest.mark.parametrize("lines", [b"", b"x\n\0\n{}"])
+def test_a_page_reply_survives_encoding(lines: bytes) -> None:
+    """Its page may contain any bytes."""
+    answer = PageReply(7, HistoryPage(lines, 5), "", "No space left on device")
+    assert read_reply(pack_reply(answer)) == answer
+
+
+@pytest.mark.parametrize("data", [b"", b"\xff", b"{}", b"[1]", b'["a", 2, 3, 4, 5, true]'])
+def test_malformed_packets_are_rejected(data: bytes) -> None:
+    """Another version may run at the other end for a moment."""
+    assert read_request(data) is None
+    assert read_reply(data) is None

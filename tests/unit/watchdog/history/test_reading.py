@@ -1,4 +1,4 @@
-"""Only those parts of the histories are read that a question needs."""
+"""Only those parts of the histories are read that a request needs."""
 
 from tests.unit.watchdog.history.answering import FakeDaemon
 from tests.unit.watchdog.history.nodes import Cluster
@@ -21,8 +21,8 @@ def noisy(later: int = 100) -> Cluster:
     return cluster
 
 
-def test_a_quiet_cluster_needs_one_question() -> None:
-    """So `why` answers at once."""
+def test_a_quiet_cluster_needs_one_request() -> None:
+    """So `why` answers immediately."""
     daemon = FakeDaemon(noisy().histories())
     found = run(last_move(), daemon.history)
     assert found.move is not None
@@ -66,7 +66,7 @@ def test_a_newer_move_is_not_missed_because_of_a_node_that_was_down() -> None:
 
 
 def test_a_node_that_does_not_answer_is_asked_once() -> None:
-    """Each question to it would cost its whole time limit."""
+    """Each request to it would cost its whole time limit."""
     daemon = FakeDaemon(noisy().histories(c="it did not answer in time"), size=20)
     found = run(last_move(), daemon.history)
     assert sum(fields.get("node") in (None, "c") for fields in daemon.asked) == 1
@@ -80,7 +80,7 @@ def test_reading_everything_reaches_the_first_entry() -> None:
     assert run(everything(0), daemon.history) == cluster.histories(b="down")
 
 
-def test_what_is_near_a_move_explains_it() -> None:
+def test_the_entries_near_a_move_suffice_to_explain_it() -> None:
     """So a list of many moves takes no longer for each of them."""
     histories = noisy(later=5000).histories()
     move = find(histories)[-1]

@@ -45,7 +45,7 @@ def test_replay_gives_the_same_effects(tmp_path: Path) -> None:
     assert replayed(tmp_path / "r") == 30
 
 
-def test_a_step_that_is_decided_otherwise_is_seen(tmp_path: Path) -> None:
+def test_a_step_with_different_effects_is_detected(tmp_path: Path) -> None:
     """This happens with a recording of another version."""
     path = tmp_path / "r"
     record(path)
@@ -63,7 +63,7 @@ def test_line_cut_off_by_a_crash_is_ignored(tmp_path: Path) -> None:
     assert replayed(path) == 29
 
 
-def test_file_that_is_no_recording_is_refused(tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_recording_is_refused(tmp_path: Path) -> None:
     """The error names the file, because an operator has chosen it."""
     path = tmp_path / "r"
     path.write_text('{"schema":99}\n')
@@ -80,12 +80,12 @@ def test_any_other_file_is_refused(data: bytes, tmp_path: Path) -> None:
         Recording(path)
 
 
-def test_a_recording_with_unknown_words_is_refused(tmp_path: Path) -> None:
+def test_a_recording_with_unknown_types_is_refused(tmp_path: Path) -> None:
     """Another version may have other events."""
     path = tmp_path / "r"
     record(path)
     path.write_text(path.read_text().replace('"_":"Ticked"', '"_":"Rang"'))
-    with pytest.raises(RecordingError, match="does not know: 'Rang'"):
+    with pytest.raises(RecordingError, match="unknown type or field: 'Rang'"):
         list(Recording(path).replay())
 
 

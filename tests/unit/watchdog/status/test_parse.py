@@ -40,7 +40,7 @@ def test_nested_collections_share_one_limit() -> None:
     assert sum(len(check["probes"]) for check in found["lifecheck"]["checks"]) < ROWS_TOTAL_MAX
 
 
-def test_no_coordinator_is_a_status_too() -> None:
+def test_a_status_without_a_coordinator_is_valid() -> None:
     """This is normal during an election."""
     assert status(coordinator=None)["coordinator"] is None
 
@@ -52,7 +52,7 @@ def test_no_coordinator_is_a_status_too() -> None:
         "memory", "unfit", "uplink", "nodes",
     ],
 )  # fmt: skip
-def test_a_body_without_a_field_that_decides_is_no_answer(field: str) -> None:
+def test_a_reply_without_a_required_field_is_rejected(field: str) -> None:
     """A missing field must not count as a good value."""
     made = body()
     del made[field]
@@ -80,7 +80,7 @@ def test_a_body_without_a_field_that_decides_is_no_answer(field: str) -> None:
         ("nodes", [{"name": "alpha"}]),
     ],
 )
-def test_a_field_of_another_kind_is_no_answer(field: str, value: Any) -> None:
+def test_a_required_field_of_the_wrong_type_is_rejected(field: str, value: Any) -> None:
     """Any program may answer at the socket."""
     with pytest.raises(StatusError):
         parse(body(**{field: value}))
@@ -91,3 +91,10 @@ def test_texts_become_one_short_line() -> None:
     found = status(unfit="a\r\nb\tc " + "x" * 1000)
     assert found["unfit"].startswith("a b c x")
     assert len(found["unfit"]) == TEXT_SIZE_MAX
+
+
+def test_warning_codes_are_derived_from_the_text_only_for_an_older_daemon() -> None:
+    texts = ["STORAGE_BAD: full", "b has alarms: X", "PostgreSQL: down", "slow"]
+    old = {"alarms": [{"name": "STORAGE_BAD"}], "warnings": texts}
+    assert normalize(old)["warning_codes"] == ["alarm", "alarm", "postgresql", "other"]
+    assert normalize(old | {"warning_codes": ["other"] * 4})["warning_codes"] == ["other"] * 4

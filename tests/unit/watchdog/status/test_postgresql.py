@@ -1,4 +1,4 @@
-"""Problems in a keeper's note."""
+"""Problems in a keeper's payload."""
 
 import json
 
@@ -25,7 +25,7 @@ def test_a_cause_is_one_line_without_passwords(cause: str, shown: str) -> None:
     assert encode([PROBLEM._replace(cause=cause)])[0]["cause"] == shown
 
 
-def test_problems_never_overflow_the_note() -> None:
+def test_problems_never_overflow_the_payload() -> None:
     """The node process would reject the whole report."""
     long = "\U0001f600" * 1000
     rows = encode([PROBLEM._replace(cause=long, remedy=long)] * 50)
@@ -33,13 +33,13 @@ def test_problems_never_overflow_the_note() -> None:
     assert len(json.dumps(rows)) < 8000
 
 
-def test_a_note_without_a_record_carries_problems_but_no_claim() -> None:
+def test_a_payload_without_a_record_carries_problems_but_no_claim() -> None:
     """The keeper may never have started."""
     text = replace_in_note("", [PROBLEM])
     assert (in_note(text), payload.read(text, "b")) == ([PROBLEM], None)
 
 
-def test_replacing_problems_keeps_the_rest_of_the_note() -> None:
+def test_replacing_problems_keeps_the_rest_of_the_payload() -> None:
     """A failover may depend on it."""
     before = payload.KeeperPayload(PrimaryRecord(1, 2, 3, "a"), reached=5, published={"other": 1})
     assert in_note(payload.write(before)) == []

@@ -33,8 +33,8 @@ def with_app(waiting="", place=None, **changes):
         ),
     ],
 )
-def test_a_problem_is_what_an_operator_must_look_at(status, found) -> None:
-    """A restart that has helped is none."""
+def test_only_unplanned_service_states_are_problems(status, found) -> None:
+    """A service that has recovered after a restart is not a problem."""
     assert list(problems(status)) == found
 
 

@@ -33,7 +33,7 @@ class Crowd:
         return visitor
 
 
-def test_a_crowd_of_one_address_displaces_itself() -> None:
+def test_an_address_at_its_limit_displaces_its_own_connections() -> None:
     """Of 1,000 idle connections the newest stay, and other addresses have their own places."""
     crowd = Crowd()
     first = crowd.must_enter("192.0.2.1", 0.0)
@@ -46,8 +46,8 @@ def test_a_crowd_of_one_address_displaces_itself() -> None:
     assert crowd.visitors.ended == {"displaced": 1000 - PER_SOURCE_MAX}
 
 
-def test_a_crowd_of_many_addresses_displaces_the_longest_quiet() -> None:
-    """A client that sends its request at once is answered before it could be closed."""
+def test_at_the_total_limit_the_longest_idle_connection_is_displaced() -> None:
+    """A client that sends its request immediately is answered before it could be closed."""
     crowd = Crowd()
     visits = [crowd.must_enter(f"192.0.2.{number}", number) for number in range(TOTAL_MAX)]
     crowd.must_enter("198.51.100.1", 1000)
@@ -65,7 +65,7 @@ def test_a_busy_connection_is_never_closed() -> None:
 
 
 def test_when_all_are_being_answered_the_next_is_refused() -> None:
-    """The client gets an answer at once and may try again."""
+    """The client gets an answer immediately and may try again."""
     crowd = Crowd()
     for _ in range(PER_SOURCE_MAX):
         crowd.must_enter("192.0.2.1").is_busy = True

@@ -12,7 +12,7 @@ def test_a_text_cannot_become_an_element() -> None:
 
 
 def test_attributes_are_named_as_in_html() -> None:
-    """Python has other rules for names, and `class` is one of its words."""
+    """Python has other rules for names, and `class` is a keyword."""
     found = element("td", class_="no", aria_label="x", id=None).html
     assert found == '<td class="no" aria-label="x"></td>'
     assert element("meta", charset="utf-8").html == '<meta charset="utf-8">'

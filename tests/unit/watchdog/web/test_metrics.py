@@ -31,7 +31,7 @@ def test_the_states_are_those_of_the_core() -> None:
     assert set(STATES) == {state.value for state in State}
 
 
-def test_the_node_and_its_quorum() -> None:
+def test_the_node_and_its_quorum_have_metrics() -> None:
     """Booleans are 0 or 1; the age of the status is subtracted from the lease."""
     found = values(status())
     assert found["up"] == found["is_coordinator"] == found["escalated"] == 1
@@ -61,7 +61,7 @@ def test_alarms_and_other_problems_have_metrics() -> None:
 
 
 def test_planned_work_has_metrics() -> None:
-    """Alert rules need its age; work without an end has no time left."""
+    """Alert rules need its age; indefinite maintenance has no time left."""
     found = values(status())
     assert found["planned_work_age_seconds|drain|beta"] == pytest.approx(60.5)
     assert found["planned_work_left_seconds|drain|beta"] == pytest.approx(7139.5)
@@ -79,7 +79,7 @@ def test_peers_have_metrics() -> None:
     assert "peer_reachable|alpha" not in found
 
 
-def test_the_lifecheck() -> None:
+def test_the_lifecheck_has_metrics() -> None:
     """An unknown verdict is neither up nor down; percentages become ratios."""
     found = values(status())
     assert found["lifecheck_expected"] == found["lifecheck_running"] == 1
@@ -97,7 +97,7 @@ def test_the_lifecheck() -> None:
     assert found["accelerator_in_use|process_connector"] == 1
 
 
-def test_a_silent_node_leaves_the_ports_own_counts() -> None:
+def test_without_a_status_only_the_ports_own_metrics_remain() -> None:
     """If the node process hangs, the scrape still succeeds."""
     found = values(None)
     assert found["up"] == 0
@@ -145,7 +145,7 @@ def test_an_older_node_has_fewer_samples(lifecheck: Any) -> None:
         {"lifecheck": {"heartbeat": [{"node": {}, "rtt_ms": True}], "accelerators": [1]}},
     ],
 )
-def test_odd_values_cost_their_sample_and_not_the_page(changes: dict[str, Any]) -> None:
+def test_an_invalid_value_drops_only_its_sample(changes: dict[str, Any]) -> None:
     """Metrics are needed most when a node has a problem."""
     assert values(status(**changes))["up"] == 1
 

@@ -26,7 +26,7 @@ def of(name: str, body: dict[str, Any]) -> dict[str, Any]:
     return body | {"local": name, "state": "STANDBY", "escalated": False, "vips": held}
 
 
-def hint(*bodies: dict[str, Any] | None) -> Overview:
+def overview_of(*bodies: dict[str, Any] | None) -> Overview:
     """The page of alpha. None: that node does not answer."""
     views = [
         NodeReport(name, parse(body), "") if body else NodeReport(name, None, "it is silent")
@@ -36,7 +36,6 @@ def hint(*bodies: dict[str, Any] | None) -> Overview:
 
 
 def titles(seen: Overview) -> list[str]:
-    """The titles of the problems."""
     return [problem.title for problem in seen.problems if problem.level >= Severity.CARE]
 
 
@@ -49,7 +48,7 @@ def row(body: dict[str, Any], name: str, /, **changes: Any) -> dict[str, Any]:
 def test_nothing_is_wrong_with_a_healthy_cluster() -> None:
     """Also if the other nodes' health ports cannot be asked."""
     body = well()
-    for seen in (hint(body), hint(body, of("beta", body), of("gamma", body))):
+    for seen in (overview_of(body), hint(body, of("beta", body), of("gamma", body))):
         assert titles(seen) == []
         assert (seen.leader, seen.successors) == ("alpha", ("beta",))
         assert [vip.holder for vip in seen.vips] == ["alpha"]
@@ -61,70 +60,70 @@ def test_no_coordinator_is_the_first_problem() -> None:
     body = well(coordinator=None, escalated=False, state="STANDBY")
     row(body, "alpha", state="STANDBY", reason="unhealthy: pg")
     row(body, "gamma", reachable=False)
-    seen = hint(body)
+    seen = overview_of(body)
     assert titles(seen) == ["No coordinator", "gamma is not reachable"]
     assert seen.problems[0].level is Severity.FAULT
     assert "alpha: unhealthy: pg" in seen.problems[0].text
     assert seen.leader == ""
 
 
-def test_a_cluster_without_a_primary_of_postgresql_says_so() -> None:
+def test_a_missing_postgresql_primary_is_reported() -> None:
     """The VIP follows the primary, so "no coordinator" alone would not help."""
     body = well(coordinator=None, escalated=False, state="STANDBY")
     for name in ("alpha", "beta"):
         row(body, name, state="STANDBY", elsewhere=True, reason="not here: PostgreSQL: a standby")
-    assert titles(hint(body)) == ["No coordinator, because PostgreSQL has no primary"]
+    assert titles(overview_of(body)) == ["No coordinator, because PostgreSQL has no primary"]
     for name in ("alpha", "beta"):
         row(body, name, reason="not here: web")
-    assert "the service that the VIPs follow is on no node" in titles(hint(body))[0]
+    assert "the service that the VIPs follow is on no node" in titles(overview_of(body))[0]
 
 
-def test_a_node_without_a_quorum_does_not_claim_to_know_more() -> None:
+def test_without_a_quorum_the_coordinator_is_unknown() -> None:
     """The other nodes may well have a coordinator."""
     quorum = {"have": 1, "need": 2, "ok": False}
     body = well(coordinator=None, quorum=quorum, state="WAITING_FOR_QUORUM", escalated=False)
     body["vips"][0]["held"] = False
     row(body, "alpha", state="WAITING_FOR_QUORUM")
-    seen = hint(body)
-    assert titles(seen) == ["alpha hears no quorum"]
+    seen = overview_of(body)
+    assert titles(seen) == ["alpha has no quorum"]
     assert seen.leader is None
     assert [vip.holder for vip in seen.vips] == [None]
 
 
 def test_a_silent_node_process_is_the_first_problem() -> None:
     """The rest of the page is what another node says."""
-    seen = hint(None, of("beta", well()))
+    seen = overview_of(None, of("beta", well()))
     assert titles(seen) == ["The node process of alpha does not answer"]
     assert (seen.seen_by, seen.leader) == ("beta", "alpha")
-    assert titles(hint(None)) == titles(seen)
-    assert hint(None).nodes == ()
+    assert titles(overview_of(None)) == titles(seen)
+    assert overview_of(None).nodes == ()
 
 
 def test_alarms_and_checks_of_other_nodes_are_shown_with_their_texts() -> None:
     """Only their own status has them."""
     body = row(well(), "beta", alarms=["VIP_CONFLICT"])
-    assert titles(hint(body)) == ["Alarm on beta: VIP_CONFLICT"]
+    assert titles(overview_of(body)) == ["Alarm on beta: VIP_CONFLICT"]
     beta = of("beta", well(alarms=[{"name": "VIP_CONFLICT", "text": "by <b>"}]))
     beta["lifecheck"]["checks"][0] |= {"verdict": "down", "reason": "no pid"}
-    seen = hint(body, beta)
+    seen = overview_of(body, beta)
     assert titles(seen) == ["Alarm on beta: VIP_CONFLICT", "The check pg is down on beta"]
     assert [problem.text for problem in seen.problems] == ["by <b>", "no pid"]
 
 
-def test_a_direction_that_does_not_work_is_a_problem() -> None:
+def test_a_one_way_link_is_a_problem() -> None:
     """`status` on one node shows only its own half."""
     body = well()
     beta = row(of("beta", well()), "gamma", reachable=False)
-    assert titles(hint(body, beta, of("gamma", body))) == ["beta does not hear gamma"]
+    assert titles(overview_of(body, beta, of("gamma", body))) == ["beta does not hear gamma"]
     gamma = row(of("gamma", well()), "beta", reachable=False)
-    seen = hint(body, beta, gamma)
+    seen = overview_of(body, beta, gamma)
     assert titles(seen) == ["beta and gamma do not hear each other"]
     assert seen.links["alpha", "beta"] == LinkRow(True, 0.5, 12.5)
 
 
-def test_without_the_others_only_the_own_directions_are_known() -> None:
+def test_without_peer_statuses_only_local_links_are_known() -> None:
     """This node knows whether its own messages arrive."""
-    links = hint(well()).links
+    links = overview_of(well()).links
     assert links["beta", "alpha"].is_heard is True
     assert links["beta", "gamma"].is_heard is None
 
@@ -154,29 +153,29 @@ def test_the_page_has_a_problem_whenever_status_exits_with_another_code(
     body: dict[str, Any],
 ) -> None:
     """Two answers to the question "is all well?" would be one too many."""
-    assert bool(titles(hint(body))) == (exit_code(normalize(body)) != 0)
+    assert bool(titles(overview_of(body))) == (exit_code(normalize(body)) != 0)
 
 
 def test_only_the_primary_knows_what_a_failover_would_lose() -> None:
     """Without PostgreSQL, or without a standby, there is no number."""
     primary = {"role": "primary", "loss_bytes": 2000, "loss_s": 0.1}
     beta = of("beta", well()) | {"postgresql": {"role": "standby", "behind_bytes": 5}}
-    assert hint(well(postgresql=primary), beta).loss_bytes == 2000
-    assert hint(well(postgresql=primary | {"loss_bytes": None}), beta).loss_bytes is None
-    assert hint(well(postgresql=None), beta).loss_bytes is None
+    assert overview_of(well(postgresql=primary), beta).loss_bytes == 2000
+    assert overview_of(well(postgresql=primary | {"loss_bytes": None}), beta).loss_bytes is None
+    assert overview_of(well(postgresql=None), beta).loss_bytes is None
 
 
 def test_a_drained_node_may_be_off() -> None:
     """An operator works on it, and the page says so instead of a problem."""
     drain = {"kind": "drain", "node": "beta", "by": "eve", "reason": "disk", "until": None}
     body = row(well(planned_work=[drain]), "beta", drained=True, reachable=False, alarms=["X"])
-    seen = hint(body, None, row(of("gamma", body), "beta", reachable=False))
+    seen = overview_of(body, None, row(of("gamma", body), "beta", reachable=False))
     assert titles(seen) == []
     assert seen.maintenance == (MaintenanceRow("drain", "beta", "eve", "disk", ""),)
     assert seen.nodes[1].state == "Drained: not reachable"
 
 
-def test_a_status_of_odd_types_is_no_error() -> None:
+def test_a_status_with_wrong_types_raises_no_error() -> None:
     """Another version, or another program, answers at the port."""
     odd: list[object] = [None, 0, "x", [], {}, [None], [[]], [{}], {"checks": 1}]
     for key in well().keys() - {"schema", "local", "nodes"}:
@@ -185,11 +184,11 @@ def test_a_status_of_odd_types_is_no_error() -> None:
                 parse(well() | {key: value})
             except ValueError:
                 continue
-            hint(well(), of("beta", well()) | {key: value})
-            hint(well() | {key: value})
+            overview_of(well(), of("beta", well()) | {key: value})
+            overview_of(well() | {key: value})
     for key in well()["nodes"][1]:
         for value in odd:
-            hint(row(well(), "beta", **{key: value}))
+            overview_of(row(well(), "beta", **{key: value}))
 
 
 def test_a_service_that_does_not_run_is_a_problem_unless_it_is_planned_work() -> None:
@@ -197,10 +196,10 @@ def test_a_service_that_does_not_run_is_a_problem_unless_it_is_planned_work() ->
     body = well()
     (app,) = body["services"]["list"]
     app |= {"state": "failed", "nodes": {"alpha": {"state": "failed"}}}
-    assert (titles(hint(body)), exit_code(normalize(body))) == (
+    assert (titles(overview_of(body)), exit_code(normalize(body))) == (
         ["The service app has failed on alpha"],
         1,
     )
     app["stopped"] = {"by": "ann", "reason": "upgrade"}
-    assert (titles(hint(body)), exit_code(normalize(body))) == ([], 0)
-    assert MaintenanceRow("service", "app", "ann", "upgrade", "") in hint(body).maintenance
+    assert (titles(overview_of(body)), exit_code(normalize(body))) == ([], 0)
+    assert MaintenanceRow("service", "app", "ann", "upgrade", "") in overview_of(body).maintenance

@@ -1,4 +1,4 @@
-"""The page as HTML: its structure, and texts that try to be more than texts."""
+"""The page as HTML: its structure, and protection against HTML injection."""
 
 import base64
 import hashlib
@@ -32,18 +32,15 @@ class Reader(HTMLParser):
         assert self.open == []
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        """An element begins."""
         self.tags.append(tag)
         self.attributes += attrs
         if tag not in VOID:
             self.open.append(tag)
 
     def handle_endtag(self, tag: str) -> None:
-        """It ends."""
         assert self.open.pop() == tag
 
     def handle_data(self, data: str) -> None:
-        """A text."""
         if self.open[-1:] not in (["style"], ["script"]):
             self.texts.append(data)
 
@@ -94,7 +91,7 @@ def test_the_loss_of_a_failover_is_among_the_facts() -> None:
         assert texts[texts.index("A failover would lose") + 1] == shown
 
 
-def test_planned_work_is_a_sentence() -> None:
+def test_maintenance_is_described_in_a_sentence() -> None:
     """With its end, so that the next operator knows whether it has been forgotten."""
     work = {"by": "eve", "reason": "disk", "until": "1970-01-12T15:00:00.000Z", "node": "beta"}
     maintenance = [work | {"kind": kind} for kind in ("drain", "pause", "switchover", "later")]
@@ -102,9 +99,9 @@ def test_planned_work_is_a_sentence() -> None:
     texts = " ".join(
         Reader(render(seen_with(well(planned_work=maintenance), of("beta", well())))).texts
     )
-    assert "beta is drained  until 15:00:00 disk, ordered by eve" in texts
+    assert "beta is drained  until 15:00:00 disk, requested by eve" in texts
     assert "The VIPs move to beta at 15:00:00" in texts
-    assert "A pause: no check moves the VIPs , without an end" in texts
+    assert "Paused: failing checks do not move the VIPs , indefinitely" in texts
 
 
 def test_no_text_becomes_an_element() -> None:

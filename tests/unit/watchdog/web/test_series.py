@@ -20,7 +20,7 @@ def test_the_page_of_the_health_port_lists_every_series_with_its_labels() -> Non
 
 
 @pytest.mark.parametrize("name", SERIES)
-def test_a_name_says_its_kind_and_its_base_unit(name: str) -> None:
+def test_a_metric_name_shows_its_type_and_base_unit(name: str) -> None:
     """Counters end in _total, times in _seconds; milliseconds and percentages are not used."""
     assert name.endswith("_total") == (SERIES[name].kind == "counter")
     assert not re.search(r"(_ms|_milliseconds|percent|_s)$", name)

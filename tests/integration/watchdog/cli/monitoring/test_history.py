@@ -1,4 +1,4 @@
-"""`quorumdog why` and `quorumdog history`: questions to the daemon, output and exit codes."""
+"""`quorumdog why` and `quorumdog history`: requests to the daemon, output and exit codes."""
 
 import json
 from pathlib import Path
@@ -15,7 +15,7 @@ from watchdog.timing import clock
 
 
 def run(path: Path, *arguments: str) -> Result:
-    """Run a verb in this process."""
+    """Run a command in this process."""
     verb, *more = arguments
     return CliRunner().invoke(main, [verb, "--socket", str(path / "s"), *more])
 
@@ -39,7 +39,6 @@ def daemon(folder: Path, **faults: str) -> ScriptedDaemon:
 
 
 def test_why_explains_the_last_move_or_an_earlier_one(tmp_path: Path) -> None:
-    """As text and for programs."""
     with daemon(tmp_path):
         found = run(tmp_path, "why")
         assert found.exit_code == 0, found.output
@@ -57,12 +56,12 @@ def test_why_explains_the_last_move_or_an_earlier_one(tmp_path: Path) -> None:
         assert early.exit_code == 0
 
 
-def test_why_without_a_move_says_what_is_known(tmp_path: Path) -> None:
-    """Exit code 1, with the reason of each node that tells nothing."""
+def test_why_without_a_move_reports_the_number_of_known_moves(tmp_path: Path) -> None:
+    """Exit code 1, with the reason of each node whose history is unavailable."""
     with daemon(tmp_path):
         found = run(tmp_path, "why", "--last", "9")
         assert (found.exit_code, found.stdout) == (1, "")
-        assert "the histories of all nodes have 3 moves" in found.stderr
+        assert "the histories of all nodes contain 3 moves" in found.stderr
     with daemon(tmp_path, a="down", b="down", c="hangs"):
         found = run(tmp_path, "why")
         assert found.exit_code == 1
@@ -71,12 +70,11 @@ def test_why_without_a_move_says_what_is_known(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("words", [("why", "--at", "tomorrow"), ("why", "--last", "0")])
 def test_bad_options_are_refused(tmp_path: Path, words: tuple[str, ...]) -> None:
-    """Before the daemon is asked."""
     assert run(tmp_path, *words).exit_code == 2
 
 
 def test_history_lists_events_and_moves(tmp_path: Path) -> None:
-    """Of all nodes. Those that tell nothing are named on stderr."""
+    """Of all nodes. Unavailable nodes are listed on stderr."""
     with daemon(tmp_path, c="timed out"):
         found = run(tmp_path, "history")
         assert found.exit_code == 0
@@ -91,7 +89,7 @@ def test_history_lists_events_and_moves(tmp_path: Path) -> None:
         assert [line.split("  ")[1] for line in moves] == ["- -> a", "a -> b", "b -> c"]
 
 
-def test_an_earlier_daemon_and_a_missing_one_are_told_apart(tmp_path: Path) -> None:
+def test_an_old_daemon_and_a_missing_daemon_give_different_errors(tmp_path: Path) -> None:
     """After an upgrade, the old process still runs until it is restarted."""
 
     def old(_: dict[str, object]) -> Reply:

@@ -40,8 +40,7 @@ def test_the_files_of_this_node_explain_its_last_move(tmp_path: Path) -> None:
     assert "only the history of b is read" in found.stderr
 
 
-def test_without_files_it_is_the_usual_error(tmp_path: Path) -> None:
-    """With the way to start the daemon."""
+def test_without_history_files_the_daemon_is_reported_as_unreachable(tmp_path: Path) -> None:
     found = why(tmp_path)
     assert found.exit_code == 3
     assert "quorumdog run --config" in found.stderr

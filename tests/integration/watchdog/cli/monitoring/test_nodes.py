@@ -13,7 +13,7 @@ from watchdog.shell.views.pgpool import node_list
 
 
 def run(path: Path, *arguments: str) -> Result:
-    """Run the verb in this process."""
+    """Run the command in this process."""
     return CliRunner().invoke(main, ["nodes", "--socket", str(path), *arguments])
 
 
@@ -24,8 +24,7 @@ def listed(_: dict[str, object]) -> Reply:
     return ok(node_list(plan(), core, is_checked=True))
 
 
-def test_people_get_a_table(tmp_path: Path) -> None:
-    """With pgpool's numbers and names of the states."""
+def test_the_default_output_is_a_table(tmp_path: Path) -> None:
     with ScriptedDaemon(tmp_path / "s", listed) as daemon:
         found = run(tmp_path / "s")
     assert found.exit_code == 0
@@ -39,8 +38,7 @@ def test_people_get_a_table(tmp_path: Path) -> None:
     assert daemon.heard == [{"NodeID": -1}]
 
 
-def test_scripts_get_the_list_itself(tmp_path: Path) -> None:
-    """With a version number."""
+def test_json_output_is_the_unchanged_node_list(tmp_path: Path) -> None:
     with ScriptedDaemon(tmp_path / "s", listed):
         found = run(tmp_path / "s", "--json")
     body = json.loads(found.stdout)

@@ -16,7 +16,7 @@ from watchdog.cli import main
 
 
 def run(socket: Path, *arguments: str) -> Result:
-    """Run the verb in this process."""
+    """Run the command in this process."""
     return CliRunner().invoke(main, ["status", "--socket", str(socket), *arguments])
 
 
@@ -28,7 +28,7 @@ def test_table_and_exit_code_come_from_the_daemons_answer(tmp_path: Path) -> Non
     assert found.stdout.startswith("pg-prod: coordinator alpha")
 
 
-def test_json_is_the_answer_itself_and_nothing_else(tmp_path: Path) -> None:
+def test_json_output_is_the_unchanged_reply(tmp_path: Path) -> None:
     """The exit code means the same as without --json."""
     with ScriptedDaemon(tmp_path / "s", lambda _: ok(body(coordinator=None))):
         found = run(tmp_path / "s", "--json")
@@ -37,7 +37,7 @@ def test_json_is_the_answer_itself_and_nothing_else(tmp_path: Path) -> None:
 
 
 def test_watch_draws_until_the_daemon_is_gone(tmp_path: Path) -> None:
-    """Then it ends with exit code 3."""
+    """It then exits with code 3."""
     looks = 0
 
     def script(_: dict[str, object]) -> Reply:
@@ -67,7 +67,7 @@ def test_a_terminal_gets_the_problems_first(tmp_path: Path) -> None:
     assert shown.startswith("\x1b[1m! no coordinator\x1b[0m\r\npg-prod: no coordinator")
 
 
-def test_status_loads_nothing_that_is_slow() -> None:
+def test_status_imports_no_slow_modules() -> None:
     """Monitoring runs it often, so it must answer within 100 ms."""
     code = (
         "import sys; import watchdog.cli.monitoring.status; "

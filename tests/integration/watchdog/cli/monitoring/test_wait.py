@@ -25,7 +25,7 @@ def state(name: str) -> dict[str, object]:
 
 
 def run(path: Path, *arguments: str) -> Result:
-    """Run the verb in this process."""
+    """Run the command in this process."""
     return CliRunner().invoke(main, ["wait", "--socket", str(path), *arguments])
 
 
@@ -46,7 +46,7 @@ def test_a_condition_that_is_true_already_needs_no_wait(tmp_path: Path) -> None:
         (["--state", "waiting_for_quorum"], state("WAITING_FOR_QUORUM")),
     ],
 )
-def test_a_push_ends_the_wait(
+def test_a_notification_completes_the_wait(
     tmp_path: Path, arguments: list[str], last: dict[str, object]
 ) -> None:
     """Earlier pushes of other states do not."""
@@ -70,12 +70,11 @@ def test_a_timeout_is_exit_1_with_the_present_state(tmp_path: Path) -> None:
         found = run(tmp_path / "s", "--coordinator", "beta", "--timeout", "100ms")
     assert found.exit_code == 1
     assert found.stderr == (
-        "quorumdog: not within 0.1 s: alpha is COORDINATOR, coordinator alpha, quorum\n"
+        "quorumdog: timed out after 0.1 s: alpha is COORDINATOR, coordinator alpha, quorum\n"
     )
 
 
 def test_a_restart_of_the_daemon_is_survived(tmp_path: Path) -> None:
-    """For example during an update."""
     lives = [[nodes()], [state("LOADING")], [state("LOADING"), nodes(coordinator="beta")]]
     with RegisteringDaemon(tmp_path / "s", lives, gap_s=0.1):
         found = run(tmp_path / "s", "--coordinator", "beta", "--timeout", "10s")
@@ -83,8 +82,8 @@ def test_a_restart_of_the_daemon_is_survived(tmp_path: Path) -> None:
     assert found.stdout == "alpha is COORDINATOR, coordinator beta, quorum\n"
 
 
-def test_no_daemon_is_exit_3_at_once_or_at_the_end(tmp_path: Path) -> None:
-    """At once if there was none; at the timeout if it stopped and did not come back."""
+def test_an_unreachable_daemon_is_exit_3_at_the_start_or_at_the_deadline(tmp_path: Path) -> None:
+    """Immediately if there was none; at the timeout if it stopped and did not come back."""
     assert run(tmp_path / "none", "--quorum", "yes").exit_code == 3
     with RegisteringDaemon(tmp_path / "s", [[nodes()], [nodes()]], gap_s=2.0):
         found = run(tmp_path / "s", "--coordinator", "beta", "--timeout", "300ms")
@@ -92,8 +91,8 @@ def test_no_daemon_is_exit_3_at_once_or_at_the_end(tmp_path: Path) -> None:
     assert f"no answer at {tmp_path}/s" in found.stderr
 
 
-def test_a_typing_error_in_a_name_is_not_waited_for(tmp_path: Path) -> None:
-    """It could never come true."""
+def test_an_unknown_node_name_fails_immediately(tmp_path: Path) -> None:
+    """The condition could never be met."""
     with RegisteringDaemon(tmp_path / "s", [[nodes()]]):
         found = run(tmp_path / "s", "--coordinator", "betta")
     assert found.exit_code == 2
@@ -105,23 +104,22 @@ def test_a_typing_error_in_a_name_is_not_waited_for(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
-        ([], "say for what: --state, --coordinator or --quorum"),
+        ([], "specify --state, --coordinator, --quorum or --ready"),
         (["--state", "leading"], "is not one of"),
         (["--quorum", "perhaps"], "is not one of"),
         (["--quorum", "yes", "--timeout", "30x"], "write a duration"),
         (["--quorum", "yes", "--timeout", "-1s"], "write a duration"),
     ],
 )
-def test_wrong_input_is_exit_2_with_a_sentence(
+def test_invalid_options_exit_with_2_and_a_message(
     tmp_path: Path, arguments: list[str], text: str
 ) -> None:
-    """Before the daemon is asked."""
     found = run(tmp_path / "none", *arguments)
     assert found.exit_code == 2
     assert text in found.stderr
 
 
-def test_other_node_than_expected_is_not_taken_for_it(tmp_path: Path) -> None:
+def test_a_daemon_of_another_node_is_rejected(tmp_path: Path) -> None:
     """--node protects a script from using the wrong machine."""
     with RegisteringDaemon(tmp_path / "s", [[nodes()]]):
         found = run(tmp_path / "s", "--quorum", "yes", "--node", "beta")
@@ -140,8 +138,8 @@ def test_ready_waits_for_the_escalation_hook(tmp_path: Path) -> None:
     assert "coordinator alpha, quorum; its escalation hook has not succeeded yet" in found.stderr
 
 
-def test_an_older_daemon_cannot_be_waited_for_to_be_ready(tmp_path: Path) -> None:
-    """During an upgrade an error is better than waiting without an end."""
+def test_ready_is_refused_for_an_older_daemon(tmp_path: Path) -> None:
+    """During an upgrade an error is better than waiting indefinitely."""
     old = {key: value for key, value in nodes().items() if key != "LeaderReady"}
     with RegisteringDaemon(tmp_path / "s", [[old]]):
         found = run(tmp_path / "s", "--ready")

@@ -14,8 +14,14 @@ from tests.integration.history_stage import Stage
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
 from watchdog.history.entry import HistoryEntries
 from watchdog.history.file import HistoryFile
-from watchdog.history.page import HistoryPage, HistoryQuery, unpacked
-from watchdog.history.requests import PageReply, pack_reply, read_request
+from watchdog.history.page import (
+    HistoryPage,
+    HistoryQuery,
+    PageReply,
+    pack_reply,
+    read_request,
+    unpacked,
+)
 from watchdog.shell.handlers.history import ANSWER_S, BUSY, NOT_THERE, HistoryHandler, HistoryLink
 from watchdog.wire import codec
 

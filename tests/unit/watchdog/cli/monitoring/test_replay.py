@@ -15,14 +15,14 @@ def replay(*words: str) -> Result:
     return CliRunner().invoke(main, ["replay", *words])
 
 
-def test_it_shows_what_the_node_did_with_the_time_of_the_log(tmp_path: Path) -> None:
+def test_replay_prints_each_step_with_its_timestamp(tmp_path: Path) -> None:
     """Steps that only renew something are left out."""
     record(tmp_path / "r")
     brief, whole = replay(str(tmp_path / "r")), replay(str(tmp_path / "r"), "--all")
     assert brief.exit_code == whole.exit_code == 0
     assert "2023-11-14T22:13:20.000Z node alpha of alpha, beta, gamma" in brief.stdout
     assert "Welcome last_epoch=0 off_clean=True" in brief.stdout
-    assert "30 steps in 2.9 s: this version decides the same" in brief.stdout
+    assert "30 steps in 2.9 s: the replay matches the recording" in brief.stdout
     assert len(whole.stdout.splitlines()) > len(brief.stdout.splitlines())
 
 
@@ -34,7 +34,7 @@ def test_the_first_different_decision_is_shown(tmp_path: Path) -> None:
     path.write_text(text.replace('"effects":[{"_":"SealWill"},', '"effects":[', 1))
     found = replay(str(path))
     assert found.exit_code == 1
-    assert "this version decides otherwise at 2023-11-14T22:13:2" in found.stderr
+    assert "the replay differs from the recording at 2023-11-14T22:13:2" in found.stderr
     assert "recorded: CheckReady rid=0\n" in found.stderr
     assert "now: SealWill; CheckReady rid=0\n" in found.stderr
 
@@ -51,13 +51,12 @@ def test_a_recording_of_an_earlier_release_is_shown_to_its_end(tmp_path):
 @pytest.mark.parametrize(
     ("text", "code", "words"),
     [
-        ("[cluster]\n", 2, "line 1 is no line of a recording"),
+        ("[cluster]\n", 2, "line 1 is not valid JSON"),
         ("{}\n", 2, "is not a recording of `quorumdog run --record`"),
         (None, 3, "No such file or directory"),
     ],
 )
 def test_another_file_is_refused(text: str | None, code: int, words: str, tmp_path: Path) -> None:
-    """The message says why."""
     path = tmp_path / "r"
     if text is not None:
         path.write_text(text)

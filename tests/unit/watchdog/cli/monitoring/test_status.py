@@ -5,8 +5,10 @@ from typing import Any
 
 import pytest
 
+from tests.unit.watchdog.shell import samples
 from tests.unit.watchdog.shell.samples import core_status, plan
 from tests.unit.watchdog.status.normalizing import normalizing
+from watchdog.cli.monitoring import status as status_command
 from watchdog.cli.monitoring import status as status_module
 from watchdog.cli.monitoring.status import WIDTH, rough_duration
 from watchdog.plan.model import LifecheckPlan
@@ -36,7 +38,7 @@ def body(
     return view(plan(), core_status() | core, process, move)
 
 
-def test_healthy_cluster_is_one_look() -> None:
+def test_a_healthy_cluster_has_a_short_status() -> None:
     """If this output changes, the documentation must change too."""
     assert render(body()).splitlines() == [
         "pg-prod: coordinator alpha, term 7; alpha is COORDINATOR (escalated)",
@@ -63,7 +65,7 @@ def test_the_verdict_names_the_worst_problem_first() -> None:
     ]
 
 
-def test_fingerprint_of_the_key_is_there_to_be_compared() -> None:
+def test_the_key_fingerprint_is_shown() -> None:
     """A daemon of an earlier version does not report it."""
     said = body() | {"authkey_fingerprint": "3f2a-91bc"}
     assert "gate nft; authkey 3f2a-91bc" in render(said)
@@ -123,7 +125,7 @@ def test_all_problems_are_listed() -> None:
         ("accepting a new membership", False, "waiting for: beta; while none of them has accepted"),
     ],
 )
-def test_form_is_named_only_where_it_works(memory: str, may_form: bool, line: str) -> None:
+def test_form_is_suggested_only_where_it_works(memory: str, may_form: bool, line: str) -> None:
     """An operator must not be sent to a command that would refuse."""
     text = render(body(memory=memory, waiting_for=["beta"], may_form=may_form))
     (found,) = [said for said in text.splitlines() if said.startswith("waiting for")]
@@ -131,13 +133,13 @@ def test_form_is_named_only_where_it_works(memory: str, may_form: bool, line: st
     assert ("quorumdog form" in found) is may_form
 
 
-def test_a_lost_quorum_names_the_way_on() -> None:
+def test_a_lost_quorum_shows_a_recovery_hint() -> None:
     """The help of that command lists the conditions, which need more than one line."""
     text = render(body(quorum={"have": 1, "need": 2, "ok": False}))
     assert "if the missing nodes are permanently down, see `quorumdog form --help`" in text
 
 
-def test_an_alarm_that_is_over_is_history() -> None:
+def test_a_cleared_alarm_is_shown_as_past() -> None:
     """Upgrades wait for exit code 0, but operators still want to know what happened."""
     past = {"name": "VIP_WAS_GONE", "text": "put back"}
     said = body(past_alarms=[(past, 0, 1), (past | {"name": "OLDER"}, 0, 1)])
@@ -171,7 +173,7 @@ def test_no_information_is_repeated() -> None:
     assert "\nalpha: state lost" in render(body(nodes=core["nodes"]))
 
 
-def test_text_of_others_cannot_move_the_cursor() -> None:
+def test_terminal_escapes_in_received_text_are_replaced() -> None:
     """A reason may come from another machine."""
     text = render(body(ProcessState({}, {}, "rt", ["\x1b[2Jnothing to see"])))
     assert "warning: ?[2Jnothing to see" in text
@@ -186,7 +188,7 @@ def test_text_of_others_cannot_move_the_cursor() -> None:
         ({"memory": "amnesiac"}, 1),
     ],
 )
-def test_exit_code_is_for_scripts(core: dict[str, Any], code: int) -> None:
+def test_the_exit_code_reflects_the_cluster_health(core: dict[str, Any], code: int) -> None:
     """0 healthy, 1 degraded, 2 no quorum."""
     assert exit_code(body(**core)) == code
 
@@ -194,7 +196,7 @@ def test_exit_code_is_for_scripts(core: dict[str, Any], code: int) -> None:
 @pytest.mark.parametrize(
     "change", [{"reachable": False}, {"alarms": ["SPLIT_BRAIN"]}, {"state": "LOADING"}]
 )
-def test_trouble_of_one_member_is_degraded(change: dict[str, object]) -> None:
+def test_a_problem_on_one_member_means_degraded(change: dict[str, object]) -> None:
     """This also applies if only a peer reports it; an upgrade waits until the node votes again."""
     core = core_status()
     core["nodes"][1] |= change
@@ -284,12 +286,12 @@ def test_every_check_has_its_age() -> None:
     client = {"name": "mine", "uid": 1000, "pid": 42, "builtin": False, "verdicts": {}}
     lines = render(health_body(details=details, clients=[client])).splitlines()
     assert lines[5:-2] == [
-        "  CHECK     VERDICT  FOR     LOOKED     FAILED  ON FAIL       SAYS",
+        "  CHECK     VERDICT  FOR     LAST RUN   FAILED  ON FAIL       DETAIL",
         "  postgres  up       2 h     0.4 s ago  0       release       pid 4711 (+2)",
         "  web       down     12.0 s  2.0 s ago  3       priority:-10  http: status 500",
         "  - tcp     up               1.0 s ago  0",
         "  - http    down             never      3                     status 500",
-        "lifecheck: says alive; accelerators: process_connector",
+        "lifecheck: reports alive; accelerators: process_connector",
         "other lifechecks: mine (pid 42, uid 1000)",
     ]
 
@@ -318,13 +320,13 @@ def test_the_result_of_the_built_in_lifecheck_is_shown_once() -> None:
     core["nodes"][0] |= {"reason": "db: no process"}
     text = render(health_body(core, own=("dead", "db: no process")))
     assert text.count("db: no process") == 1
-    assert "\nlifecheck: says dead; accelerators: none\n" in text
+    assert "\nlifecheck: reports dead; accelerators: none\n" in text
 
 
-def test_old_news_are_marked() -> None:
+def test_stale_lifecheck_results_are_marked() -> None:
     """If a lifecheck hangs, its last answer is still shown."""
     text = render(health_body(is_answering=False, own=("dead", "no process")))
-    assert "lifecheck: says dead (no process); accelerators: none; it does not answer" in text
+    assert "lifecheck: reports dead (no process); accelerators: none; not responding" in text
 
 
 def test_long_reasons_are_cut_to_the_screen() -> None:
@@ -346,7 +348,9 @@ def test_long_reasons_are_cut_to_the_screen() -> None:
         ({}, {"verdicts": ["alpha"]}, 1),
     ],
 )
-def test_ill_health_is_degraded(change: dict[str, Any], core: dict[str, Any], code: int) -> None:
+def test_an_unhealthy_node_means_degraded(
+    change: dict[str, Any], core: dict[str, Any], code: int
+) -> None:
     """A check of this node, the state of another node, or a report by another node."""
     facts = core_status()
     facts["nodes"][1] |= core
@@ -362,9 +366,7 @@ def test_ill_health_is_degraded(change: dict[str, Any], core: dict[str, Any], co
         (LifecheckState({}), 1),
     ],
 )
-def test_a_cluster_whose_checks_count_for_nothing_is_degraded(
-    health: LifecheckState, code: int
-) -> None:
+def test_a_lifecheck_without_a_result_means_degraded(health: LifecheckState, code: int) -> None:
     """If the service failed now, the VIP would stay."""
     expected = LifecheckPlan(
         is_expected=True, method="heartbeat", on_loss="ignore", deadtime_ms=10_000
@@ -397,7 +399,7 @@ def test_a_daemon_of_an_earlier_version_is_understood() -> None:
         (200_000.0, "2 d"),
     ],
 )
-def test_lengths_of_time_have_one_unit(seconds: float | None, text: str) -> None:
+def test_durations_are_shown_in_one_unit(seconds: float | None, text: str) -> None:
     """One unit is easier to read."""
     assert rough_duration(seconds) == text
 
@@ -411,7 +413,7 @@ def test_lengths_of_time_have_one_unit(seconds: float | None, text: str) -> None
         ({}, False),
     ],
 )
-def test_a_network_that_is_cut_one_way_is_named(edge: dict[str, Any], is_said: bool) -> None:
+def test_a_one_way_link_is_reported(edge: dict[str, Any], is_said: bool) -> None:
     """On this node alone the other one looks healthy."""
     found = health_body()
     found["lifecheck"]["heartbeat"] = [{"node": "beta", **edge}]
@@ -436,7 +438,7 @@ def test_a_recovery_that_does_not_count_yet_is_shown() -> None:
     assert "works again, 1 of 2: status 200 (down: http: status 500)" in text
 
 
-def test_patience_and_a_change_by_hand_are_no_trouble_by_themselves() -> None:
+def test_a_pending_failure_or_a_manual_override_alone_is_not_degraded() -> None:
     """An upgrade waits for exit code 0, and one lost packet must not delay it."""
     doubt = {"pending": "failing, 1 of 3: refused", "overdue": False, "changed": "every=1s"}
     found = health_body(details={"checks": [POSTGRES | doubt]})
@@ -458,14 +460,16 @@ def test_a_service_that_is_elsewhere_is_healthy() -> None:
     assert "no coordinator" not in text
 
 
-def test_a_service_that_is_nowhere_is_named_as_the_reason() -> None:
+def test_a_service_that_runs_on_no_node_explains_the_missing_coordinator() -> None:
     """Each node has its own reason; the summary says what they mean together."""
     core = core_status() | {"coordinator": None, "escalated": False}
     for row in core["nodes"]:
         row |= {"elsewhere": row["role"] != "witness", "eligible": False}
     found = health_body(core, details={"checks": [PATRONI]})
     assert exit_code(found) == 1
-    assert 'no coordinator, because a check with on_fail = "elsewhere" is up on no' in render(found)
+    assert 'no coordinator, because a check with on_fail = "elsewhere" is down on every' in render(
+        found
+    )
 
 
 def test_without_a_usable_database_server_there_is_no_coordinator() -> None:
@@ -483,3 +487,116 @@ def test_a_lifecheck_that_is_not_up_yet_is_starting() -> None:
     """In the first seconds there is no reason to look into the log."""
     found = health_body(is_running=False, is_starting=True, own=(None, ""))
     assert "\nlifecheck: starting; nothing is checked yet\n" in render(found)
+
+
+membership_lines = normalizing(status_command.membership_lines)
+
+
+def membership_text(**facts: object) -> list[str]:
+    """The lines of alpha."""
+    membership = samples.core_status()["membership"] | facts
+    return list(membership_lines({"local": "alpha", "memory": "intact", "membership": membership}))
+
+
+def test_no_membership_line_is_printed_without_a_change() -> None:
+    """Also for a daemon of an earlier version."""
+    assert membership_text() == list(membership_lines({})) == []
+
+
+def test_joining_nodes_and_outdated_files_are_named() -> None:
+    """Both need a step of the operator."""
+    seats = [{"name": "d", "address": "10.0.0.14", "joining": True}]
+    changing, joining, files = membership_text(
+        seats=seats, changing=True, file_differs=["alpha", "beta"]
+    )
+    assert changing == "the members are changing to: d"
+    assert joining == "d is joining: it gets its vote when it runs at 10.0.0.14"
+    assert "on: alpha, beta." in files
+
+
+def test_a_removed_node_prints_only_the_remedy() -> None:
+    """What it knows of the others is old."""
+    (line,) = membership_text(standing="removed", file_differs=["beta"])
+    assert "Stop and disable its service" in line
+
+
+def test_a_new_machine_that_the_members_refuse_names_the_command() -> None:
+    """Before the first change they have no stored list that they could send it."""
+    body = samples.core_status() | {"memory": "amnesiac"}
+    assert list(membership_lines(body)) == []
+    body["nodes"][1]["reason"] = "closed by the peer"
+    (line,) = membership_lines(body)
+    assert "`quorumdog node add`" in line
+
+
+postgresql_lines = normalizing(status_command.postgresql_lines)
+
+
+def standby_row(
+    name: str, size: int = 0, seconds: float = 0, state: str = "streaming"
+) -> dict[str, Any]:
+    """A standby."""
+    return {"node": name, "state": state, "behind_bytes": size, "behind_s": seconds}
+
+
+def postgresql_text(**changes: Any) -> list[str]:
+    """What is shown of a primary."""
+    found = {
+        "role": "primary",
+        "synchronous": "",
+        "standbys": [],
+        "loss_bytes": None,
+        "loss_s": None,
+    }
+    return list(postgresql_lines({"postgresql": found | changes}))
+
+
+def test_no_postgresql_line_is_printed_without_a_server() -> None:
+    """Also by daemons of earlier versions."""
+    assert list(postgresql_lines({})) == list(postgresql_lines({"postgresql": None})) == []
+
+
+def test_a_primary_names_its_standbys_and_the_loss() -> None:
+    """Before the failover, when something can still be done about it."""
+    rows = [standby_row("beta"), standby_row("gamma", 5 << 20, 1.25, "catchup")]
+    first, last = postgresql_text(standbys=rows, loss_bytes=300, loss_s=0.12)
+    behind = "gamma is 5.0 MB behind (1.2 s) (catchup)"
+    assert first == f"PostgreSQL: the primary; asynchronous; beta is in sync, {behind}"
+    assert last == "PostgreSQL: a failover now would lose 300 B of changes (0.1 s)"
+
+
+def test_synchronous_replication_loses_no_committed_row() -> None:
+    """The setting is shown, because a wrong one is easily missed."""
+    first, last = postgresql_text(
+        standbys=[standby_row("beta")], synchronous="ANY 1 (beta)", loss_bytes=0, loss_s=0
+    )
+    assert "synchronous (ANY 1 (beta))" in first
+    assert last == "PostgreSQL: a failover now would lose no commits"
+
+
+def test_a_primary_without_standbys_and_a_standby() -> None:
+    """Each says what it knows."""
+    assert postgresql_text() == ["PostgreSQL: the primary; asynchronous; no standby is connected"]
+    assert postgresql_text(role="standby", behind_bytes=2048) == [
+        "PostgreSQL: a standby, 2.0 kB behind"
+    ]
+    assert postgresql_text(role="standby") == ["PostgreSQL: a standby, not receiving WAL"]
+
+
+def test_weakened_durability_settings_are_reported() -> None:
+    """Neither zero loss nor a failover."""
+    first, last = postgresql_text(
+        standbys=[standby_row("b")], synchronous="b", commits_wait=False, failover="off"
+    )
+    assert "; asynchronous (synchronous_commit" in first
+    assert last.endswith("is off; a manual promotion now would lose an unknown number of commits")
+
+
+def test_replay_lag_is_shown_on_both_sides() -> None:
+    """A promotion has to wait for it."""
+    lag = {"replay_behind_bytes": 2048}
+    assert postgresql_text(standbys=[standby_row("b") | lag])[0].endswith(
+        "b is in sync (replay lag 2.0 kB)"
+    )
+    (line,) = postgresql_text(role="standby", behind_bytes=0, replay_paused=True, **lag)
+    assert line.endswith("0 B behind (replay lag 2.0 kB); replay is paused")

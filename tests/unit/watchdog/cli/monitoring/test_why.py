@@ -29,7 +29,7 @@ def test_a_move_is_explained_in_a_few_lines() -> None:
     ]
 
 
-def test_what_is_not_known_is_said() -> None:
+def test_missing_information_is_listed() -> None:
     """With the reason of each node that did not answer."""
     cluster = Cluster()
     cluster.elect("b", 6, "a", "")

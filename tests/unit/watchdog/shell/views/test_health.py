@@ -23,7 +23,7 @@ ROW: dict[str, Any] = {
 }
 
 
-def test_stamps_become_ages() -> None:
+def test_timestamps_become_ages() -> None:
     """The age of the verdict, and the time since the last look."""
     found: Any = checks(LifecheckState({"checks": [ROW]}), 100.0)["postgres"]
     assert (found["age_s"], found["last_s"], found["fail_count"]) == (60.0, 0.5, 2)
@@ -78,7 +78,7 @@ def test_without_a_lifecheck_everything_is_there_and_empty() -> None:
         {"accelerators": None},
     ],
 )
-def test_odd_answers_of_the_helper_end_nothing(details: dict[str, object]) -> None:
+def test_malformed_lifecheck_reports_raise_no_error(details: dict[str, object]) -> None:
     """A bug in lifecheck must not stop the node process."""
     body = lifecheck(NO_LIFECHECK, LifecheckState(details), 1.0)
     assert (body["checks"], body["accelerators"]) == ([], [])
@@ -87,7 +87,7 @@ def test_odd_answers_of_the_helper_end_nothing(details: dict[str, object]) -> No
 @pytest.mark.parametrize(
     "stamp", [None, "soon", True, float("nan"), float("inf"), [1], 10**400, -(10**400), 1e300]
 )
-def test_odd_stamps_have_no_age(stamp: object) -> None:
+def test_invalid_timestamps_have_no_age(stamp: object) -> None:
     """Python's JSON accepts NaN, for example."""
     row = {"name": "x", "since_boot_s": stamp, "last_boot_s": stamp, "probes": 5}
     found = checks(LifecheckState({"checks": [row]}), 100.0)["x"]

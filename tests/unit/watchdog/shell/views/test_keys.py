@@ -21,8 +21,8 @@ def test_a_finished_rotation_leaves_no_warning() -> None:
 def test_each_open_step_has_a_warning() -> None:
     """A forgotten old key is the danger."""
     assert warnings(SWITCHED, ["a"], "full") == [
-        "the rotation of the key waits: c is away",
-        "the old key 01 is still accepted: `quorumdog key retire` ends it",
+        "the key rotation is waiting: c is away",
+        "the old key 01 is still accepted: run `quorumdog key retire`",
         "authkey_file has an old key on a: run `quorumdog key save` there",
         "the file of rotated keys cannot be used: full",
     ]

@@ -60,7 +60,7 @@ def test_every_state_has_pgpools_number_and_its_name(
     assert STATE_NAMES[number] == name
 
 
-def test_no_state_of_ours_and_no_reason_is_forgotten() -> None:
+def test_every_state_and_reason_is_mapped() -> None:
     """Otherwise clients would see a new state as LOST."""
     assert set(NUMBERS) == {state.value for state in State}
     assert set(LOST_NUMBERS) <= {LOST_CODES[reason] for reason in LostReason}
@@ -103,7 +103,7 @@ def test_node_list_has_every_field_that_a_client_reads() -> None:
         assert row.keys() == rows[0].keys()
 
 
-def test_the_node_that_answers_stands_first_and_keeps_its_number() -> None:
+def test_the_local_node_is_first_and_keeps_its_id() -> None:
     """As in pgpool since 4.2. The others follow in the order of the file."""
     core = core_status()
     core["nodes"].reverse()
@@ -124,7 +124,7 @@ def test_one_node_is_found_by_its_id_and_an_unknown_id_gives_an_empty_row() -> N
     assert nobody.keys() == row.keys()
 
 
-def test_without_coordinator_or_vip_the_literals_of_pgpool_stand_there() -> None:
+def test_pgpools_placeholders_replace_a_missing_coordinator_or_vip() -> None:
     """One text has a blank, the other an underscore."""
     core = core_status() | {"coordinator": None, "escalated": False}
     body = node_list(plan(vips=()), core, is_checked=False)
@@ -153,5 +153,4 @@ def test_quorum_status_is_a_number(is_ok: bool, coordinator: str | None, status:
     ],
 )
 def test_variables_are_found_in_any_case(name: str, expected: PgpoolVariable | None) -> None:
-    """As pgpool finds them."""
     assert variable(plan(), core_status(), name) == expected

@@ -29,7 +29,7 @@ def test_reply_has_every_field_that_is_documented() -> None:
     """docs/ipc.md and scripts of users use these names."""
     body = view(plan(), core_status(), PROCESS, None)
     assert set(body) == {
-        "unfit_code",
+        "unfit_code", "warning_codes",
         "schema", "cluster", "local", "state", "phase", "quorum", "coordinator", "term", "epoch",
         "lease_left_ms", "escalated", "watchdog", "memory", "waiting_for", "may_form",
         "sitout_left_ms",
@@ -51,7 +51,7 @@ def test_reply_has_every_field_that_is_documented() -> None:
 
 
 def test_nodes_keep_the_order_of_the_file_and_get_their_numbers() -> None:
-    """The number is the place in [nodes], whatever order the core has."""
+    """The number is the position in [nodes], whatever order the core has."""
     core = core_status()
     core["nodes"].reverse()
     rows: Any = view(plan(), core, PROCESS, None)["nodes"]
@@ -81,20 +81,20 @@ def test_vips_are_held_by_an_escalated_node_only() -> None:
         assert body["vips"] == [{"name": "db", "address": "10.0.0.100/24", "held": is_on}]
 
 
-def test_a_vip_that_is_left_out_is_not_held() -> None:
+def test_a_vip_missing_from_its_interface_is_not_held() -> None:
     """This node holds the other VIPs."""
     process = replace(PROCESS, absent=frozenset({"db"}))
     body = view(plan(), core_status() | {"escalated": True}, process, None)
     assert body["vips"] == [{"name": "db", "address": "10.0.0.100/24", "held": False}]
 
 
-def test_hooks_that_differ_are_named_apart_from_the_file() -> None:
+def test_differing_hooks_and_differing_tables_get_separate_warnings() -> None:
     """Different hooks may be intended; different configurations are not."""
     core = core_status()
     core["nodes"][1] |= {"config_differs": ["hook.escalation", "hook.state_change", "vip"]}
     found = warnings(plan(), core, PROCESS)
-    assert found[0] == "beta has another configuration in: vip"
-    assert "beta has other contents in the file of its hook: escalation, state_change" in found[1]
+    assert found[0] == "beta has a different configuration in: vip"
+    assert "beta has a different hook script: escalation, state_change" in found[1]
 
 
 def test_alarms_and_a_wrong_scheduling_class_become_warnings() -> None:
@@ -105,13 +105,13 @@ def test_alarms_and_a_wrong_scheduling_class_become_warnings() -> None:
     assert warnings(plan(), core, process) == [
         "SPLIT_BRAIN: two leaders met",
         "beta has alarms: STORAGE_BAD",
-        "beta has another configuration in: timing, vip",
-        "scheduling class is normal, the configuration says rt",
+        "beta has a different configuration in: timing, vip",
+        "scheduling class is normal, but the configuration requests rt",
         "running as root",
     ]
 
 
-def test_an_alarm_that_is_over_has_the_time_at_which_it_was_raised() -> None:
+def test_a_cleared_alarm_has_the_time_at_which_it_was_raised() -> None:
     """The core counts from the start of the machine. The status shows wall clock time."""
     past = ({"name": "GATE_WAS_GONE", "text": "flushed"}, 61_000, 2)
     process = ProcessState({}, {}, "rt", wall_ms=1_770_000_061_000)
@@ -123,7 +123,7 @@ def test_an_alarm_that_is_over_has_the_time_at_which_it_was_raised() -> None:
     assert (body["alarms"], body["warnings"]) == ([], [])
 
 
-def test_last_move_is_shown_with_its_four_facts() -> None:
+def test_the_last_move_has_its_nodes_time_and_reason() -> None:
     """From, to, when and why: the questions after each failover."""
     body = view(
         plan(),
@@ -151,7 +151,7 @@ def test_each_node_shows_the_nodes_that_call_it_dead() -> None:
     assert body["called_dead"] == {"inform": {"beta": "smoke"}}
 
 
-def test_checks_are_those_of_the_node_that_answers() -> None:
+def test_only_the_local_node_has_checks() -> None:
     """For the checks of another node, ask that node."""
     row = {"name": "db", "verdict": "up", "since_boot_s": 90.0, "last_boot_s": 99.9}
     process = ProcessState({}, {}, "rt", health=LifecheckState({"checks": [row]}), now_s=100.0)
@@ -169,7 +169,7 @@ def path(*, udp: bool | None, is_blocked: bool = False) -> dict[str, object]:
     return {"udp": udp, "is_blocked": is_blocked, "last_round": round_by, **counters}
 
 
-def test_each_node_shows_how_its_rounds_come() -> None:
+def test_each_node_shows_its_heartbeat_transport() -> None:
     """Datagrams are summed over all peers. This node sends none to itself."""
     paths = {"beta": path(udp=False), "gamma": path(udp=True)}
     process = replace(PROCESS, paths=paths, datagrams={"wills": 2, "unsent": 0})
@@ -180,7 +180,7 @@ def test_each_node_shows_how_its_rounds_come() -> None:
     assert not any("UDP" in text for text in body["warnings"])
 
 
-def test_a_firewall_for_datagrams_is_worth_a_warning_while_the_node_is_heard() -> None:
+def test_blocked_udp_is_a_warning_while_the_peer_is_reachable() -> None:
     """If the node is down, that is reported already."""
     paths = {name: path(udp=False, is_blocked=True) for name in ("beta", "gamma")}
     core = core_status()
@@ -192,7 +192,7 @@ def test_a_firewall_for_datagrams_is_worth_a_warning_while_the_node_is_heard() -
     (text,) = found
     assert text == (
         "UDP to beta (10.0.0.12 port 9000) does not get through: is there a firewall? "
-        "TCP alone carries the rounds, and packet loss may move the VIP"
+        "Heartbeats use only TCP, so packet loss may cause a failover"
     )
 
 
@@ -212,7 +212,7 @@ def beta(
     return first
 
 
-def test_a_row_has_the_fields_that_programs_know() -> None:
+def test_a_heartbeat_row_has_the_documented_fields() -> None:
     """The released version has the same fields."""
     assert beta({"last_heard_ms": 40}) == {
         "node": "beta",
@@ -257,3 +257,11 @@ def test_before_anything_is_known_every_peer_has_its_row() -> None:
     found = heartbeat(plan(), {row["name"]: row for row in core_status()["nodes"]}, {}, {})
     assert [row["node"] for row in found] == ["beta", "gamma"]
     assert {row["rtt_ms"] for row in found} == {None}
+
+
+def test_a_warning_gets_its_code_from_its_source_and_not_from_its_text() -> None:
+    texts = ["no PostgreSQL in this file", "two primaries run"]
+    process = ProcessState({}, {}, "rt", texts, keeper_warnings=texts[1:])
+    body = view(plan(), core_status() | {"alarms": [["STORAGE_BAD", "full"]]}, process, None)
+    assert body["warnings"] == ["STORAGE_BAD: full", *texts]
+    assert body["warning_codes"] == ["alarm", "other", "postgresql"]

@@ -1,0 +1,39 @@
+"""The health criteria that `quorumdog status` and the web page must agree on. Pure."""
+
+from typing import Final
+
+from watchdog.status import services
+from watchdog.status.reply import CheckStatus, NodeStatus, StatusReply
+
+SETTLED: Final = ("STANDBY", "COORDINATOR")
+"""The states of a node in normal operation."""
+
+
+def is_removed(body: StatusReply) -> bool:
+    """Return whether the queried node has been removed from the cluster."""
+    return bool(body["membership"] and body["membership"]["standing"] == "removed")
+
+
+def is_taking_over(body: StatusReply) -> bool:
+    """Return whether the coordinator is not ready yet, although no service has failed on it."""
+    return not body["coordinator_ready"] and not services.failure(body)
+
+
+def working_nodes(body: StatusReply) -> list[NodeStatus]:
+    """Return the nodes that are not drained, the unreachable ones first."""
+    return sorted((n for n in body["nodes"] if not n["drained"]), key=lambda n: n["reachable"])
+
+
+def coded_warnings(body: StatusReply) -> list[tuple[str, str]]:
+    """Return each warning as (code, text). The codes are `alarm`, `postgresql` and `other`."""
+    return list(zip(body["warning_codes"], body["warnings"], strict=True))
+
+
+def is_elsewhere(check: CheckStatus) -> bool:
+    """Return whether a check is down only because its service runs on another node."""
+    return check["verdict"] == "down" and check["on_fail"] == "elsewhere"
+
+
+def is_failing(check: CheckStatus) -> bool:
+    """Return whether a check is down, or is up only because `check set` raised its limits."""
+    return bool(check["overdue"]) or (check["verdict"] == "down" and not is_elsewhere(check))
