@@ -97,7 +97,7 @@ def describe_failure(error: Exception, timeout_s: float) -> str:
         return f"{SILENT} within {timeout_s:g} s"
     if isinstance(error, OSError):
         return f"{SILENT}: {error.strerror or error}"
-    return f"the node process sent an invalid reply: {error}"
+    return f"the node process gave no usable reply: {error}"
 
 
 async def exchange(path: Path, request: bytes) -> Frame:

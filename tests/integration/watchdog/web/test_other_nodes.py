@@ -68,8 +68,8 @@ def test_the_status_of_another_node_is_read() -> None:
         (b"", "no JSON"),
         (HEAD + b"[" * 100_000, "no JSON"),
         (HEAD + b"[]", "no status"),
-        (HEAD + b'{"schema": 1}', "another node"),
-        (HEAD + GOOD.replace(b'"beta"', b'"delta"'), "another node"),
+        (HEAD + b'{"schema": 1}', "a different node"),
+        (HEAD + GOOD.replace(b'"beta"', b'"delta"'), "a different node"),
         (HEAD + b'{"local": "beta"}', "schema None"),
         (b'HTTP/1.1 503 No\r\n\r\n{"error": "the node is silent"}', "the node is silent"),
         (HEAD + bytes(other_nodes.SIZE_MAX + 1), "too long"),
@@ -97,7 +97,7 @@ def test_ports_on_loopback_are_not_asked() -> None:
     peer = MemberPlan("beta", "192.0.2.1", 9000, 1, 1, is_witness=False)
     nodes = OtherNodes(HttpPlan("127.0.0.1", 8780), (peer,))
     (view,) = asyncio.run(nodes.latest())
-    assert "listen only on their own machines" in view.why
+    assert "listen only on the loopback address" in view.why
 
 
 def test_the_current_members_are_queried() -> None:

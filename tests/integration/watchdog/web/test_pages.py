@@ -173,7 +173,7 @@ def test_a_malformed_reply_fails_the_health_check(reply: bytes) -> None:
         for path in ("/leader", "/readyz", "/v1/cluster"):
             found = await stage.ask(path)
             assert found.code == 503
-            assert "the node process does not answer" in found.body
+            assert "the node process gave no usable reply" in found.body
 
     play(story)
 
@@ -185,7 +185,7 @@ def test_an_incomplete_status_fails_the_health_check() -> None:
         stage.node.detail(samples.body(escalated="yes"))
         found = await stage.ask("/leader")
         assert (found.code, found.body) == (
-            503, "no: the node process sent an invalid reply: its status lacks escalated\n",
+            503, "no: the node process gave no usable reply: its status lacks escalated\n",
         )  # fmt: skip
 
     play(story)

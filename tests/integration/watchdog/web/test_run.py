@@ -66,5 +66,5 @@ def test_the_error_for_an_unreadable_key_names_its_owner(tmp_path: Path) -> None
     """The start fails, because every request would be refused."""
     (tmp_path / "odd").write_bytes(b"\xff\xfe")
     for path in (tmp_path / "missing", tmp_path / "odd"):
-        with pytest.raises(KeyFileError, match=r"\[ipc\] authkey_file.*the user of the node"):
+        with pytest.raises(KeyFileError, match=r"\[ipc\] authkey_file.*the daemon.s user"):
             read_key(path)

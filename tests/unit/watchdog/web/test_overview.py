@@ -48,7 +48,7 @@ def row(body: dict[str, Any], name: str, /, **changes: Any) -> dict[str, Any]:
 def test_nothing_is_wrong_with_a_healthy_cluster() -> None:
     """Also if the other nodes' health ports cannot be asked."""
     body = well()
-    for seen in (overview_of(body), hint(body, of("beta", body), of("gamma", body))):
+    for seen in (overview_of(body), overview_of(body, of("beta", body), of("gamma", body))):
         assert titles(seen) == []
         assert (seen.leader, seen.successors) == ("alpha", ("beta",))
         assert [vip.holder for vip in seen.vips] == ["alpha"]

@@ -36,7 +36,7 @@ def test_the_files_of_this_node_explain_its_last_move(tmp_path: Path) -> None:
     explained = json.loads(found.stdout)
     assert (explained["from"], explained["to"]) == ("a", "b")
     assert explained["cause"] == "the daemon of a was stopped"
-    assert any(text.startswith("what happened on a: not asked") for text in explained["unknown"])
+    assert any(text.startswith("what happened on a: not queried") for text in explained["unknown"])
     assert "only the history of b is read" in found.stderr
 
 

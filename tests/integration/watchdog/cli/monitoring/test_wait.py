@@ -144,4 +144,4 @@ def test_ready_is_refused_for_an_older_daemon(tmp_path: Path) -> None:
     with RegisteringDaemon(tmp_path / "s", [[old]]):
         found = run(tmp_path / "s", "--ready")
     assert found.exit_code == 2
-    assert "earlier version" in found.stderr
+    assert "too old" in found.stderr
