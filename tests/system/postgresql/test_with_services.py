@@ -1,0 +1,103 @@
+"""PostgreSQL with PgBouncer and a fence agent: planned work keeps the order and fences no node."""
+
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from harness.databases import Databases
+from harness.safety import guarded
+from tests.nemesis import pooler
+from tests.system.operator_actions import configure, is_back, quorumdog
+from watchdog.cli.demo.lab import VIP
+
+pytestmark = pytest.mark.root
+POSTGRESQL = '[postgresql]\ndata = "{home}/disk/pg"\n'
+PGBOUNCER = '[service.pgbouncer]\nagent = "{home}/agent"\npid_file = "{home}/pgbouncer.pid"\n'
+POOLED = f"{VIP} port={pooler.PORT}"
+WAIT_S = 40
+
+
+@contextmanager
+def site(tables: str, options: str = "") -> Iterator[tuple[SystemCluster, Databases]]:
+    """Three nodes with synchronous replication. The first has the primary."""
+    with (
+        run_cluster(3, start=False, serves=False, tables=tables, cluster=options) as cluster,
+        closing(pooler.Pooler(cluster)),
+    ):
+        databases = Databases(
+            cluster, "ANY 1 (alpha, beta, gamma)", folder="disk/pg", settings=pooler.SERVER_SETTINGS
+        )
+        try:
+            databases.create()
+            cluster.cluster.start_all()
+            cluster.wait_healthy(WAIT_S)
+            databases.query(VIP, "create table if not exists rows (n int)")
+            with guarded(databases.expect_safe):
+                yield cluster, databases
+        finally:
+            cluster.stop_all()
+            databases.fleet.end()
+
+
+def commit_through_pooler(databases: Databases, row: int) -> None:
+    databases.query(POOLED, f"insert into rows select {row}")
+    databases.acknowledged.add(row)
+
+
+def steps(cluster: SystemCluster) -> list[str]:
+    """What the agents and servers have recorded, in order and without the times."""
+    lines = (cluster.folder / "events").read_text(encoding="ascii").splitlines()
+    return [" ".join(line.split()[1:]) for line in lines]
+
+
+def takeover(name: str) -> list[str]:
+    return [f"{name} promoted", f"{name} starting pgbouncer primary", f"{name} started pgbouncer"]
+
+
+def thaw(pid: int) -> None:
+    with suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGCONT)
+
+
+def test_a_pooler_and_fencing_are_added_by_a_rolling_restart() -> None:
+    """The old primary has never run a service runner, and must not be fenced for that."""
+    with site(POSTGRESQL) as (cluster, databases):
+        fence = pooler.FENCE_OPTION.format(shared=cluster.folder)
+        layout = replace(cluster.cluster.layout, tables=POSTGRESQL + PGBOUNCER, cluster=fence)
+        for name in reversed(cluster.names):
+            assert steps(cluster) == []
+            configure(cluster, name, layout)
+            assert cluster.stop(name, WAIT_S) == 0
+            cluster.start(name)
+            cluster.wait(f"{name} is back", partial(is_back, cluster, name), WAIT_S)
+            cluster.wait(f"{name} follows", partial(is_standby, cluster, name), WAIT_S)
+        commit_through_pooler(databases, 1)
+        assert steps(cluster) == takeover(cluster.wait_healthy(WAIT_S))
+
+
+def is_standby(cluster: SystemCluster, name: str) -> bool:
+    return "a standby of" in str(cluster.status(name)["unfit"])
+
+
+def test_the_pooler_returns_when_postgresql_cannot_hand_over() -> None:
+    """No standby receives the shutdown checkpoint, so the old primary is promoted again."""
+    with site(POSTGRESQL + PGBOUNCER, pooler.FENCE_OPTION) as (cluster, databases):
+        first, *standbys = cluster.names
+        commit_through_pooler(databases, 1)
+        known = len(steps(cluster))
+        with ExitStack() as frozen:
+            for address in map(cluster.address, standbys):
+                pid = int(databases.query(address, "select pid from pg_stat_wal_receiver"))
+                os.kill(pid, signal.SIGSTOP)
+                frozen.callback(thaw, pid)
+            assert quorumdog(cluster, first, "switchover", "--wait").returncode == 1
+        commit_through_pooler(databases, 2)
+        cluster.wait("the start is recorded", lambda: "started" in steps(cluster)[-1], WAIT_S)
+        assert steps(cluster)[known:] == [f"{first} stopped pgbouncer server_up", *takeover(first)]
+        assert databases.name_at(POOLED) == first
