@@ -27,8 +27,6 @@ TRACEBACK_SIZE_MAX: Final = 1900
 
 
 class ManagerContext(NamedTuple):
-    """What the guardian passes to a resource manager."""
-
     plan: Plan
     guardian: GuardianClient
     state_fd: int

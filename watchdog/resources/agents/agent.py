@@ -35,8 +35,6 @@ SYSTEMD: Final = Path("/run/systemd/system")
 
 
 class ServiceProcesses(NamedTuple):
-    """The main process and the systemd cgroup of a service."""
-
     pid: int
     """The main process; 0 if unknown."""
     cgroup: str
@@ -44,7 +42,7 @@ class ServiceProcesses(NamedTuple):
 
 
 class Agent:
-    """The resource agent of one service on this node. `run` executes its commands."""
+    """The resource agent of one service on this node."""
 
     def __init__(
         self, service: ServicePlan, context: AgentContext, run: running.Run = running.run

@@ -34,8 +34,6 @@ class AgentContext(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class AgentCall:
-    """A command to run, with its environment, input and timeout."""
-
     argv: tuple[str, ...]
     env: Mapping[str, str] = field(repr=False)
     timeout_ms: int

@@ -15,8 +15,6 @@ _time: Final = re.compile(r"\s*(\d{1,9})\s*([a-z]*)").match
 
 
 class AgentParameter(NamedTuple):
-    """One parameter of an agent."""
-
     is_required: bool
     default: str
     summary: str

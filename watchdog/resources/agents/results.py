@@ -41,8 +41,6 @@ _REASONS: Final = (re.compile(r"ocf-exit-reason:(.+)"), re.compile(r"ERROR: (.+)
 
 
 class CallExit(NamedTuple):
-    """The exit code, the output and the duration of an agent call."""
-
     code: int
     """The exit code, or the negated number of the fatal signal."""
     output: str

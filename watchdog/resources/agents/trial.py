@@ -36,8 +36,6 @@ STOPPED: Final = (
 
 
 class TrialStep(NamedTuple):
-    """One agent action of a trial, and its result."""
-
     title: str
     result: AgentResult
     violation: str

@@ -23,8 +23,6 @@ PROMOTE_S: Final = 25.0
 
 
 class ServerController:
-    """Executes actions on the local server through SQL, signals or admin jobs."""
-
     def __init__(
         self,
         data: str,

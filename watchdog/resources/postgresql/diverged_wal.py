@@ -62,7 +62,6 @@ class DivergedWalLog:
         self._known: list[Path] = []
 
     def update(self) -> None:
-        """Log the saved sets that have not been logged yet."""
         found = saved(self._data)
         for path in found:
             if path not in self._known:

@@ -53,8 +53,6 @@ ANSWER_S: Final = 2.0
 
 
 class Monitor(Protocol):
-    """Polls the local server."""
-
     async def poll(self) -> ServerState:
         """Return the server's current state."""
 
@@ -63,8 +61,6 @@ class Monitor(Protocol):
 
 
 class Controller(Protocol):
-    """Executes actions on the local server."""
-
     async def poll(self) -> ServerState:
         """Poll the server outside the regular schedule."""
 
@@ -197,7 +193,6 @@ class Keeper:
         self._sleep_timeout = None
 
     async def _status_loop(self, stats_source: StatsSource, node: NodeChannel) -> None:
-        """Send the server's statistics to the node process at regular intervals."""
         while True:
             node.send_status(await stats_source.poll(clock.now_ms()))
             await asyncio.sleep(POLL_INTERVAL_S)
@@ -247,10 +242,7 @@ class Keeper:
             self._on_change()
 
     async def _execute(self, controller: Controller, action: Action) -> bool:
-        """Execute `action`, poll the server, and give the validator both.
-
-        Return True on success.
-        """
+        """Execute `action`, then poll; pass both results to the validator. True on success."""
         before, result, failure = self._validator.cluster, None, ""
 
         def is_wanted() -> bool:

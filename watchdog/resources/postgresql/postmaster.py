@@ -23,8 +23,6 @@ SHARED: Final = "/dev/zero"
 
 
 class Postmaster(NamedTuple):
-    """A running server."""
-
     pid: int
     port: int
     socket_path: str

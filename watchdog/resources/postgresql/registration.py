@@ -39,10 +39,7 @@ class PostmasterRegistration:
             self._may_be_promoting = False
 
     async def may_promote(self, epoch: int) -> bool:
-        """Ask the guardian to hold back the VIPs.
-
-        Return True once the registered server is bound to the lease of `epoch`.
-        """
+        """Ask the guardian to hold back the VIPs; True once the server is bound to the lease."""
         return not await self._guard.ask(PromotionWanted(0, epoch))
 
     async def allow_vips(self, epoch: int) -> None:

@@ -33,10 +33,7 @@ WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {0})
 
 
 class Replication:
-    """Changes the local server's replication settings.
-
-    `servers` maps each node with a server to its address.
-    """
+    """Changes the local server's replication settings. `servers` maps nodes to addresses."""
 
     def __init__(
         self, node: str, servers: Mapping[str, str], state: ClusterState | None = None

@@ -12,8 +12,6 @@ from watchdog.system.slot_file import SlotFile
 
 
 class KeeperStateFile:
-    """Loads and saves the `KeeperRecord`."""
-
     def __init__(self, descriptor: int, cluster_id: bytes, node: str) -> None:
         self._file = SlotFile(descriptor, cluster_id, node)
 

@@ -31,8 +31,6 @@ SELECT NOT pg_is_in_recovery()
 
 
 class AdminJob:
-    """One job of the admin program, as specified on its command line."""
-
     def __init__(self, options: argparse.Namespace, state: AdoptionFile) -> None:
         self._options = options
         self._state = state
@@ -102,7 +100,6 @@ class AdminJob:
 
 
 def main() -> int:
-    """Do the work and return the exit code."""
     parser = argparse.ArgumentParser(prog="outside", description=__doc__)
     parser.add_argument("work", choices=["adopt", "start", "resume", "rejoin", "release"])
     for name in ("data", "node", "primary", "rejoin", "state", "report"):

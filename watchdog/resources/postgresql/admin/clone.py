@@ -33,7 +33,7 @@ _progress: Final = re.compile(r"\d+/(\d+) kB \((\d+)%\)")
 
 
 def require_possible(instance: Installation, source: SourceServer) -> None:
-    """Raises AdminError if a clone cannot replace the data."""
+    """Raise AdminError if tablespaces, links or mount points prevent a re-clone."""
     if files.has_tablespaces(instance.data) or source.tablespaces():
         raise AdminError("it has tablespaces, which must be copied by hand")
     for name in _entries(instance.data) - node_files.names(instance):
@@ -89,7 +89,6 @@ def _renames(instance: Installation) -> list[tuple[Path, Path]]:
 
 
 def is_staged(data: Path) -> bool:
-    """Return True if a complete clone waits for `install`."""
     return (data / JOURNAL).exists()
 
 
@@ -104,7 +103,7 @@ def install(data: Path, on_installed: Callable[[], None]) -> None:
 
 
 def remove_stage(data: Path) -> None:
-    """Remove an unfinished clone, or the old data."""
+    """Remove the staging directories, which hold an unfinished clone or the replaced data."""
     durable.remove(data / JOURNAL)
     for volume in reversed(VOLUMES):
         durable.remove(data / volume / STAGE)

@@ -28,8 +28,6 @@ Watcher = Callable[[str, float], None]
 
 
 class ExitStatusError(AdminError):
-    """A program has exited with an error."""
-
     def __init__(self, name: str, status: int, output: str) -> None:
         super().__init__(f"{name}: {error_summary(output)}")
         self.status = status
@@ -37,10 +35,7 @@ class ExitStatusError(AdminError):
 
 
 class RunningProgram:
-    """A program started by `spawn`.
-
-    Its output goes to files, because a daemon would keep a pipe open.
-    """
+    """A program started by `spawn`. It writes to files, since a daemon would keep a pipe open."""
 
     def __init__(self, name: str, process: "subprocess.Popen[bytes]", out: int, err: int) -> None:
         self.name, self.process = name, process
@@ -48,7 +43,6 @@ class RunningProgram:
 
     @property
     def errors(self) -> str:
-        """The tail of the program's standard error."""
         return _tail(self._err)
 
     def has_exited(self, within_s: float = 0) -> bool:
@@ -72,10 +66,7 @@ def _tail(descriptor: int) -> str:
 def spawn(
     argv: Sequence[str], popen_args: Mapping[str, Any] | None = None
 ) -> Iterator[RunningProgram]:
-    """Start a program, as root by default.
-
-    Unless it has succeeded, kill its process group when the context exits.
-    """
+    """Start a program, as root by default. On exit, kill its process group unless it succeeded."""
     name = Path(argv[0]).name
     with os.fdopen(os.memfd_create("out")) as out, os.fdopen(os.memfd_create("err")) as err:
         streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": err}

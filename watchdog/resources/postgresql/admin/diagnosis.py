@@ -41,7 +41,7 @@ def divergence(wal: LocalWal, source: SourceServer) -> RebuildCause | None:
 
 
 def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> RebuildCause | None:
-    """Compare the last WAL that both should have.
+    """Detect a divergence that the timeline histories hide, by comparing the last shared WAL.
 
     Two standbys that are promoted at the same position write identical histories. Neither
     PostgreSQL nor `pg_rewind` notices, and the result would be corrupt. So a server that may have
@@ -56,7 +56,7 @@ def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> R
 
 
 def _is_same_wal(wal: LocalWal, source: SourceServer, shared: TimelineSpan) -> bool | None:
-    """Return None if one of the servers no longer has the segment."""
+    """Compare the last shared WAL segment; None if one of the servers no longer has it."""
     limit = source.position if shared.end is None else shared.end
     end = limit if wal.has_record_from(limit) else min(limit, timelines.replayed(wal.control)[1])
     number = (end - 1) // wal.size

@@ -48,10 +48,9 @@ FROM pg_settings WHERE name LIKE 'max%' OR name IN ('{TARGET}', 'restore_command
 
 
 class StandbyStarter:
-    """Starts or repairs the local server as a standby.
+    """Starts or repairs the local server as a standby of the address `primary` ("" for none).
 
-    `primary` is the primary's address, or "" for none. `allowed` is the configured value of
-    `rejoin`.
+    `allowed` is the configured value of `rejoin`.
     """
 
     def __init__(

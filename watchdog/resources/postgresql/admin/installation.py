@@ -25,8 +25,6 @@ QUERY_S: Final = 10.0
 
 
 class Installation(NamedTuple):
-    """The paths, owner and start options of one PostgreSQL instance."""
-
     data: Path
     owner: DataOwner
     version: str
@@ -40,7 +38,6 @@ class Installation(NamedTuple):
     """The postmaster's environment, which may hold PGPORT or credentials for the WAL archive."""
 
     def program(self, name: str) -> str:
-        """Return the path of one of PostgreSQL's programs."""
         return str(self.programs / name)
 
     @property

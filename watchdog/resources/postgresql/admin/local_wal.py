@@ -47,7 +47,7 @@ class LocalWal:
         return timelines.lineage(timeline, durable.read(self.directory / history_name(timeline)))
 
     def name_of(self, number: int) -> str:
-        """Return the file that replay reads for a segment."""
+        """Return the name of the file that replay reads for segment `number`."""
         timeline = timelines.timeline_of_segment(self.lineage, number, self.size)
         return timelines.segment_name(timeline, number, self.size)
 
@@ -112,7 +112,6 @@ class LocalWal:
 
     @cached_property
     def restore_command(self) -> str:
-        """The configured `restore_command`; empty without an archive."""
         return self._instance.setting("restore_command")
 
     def has_responsive_archive(self, limit_s: float) -> bool:

@@ -133,7 +133,6 @@ def _put_back(saved: Path, target: Path) -> None:
 
 
 def discard(data: Path) -> None:
-    """Remove the backup."""
     backup = backup_of(data)
     if backup.exists():
         durable.rename(backup, backup.with_suffix(".tmp"))

@@ -47,10 +47,7 @@ class DataOwner:
 
 
 def as_root() -> AbstractContextManager[None]:
-    """Regain root privileges temporarily.
-
-    Never use them on a path that the data's owner controls.
-    """
+    """Regain root privileges temporarily. Never use them on a path that the data owner controls."""
     return _acting_as(0, 0, []) if os.getuid() == 0 else nullcontext()
 
 
@@ -72,10 +69,7 @@ def _become(uid: int, gid: int, groups: list[int]) -> None:
 
 
 def owner_of(data: Path) -> DataOwner:
-    """Return the owner of `data`.
-
-    Raises AdminError for root, or if another user's symbolic link leads there.
-    """
+    """Return the owner of `data`. Raises AdminError for root, or behind another user's symlink."""
     uid = data.stat().st_uid
     if uid == 0:
         raise AdminError(f"{data} belongs to root, who may not run PostgreSQL")

@@ -48,7 +48,6 @@ ProgressCallback = Callable[[str], None]
 
 
 def beside(data: Path, suffix: str) -> Path:
-    """Return the sibling path of `data` with `suffix` appended."""
     return data.with_name(data.name + suffix)
 
 
@@ -69,7 +68,6 @@ def finish_interrupted(data: Path, state: AdoptionFile) -> None:
 
 
 def has_leftovers(data: Path) -> bool:
-    """Return True if `remove_leftovers` has work to do."""
     paths = data / clone.STAGE, node_files.backup_of(data), beside(data, OLD), beside(data, NEW)
     return any(path.exists() for path in paths)
 

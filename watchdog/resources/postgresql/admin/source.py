@@ -61,7 +61,7 @@ class SourceServer:
         return answer.partition("|")[2].removesuffix("\n")
 
     def name_of(self, number: int, size: int) -> str:
-        """Return the primary's file for a segment."""
+        """Return the name of the primary's file for segment `number`."""
         timeline = timelines.timeline_of_segment(self.lineage, number, size)
         return timelines.segment_name(timeline, number, size)
 

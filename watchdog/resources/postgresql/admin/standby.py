@@ -17,8 +17,7 @@ from watchdog.resources.postgresql.rules.control import IN_PRODUCTION, SHUT_DOWN
 
 SIGNAL: Final = "standby.signal"
 BLOCKED: Final = stat.S_IWOTH
-"""PostgreSQL refuses to start on a data directory with this mode bit. Alone, it grants no access.
-"""
+"""PostgreSQL refuses to start on a data directory with this mode bit, which grants no access."""
 ONE_START: Final = "  # quorumdog: for one start\n"
 RACE_S: Final = 60.0
 POLL_S: Final = 0.05

@@ -20,8 +20,7 @@ from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.owner import AdminError, as_root
 
 LOG: Final = "startup.log"
-"""In the data directory, for a server that logs to stderr and has neither systemd nor Debian's
-tools."""
+"""The log in the data directory, used without systemd and without Debian's tools."""
 RLIMIT_LOCKS: Final = 10
 LAUNCH_S: Final = 60.0
 """A start that has not produced a postmaster by then is cancelled."""

@@ -44,8 +44,6 @@ class AdoptionRecord(NamedTuple):
 
 
 class LastStart(NamedTuple):
-    """How the adopted postmaster was started."""
-
     command: list[str]
     environment: dict[str, str]
 

@@ -26,15 +26,11 @@ class PgProtocolError(Exception):
 
 
 class PgMessage(NamedTuple):
-    """One message from the server."""
-
     kind: bytes
     body: bytes
 
 
 class PgErrorResponse(NamedTuple):
-    """An ErrorResponse from the server: its SQLSTATE and message."""
-
     code: str
     text: str
 
@@ -51,14 +47,11 @@ def start_up(
 
 
 def query(text: str) -> bytes:
-    """Encode a simple Query message."""
     body = text.encode() + b"\0"
     return _HEAD.pack(b"Q", _LENGTH.size + len(body)) + body
 
 
 class PgMessageSplitter:
-    """Splits the bytes of a connection into messages."""
-
     def __init__(self) -> None:
         self._rest = b""
 

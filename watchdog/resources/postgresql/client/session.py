@@ -24,8 +24,6 @@ INSUFFICIENT_PRIVILEGE: Final = "42501"
 
 
 class PgRefusedError(Exception):
-    """The server has rejected a login or a query."""
-
     def __init__(self, refusal: PgErrorResponse) -> None:
         super().__init__(refusal.text)
         self.code = refusal.code
@@ -112,7 +110,6 @@ class PgSession:
                     """A notice, or a changed setting."""
 
     def close(self) -> None:
-        """Send Terminate and close the socket."""
         with contextlib.suppress(OSError):
             self._connection.send(protocol.TERMINATE)
         self._connection.close()

@@ -32,7 +32,7 @@ class ResumeReplay(NamedTuple):
 
 
 class SetApplyDelay(NamedTuple):
-    """Set `recovery_min_apply_delay` to a value as in `Server.apply_delay`."""
+    """Set `recovery_min_apply_delay` to `value`, in the format of `ServerState.apply_delay`."""
 
     value: str
 

@@ -39,8 +39,7 @@ WORTH_A_TRANSFER: Final = {
     Drawback.DELAYED: "is a delayed standby",
     Drawback.FAILED: "could not be promoted",
 }
-"""A standby with one of these drawbacks is not promoted; another standby fetches its WAL instead.
-"""
+"""A standby with such a drawback is not promoted; another standby fetches its WAL instead."""
 
 
 class CandidateProfile(NamedTuple):
@@ -185,10 +184,7 @@ def _without_unreachable_wal(on_timeline: list[Candidate], last: LastPrimary) ->
 def _with_last_primary(
     own: Candidate, on_timeline: Sequence[Candidate], lost: int | None
 ) -> CandidateChoice:
-    """Choose when the last primary has answered.
-
-    It has every acknowledged commit, so no other node is awaited.
-    """
+    """Choose without waiting for other nodes: the last primary has answered, with all commits."""
     itself = CandidateChoice(own.node, "it was the last primary", lost)
     if not own.position or not all(answer.profile for answer in on_timeline):
         return itself

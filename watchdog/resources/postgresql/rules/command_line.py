@@ -8,8 +8,6 @@ FLAGS: Final = "B:bc:D:d:EeFf:h:ijk:lN:nOo:Pp:r:S:sTt:W:"
 
 
 class StartOptions(NamedTuple):
-    """The arguments of `postgres`."""
-
     directory: str
     config_file: str
     others: tuple[str, ...]

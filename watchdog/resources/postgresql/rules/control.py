@@ -1,4 +1,4 @@
-"""Interprets the output of `pg_controldata` in the C locale, and timeline history files."""
+"""Interprets the output of `pg_controldata` in the C locale."""
 
 from typing import Final, NamedTuple
 
@@ -34,8 +34,6 @@ FILE_HEAD: Final = 40
 
 
 class ControlData(NamedTuple):
-    """The contents of `pg_control`."""
-
     system: int
     state: int
     """An index into STATES. Other than SHUT_DOWN(_IN_RECOVERY), the server runs or has crashed."""

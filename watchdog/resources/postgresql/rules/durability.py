@@ -58,10 +58,7 @@ class CommitPolicy(NamedTuple):
         return self._replace(waits=self.waits and not is_bypassed, aliases=tuple(aliases))
 
     def lacks_standbys(self, senders: Collection[str], held_back: Collection[str]) -> bool:
-        """Return True if commits wait indefinitely.
-
-        `held_back` are the standbys whose replay is paused or delayed.
-        """
+        """Return True if commits hang. `held_back`: standbys with paused or delayed replay."""
         useless = Counter(map(str.lower, held_back if self.awaits_replay else ()))
         confirming = Counter(map(str.lower, senders)) - useless
         return confirming.total() < synchronous.read(self.names).need

@@ -34,10 +34,7 @@ RESUME_MS: Final = 30_000
 
 
 class PrimaryHandover:
-    """Tracks a switchover away from `node`.
-
-    `members` are all nodes with a server, in order of preference.
-    """
+    """Tracks a switchover away from `node`. `members`: the nodes with a server, best first."""
 
     def __init__(self, node: str, members: Collection[str], drain_ms: int) -> None:
         self._node = node
@@ -54,8 +51,7 @@ class PrimaryHandover:
         self._is_asked_stale = False
         """`_asked` was polled before the switchover began, up to a second earlier."""
         self._stopped_in = 0
-        """The epoch in which this keeper began to shut the server down; 0 once it is a primary
-        again."""
+        """The epoch in which this keeper began to stop the server; 0 once it is a primary again."""
         self._is_acting = False
         """A ShutDown or RestartPrimary action is in progress."""
         self._result = HandoverProgress()
@@ -212,7 +208,6 @@ class PrimaryHandover:
         return self._result._replace(needed=is_needed)
 
     def next_action(self) -> Action | None:
-        """Return the next step of the switchover, if one is due."""
         cluster = self._cluster
         if not self._is_coordinator or self._is_acting:
             return None

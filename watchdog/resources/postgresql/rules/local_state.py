@@ -61,11 +61,9 @@ class LocalState(NamedTuple):
         return self.settings["primary_slot_name"] or self.stored.suspended_slot
 
     def after(self, changes: Mapping[str, str]) -> "LocalState":
-        """Return a copy with `changes` applied to the settings."""
         return self._replace(settings={**self.settings, **changes})
 
     def storing(self, stored: Topology) -> "LocalState":
-        """Return a copy with `stored` as the stored topology."""
         if stored == self.stored:
             return self
         return self.after({topology.SETTING: topology.write(stored)})

@@ -46,13 +46,11 @@ class Promotion:
         self._now_ms = 0
         self._failed_ms: int | None = None
         self.requested_in = 0
-        """The epoch of a pending `pg_promote()`; 0 once it is confirmed or the server has stopped.
-        """
+        """The epoch of a pending `pg_promote()`; 0 once it is confirmed or the server is down."""
         self.registered_in = 0
         """The last epoch in which the node process may escalate before there is a primary."""
 
     def update(self, server: ServerState, stored: KeeperRecord, epoch: int, now_ms: int) -> None:
-        """Update the promotion's state. `server` is the latest poll."""
         if not self._is_initialized:  # the previous keeper may have sent the request
             self._is_initialized, self.requested_in = True, stored.promoted_in
         is_confirmed = server.role is ServerRole.PRIMARY and not stored.fork
@@ -64,7 +62,6 @@ class Promotion:
 
     @property
     def chosen(self) -> Promote | None:
-        """The promotion that has begun in this epoch, if any."""
         return self._chosen
 
     @property

@@ -100,8 +100,6 @@ SETTLE_MS: Final = 10_000
 
 
 class ObservedProblem(NamedTuple):
-    """A problem as seen in one poll."""
-
     node: str
     problem: ReadinessProblem
     grace_ms: int = 0

@@ -15,8 +15,7 @@ class PrimaryRecord(NamedTuple):
     """The primary on `node` writes on `timeline` of the database cluster `system`."""
 
     epoch: int
-    """The election epoch in which the record was last claimed. A higher epoch supersedes a lower.
-    """
+    """The election epoch of the latest claim. A record with a higher epoch supersedes this one."""
     system: int
     timeline: int
     node: str
@@ -63,7 +62,6 @@ def is_same(record: PrimaryRecord, other: PrimaryRecord | None) -> bool:
 
 
 def newest(*records: PrimaryRecord | None) -> PrimaryRecord | None:
-    """Return the record with the highest epoch; None if there is none."""
     return max((record for record in records if record is not None), default=None)
 
 

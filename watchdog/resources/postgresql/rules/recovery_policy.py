@@ -33,7 +33,6 @@ class RecoveryPolicy:
         self._rival_polls = 0
         """Consecutive polls that have shown the local server as a second primary."""
         self._polled_ms = 0
-        """The time of the last poll that was counted."""
         self._stuck_ms: int | None = None
         """Since when the server has failed to stream, or when that was last diagnosed."""
         self._patience_ms = STUCK_MS

@@ -123,10 +123,7 @@ def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, l
 def rejoin_problems(
     rejoin: str, unreadable: Collection[str], *, can_rewind: bool, has_tablespaces: bool
 ) -> Iterator[ReadinessProblem]:
-    """Yield what would prevent a rejoin.
-
-    `unreadable` are the data directory's entries that its owner cannot read.
-    """
+    """Yield what would prevent a rejoin. `unreadable`: entries that the data owner cannot read."""
     if rejoin == "off":
         return
     if unreadable:
@@ -145,7 +142,7 @@ def rejoin_problems(
 
 
 def number(setting: str) -> int | None:
-    """Return the value of a plain decimal setting."""
+    """Parse a decimal setting; None if it is not a plain number."""
     try:
         return int(setting)
     except ValueError:

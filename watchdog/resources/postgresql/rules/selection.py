@@ -34,10 +34,7 @@ from watchdog.resources.postgresql.rules.view import KeeperView
 
 
 class Selection:
-    """Collects WAL positions for a failover.
-
-    `members` are all nodes with a server, in order of preference.
-    """
+    """Collects WAL positions for a failover. `members`: the nodes with a server, best first."""
 
     def __init__(
         self, view: KeeperView, members: Collection[str], lag_max: int | None, promotion: Promotion

@@ -17,9 +17,7 @@ class ServerRole(Enum):
     """The role of a server, or the reason why it cannot be queried."""
 
     PRIMARY = "primary"
-    """The server accepts writes."""
     STANDBY = "standby"
-    """The server is in recovery and accepts only reads."""
     STARTING = "starting"
     """The postmaster runs, but does not accept connections yet or does not respond."""
     REFUSING = "refusing"

@@ -39,7 +39,6 @@ def default_name(node: str) -> str:
 
 
 def names_in(setting: str) -> tuple[str, ...]:
-    """Split the value of `synchronized_standby_slots` into slot names."""
     return tuple(re.findall(r"\w+", setting.lower()))
 
 
@@ -49,7 +48,7 @@ def learning(
     peers: Mapping[str, MemberInfo],
     existing: Collection[str],
 ) -> LocalState:
-    """Store the other members' slot names. If they use slots, give the primary one too."""
+    """Return `local` with the other members' slot names; if they use slots, a primary gets one."""
     stored = local.stored
     known = {**stored.slots, **{node: info.slot for node, info in peers.items() if info.is_up}}
     used = {node: slot for node, slot in known.items() if slot and node in members}

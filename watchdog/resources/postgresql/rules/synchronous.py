@@ -18,10 +18,7 @@ _token: Final = re.compile(r'"((?:[^"]|"")+)"|([^\s",()]+)')
 
 
 class SynchronousStandbys(NamedTuple):
-    """A commit waits for `need` of the standbys in `names`.
-
-    `need` is 0 for asynchronous commits.
-    """
+    """A commit waits for `need` of the standbys in `names`; `need` is 0 if it is asynchronous."""
 
     need: int = 0
     names: tuple[str, ...] = ()

@@ -39,10 +39,7 @@ UNKILLED_MS: Final = 3_000
 
 
 class Takeover:
-    """The automatic failover logic of one node.
-
-    `members` are all nodes with a server, in order of preference.
-    """
+    """The automatic failover logic of one node. `members`: the nodes with a server, best first."""
 
     def __init__(
         self,

@@ -11,8 +11,6 @@ _entry: Final = re.compile(r"^\s*(\d+)\s+([0-9A-Fa-f]+/[0-9A-Fa-f]+)", re.MULTIL
 
 
 class TimelineSpan(NamedTuple):
-    """The part of a timeline that belongs to a history."""
-
     timeline: int
     begin: int
     end: int | None

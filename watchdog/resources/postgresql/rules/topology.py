@@ -79,7 +79,6 @@ def read(text: str, node: str = "") -> Topology:
 
 
 def write(topology: Topology) -> str:
-    """Encode a topology as the value of `quorumdog.replication`."""
     return json.dumps(topology._asdict(), default=dict, sort_keys=True)
 
 

@@ -52,8 +52,7 @@ class PrimaryValidator:
         """The state that `to_save` last returned for writing."""
         self._last_poll = NOT_POLLED
         self._server = NOT_POLLED
-        """The last conclusive poll. It is older than `_last_poll` while the server is unresponsive.
-        """
+        """The last conclusive poll; older than `_last_poll` while the server is unresponsive."""
         self._silent_ms: int | None = None
         """Since when the server has been starting."""
         self._now_ms = 0
@@ -100,7 +99,6 @@ class PrimaryValidator:
         self._update()
 
     def on_saved(self, stored: KeeperRecord) -> None:
-        """Record that `stored` has been written to disk."""
         self._stored = stored
         self._is_rejoined &= stored.fork > 0
         self._update()
@@ -155,10 +153,7 @@ class PrimaryValidator:
 
     @property
     def is_urgent(self) -> bool:
-        """True if the server must be polled soon.
-
-        Either other nodes wait for the local WAL position, or a pause has just ended.
-        """
+        """True if a poll is due soon: peers wait for the WAL position, or a pause has ended."""
         is_asked = self._takeover is not None and self._takeover.is_urgent
         return is_asked or self._was_paused
 
@@ -300,13 +295,11 @@ class PrimaryValidator:
         return stored.fork
 
     def _promoted_in(self, fork: int) -> int:
-        """Return the `promoted_in` to store together with `fork`."""
         if fork and self._takeover is not None and self._takeover.next_timeline:
             return self._cluster.epoch
         return self._stored.promoted_in if fork else 0
 
     def _promoted_at(self, fork: int) -> int:
-        """Return the `promoted_at` to store together with `fork`."""
         server, stored = self._server, self._stored.promoted_at
         is_unpromoted = server.role is ServerRole.STANDBY and server.timeline < fork
         end = server.position if is_unpromoted and server.is_end_known else 0
@@ -345,7 +338,6 @@ class PrimaryValidator:
         return is_primary and server.policy.lacks_standbys(server.senders, held_back)
 
     def _member_in(self, record: PrimaryRecord | None) -> int:
-        """Return the `member_in` to store together with `record`."""
         known, server = self._stored, self._server
         if record is None:
             return 0

@@ -36,8 +36,6 @@ SELECT coalesce(
 
 
 class ArchiveProbe:
-    """A background task that times `restore_command` and reports an unresponsive archive."""
-
     def __init__(self, data: str, user: str, replication: Replication) -> None:
         self._data = Path(data)
         self._user = user

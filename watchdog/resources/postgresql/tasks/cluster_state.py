@@ -45,7 +45,6 @@ class ClusterState:
 
     @property
     def problems(self) -> list[ReadinessProblem]:
-        """The current problems of this node, from all tasks."""
         return [problem for found in self._problems.values() for problem in found]
 
     def set_advice(self, source: str, advice: Iterable[str]) -> None:
@@ -54,7 +53,6 @@ class ClusterState:
 
     @property
     def advice(self) -> list[str]:
-        """The current warnings of this node, from all tasks."""
         return [text for found in self._advice.values() for text in found]
 
 

@@ -35,14 +35,11 @@ SOURCE: Final = "logins"
 REWIND: Final = "rewind_login_failed"
 
 Findings = dict[tuple[str, str], ReadinessProblem]
-"""By code and member."""
+"""Problems, keyed by their code and the member's name."""
 
 
 class LoginProbe:
-    """A background task that tests logins to the other members.
-
-    `rejoin` is the configured option.
-    """
+    """Tests the logins to the other members. `rejoin` is the configured option."""
 
     def __init__(
         self, data: str, user: str, replication: Replication, finder: RouteFinder, rejoin: str

@@ -25,10 +25,7 @@ INSPECT_EVERY_MS: Final = 10_000
 
 
 class ReplicationStats:
-    """Samples the local server for `status`.
-
-    `members` maps each node with a server to its address.
-    """
+    """Samples the local server for `status`. `members` maps nodes with a server to addresses."""
 
     def __init__(
         self,

@@ -21,17 +21,12 @@ NAMES: Final = "SHOW synchronous_standby_names"
 
 
 class VerifiedRoute(NamedTuple):
-    """The result of a successful login."""
-
     route: ServerRoute
     synchronous_names: str
 
 
 class RouteFinder:
-    """Finds and verifies routes to other members.
-
-    `hosts` is the `hosts` option of `[postgresql]`.
-    """
+    """Finds and verifies routes to other members. `hosts` is that option of `[postgresql]`."""
 
     def __init__(
         self, replication: Replication, hosts: Mapping[str, str], vips: Collection[str]

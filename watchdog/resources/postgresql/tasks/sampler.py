@@ -22,7 +22,7 @@ from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
 TIMEOUT_S: Final = 5.0
 LOGIN_EVERY_MS: Final = 10_000
 SHUTDOWN_OR_STARTUP: Final = "57P0"
-"""The prefix of these SQLSTATEs."""
+"""The SQLSTATE prefix of a server that is starting or shutting down."""
 
 
 class ServerSampler:

@@ -25,7 +25,6 @@ from watchdog.resources.postgresql.tasks.slot_maintainer import SlotMaintainer
 
 POLL_S: Final = 0.25
 RETRY_S: Final = 5.0
-"""Pause after a failure."""
 SETTINGS_S: Final = 5.0
 """Time between two passes over settings and slots, if nothing changes in the cluster."""
 UNSETTLED_S: Final = 1.0

@@ -41,10 +41,7 @@ PUBLISHED_MAX: Final = 100
 
 
 class SlotMaintainer:
-    """Maintains the local replication slots.
-
-    `is_bounded` is False if the operator manages WAL retention.
-    """
+    """Maintains the local replication slots. `is_bounded`: quorumdog limits their WAL retention."""
 
     def __init__(self, replication: Replication, *, is_bounded: bool) -> None:
         self._replication = replication

@@ -36,10 +36,7 @@ IS_READABLE: Final = "SELECT pg_read_binary_file({}, 0, 0, true) IS NOT NULL"
 async def problems(
     session: PgSession, data: Path, running: Mapping[str, str], in_files: Mapping[str, str]
 ) -> tuple[ReadinessProblem, ...]:
-    """Return what would prevent a restart.
-
-    Needs a superuser session. Raises OSError, PgRefusedError, PgProtocolError, ValueError.
-    """
+    """Return what would prevent a restart. Needs a superuser session; raises as its `ask` does."""
     setting, rule, libraries = await session.ask(ERRORS)
     found = []
     if setting:

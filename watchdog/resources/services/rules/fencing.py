@@ -60,7 +60,6 @@ class Fencing:
         self.saved(self.holders)
 
     def saved(self, holders: Mapping[str, StorageHolder]) -> None:
-        """Record that `holders` has been written to disk."""
         self.stored = max((holder.epoch for holder in holders.values()), default=0)
         self._on_disk = _unreleased(holders)
 

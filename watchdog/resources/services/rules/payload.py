@@ -1,4 +1,4 @@
-"""The payload that service runners exchange in HELLO, and their view of the election."""
+"""The payload that service runners exchange in heartbeats, and their view of the election."""
 
 import json
 import re
@@ -69,8 +69,6 @@ class ServicesPayload(NamedTuple):
 
 
 class RunnerPeer(NamedTuple):
-    """A reachable member, as the service planner sees it."""
-
     name: str
     payload: ServicesPayload | None
     """None if no service runner reports on that member."""
@@ -83,8 +81,6 @@ class RunnerPeer(NamedTuple):
 
 
 class ElectionState(NamedTuple):
-    """The state of the election, as the service planner needs it."""
-
     epoch: int = 0
     """The epoch in which the guardian permits services here; 0: it does not."""
     coordinator: str | None = None
@@ -97,7 +93,7 @@ class ElectionState(NamedTuple):
     """The coordinator is handing over, and waits until the services have stopped."""
     is_paused: bool = False
     released: int = 0
-    """The last epoch whose RELEASE this node has received."""
+    """The last epoch whose coordinator has confirmed that it stopped everything."""
     is_blocked: bool = False
     """PostgreSQL is not the confirmed primary yet."""
     is_off: bool = True

@@ -29,8 +29,6 @@ DOUBLINGS_MAX: Final = 6
 
 @dataclass(frozen=True, slots=True, eq=False)
 class AgentJob:
-    """An agent action that the planner has scheduled for a service."""
-
     verb: Verb
     epoch: int = 0
     """The epoch whose lease the action depends on; 0 if it needs none."""
