@@ -81,7 +81,7 @@ class CheckImpact(NamedTuple):
     is_dead: bool = False
     is_unknown: bool = False
     elsewhere: str | None = None
-    """With on_fail = "elsewhere": why this node is ineligible, "" if eligible, None if unknown."""
+    """Why an on_fail = "elsewhere" check makes this node ineligible; "" if UP, None if unknown."""
     is_veto: bool = False
     handicap: int = 0
     epoch: int = 0
@@ -120,8 +120,6 @@ class CheckOverrides:
 
 
 class CheckState:
-    """The runtime state of one configured check: verdict, detectors, restarts and overrides."""
-
     def __init__(self, plan: CheckPlan, now_ms: int) -> None:
         self.plan = plan
         self.probes = list(plan.probes)
@@ -173,10 +171,7 @@ class CheckState:
         return wants and is_down and self.restarts.is_due(now_ms)
 
     def restart_ended(self, now_ms: int, ticket: int, *, ok: bool, detail: str) -> bool:
-        """Record the result of a restart action and reset the verdict to UNKNOWN.
-
-        Return False if `ticket` is not the restart in progress.
-        """
+        """Record a restart's result and reset the verdict to UNKNOWN; False for a stale ticket."""
         if not self.restarts.ended(ticket, ok=ok, detail=detail):
             return False
         self._start_over(now_ms)

@@ -17,8 +17,6 @@ DETAIL_MAX: Final = 200
 
 
 class CheckVerdict(Enum):
-    """The verdict of a probe or a check."""
-
     UP = "up"
     DOWN = "down"
     UNKNOWN = "unknown"
@@ -38,8 +36,6 @@ class Thresholds(NamedTuple):
 
 
 class Detector:
-    """Tracks the recent outcomes of one probe and derives its verdict from them."""
-
     def __init__(self, thresholds: Thresholds, now_ms: int) -> None:
         self.thresholds = thresholds
         self.verdict = CheckVerdict.UNKNOWN

@@ -40,8 +40,6 @@ MakeWatch = Callable[
 
 @dataclass(frozen=True, slots=True)
 class ProbeFactories:
-    """Factories for probes and the process watcher; the defaults create the real ones."""
-
     probe: Callable[[ProbePlan, PingSockets], Probe] = make
     watch: MakeWatch = ProcessWatch
 

@@ -32,8 +32,6 @@ class ProcessCounts(Protocol):
 
 
 class ProcessProber:
-    """Evaluates one process probe whenever the process watch reports a change."""
-
     def __init__(
         self,
         check: CheckState,

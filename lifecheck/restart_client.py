@@ -31,8 +31,6 @@ class GuardianGoneError(Exception):
 
 
 class RestartClient:
-    """Requests restart actions from the guardian and calls `ended` with each result."""
-
     def __init__(self, connection: socket.socket, ended: Ended) -> None:
         connection.setblocking(False)
         self._connection = connection

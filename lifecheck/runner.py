@@ -46,8 +46,6 @@ class Prober(Protocol):
 
 
 class CheckRunner:
-    """Runs all checks of one node and reports their combined result to the node process."""
-
     def __init__(
         self,
         plan: Plan,

@@ -20,8 +20,6 @@ TakeOutcome = Callable[[ProbeOutcome], int]
 
 
 class ProbeSchedule:
-    """Runs one probe periodically with a timeout, and passes each outcome to a callback."""
-
     def __init__(
         self, name: str, probe: Probe, timeout_ms: int, take: TakeOutcome, log: LogWriter
     ) -> None:

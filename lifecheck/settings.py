@@ -35,8 +35,6 @@ class SettingError(ValueError):
 
 
 class SettingsChange(NamedTuple):
-    """The parsed settings of one `check set` command."""
-
     probes: list[ProbePlan]
     """The probes with the settings applied; `shortened` has not clamped their timeouts yet."""
     is_muted: bool

@@ -15,8 +15,6 @@ VALID_MAX_MS: Final = 5_000
 
 
 class HealthSummary(NamedTuple):
-    """The combined result of all checks, as reported to the node process."""
-
     verdict: str
     reason: str
     epoch: int
@@ -27,7 +25,6 @@ class HealthSummary(NamedTuple):
 
 
 def node_health(checks: Sequence[CheckState]) -> HealthSummary:
-    """Combine the checks; the runner sends a report whenever the result changes."""
     impacts = [(check, check.impact()) for check in checks]
     dead = sorted(
         ((check, impact) for check, impact in impacts if impact.is_dead),

@@ -14,18 +14,13 @@ from watchdog.plan.model import ProbePlan
 
 
 class ProbeOutcome(NamedTuple):
-    """The result of one probe run."""
-
     ok: bool
     detail: str
     """What the probe observed: printable text of at most detector.DETAIL_MAX characters."""
 
 
 class Probe(Protocol):
-    """A configured probe.
-
-    The caller schedules `run`, enforces its timeout and never overlaps it.
-    """
+    """A probe. The caller schedules `run`, enforces its timeout and never overlaps two runs."""
 
     @property
     def doing(self) -> str:

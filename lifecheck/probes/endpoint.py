@@ -23,8 +23,6 @@ class ConnectError(Exception):
 
 
 class Endpoint:
-    """A host and port to connect to."""
-
     def __init__(self, host: str, port: int) -> None:
         self._host, self._port = host, port
         self.name = join(host, port)

@@ -13,8 +13,6 @@ from lifecheck.probes.offload import HangingError, ThreadRunner
 
 
 class FileProbe:
-    """Checks that a file exists and is not older than the configured age."""
-
     def __init__(self, path: str, age_max_ms: int | None) -> None:
         self.doing = f"checking {messages.clean(path, 100)}"
         self._path, self._age_max_ms = path, age_max_ms

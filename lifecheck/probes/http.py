@@ -35,8 +35,6 @@ NO_TLS: Final = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 
 
 class Url(NamedTuple):
-    """The parts of a URL that a probe uses."""
-
     tls: bool
     host: str
     port: int
@@ -78,8 +76,6 @@ class _Body:
 
 
 class HttpProbe:
-    """Requests a URL and checks the status code and, optionally, the body."""
-
     def __init__(self, url: Url, statuses: frozenset[int], body: BoundedPattern | None) -> None:
         self.doing = ""
         self._url, self._statuses, self._body = url, statuses, body

@@ -1,7 +1,4 @@
-"""Splits the bytes of a log into lines. No I/O.
-
-Only the first LINE_MAX bytes of a line are kept, so that long lines cannot exhaust memory.
-"""
+"""Splits a log into lines, each truncated to LINE_MAX bytes to bound memory use. No I/O."""
 
 from typing import Final
 
@@ -10,8 +7,6 @@ QUIET_POLLS: Final = 2
 
 
 class LineSplitter:
-    """Splits a byte stream into lines, buffering the last line until it is complete."""
-
     def __init__(self) -> None:
         self._partial = bytearray()
         self._skipping = False

@@ -15,8 +15,6 @@ from lifecheck.probes.offload import HangingError, ThreadRunner
 
 
 class FileState(NamedTuple):
-    """The identity and size of a log file at one poll."""
-
     identity: tuple[int, int]
     """Device and inode."""
     size: int
@@ -51,8 +49,6 @@ class GrowthTracker:
 
 
 class LogGrowthProbe:
-    """Checks that a log file has grown within the configured period."""
-
     def __init__(self, path: str, within_ms: int) -> None:
         self.doing = f"checking {messages.clean(path, 100)}"
         self._path = path

@@ -1,7 +1,4 @@
-"""Probe `log_match`: fails if a pattern has recently appeared in a log file.
-
-A matching line fails the probe for `hold_ms`. Only lines written since the probe started count.
-"""
+"""Probe `log_match`: fails for `hold_ms` after a newly written log line matches a pattern."""
 
 import asyncio
 import os
@@ -116,8 +113,6 @@ class LogFollower:
 
 
 class LogMatchProbe:
-    """Searches the new lines of a log for a pattern and remembers the last match."""
-
     def __init__(self, path: str, pattern: BoundedPattern, hold_ms: int) -> None:
         self.doing = f"reading {messages.clean(path, 100)}"
         self._path, self._pattern, self._hold_ms = path, pattern, hold_ms

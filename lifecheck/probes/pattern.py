@@ -22,8 +22,6 @@ class TooSlowError(Exception):
 
 
 class BoundedPattern:
-    """A regular expression whose searches are limited to BUDGET_MS of CPU time."""
-
     def __init__(self, text: str) -> None:
         self.text = text
         try:

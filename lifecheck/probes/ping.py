@@ -98,8 +98,6 @@ def _keep_replies_only(version: int, sock: socket.socket) -> None:
 
 
 class PingProbe:
-    """Pings a list of addresses and succeeds on the first reply."""
-
     def __init__(self, addresses: Sequence[str], ping_sockets: PingSockets) -> None:
         self._addresses, self._ping_sockets = addresses, ping_sockets
         self._own: dict[int, EchoSocket] = {}

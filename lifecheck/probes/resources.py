@@ -29,8 +29,6 @@ class UsageLimit:
 
 
 class UsageProbe:
-    """Reads a usage figure (load, memory or disk) in a thread and compares it with its limit."""
-
     def __init__(
         self, doing: str, limit: UsageLimit, read: Callable[[], tuple[float, str]]
     ) -> None:

@@ -23,8 +23,6 @@ class PlainStream:
 
 
 class TlsStream:
-    """TLS over a plain stream; created by `handshake`."""
-
     def __init__(
         self,
         connection: PlainStream,
@@ -74,7 +72,6 @@ class TlsStream:
 
 
 async def handshake(connection: socket.socket, context: ssl.SSLContext, host: str) -> TlsStream:
-    """Do a TLS handshake over a connected socket, and return the stream."""
     inward, outward = ssl.MemoryBIO(), ssl.MemoryBIO()
     tls = context.wrap_bio(inward, outward, server_hostname=host)
     stream = TlsStream(PlainStream(connection), tls, inward, outward)

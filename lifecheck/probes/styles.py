@@ -1,7 +1,6 @@
 """Interprets a command's exit status by a convention: plain, Nagios, LSB, OCF or Heartbeat.
 
-Under every convention, a command killed by a signal has failed, and so has one whose exit code the
-convention does not define.
+Death by a signal, or an exit code that the convention does not define, is always a failure.
 """
 
 import re
@@ -14,15 +13,10 @@ from lifecheck.probes import ProbeOutcome, messages
 Style = Literal["exit", "nagios", "lsb", "ocf", "heartbeat"]
 _stopped: Final = re.compile(r"stopped|not.*(running|\bok\b)", re.IGNORECASE | re.DOTALL).search
 _running: Final = re.compile(r"(?i:running)|\bOK\b").search
-"""Heartbeat's rules for the output of its scripts, with one exception.
-
-`NOT OK` and `BROKEN` are failures here, whereas Heartbeat reads them as OK.
-"""
+"""Heartbeat's test of a script's output, except that `NOT OK` and `BROKEN` are failures here."""
 
 
 class ExitCodeMeaning(NamedTuple):
-    """Whether an exit code counts as success, and its description."""
-
     ok: bool
     meaning: str
 

@@ -16,8 +16,6 @@ REPLY_MAX: Final = 4096
 
 
 class TcpProbe:
-    """Connects to a TCP port, optionally sending a string and matching the reply."""
-
     def __init__(self, endpoint: Endpoint, send: bytes, expect: BoundedPattern | None) -> None:
         self.doing = ""
         self._endpoint, self._send, self._expect = endpoint, send, expect

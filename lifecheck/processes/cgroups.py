@@ -1,8 +1,4 @@
-"""Finds the processes of a systemd unit by the name of its cgroup.
-
-Only cgroup membership counts, not the command line. If the unit is not in the cgroup2 hierarchy,
-systemd's own v1 hierarchy is searched.
-"""
+"""Finds the processes of a systemd unit by its cgroup: in cgroup2, else in systemd's v1 tree."""
 
 import os
 from typing import Final

@@ -18,7 +18,7 @@ from watchdog.system import procfs
 from watchdog.timing import clock
 
 FEW: Final = 16
-"""Targets with at most this many processes are rechecked: a child may have inherited the title."""
+"""With at most this many matches, all are re-examined: a child may have inherited the title."""
 PIDS_MAX: Final = 64
 Targets = frozenset[int] | set[int]
 
@@ -44,8 +44,6 @@ class ScanResult(NamedTuple):
 
 
 class ProcessCounter:
-    """Maintains the set of processes that match each rule."""
-
     def __init__(self, rules: Sequence[ProcessRule], forget: Callable[[int], None]) -> None:
         self.rules = list(rules)
         self.matcher = Matcher(rules)

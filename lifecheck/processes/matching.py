@@ -24,8 +24,6 @@ EMPTY: Final[frozenset[int]] = frozenset()
 
 
 class ProcessRule(NamedTuple):
-    """The criteria by which a `process` probe selects processes."""
-
     prefixes: tuple[str, ...] = ()
     pidfile: str | None = None
     exe: str | None = None
@@ -36,7 +34,6 @@ class ProcessRule(NamedTuple):
 
     @classmethod
     def of(cls, options: Mapping[str, Any], every_ms: int = 2_000) -> "ProcessRule":
-        """Build the rule from a probe's validated options."""
         return cls(
             prefixes=tuple(options.get("prefixes") or ()),
             pidfile=options.get("pidfile"),
@@ -48,15 +45,11 @@ class ProcessRule(NamedTuple):
 
 
 class ProcessMatch(NamedTuple):
-    """A matching process and its command line."""
-
     pid: int
     command: str
 
 
 class InspectionResult(NamedTuple):
-    """The processes that matched a rule in a one-time scan."""
-
     found: list[ProcessMatch]
     what: str
     """A description of the rule's criteria."""
@@ -73,8 +66,6 @@ class MatchTarget(NamedTuple):
 
 
 class Matcher:
-    """Determines which rules and prefixes (targets) a process matches."""
-
     def __init__(self, rules: Sequence[ProcessRule]) -> None:
         self._rules = tuple(rules)
         self.targets = tuple(

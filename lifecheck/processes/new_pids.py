@@ -21,8 +21,6 @@ RESERVED: Final = 300
 
 
 class NewPidTracker:
-    """Tracks the last assigned pid and recently started processes."""
-
     def __init__(self, newest: int, number_max: int) -> None:
         self._last = newest
         self._number_max = number_max

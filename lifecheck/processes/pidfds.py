@@ -31,8 +31,6 @@ RESERVE: Final = 128
 
 
 class TrackedProcess:
-    """A process that matches at least one target, with its pidfd."""
-
     __slots__ = ("exiting", "fd", "pid", "targets")
 
     def __init__(self, pid: int, fd: int, targets: frozenset[int]) -> None:
@@ -57,10 +55,7 @@ def _is_readable(fd: int) -> bool:
 
 
 def exit_status(fd: int) -> str:
-    """Return the exit code or signal of a pidfd's process as text, or "" if unavailable.
-
-    The kernel provides it since Linux 6.15, and only after the parent has reaped the process.
-    """
+    """Describe how a pidfd's process exited; "" until it is reaped, and before Linux 6.15."""
     info = bytearray(_INFO.pack(_WITH_EXIT, 0))
     try:
         fcntl.ioctl(fd, _GET_INFO, info)

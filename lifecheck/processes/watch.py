@@ -47,8 +47,6 @@ T = TypeVar("T")
 
 
 class WatchLog(Protocol):
-    """The logging interface that the process watch needs."""
-
     def info(self, event: str, /, **fields: str | float | bool | None) -> None:
         """Log an event."""
 

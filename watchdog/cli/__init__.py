@@ -80,13 +80,8 @@ EXITS_ON_BROKEN_PIPE: Final = ("demo",)
 
 
 class MainGroup(click.Group):
-    """The top-level click group, which imports subcommands lazily."""
-
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Accept `--cluster NAME` after the subcommand too, and expand `~` in `--option=~/x`.
-
-        Shells do not expand a tilde in that position.
-        """
+        """Accept `--cluster` after the subcommand too; expand `--option=~/x`, as shells do not."""
         args = [_expand_home(word) for word in args]
         for index, word in enumerate(args):
             if word == CLUSTER or word.startswith(f"{CLUSTER}="):

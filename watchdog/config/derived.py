@@ -18,7 +18,7 @@ SOCKET_PATH_MAX: Final = 107
 
 
 def cluster_id(name: str) -> bytes:
-    """Return the identity of the cluster, which stays the same when the key changes."""
+    """Return the cluster ID, which is derived from its name and so survives a key rotation."""
     return hashlib.sha256(b"quorumdog\0" + name.encode()).digest()
 
 

@@ -1,7 +1,4 @@
-"""Loads and validates a configuration file.
-
-`validate` returns errors in the file; `load` raises them all as one ConfigError.
-"""
+"""Loads and validates a configuration file."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -18,8 +15,6 @@ __all__ = ["DEFAULT_FILE", "LoadedConfig", "ValidationResult", "load", "validate
 
 @dataclass(frozen=True, slots=True)
 class LoadedConfig:
-    """A valid configuration, and the source of its values."""
-
     config: Config
     source: RawConfig
     warnings: tuple[ConfigDiagnostic, ...]
@@ -36,8 +31,6 @@ class LoadedConfig:
 
 @dataclass(frozen=True, slots=True)
 class ValidationResult:
-    """The result of `validate`: errors, or a valid configuration."""
-
     errors: tuple[ConfigDiagnostic, ...]
     loaded: LoadedConfig | None
 

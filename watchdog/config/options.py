@@ -32,8 +32,6 @@ CHECK_KEY: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """One option: its path, type of value, and default as written in the file."""
-
     path: Path
     kind: str
     default: str | None

@@ -1,7 +1,6 @@
 """Validates each table separately, so that an error in one table does not hide those in others.
 
-Valid tables, nodes and VIPs are collected in a `PartialConfig`. The rules between tables then check
-as much of it as possible.
+The rules between tables then check the valid parts, which are collected in a `PartialConfig`.
 """
 
 from collections.abc import Iterator, Mapping
@@ -181,11 +180,7 @@ def _checks(partial: PartialConfig, data: Mapping[str, Any]) -> dict[str, CheckC
 def _entries(
     partial: PartialConfig, table: str, data: Mapping[str, Any], most: int
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield each named table. Report non-tables, invalid names and excess entries.
-
-    If there are too many, only the first ones are checked, because nobody reads thousands of
-    errors.
-    """
+    """Yield each named table; report non-tables, invalid names, and entries beyond `most`."""
     entries = data.get(table, {})
     if not isinstance(entries, dict):
         hint = f"write a table for each, with its name: [{table}.{_EXAMPLES[table]}]"

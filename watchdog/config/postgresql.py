@@ -25,9 +25,9 @@ _WHERE: Final = ("postgresql", "data")
 
 
 def postgresql_plan(config: Config, node: str | None) -> PostgresqlPlan | None:
-    """Return the keeper's settings on `node`; None without `[postgresql]`.
+    """Return the settings of the PostgreSQL manager on `node`; None without `[postgresql]`.
 
-    A witness has no server. Its keeper only records which node was the last primary.
+    A witness has no server. Its manager only records which node was the last primary.
     """
     if (table := config.postgresql) is None:
         return None
@@ -42,10 +42,7 @@ def postgresql_plan(config: Config, node: str | None) -> PostgresqlPlan | None:
 
 
 def owner_of(data: str) -> int | None:
-    """Return the user that owns the data directory; None if it is missing.
-
-    The keeper runs as this user, so the node process must accept its reports.
-    """
+    """Return the UID that owns `data` and so runs the PostgreSQL manager; None if it is missing."""
     try:
         return FilePath(data).stat().st_uid if data else None
     except OSError:

@@ -31,8 +31,6 @@ _LIVE_MEMBER_KEYS: Final = ("priority", "pgpool_port")
 
 
 class ReloadResult(NamedTuple):
-    """The next plan, and one line for each difference from the running one."""
-
     plan: dict[str, Any]
     changes: list[str]
     restart: list[str]

@@ -38,7 +38,7 @@ ENTRY_SIZE_MAX: Final = 11
 """Size of a member in that list, in bytes, without its name."""
 WIDEST_IPV4: Final = 8
 WIDEST_IPV6: Final = 32
-"""Shortest prefix lengths that a LAN can have."""
+"""The shortest plausible prefix lengths of a LAN."""
 _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 
 

@@ -23,8 +23,6 @@ DEFAULT_FILE: Final = "/etc/quorumdog/quorumdog.conf"
 
 @dataclass
 class RawConfig:
-    """The values as nested tables, and the source of each."""
-
     file: str
     data: dict[str, Any]
     lines: KeyPositions = field(default_factory=KeyPositions)

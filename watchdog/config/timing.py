@@ -16,13 +16,13 @@ from watchdog.timing.intervals import Timing
 
 SCHEDULINGS: Final = ("rt", "nice", "normal")
 LATE_MS: Final = {"rt": 10, "nice": 64, "normal": 241}
-"""Largest measured delay of the node process in ms, by scheduling class."""
+"""The largest measured scheduling delay of the node process in ms, by scheduling class."""
 SLACK_LEAST_MS: Final = {"rt": 20, "nice": 80, "normal": 250}
 """Smallest `slack` that I2 allows, in ms, by scheduling class."""
 SLACK_RAISED_MS: Final = {"rt": 0, "nice": 80, "normal": 300}
 """Minimum to which the `slack` of a profile is raised, in ms, by scheduling class."""
 FSYNC_MS: Final = 12
-"""Slowest disk write that the numbers allow for."""
+"""The slowest disk write that the timing profiles allow for."""
 WATCHDOG_MARGIN_MS: Final = 200
 """Time for the reset of the machine after the hardware watchdog has expired."""
 VALUE_MAX_MS: Final = 600_000
@@ -167,10 +167,7 @@ def violations(
     gate: bool,
     watchdog_ms: int = 0,
 ) -> list[str]:
-    """Return a message for each timing inequality that is violated.
-
-    `watchdog_ms`: timeout of the hardware watchdog; 0 if there is none.
-    """
+    """Describe each violated timing inequality. `watchdog_ms` is 0 without a hardware watchdog."""
     ms = in_ms(timing)
     found = _ranges(ms)
     if found:

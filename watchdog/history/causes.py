@@ -41,8 +41,6 @@ KILLED_HINT: Final = "what killed it: `journalctl -k` and the unit's log on {for
 
 
 class ResignationReason(NamedTuple):
-    """How to explain one reason for which a coordinator steps down."""
-
     events: tuple[str, ...]
     """The log events that can explain the reason, in order of preference."""
     text: str
@@ -148,8 +146,6 @@ REPORT_DELAYS: Final = (ReasonCode.LEASE_LOST, ReasonCode.GUARDIAN_WENT_OFF)
 
 
 class Explanation(NamedTuple):
-    """The cause and the consequences of one change of coordinator."""
-
     move: Move
     cause: str
     """The event that triggered the move; "" if unknown."""
@@ -178,8 +174,6 @@ class _Cause(NamedTuple):
 
 
 class _MoveContext(NamedTuple):
-    """The histories that are relevant to one move."""
-
     move: Move
     former: NodeHistory
     winner: NodeHistory

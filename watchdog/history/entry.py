@@ -24,8 +24,6 @@ FIELDS: Final = 6
 
 
 class HistoryEntry(NamedTuple):
-    """One logged event in the history of a node."""
-
     no: int
     """The sequence number within the node's history."""
     at_ms: int

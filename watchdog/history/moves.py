@@ -17,8 +17,6 @@ WON, ESCALATED, CHANGED = MOVES
 
 
 class NodeHistory(NamedTuple):
-    """The history entries that one node has returned."""
-
     name: str
     entries: tuple[HistoryEntry, ...] = ()
     ahead_ms: int = 0
@@ -47,8 +45,6 @@ class Move(NamedTuple):
 
 
 class NodeEvent(NamedTuple):
-    """A history entry together with the node that logged it."""
-
     history: NodeHistory
     entry: HistoryEntry
     term: int
@@ -73,10 +69,7 @@ def reason_of(entry: HistoryEntry, field: str = "reason") -> Reason:
 
 
 def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
-    """Return all moves, requested by term.
-
-    An election whose winner never took the VIPs is merged into the next move.
-    """
+    """Return all moves by term, merging into the next one any whose winner never took the VIPs."""
     elections: dict[tuple[int, str], _Election] = {}
     for history in histories:
         for entry, has_vips in _won(history):

@@ -67,7 +67,6 @@ def nearest_move(at_ms: int) -> Steps[MoveDetails]:
 
 
 def newest() -> Steps[list[NodeHistory]]:
-    """Read the newest history page of each node."""
     return histories_in((yield {}))
 
 
@@ -146,7 +145,6 @@ class PageCache:
             self.keep(node)
 
     def keep(self, node: NodeHistory) -> None:
-        """Add one node's page or error."""
         self._count += 1
         self._read.setdefault(node.name, []).append(node)
         self._all = self._moves = None

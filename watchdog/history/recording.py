@@ -67,16 +67,12 @@ class RecordedStart:
 
 @dataclass(frozen=True, slots=True)
 class RecordedStep:
-    """One call of Node.step and what it returned."""
-
     now: Instant
     event: Event
     effects: tuple[Effect, ...]
 
 
 class ReplayedStep(NamedTuple):
-    """One replayed step, with the effects computed now and those that were recorded."""
-
     now: Instant
     event: Event
     effects: tuple[Effect, ...]
@@ -123,7 +119,6 @@ def line(value: dict[str, object]) -> str:
 
 
 def recorded_name(kind: type) -> str:
-    """Return the name of a type in recordings."""
     return _RECORDED_AS.get(kind.__name__, kind.__name__)
 
 

@@ -36,8 +36,6 @@ NO_PAGE: Final = HistoryPage(b"", 0)
 
 
 class HistoryWriter:
-    """Appends the entries from the socket `entries`, and serves the requests from `requests`."""
-
     def __init__(
         self,
         file: HistoryFile,

@@ -19,8 +19,6 @@ Also = Callable[[Level, str, Mapping[str, Value]], None]
 
 
 class LogStyle(NamedTuple):
-    """The node name, process name and output format shared by all log lines of a process."""
-
     node: str
     part: str
     as_json: bool

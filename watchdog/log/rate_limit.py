@@ -16,8 +16,6 @@ OTHER: Final = "other"
 
 
 class EventRateLimiter:
-    """A token bucket for each log event, refilled with `per_s` lines per second."""
-
     def __init__(self, per_s: float = PER_S) -> None:
         self._per_s = per_s
         self._buckets: dict[str, tuple[float, float]] = {}

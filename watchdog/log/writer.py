@@ -22,8 +22,6 @@ STACK_SIZE: Final = 128 * 1024
 
 
 class LogWriter:
-    """A logger with a bounded queue of lines, and a thread that writes them to `fd`."""
-
     def __init__(
         self,
         node: str,

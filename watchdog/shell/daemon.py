@@ -92,8 +92,6 @@ class NodeStartError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class NodeInputs:
-    """The plan, key and sockets that the guardian passes to the node process."""
-
     plan: Plan
     authkey: Secret
     guard: socket.socket
@@ -114,10 +112,7 @@ START_ERRORS: Final = (
 
 
 class NodeDaemon:
-    """The node process. Call `run` once; it returns the exit code.
-
-    Start-up may raise one of START_ERRORS, whose messages are written for the operator.
-    """
+    """The node process. Call `run` once. Start-up may raise START_ERRORS, worded for operators."""
 
     def __init__(self, inputs: NodeInputs, log: LogWriter) -> None:
         plan = self._plan = inputs.plan

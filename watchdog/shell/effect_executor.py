@@ -1,8 +1,4 @@
-"""Executes the core's effects in order, without blocking.
-
-Results from the disk, the network and the guardian arrive later, through the inbox. No other
-component executes effects.
-"""
+"""Executes all of the core's effects in order, without blocking; results arrive in the inbox."""
 
 from collections.abc import Callable
 from typing import assert_never
@@ -19,10 +15,7 @@ from watchdog.shell.transport.router import MessageRouter
 
 
 class EffectExecutor:
-    """Dispatches each effect to the component that implements it.
-
-    `exit_code` is set once the core has requested an exit.
-    """
+    """Dispatches effects to their components. `exit_code` is set once the core asks to exit."""
 
     def __init__(
         self,

@@ -22,10 +22,7 @@ BURST: Final = 64
 
 
 class LoopLagMonitor:
-    """Detects, logs and counts stalls of the event loop.
-
-    The core receives the delay too, so that it can explain why a lease was lost.
-    """
+    """Logs and counts event loop stalls, and reports them to the core to explain a lost lease."""
 
     def __init__(self, meter: StealMeter, log: LogWriter, boot_ns: Callable[[], int]) -> None:
         self._meter = meter

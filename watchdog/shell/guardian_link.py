@@ -23,8 +23,6 @@ _RENEWALS: Final = (packets.Extend, packets.OpenRound)
 
 
 class GuardianLink:
-    """The non-blocking connection to the guardian. Received packets go to the inbox."""
-
     def __init__(self, connection: socket.socket, inbox: Inbox) -> None:
         connection.setblocking(False)
         self._connection = connection

@@ -74,6 +74,5 @@ def as_user(uid: int, gid: int) -> Iterator[None]:
 
 
 def mount(kind: str, target: str, options: str) -> None:
-    """Mount a virtual file system of type `kind`. Raises OSError."""
     name = kind.encode()
     _checked(_LIBC.mount(name, target.encode(), name, ctypes.c_ulong(0), options.encode()), "mount")

@@ -1,7 +1,4 @@
-"""Encodes and decodes netlink messages, without any I/O.
-
-See netlink(7), rtnetlink(7), linux/netlink.h and linux/if_addr.h.
-"""
+"""Encodes and decodes netlink messages (netlink(7), rtnetlink(7), linux/if_addr.h). No I/O."""
 
 import errno
 import socket
@@ -42,8 +39,6 @@ ATTRIBUTE: Final = struct.Struct("=HH")
 
 
 class NetlinkMessage(NamedTuple):
-    """A netlink message: its type, flags, sequence number, and the bytes after the header."""
-
     kind: int
     flags: int
     seq: int

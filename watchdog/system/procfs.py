@@ -25,8 +25,6 @@ _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 class ProcStat(NamedTuple):
-    """Selected fields of /proc/PID/stat."""
-
     state: str
     parent: int
     session: int
@@ -159,10 +157,7 @@ def _link(path: str) -> str | None:
 
 
 def hides_others() -> bool:
-    """True if /proc is mounted with hidepid, so that processes of other users cannot be examined.
-
-    With hidepid=1 their directories are visible but not readable.
-    """
+    """True if /proc is mounted with hidepid (1 or 2), so other users' processes are unreadable."""
     return not read("/proc/1/stat", 1)
 
 

@@ -17,8 +17,6 @@ from watchdog.system.slot_format import FILE_SIZE, SlotContents, SlotDamage
 
 
 class FileStat(NamedTuple):
-    """Mode, owner and size of a file, from fstat."""
-
     mode: int
     uid: int
     size: int
@@ -92,10 +90,7 @@ class SlotFile:
         return self._fd
 
     def load(self) -> SlotContents:
-        """Return the newest record and any damage. Call this before allocating the file's blocks.
-
-        Allocation extends a truncated file, which would hide the damage.
-        """
+        """Return the newest record and any damage. Call it first: allocating hides truncation."""
         raw = self._disk.read(self.descriptor(), FILE_SIZE + 1)
         contents = slot_format.choose(raw, *self._owner)
         self._seq, self._slot = contents.seq, contents.next_slot

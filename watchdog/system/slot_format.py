@@ -28,8 +28,6 @@ _NODE_SIZE_MAX: Final = 63
 
 
 class SlotDamage(Enum):
-    """Why the contents of a file cannot be trusted."""
-
     BLANK = "blank"
     """The file has never been written."""
     DAMAGED = "damaged"
@@ -70,10 +68,7 @@ def offset(slot: int) -> int:
 
 
 def encode(seq: int, payload: bytes, cluster_id: bytes, node: str) -> bytes:
-    """Encode a record as the SLOT_SIZE bytes of one slot. The record must fit.
-
-    `seq` is 1 for the first record of a file, and increases with every write.
-    """
+    """Encode a record, which must fit, as one slot. `seq` starts at 1 and grows with each write."""
     name = node.encode("ascii")
     assert len(cluster_id) == 32
     assert 0 < len(name) <= _NODE_SIZE_MAX

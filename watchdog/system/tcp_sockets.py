@@ -80,10 +80,7 @@ def abort(connection: TcpEndpoints, interface: int) -> None:
 
 
 def abort_half_open_clients(connections: Iterable[TcpEndpoints], interface: int) -> None:
-    """Abort this host's client sockets of `connections` that have no server socket here.
-
-    Raises OSError.
-    """
+    """Abort local client sockets of `connections` that have no server socket. Raises OSError."""
     with _open_netlink() as kernel:
         for server in connections:
             ends = TcpEndpoints(server.remote_port, server.local_port, server.remote, server.local)

@@ -1,8 +1,4 @@
-"""Tracks a process's recent scheduling delays, so that the log can explain a lost lease.
-
-If the process got no CPU time, neither the node nor the network has failed. No decision depends on
-these figures. Pure.
-"""
+"""Tracks a process's recent scheduling delays, only so that the log can explain a lost lease."""
 
 from typing import Final
 
@@ -13,8 +9,6 @@ WINDOW_NS: Final = 2 * SECOND
 
 
 class LagAccumulator:
-    """The sum of a process's recent scheduling delays, and of the CPU steal time during them."""
-
     def __init__(self) -> None:
         self._at: Instant | None = None
         self._late_ms = self._stolen_ms = 0

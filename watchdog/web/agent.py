@@ -22,8 +22,6 @@ READS_MAX: Final = 4
 
 
 class AgentServer:
-    """Answers each connection from HAProxy with the node's state."""
-
     full = b""
     """Nothing is sent at the connection limit, so HAProxy keeps the server's previous state."""
 

@@ -12,8 +12,6 @@ from watchdog.status.reply import NodeStatus, StatusReply
 
 
 class HealthAnswer(NamedTuple):
-    """The result of an HTTP health check, with a one-line reason."""
-
     is_yes: bool
     why: str
 

@@ -23,8 +23,6 @@ MOVES_MAX: Final = 8
 
 
 class PageCollector:
-    """Renders the web page and caches it for FRESH_S."""
-
     def __init__(
         self,
         names: tuple[str, ...],

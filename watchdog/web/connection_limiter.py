@@ -31,8 +31,6 @@ class ClientConnection:
 
 
 class ConnectionLimiter:
-    """Tracks the open connections of one port and enforces the limits."""
-
     def __init__(self) -> None:
         self._clients: set[ClientConnection] = set()
         self.ended: Counter[str] = Counter()

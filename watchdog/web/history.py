@@ -1,7 +1,4 @@
-"""Requests the histories of all nodes over the control socket, for `/v1/why` and `/v1/history`.
-
-Replies are cached for FRESH_S, so that many HTTP clients cause little load on the cluster.
-"""
+"""Requests all nodes' histories for `/v1/why` and `/v1/history`, cached to limit cluster load."""
 
 import asyncio
 import json
@@ -26,8 +23,6 @@ T = TypeVar("T")
 
 
 class CachedHistory(Generic[T]):
-    """A cached result and its expiry time."""
-
     def __init__(self) -> None:
         self.value: T | None = None
         self.until_s = 0.0

@@ -1,8 +1,4 @@
-"""Writes the health port's log to stderr without blocking.
-
-A line that cannot be written immediately is dropped and counted, so health checks never wait for
-it.
-"""
+"""Writes the health port's log to stderr, dropping and counting the lines that would block."""
 
 import logging
 import os
@@ -20,8 +16,6 @@ HTTP: Final = "aiohttp.server"
 
 
 class WebLog:
-    """Writes log events to `fd`, as text or JSON lines."""
-
     def __init__(self, node: str, *, as_json: bool = False, fd: int = 2) -> None:
         self._style = LogStyle(node, "web", as_json)
         self._fd = fd

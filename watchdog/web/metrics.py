@@ -25,8 +25,6 @@ LABEL_SIZE_MAX: Final = 200
 
 
 class Sample(NamedTuple):
-    """One value of the metric `quorumdog_<name>`."""
-
     name: str
     labels: tuple[str, ...]
     value: float | None
@@ -34,8 +32,6 @@ class Sample(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class WebCounters:
-    """Counters of the health port since its start, and its current connections."""
-
     requests: Mapping[tuple[str, int], int]
     """The number of responses by (path, status code)."""
     connections: int

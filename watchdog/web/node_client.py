@@ -26,8 +26,6 @@ SILENT: Final = "the node process does not answer"
 
 @dataclass(frozen=True, slots=True)
 class StatusResult:
-    """The result of one request: a status, or the reason why there is none."""
-
     asked_s: float
     status: StatusReply | None
     why: str = ""
@@ -40,8 +38,6 @@ class StatusResult:
 
 
 class NodeClient:
-    """Fetches and caches the status from the control socket at `path`."""
-
     def __init__(
         self,
         path: Path,

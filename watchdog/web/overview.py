@@ -58,16 +58,12 @@ class NodeReport(NamedTuple):
 
 
 class ProblemRow(NamedTuple):
-    """A problem or a warning that the web page lists."""
-
     level: Severity
     title: str
     text: str = ""
 
 
 class CheckRow(NamedTuple):
-    """A health check or a service of one node, as the web page lists it."""
-
     level: Severity
     name: str
     verdict: str
@@ -362,7 +358,6 @@ def _nodes(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[NodeR
 
 
 def _services(base: StatusReply, node: str) -> Iterator[CheckRow]:
-    """Yield the services of `node` as rows of its check list."""
     for service in services.services(base):
         if instance := service["nodes"].get(node):
             level = Severity.WELL if instance["state"] in services.UP else Severity.NOTE

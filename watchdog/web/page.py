@@ -219,7 +219,6 @@ def _known(name: str | None, none: str) -> str:
 
 
 def _listed(names: Sequence[str]) -> str:
-    """Join names as in `a, b and c`."""
     return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 
 

@@ -37,8 +37,6 @@ HEADERS: Final = {
 
 
 class HttpRoutes:
-    """Dispatches HTTP requests by path, and counts the responses for the metrics."""
-
     def __init__(
         self,
         node: NodeClient,

@@ -76,7 +76,6 @@ async def serve(
     log: WebLog,
     feed: PlanFeed | None = None,
 ) -> None:
-    """Answer requests on `listener` with the status of the node."""
     assert plan.http is not None, "started without [http]"
     limiter, logs = ConnectionLimiter(), LibraryLog(log)
     logs.install()

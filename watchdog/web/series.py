@@ -7,8 +7,6 @@ from typing import Final, Literal, NamedTuple
 
 
 class Series(NamedTuple):
-    """The type, label names and help text of a Prometheus metric."""
-
     kind: Literal["gauge", "counter"]
     labels: tuple[str, ...]
     text: str

@@ -150,7 +150,6 @@ class ConnectionAcceptor(Protocol):
 async def accept(
     listener: socket.socket, acceptor: ConnectionAcceptor, limiter: ConnectionLimiter, log: WebLog
 ) -> None:
-    """Accept connections until cancelled."""
     loop, errors = asyncio.get_running_loop(), 0
     async with asyncio.TaskGroup() as tasks:
         while True:
@@ -173,7 +172,6 @@ async def accept(
 
 
 async def sweep(limiter: ConnectionLimiter) -> None:
-    """Close idle connections until cancelled."""
     while True:
         await asyncio.sleep(SWEEP_S)
         limiter.sweep(clock.boot_s())

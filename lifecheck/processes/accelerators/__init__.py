@@ -19,8 +19,6 @@ PAUSE_S: Final = 0.005
 
 
 class Accelerators:
-    """The configured process event sources, and the descriptors the guardian opened for them."""
-
     def __init__(
         self,
         wanted: Sequence[str] = (),

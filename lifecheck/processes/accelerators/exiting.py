@@ -20,8 +20,6 @@ POLLED_MAX: Final = 256
 
 
 class ExitingPoll:
-    """Tracks processes with a large resident size and polls whether they have begun to exit."""
-
     def __init__(self, sizes: Callable[[int], int] | None = None) -> None:
         self._size = sizes or _rss
         self._big: dict[int, None] = {}

@@ -23,8 +23,6 @@ from watchdog.system import procfs
 
 
 class AcceleratorSet:
-    """The open process event sources: netlink connector, exit tracepoint or exit polling."""
-
     def __init__(
         self,
         accelerators: Accelerators,

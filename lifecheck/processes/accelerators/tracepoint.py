@@ -22,8 +22,6 @@ _KIND_SAMPLE: Final = 9
 
 
 class PerfRingBuffer:
-    """The perf ring buffer of exit events for one CPU."""
-
     def __init__(self, fd: int) -> None:
         self.fd = fd
         self._map = mmap.mmap(fd, _PAGE + _SIZE)

@@ -1,7 +1,4 @@
-"""`quorumdog check set` and `check reset`: override a running check's settings, or restore them.
-
-Keys and values are validated with lifecheck's own parser before a request is sent.
-"""
+"""`quorumdog check set` and `check reset`: override or restore the settings of a running check."""
 
 import re
 from collections.abc import Mapping

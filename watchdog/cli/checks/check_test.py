@@ -43,8 +43,6 @@ CANCEL_TIMEOUT_S: Final = 0.5
 
 
 class ProbeResult(NamedTuple):
-    """The result of one probe."""
-
     kind: str
     ok: bool
     detail: str

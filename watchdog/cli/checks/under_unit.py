@@ -43,8 +43,6 @@ OUTPUTS: Final = {1: "Output", 2: "Error"}
 
 
 class InstalledUnit(NamedTuple):
-    """An installed unit, and the properties that restrict its programs."""
-
     name: str
     properties: tuple[str, ...]
 

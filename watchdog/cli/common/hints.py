@@ -1,7 +1,4 @@
-"""Tolerant argument parsing: hints for stray arguments, nodes by address, Latin-1 input.
-
-Unambiguous input is accepted. Otherwise the error message suggests the correct command.
-"""
+"""Tolerant argument parsing: hints for stray arguments, nodes by address, Latin-1 input."""
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
@@ -28,8 +25,6 @@ MULTI_VALUE_OPTIONS: Final = frozenset({"--nodes", "--vip", "--witness"})
 
 
 class HintingGroup(click.Group):
-    """A click group that suggests the correct usage for an unknown subcommand."""
-
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:

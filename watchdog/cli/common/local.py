@@ -76,10 +76,7 @@ class DaemonSocket:
         return body
 
     def command(self, verb: str, fields: dict[str, object], typed: str = "") -> str:
-        """Send an operator command and return the daemon's message, or exit if it is refused.
-
-        `typed` is the command name to show in error messages, if it differs from `verb`.
-        """
+        """Send an operator command like `ask`; return the reply's message, or exit if refused."""
         return printable(self.ask_new(verb, fields, typed or verb).get("MESSAGE") or "done")
 
     def ask_new(
@@ -94,10 +91,7 @@ class DaemonSocket:
             _fail_refused(typed, error)
 
     def history(self, fields: dict[str, object]) -> dict[str, Any]:
-        """Return pages of the nodes' event histories, or exit if the daemon refuses.
-
-        Raises UnreachableError.
-        """
+        """Return pages of the nodes' histories, or exit if refused. Raises UnreachableError."""
         try:
             body = client.call(self.socket, "history", fields, key=self.key)
         except RefusedError as error:

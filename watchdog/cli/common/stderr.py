@@ -1,8 +1,4 @@
-"""Writes to stderr without blocking, so that `run` can start even if nothing reads its log.
-
-A pipe is full if its reader has stopped, and a log file cannot grow on a full disk. Then these
-lines are lost, and the node starts anyway.
-"""
+"""Writes to stderr without blocking, so that `run` starts despite a full pipe or log disk."""
 
 import contextlib
 import io

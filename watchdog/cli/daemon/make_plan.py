@@ -1,7 +1,4 @@
-"""Creates the plan for `run` from the command line, or reports everything that prevents a start.
-
-Every error that can be detected before the guardian starts is reported here, with exit code 2.
-"""
+"""Creates the plan for `run`, or reports every error that prevents a start and exits with 2."""
 
 import os
 from collections.abc import Iterable, Iterator

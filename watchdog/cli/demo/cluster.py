@@ -108,7 +108,6 @@ class DemoCluster:
         return argv if self.lab is None else self.lab.command(name, argv)
 
     def start(self, name: str, *options: str, env: Mapping[str, str] | None = None) -> RunningNode:
-        """Start the daemon of a node, keeping any state stored by an earlier run."""
         run = self.command(name, "run", "--config", str(self.config(name)), "--node", name)
         started = RunningNode([*run, *options], self.log(name), env or {})
         self.running[name] = started

@@ -19,8 +19,6 @@ def now_ns() -> int:
 
 
 class Journal:
-    """Appends observations to the journal file, creating it if necessary."""
-
     def __init__(self, path: Path) -> None:
         self.path = path
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC

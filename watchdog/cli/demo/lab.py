@@ -107,10 +107,7 @@ class Lab:
         run(["ip", "-n", self.network, "-batch", "-"], "\n".join(commands) + "\n")
 
     def destroy(self) -> list[str]:
-        """Kill the processes in all namespaces and remove the namespaces.
-
-        Return an error message for each namespace that could not be removed.
-        """
+        """Remove the namespaces, killing their processes; return a message for each failure."""
         errors = []
         for namespace in (*(place.namespace for place in self.places.values()), self.network):
             if not (NETNS_FOLDER / namespace).exists():

@@ -67,7 +67,6 @@ def receive(kernel: socket.socket) -> Iterator[AddressChange | None]:
 
 
 def parse(nsid: int, datagram: bytes) -> Iterator[AddressChange]:
-    """Yield the address changes in one datagram of rtnetlink."""
     offset = 0
     while offset + _HEADER.size <= len(datagram):
         length, kind, _, _, _ = _HEADER.unpack_from(datagram, offset)

@@ -54,10 +54,7 @@ class ObserverSpec:
 
 
 def inside(namespace: str, make: Callable[[], _T]) -> _T:
-    """Call `make` inside a network namespace; sockets that it opens stay in that namespace.
-
-    Raises OSError if the namespace does not exist.
-    """
+    """Call `make` in a network namespace, where its sockets stay. OSError if there is none."""
     before = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     there = os.open(NETNS_FOLDER / namespace, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -79,8 +76,6 @@ def _setns(descriptor: int) -> None:
 
 
 class ObserverLoop:
-    """The observer's poll loop over the netlink socket, the VIP client and the echo services."""
-
     def __init__(self, spec: ObserverSpec) -> None:
         self._spec = spec
         self._journal = Journal(Path(spec.journal))

@@ -25,8 +25,6 @@ AGAIN_S: Final = 0.3
 
 @dataclass(frozen=True, slots=True)
 class DemoContext:
-    """What a demo scenario needs: the cluster, the journal, and fault and output callbacks."""
-
     cluster: DemoCluster
     journal: Journal
     cut: Callable[[str], None] | None

@@ -1,7 +1,6 @@
-"""The service that the demo's nodes monitor: a real process in each node's namespace.
+"""The service that a demo node monitors: answers on the VIP with the node's name until killed.
 
-`python -m watchdog.cli.demo.service NODE PIDFILE [VIP]` answers on the VIP with the name of its
-node (see `client.EchoService`) until the demo kills it.
+Usage: `python -m watchdog.cli.demo.service NODE PIDFILE [VIP]`, in the node's namespace.
 """
 
 import os

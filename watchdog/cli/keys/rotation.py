@@ -1,7 +1,6 @@
 """`quorumdog key rotate` and `key retire`: replace the key of a running cluster.
 
-The commands only start the operation and poll its progress. The daemons complete it even if the
-command is interrupted.
+The commands only start the operation and poll it; the daemons finish it even after Ctrl-C.
 """
 
 import json

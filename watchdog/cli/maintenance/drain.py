@@ -68,7 +68,6 @@ command.params += DAEMON_PARAMS
 
 
 def _wait(daemon: DaemonSocket, name: str) -> None:
-    """Wait until a node other than `name` is the coordinator."""
     body = daemon.status()
     timeout_s = WAIT_S + body["handover_timeout_s"]  # services stop first
     for _ in range(int(timeout_s / POLL_S)):

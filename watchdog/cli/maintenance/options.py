@@ -1,7 +1,4 @@
-"""The options that the maintenance commands share, and the display of maintenance in `status`.
-
-Maintenance always has a duration, unless `--forever` is given.
-"""
+"""The options that the maintenance commands share, and the display of maintenance in `status`."""
 
 import os
 import pwd

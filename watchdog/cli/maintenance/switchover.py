@@ -164,7 +164,7 @@ def _failure(body: StatusReply, before: str | None) -> str:
 
 
 def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
-    """Wait until `taker` has the VIPs and its hook has succeeded; exit on failure.
+    """Wait until `successor` has the VIPs and its hook has succeeded; exit on failure.
 
     The guardian kills a hook that times out. Daemons of earlier versions do not report hooks.
     """

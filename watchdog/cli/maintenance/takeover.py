@@ -1,7 +1,4 @@
-"""`quorumdog takeover`: allows this node's standby to be promoted although commits may be lost.
-
-Without --accept-loss, the command only reports what may be lost.
-"""
+"""`quorumdog takeover`: allows this node's standby to be promoted although commits may be lost."""
 
 import sys
 from typing import Unpack

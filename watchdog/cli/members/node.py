@@ -1,7 +1,4 @@
-"""`quorumdog node`: add, remove and replace members while the cluster runs.
-
-This module parses the command line; `node_change` executes the change.
-"""
+"""`quorumdog node`: parses commands that add, remove or replace members; see `node_change`."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, Unpack

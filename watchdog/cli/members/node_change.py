@@ -26,10 +26,7 @@ Body = Mapping[str, Any]
 
 
 class MemberOperation:
-    """One membership change, driven from the command line.
-
-    `fields` are the request's fields, and `status` is the daemon's status before the change.
-    """
+    """One membership change: the request's `fields`, and the daemon's `status` before it."""
 
     def __init__(
         self, daemon: DaemonSocket, status: StatusReply, fields: dict[str, Any], timeout_s: float

@@ -31,10 +31,7 @@ class StoredState:
 
 
 def read_stored_state(plan: Mapping[str, Any]) -> StoredState:
-    """Read the state file in the plan's `data_dir`.
-
-    A damaged file counts as empty, because the node process then recovers its state from its peers.
-    """
+    """Read the state file. A damaged one counts as empty: the node will recover from its peers."""
     file = Path(plan["data_dir"], FILE_NAME)
     try:
         raw = _read(file)

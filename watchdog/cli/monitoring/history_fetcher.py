@@ -21,8 +21,6 @@ NOT_QUERIED: Final = "not queried, because the local daemon is unreachable"
 
 
 class HistoryFetcher:
-    """A callable that sends a `history` request and returns the body of the reply."""
-
     def __init__(
         self, config: str, node: str | None, settings: tuple[str, ...], socket: str | None
     ) -> None:

@@ -1,7 +1,6 @@
 """`quorumdog replay`: feeds a recording through the election core and prints each step.
 
-The core is deterministic, so a result that differs from the recording indicates a change between
-versions, or a bug.
+The core is deterministic, so any difference from the recording is a version change or a bug.
 """
 
 from collections.abc import Iterator
@@ -118,7 +117,6 @@ def _time(start: RecordedStart, now: Instant) -> str:
 
 
 def _format(value: object) -> str:
-    """Return an event, effect or message as one line: its name and its fields."""
     return printable(" ".join([recorded_name(type(value)), *_fields(value)]))
 
 

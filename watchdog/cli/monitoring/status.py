@@ -333,7 +333,6 @@ def _hook(body: StatusReply) -> Iterator[str]:
 
 
 def _health(body: StatusReply) -> Iterator[str]:
-    """Yield the lines about nodes reported as dead, one-way links, overrides and lifechecks."""
     for row in body["nodes"]:
         if row["called_dead_by"]:
             yield f"{row['name']}: called dead by {', '.join(row['called_dead_by'])}"
@@ -460,7 +459,6 @@ def membership_lines(body: StatusReply) -> Iterator[str]:
 
 
 def postgresql_lines(body: StatusReply) -> Iterator[str]:
-    """Yield the role and the replication state of the local PostgreSQL server, if there is one."""
     server = body["postgresql"]
     if not server or not server["role"]:
         return

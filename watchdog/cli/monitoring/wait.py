@@ -1,7 +1,4 @@
-"""`quorumdog wait`: blocks until the cluster reaches the requested state.
-
-It subscribes to the daemon's notifications, and subscribes again if the daemon restarts.
-"""
+"""`quorumdog wait`: blocks until the cluster reaches a state, even across daemon restarts."""
 
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -21,7 +21,6 @@ def table(body: StatusReply, width: int) -> Iterator[str]:
 
 
 def lines(body: StatusReply) -> Iterator[str]:
-    """Yield the notes on pending starts, operator stops and service failures."""
     if waiting := services.waiting(body):
         yield f"services: {waiting}"
     if checks := ", ".join(services.suspended_checks(body)):

@@ -1,8 +1,4 @@
-"""`quorumdog check`: validates the configuration; its subcommands are for single checks.
-
-Without a subcommand it validates the whole file. `test` runs a check immediately; `set` and `reset`
-send a request to the daemon. Each imports its module only when it is used.
-"""
+"""`quorumdog check`: validates the configuration; subcommands act on one health check."""
 
 from typing import Any, Final
 

@@ -1,7 +1,4 @@
-"""Finds ports, directories and VIPs that two clusters on this machine both use.
-
-The files are compared, so that `check` can warn before the second daemon fails to start.
-"""
+"""Finds ports, directories and VIPs that two clusters configured on this machine both use."""
 
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -13,10 +10,7 @@ from watchdog.config.schema import Config
 
 
 def shared(config: Config, file: Path, found: Iterable[LocalCluster]) -> Iterator[OptionProblem]:
-    """Find everything in this configuration that another cluster of this machine uses too.
-
-    Files with the same cluster name are skipped: they are copies of this one.
-    """
+    """Find what another local cluster uses too. Files with our cluster name are copies: skipped."""
     own: list[tuple[ConfigPath, object]] = [
         (("cluster", "port"), config.cluster.port),
         (("cluster", "data_dir"), config.cluster.data_dir),

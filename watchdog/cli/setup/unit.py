@@ -20,7 +20,7 @@ INSTALLER: Final = "share/quorumdog/units.sh"
 
 
 def has_unit(name: str = UNIT) -> bool:
-    """Return True if systemd finds this unit; for an instance, ask for its template."""
+    """Return whether systemd finds the unit file `name` (for an instance, pass its template)."""
     return any(Path(directory, name).exists() for directory in DIRECTORIES)
 
 

@@ -36,8 +36,6 @@ _EXAMPLE = 'write for example process = "/usr/bin/postgres -D" or tcp = "127.0.0
 
 @dataclass
 class _CheckParser:
-    """Collects the errors found in one check."""
-
     errors: list[OptionProblem] = field(default_factory=list)
 
     def validated(self, model: type[Model], path: Path, value: object) -> Model | None:

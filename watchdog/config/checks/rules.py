@@ -1,8 +1,4 @@
-"""Rules between the options of checks, lifecheck and health port.
-
-An error prevents the start. A warning is about a check that is safe but will
-not do what the user expects.
-"""
+"""Validates the options of checks, lifecheck and health port against each other."""
 
 import ipaddress
 from collections.abc import Iterator, Mapping

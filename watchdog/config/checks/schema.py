@@ -206,8 +206,6 @@ DEFAULT_TIMINGS: Final[dict[str, ProbeTiming]] = {
 
 @dataclass(frozen=True, slots=True)
 class ProbeConfig:
-    """One valid probe, and its path in the file."""
-
     kind: str
     timing_options: ProbeTimingOptions
     options: BaseModel

@@ -1,7 +1,4 @@
-"""Types of values for checks and the health port: endpoints, patterns, limits, actions.
-
-Each parser returns the value for the plan, or raises an error with a hint.
-"""
+"""Parsers for the values of checks and the health port: endpoints, patterns, limits, actions."""
 
 import ipaddress
 import math
@@ -46,8 +43,6 @@ _ACTIONS: Final = ("release", "elsewhere", "veto", "restart", "report")
 
 
 class HostPort(NamedTuple):
-    """A host and TCP port to connect to or listen on."""
-
     host: str
     port: int
 

@@ -1,8 +1,4 @@
-"""Finds characters that are invisible or look like others, as copied from web pages or documents.
-
-`plain` returns the text as a keyboard would have produced it. If nothing changes, the text has no
-such characters.
-"""
+"""Finds invisible or look-alike characters, as copied from web pages or documents."""
 
 import re
 import unicodedata
@@ -45,8 +41,6 @@ def visible(text: str) -> str:
 
 
 class SuspiciousCharacter(NamedTuple):
-    """An invisible or look-alike character: its name and position, and how to correct it."""
-
     what: str
     hint: str
 

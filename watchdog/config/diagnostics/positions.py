@@ -25,8 +25,6 @@ _CLOSING: Final = "]}"
 
 @dataclass
 class KeyPositions:
-    """The line number of each key and table in a TOML document."""
-
     lines: dict[Path, int] = field(default_factory=dict)
     last: Path = ()
     """The key or table of the last statement."""

@@ -47,8 +47,6 @@ _is_odd_header: Final = re.compile(r"\s*\[+[\w-]+[\s:/]+[^\s\]]").match
 
 
 class SyntaxDiagnosis(NamedTuple):
-    """The line of the mistake, what is wrong there, and what to do."""
-
     line: int
     what: str
     hint: str

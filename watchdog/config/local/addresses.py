@@ -31,8 +31,6 @@ _TIMEOUT_S: Final = 2.0
 
 
 class InterfaceAddress(NamedTuple):
-    """An address on an interface of this machine."""
-
     interface: int
     address: str
     prefix: int

@@ -220,10 +220,7 @@ def hook_marks(config: Config) -> dict[str, str]:
 
 
 def hook_warnings(config: Config, node: str | None = None) -> Iterator[OptionProblem]:
-    """Find hooks that cannot run on this machine, or that other users could replace.
-
-    On a witness only the state_change hook is checked: the others never run there.
-    """
+    """Find hooks that `node` needs but cannot run here, or that other users could replace."""
     is_witness = node is not None and config.nodes[node].role == "witness"
     for name in HOOKS:
         argv = getattr(config.hooks, name)

@@ -46,8 +46,6 @@ ADDRESSES_SIZE_MAX: Final = 65_536
 
 @dataclass(frozen=True, slots=True)
 class MembershipDiff:
-    """Differences between the file and the stored list."""
-
     added: tuple[str, ...]
     dropped: tuple[str, ...]
     moved: tuple[tuple[str, str, str], ...]

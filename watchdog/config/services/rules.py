@@ -1,7 +1,4 @@
-"""Rules between services: their order, and fencing for shared storage.
-
-They need only the configuration file. Checks of the installed agents are in `local`.
-"""
+"""Validates the start order of services and the fencing of shared storage, from the file alone."""
 
 import graphlib
 from collections.abc import Collection, Iterator, Mapping
@@ -17,7 +14,7 @@ STORAGE_AGENTS: Final = frozenset(
     {"Filesystem", "LVM", "LVM-activate", "Raid1", "ZFS", "crypt", "iscsi", "mdraid"}
 )
 LOCAL_FILE_SYSTEMS: Final = frozenset({"tmpfs", "ramfs", "none"})
-"""`none` is a bind mount."""
+"""File system types that are never on shared storage; `none` is a bind mount."""
 INDIRECT_UNITS: Final = (".target", ".timer", ".path", ".socket")
 ONLY_FOR: Final = {
     "params": ("ocf", "lsb", "program"),

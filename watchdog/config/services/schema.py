@@ -35,8 +35,6 @@ _is_parameter: Final = re.compile(r"[A-Za-z_][\w.-]*", re.ASCII).fullmatch
 
 
 class AgentName(NamedTuple):
-    """A parsed `agent` option: its original text, its kind, and its file or unit."""
-
     text: str
     kind: AgentKind
     target: str

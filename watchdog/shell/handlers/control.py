@@ -72,8 +72,6 @@ Change = (
 
 
 class ControlHandler:
-    """Authorizes and dispatches IPC requests, and returns the core's replies to the clients."""
-
     def __init__(  # noqa: PLR0913, PLR0917 one argument for each handler
         self,
         plan: Plan,

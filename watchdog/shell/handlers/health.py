@@ -65,8 +65,6 @@ NO_CHECK: Final = (
 
 @dataclass(slots=True, eq=False)
 class HealthClient:
-    """A registered client that may report on the health of nodes."""
-
     id: str
     name: str
     uid: int
@@ -409,7 +407,6 @@ class HealthRegistry:
         )
 
     def health(self) -> LifecheckState:
-        """Return the state of the lifecheck and the other health sources, for `status`."""
         builtin = self._builtin
         own: tuple[str | None, str] = (None, "")
         if builtin is not None and builtin.is_current:
@@ -458,7 +455,6 @@ class HealthRegistry:
         return found
 
     def keeper_warnings(self) -> list[str]:
-        """Return the warnings from or about the PostgreSQL manager."""
         if keeper := self._current(self.resources.keeper):
             advice = [f"PostgreSQL: {text}" for text in self.resources.advice]
             return [keeper.reason, *advice] if keeper.reason else advice

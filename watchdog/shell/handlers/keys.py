@@ -125,7 +125,6 @@ class KeyHandler:
         self._wake.set()
 
     def status(self, node: str) -> KeyStatus:
-        """Return the `key` section of `status`. `node` is this node's name."""
         return key_view.view(
             self._store.ring,
             self._members(),

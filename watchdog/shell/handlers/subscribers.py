@@ -17,8 +17,6 @@ NO_EPOCH: Final = 0
 
 
 class Subscribers:
-    """The registered clients, and the state last pushed to them."""
-
     def __init__(
         self,
         summary: Callable[[], StatusSummary],

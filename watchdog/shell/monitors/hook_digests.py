@@ -30,10 +30,7 @@ def hooks_of(plan: Plan) -> dict[str, tuple[str, ...]]:
 
 
 class HookDigests:
-    """Posts HooksSeen to the inbox whenever the digest of a hook file changes.
-
-    `initial` holds the digests computed at start-up.
-    """
+    """Posts HooksSeen when a hook file changes. `initial` holds the digests from start-up."""
 
     def __init__(
         self, hooks: Mapping[str, tuple[str, ...]], initial: Mapping[str, bytes], inbox: Inbox

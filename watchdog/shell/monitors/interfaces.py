@@ -36,8 +36,6 @@ _IFF_RUNNING: Final = 0x40
 
 
 class RtnetlinkType(IntEnum):
-    """The rtnetlink message types that this module uses."""
-
     ERROR = 2
     DONE = 3
     NEW_LINK = 16
@@ -63,11 +61,7 @@ _SIZES: Final[dict[int, int]] = {
 
 
 class _AddressEntry(NamedTuple):
-    """One address assigned to an interface.
-
-    An interface may have the same address twice, with different prefix lengths or peer addresses.
-    Each entry is removed separately.
-    """
+    """One address on an interface; it may occur again with another prefix length or peer."""
 
     interface: int
     address: str
@@ -76,8 +70,6 @@ class _AddressEntry(NamedTuple):
 
 
 class Interfaces:
-    """The state of this host's interfaces, built from the rtnetlink data passed to `feed`."""
-
     def __init__(self) -> None:
         self._names: dict[int, str] = {}
         self._flags: dict[int, int] = {}
@@ -157,10 +149,7 @@ class Interfaces:
         return False, f"{self._name(holders[0])} is down or has no carrier"
 
     def link_problem(self, index: int) -> str:
-        """Return why the interface is unusable, or "" if it is usable.
-
-        An unknown operational state, as on a dummy interface, counts as usable.
-        """
+        """Return why the interface is unusable, or "". State UNKNOWN (dummy devices) is usable."""
         flags = self._flags.get(index, 0)
         if not flags & _IFF_UP:
             return "is down"

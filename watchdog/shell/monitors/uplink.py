@@ -32,10 +32,7 @@ LOOPBACK: Final = "a loopback address"
 
 
 def index_of(interface: str) -> int | None:
-    """Return the index of an interface by its name or an alternative name, or None if missing.
-
-    The guardian resolves names the same way. The result is not cached, because names can change.
-    """
+    """Resolve an interface name or altname, as the guardian does. Not cached: names can change."""
     try:
         return socket.if_nametoindex(interface)
     except OSError:

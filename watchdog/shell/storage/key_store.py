@@ -21,10 +21,7 @@ from watchdog.wire import authkey, keyring
 
 
 class KeyStore:
-    """The key ring in the data directory, loaded on construction.
-
-    Raises IdentityError if the configured key has been retired.
-    """
+    """The key ring in the data directory. Raises IdentityError if the configured key is retired."""
 
     def __init__(self, plan: Plan, configured: Secret) -> None:
         self.path = Path(plan.node.data_dir, keyring.FILE_NAME)

@@ -116,8 +116,6 @@ class PacketLoss:
 
 
 class PathStats(TypedDict):
-    """UDP statistics of one peer, for `status`."""
-
     udp: bool | None
     """Whether our datagrams are acknowledged; None if none were sent recently."""
     is_blocked: bool
@@ -134,8 +132,6 @@ class PathStats(TypedDict):
 
 
 class DatagramPath:
-    """The UDP state for one peer: its endpoint, session keys, transport choice and loss rate."""
-
     def __init__(self, member: MemberPlan, timing: Timing, sent: int = 0) -> None:
         self.name = member.name
         self.endpoint = (canonical(member.address), member.port)
@@ -200,10 +196,7 @@ class DatagramPaths:
         self.addresses |= {path.endpoint[0]}
 
     def remove(self, peer: str) -> None:
-        """Stop accepting a former member's datagrams.
-
-        Its address stays in `addresses`, so that datagrams still in flight are not logged.
-        """
+        """Reject a former member's datagrams; keep its address so late ones are not logged."""
         path = self._paths.pop(peer)
         self._sent_to_former = max(self._sent_to_former, path.selector.sent)
         self._forget(path)

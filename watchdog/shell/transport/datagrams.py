@@ -35,7 +35,7 @@ PAUSE_S: Final = 0.01
 CHEAP: Final = 1
 SEALED: Final = 2
 SEALED_WILL: Final = 8
-"""Cost of an invalid exit release; it is highest because a key is derived for each one."""
+"""Cost of an invalid exit release towards GARBAGE_MAX; the highest, as each needs a key derived."""
 
 
 class Datagrams:

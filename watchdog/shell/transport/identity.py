@@ -56,8 +56,6 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """This node's TLS server and client contexts, and the member names accepted from peers."""
-
     server_context: ssl.SSLContext
     client_context: ssl.SSLContext
     cluster: str

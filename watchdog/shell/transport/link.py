@@ -59,10 +59,7 @@ class Contender:
 def arbitrate(
     newcomer: Contender, current: Contender | None, replaced: Container[bytes]
 ) -> ArbitrationResult:
-    """Decide between a peer's new connection and its current one.
-
-    `replaced` holds the peer's earlier incarnations.
-    """
+    """Choose between a peer's new and current connection. `replaced`: its earlier incarnations."""
     if newcomer.inc in replaced:
         return ArbitrationResult.OLD_PROCESS
     if current is None:
@@ -121,8 +118,6 @@ class LinkStats(TypedDict):
 
 
 class PeerLink:
-    """The connection state for one peer, updated by `Peers` on the event loop."""
-
     def __init__(self, name: str, address: str, port: int, us: str, backoff: Backoff) -> None:
         self.name = name
         self.address = address

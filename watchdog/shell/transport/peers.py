@@ -149,10 +149,7 @@ class Peers:
         return gone
 
     def send(self, peer: str, message: Message, payload: bytes) -> None:
-        """Send `message`, encoded as `payload`, to `peer` without blocking.
-
-        If the peer is not connected, the message is dropped and counted.
-        """
+        """Send `message`, encoded as `payload`; drop and count it if `peer` is not connected."""
         link = self._links[peer]
         if isinstance(message, Hello):
             for connection in (*link.pending, *((link.current,) if link.current else ())):

@@ -52,8 +52,6 @@ Report = Callable[[RefusalKind, str, str, int], None]
 
 
 class RefusalCounter:
-    """Counts refusals by kind and logs them, rate-limited, through `report`."""
-
     def __init__(self, now_ns: Callable[[], int], report: Report | None = None) -> None:
         self._now_ns = now_ns
         self._report = report
@@ -62,10 +60,7 @@ class RefusalCounter:
     def record(
         self, kind: RefusalKind, address: str, detail: str, *, is_expected: bool = False
     ) -> None:
-        """Count one refused connection or datagram from `address`.
-
-        If `is_expected`, the refusal is not logged, but counted in the next log line.
-        """
+        """Count a refusal. If `is_expected`, it is not logged but counted in the next log line."""
         tally = self._tallies.setdefault(kind, _Tally())
         now_ns = self._now_ns()
         tally.count += 1

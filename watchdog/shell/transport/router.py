@@ -15,8 +15,6 @@ from watchdog.wire.codec import Packed, pack
 
 
 class MessageRouter:
-    """Sends messages to peers over the best transport. It never blocks and never raises."""
-
     def __init__(
         self, peers: Peers, datagrams: Datagrams, paths: DatagramPaths, now_ns: Callable[[], int]
     ) -> None:

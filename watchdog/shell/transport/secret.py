@@ -6,8 +6,6 @@ from typing import final
 
 @final
 class Secret:
-    """Holds secret bytes. Only `reveal()` returns them; repr and str are ***."""
-
     __slots__ = ("_value",)
 
     def __init__(self, value: bytes) -> None:

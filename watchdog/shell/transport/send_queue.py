@@ -35,8 +35,6 @@ def slot_of(message: Message) -> CoalescedFrame | None:
 
 
 class SendQueue:
-    """A bounded queue of unsent frames that coalesces HELLO, BEACON and GRANT frames."""
-
     def __init__(self, size_max: int = OUTBOX_SIZE_MAX) -> None:
         self._size_max = size_max
         self._frames: dict[int, bytes] = {}  # by position; a dict keeps insertion order

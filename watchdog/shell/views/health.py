@@ -20,8 +20,6 @@ LAST: Final = "last_boot_s"
 
 @dataclass(frozen=True, slots=True)
 class LifecheckState:
-    """The node process's view of the lifecheck processes."""
-
     details: Mapping[str, object]
     is_running: bool = False
     is_starting: bool = False

@@ -31,7 +31,6 @@ def view(
 
 
 def warnings(key: KeyStatus) -> Iterator[str]:
-    """Yield a warning for each unfinished step of a key rotation."""
     if key["waiting_for"]:
         yield f"the key rotation is waiting: {key_rotation.listed(key['waiting_for'])}"
     if key["old"]:

@@ -48,8 +48,6 @@ Body = dict[str, object]
 
 
 class PgpoolVariable(NamedTuple):
-    """The value of a runtime variable, and pgpool's number for its type."""
-
     kind: int
     value: int
 

@@ -174,7 +174,6 @@ def _blocked(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
 
 
 def _datagrams(process: ProcessState) -> dict[str, int]:
-    """Return the UDP counters, summed over all peers."""
     paths = process.paths.values()
     sums = {key: sum(path[key] for path in paths) for key in ("received", "sent", "copies")}
     return {**sums, **process.datagrams}
