@@ -1,7 +1,6 @@
 """A resource manager's client for requesting privileged operations from the guardian.
 
-Each request gets one reply over a socketpair. The kernel kills the resource manager when the
-guardian exits, so a closed socket needs no recovery.
+Each request gets one reply. A closed socket needs no recovery: the manager dies with the guardian.
 """
 
 import asyncio

@@ -40,8 +40,6 @@ class NodeLinkListener(Protocol):
 
 
 class NodeLink(asyncio.Protocol):
-    """A registered control socket connection that reconnects automatically."""
-
     def __init__(
         self,
         path: str,

@@ -14,11 +14,7 @@ from typing import Final, NamedTuple, cast
 from watchdog.timing.instant import Instant
 
 VERSION: Final = 2
-"""Version of the packets between the guardian and the node process.
-
-The plan carries the guardian's version, because an old guardian keeps running after a package
-upgrade.
-"""
+"""Version of the guardian-node packets. It is in the plan, as a guardian outlives an upgrade."""
 WILL_SIZE_MAX: Final = 256
 WILL_ADDRESSES_MAX: Final = 127
 PACKET_SIZE_MAX: Final = 8192
@@ -158,10 +154,7 @@ class Escalated(NamedTuple):
 
 
 class Off(NamedTuple):
-    """The guardian has verified that teardown is complete; also the reply to a refused Escalate.
-
-    `why` gives the reason if the node process did not request the teardown.
-    """
+    """Teardown is verified, or an Escalate was refused. `why` is set if the node did not ask."""
 
     n: int
     why: str = ""
@@ -252,10 +245,7 @@ class ServerFound(NamedTuple):
 
 
 class ServerWanted(NamedTuple):
-    """Asks the guardian to run a privileged administration job on the PostgreSQL server.
-
-    RequestEnded follows when the job has finished, which may take hours.
-    """
+    """Asks the guardian to run a privileged job on PostgreSQL. RequestEnded may take hours."""
 
     ticket: int
     work: str
@@ -358,10 +348,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (164, PromotionWanted, "qq"),
     (225, RequestEnded, "q?r"),
 )
-"""(kind byte, packet class, one format letter per field).
-
-The kind's high bits are the direction.
-"""
+"""(kind byte, packet class, one format letter per field)."""
 _FORMATS: Final = {
     "q": "Q",
     "?": "B",
@@ -374,15 +361,11 @@ _FORMATS: Final = {
     "a": "B" + f"{TEXT_SIZE - 16}sH" * WILL_ADDRESSES_MAX,
     "c": "B" + f"{CLAIM_SIZE}s" * CLAIMS_MAX,
 }
-"""Maps a field's format letter to its struct format.
-
-q: 64-bit unsigned, ?: flag, s: instant, i: incarnation, t and r: text, w: exit release, a:
-addresses, c: VIP claims, b: connection records.
-"""
+"""The struct format of each letter. q: integer, ?: flag, s: instant, i: incarnation, t and r: text,
+w: exit release, b: connection records, a: addresses, c: VIP claims."""
 
 
 _DIRECTION: Final = 0b1110_0000
-"""Mask of the bits in the kind byte that encode the direction."""
 _BY_NODE, _BY_LIFECHECK, _TO_NODE, _TO_LIFECHECK, _BY_KEEPER, _TO_KEEPER = 0, 32, 64, 96, 160, 224
 _OF_HELPER: Final = 32
 """Bit set in the kind byte of all packets to and from helpers, which have no reserved byte."""

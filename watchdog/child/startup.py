@@ -1,8 +1,6 @@
 """Start-up steps for processes that the guardian spawns.
 
-Such a process must not outlive the guardian: it would be useless, and a node process could even
-remain coordinator. It therefore asks the kernel to kill it when the guardian dies, and checks that
-the guardian did not die before that request.
+None may outlive the guardian: an orphaned node process could even remain coordinator.
 """
 
 import ctypes

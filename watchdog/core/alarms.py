@@ -66,8 +66,6 @@ class AlarmHistory:
 
 
 class Alarms:
-    """The active alarms, their expiry times, and the history of cleared ones."""
-
     def __init__(self) -> None:
         self.now_ns = 0
         """BOOTTIME of the current step."""
@@ -122,6 +120,5 @@ class Alarms:
         return [name for name, end_ns in self._ends_ns.items() if end_ns <= self.now_ns]
 
     def drop(self, name: str) -> None:
-        """Clear an alarm, but keep its history."""
         self._ends_ns.pop(name, None)
         del self.standing[name]

@@ -1,8 +1,4 @@
-"""The components of a node, and the transitions that involve several of them.
-
-Examples are winning an election, resigning and ending a tenure. `node` and the modules in
-`handlers` decide when a transition is due.
-"""
+"""The components of a node, and the transitions that involve several of them."""
 
 import random
 
@@ -39,8 +35,6 @@ PROMISE_REFUSED = "PROMISE_REFUSED"
 
 
 class NodeComponents:
-    """The components that make up one node's election state."""
-
     def __init__(
         self, settings: Settings, loaded: HardState | None, rng: random.Random, inc: bytes
     ) -> None:

@@ -17,8 +17,6 @@ from watchdog.timing.intervals import Timing
 
 @dataclass(frozen=True, slots=True)
 class NodeContext:
-    """The settings and components that every other component uses."""
-
     settings: Settings
     inc: bytes
     rng: random.Random

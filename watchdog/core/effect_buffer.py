@@ -56,15 +56,12 @@ GROUP: Final[dict[type, int]] = {
 
 
 def _format_value(value: object) -> str:
-    """Format a value for a log field."""
     if value is None:
         return "none"
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 class EffectBuffer:
-    """The effects of the current step, and the active alarms."""
-
     def __init__(self) -> None:
         self.effects: list[Effect] = []
         self.all_alarms = Alarms()
@@ -81,7 +78,6 @@ class EffectBuffer:
         self.effects.append(effect)
 
     def log(self, name: str, **fields: object) -> None:
-        """Add a log event."""
         self.put(LogEvent(name, tuple((k, _format_value(v)) for k, v in fields.items())))
 
     def alarm(self, name: str, text: str) -> None:
@@ -96,13 +92,11 @@ class EffectBuffer:
         self.all_alarms.warned(name, text)
 
     def clear_alarm(self, name: str) -> None:
-        """Clear an alarm and log that, if it is active."""
         if name in self.alarms:
             self.all_alarms.drop(name)
             self.log("alarm_over", alarm=name)
 
     def drain(self) -> tuple[Effect, ...]:
-        """Remove and return the effects of this step, in execution order."""
         effects = self.effects
         if not effects:
             return ()

@@ -10,8 +10,6 @@ from watchdog.core.states import State
 
 
 class Invariants:
-    """Checks the invariants of one node after each step."""
-
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._term = parts.store.term

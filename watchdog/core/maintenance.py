@@ -77,8 +77,6 @@ class _Known:
 
 
 class Maintenance:
-    """This node's replica of the store."""
-
     def __init__(self, me: str, members: Collection[str] = ()) -> None:
         """With empty `members`, every node counts as a member."""
         self._me = me
@@ -92,7 +90,6 @@ class Maintenance:
         self.announced: Entries = ()
         """The entries for HELLO: `stored` without those whose age is unconfirmed."""
         self.services: Entries = ()
-        """The entries for the service runner."""
         self.is_paused = False
         self.drain: MaintenanceEntry | None = None
         """The active drain of this node."""
@@ -238,7 +235,6 @@ def has_ended(work: MaintenanceEntry) -> bool:
 
 
 def entries_of(hello: Hello) -> Entries:
-    """Return all entries that a peer has sent."""
     return (hello.work or ()) + (hello.commands or ())
 
 

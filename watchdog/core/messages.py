@@ -40,7 +40,6 @@ class MaintenanceEntry(NamedTuple):
     age_ms: int
     """The age of the entry when it was sent or stored."""
     by: str
-    """The user who gave the command, for display only."""
     reason: str
 
 
@@ -291,10 +290,7 @@ class HistoryReply:
 
 @dataclass(frozen=True, slots=True)
 class WorkRequest:
-    """Forwards a maintenance command to the leader, which answers with RESIGN_REPLY.
-
-    It is sent only to nodes whose HELLO has `work`; older versions would close the connection.
-    """
+    """Forwards a maintenance command to a leader whose HELLO has `work`. Reply: RESIGN_REPLY."""
 
     rid: int
     work: MaintenanceEntry
@@ -328,16 +324,12 @@ class KeyOffer:
 
 @dataclass(frozen=True, slots=True)
 class MembersRequest:
-    """Asks the leader to change the members from `base` to `seats`. RESIGN_REPLY answers it.
-
-    It is sent only to nodes whose HELLO has `address`: others would close the link.
-    """
+    """Asks a leader whose HELLO has `address` to replace the list `base`. Reply: RESIGN_REPLY."""
 
     rid: int
     base: Seats
     seats: Seats
     by: str
-    """The user who gave the command, for display."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,8 +21,6 @@ PIECES_MAX: Final = 16
 
 
 class ResourceManagers:
-    """The last report of each manager."""
-
     def __init__(self, ctx: NodeContext) -> None:
         self.followed: Beacon | None = None
         """The last round that this node has granted."""
@@ -49,7 +47,6 @@ class ResourceManagers:
             self._promote_by_ns = now.boot_ns + self._ctx.settings.consent_wait_ns
 
     def services_reported(self, event: ServicesReported) -> None:
-        """Store the state of the services, and raise or clear the runner's alarms."""
         self._services, texts = event, dict(event.alarms)
         for name in ALARMS:
             if name in texts:
@@ -75,10 +72,10 @@ class ResourceManagers:
         return epoch > 0 and any(report.completed != epoch for report in others)
 
     def promotion_deadline_ns(self, leadership: Leadership | None) -> int | None:
-        """Return when a coordinator whose PostgreSQL is still not the primary must step down.
+        """Return the BOOTTIME at which to step down if PostgreSQL is still not promoted, if any.
 
-        Beside services the guardian confirms the escalation before the promotion, so the time limit
-        of the escalation does not cover it. Fencing has limits of its own.
+        With a service runner, the guardian confirms the escalation before the promotion, so the
+        escalation timeout does not cover it. Fencing has its own timeouts.
         """
         if leadership is None or leadership.phase is not LeadershipPhase.ESCALATED:
             return None

@@ -19,10 +19,7 @@ LENT_MAX_MS: Final = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A configured node. `order` is its position in the list, and breaks ties in priority.
-
-    A weight of 0 means that the node's vote was removed, until an operator restores it.
-    """
+    """A configured node. `order`, its list position, breaks ties. Weight 0 means no vote."""
 
     name: str
     weight: int
@@ -44,8 +41,6 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The node's name, its cluster's members, the timing and the election options."""
-
     name: str
     cluster_id: bytes
     members: tuple[Member, ...]
@@ -58,8 +53,7 @@ class Settings:
     takeover: bool = False
     """`on_conflict = "takeover"`: escalate even if another machine answers for a VIP."""
     follows_service: bool = False
-    """A check decides which node gets the VIP, so this node may not lead before its first
-    result."""
+    """A check locates the VIPs' service, so this node may not lead before its first result."""
     has_keeper: bool = False
     """The VIPs wait until the resource manager that registers as KEEPER is ready."""
     has_services: bool = False

@@ -24,8 +24,6 @@ class State(Enum):
 
 
 class Trigger(Enum):
-    """The cause of a state change."""
-
     LOADING_FINISHED = "loading_finished"
     QUORUM_FOUND = "quorum_found"
     QUORUM_LOST = "quorum_lost"
@@ -37,12 +35,10 @@ class Trigger(Enum):
 
 
 class StateInputs(NamedTuple):
-    """The four conditions from which the node state is derived."""
-
     uplink_up: bool
     loaded: bool
-    """The stored state is intact, the sit-out is over, and the guardian is connected. The guardian
-    is off, or this node has a tenure."""
+    """The stored state is intact, the node may vote, and the guardian is connected. The guardian
+    holds no VIPs, unless this node leads."""
     quorum: bool
     """A quorum of voters is reachable, or this node follows a live coordinator."""
     leading: bool

@@ -82,7 +82,6 @@ class StatusSummary(NamedTuple):
 
 
 def summary(parts: NodeComponents, now: Instant) -> StatusSummary:
-    """Return the part of the status that subscribers are notified of."""
     roster, candidacy = parts.roster, parts.candidacy
     return StatusSummary(
         state=parts.state.now.value,
@@ -180,7 +179,6 @@ def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
 
 
 def report(parts: NodeComponents, uplink_why: str, now: Instant) -> CoreStatus:
-    """Return the cluster as this node sees it at `now`."""
     leadership, roster = parts.leadership, parts.roster
     have = roster.reachable_weight(now)
     lease_left_ns = max(0, leadership.lease.left_ns(now)) if leadership else 0

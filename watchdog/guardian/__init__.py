@@ -1,4 +1,1 @@
-"""The privileged main process of a node: enforces the lease, and manages VIPs and hooks.
-
-It uses only the standard library.
-"""
+"""The privileged main process: enforces the lease and manages VIPs and hooks. Stdlib only."""

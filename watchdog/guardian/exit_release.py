@@ -10,8 +10,6 @@ from watchdog.child.packets import ArmExitRelease
 
 
 class ExitReleaseSender:
-    """Sends exit releases through one UDP socket per address family."""
-
     def __init__(self) -> None:
         self._sockets: dict[socket.AddressFamily, socket.socket] = {}
         for family in (socket.AF_INET, socket.AF_INET6):

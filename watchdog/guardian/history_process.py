@@ -52,10 +52,7 @@ class HistoryProcess:
         self._is_json[0] = is_json
 
     def start(self, plan: Plan, account: Account | None) -> None:
-        """Fork the process. Call before any thread exists and before the scheduling class is set.
-
-        `account` is the user of the node process, which owns the history files.
-        """
+        """Fork the process, before any thread exists and before the scheduling class is set."""
         self.use_json(plan.node.log_json)
         gc.collect()
         gc.freeze()  # avoids copy-on-write of pages that only the garbage collector touches
@@ -95,7 +92,6 @@ class HistoryProcess:
             os._exit(EXIT_FAILURE)
 
     def _run_writer(self, plan: Plan) -> int:
-        """Run the writer in a child process, and return its exit code."""
         pid = os.fork()
         if pid:
             return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])

@@ -19,8 +19,6 @@ QUEUE_MAX: Final = 256
 
 
 class GuardianLog:
-    """Writes `event=... key=value` lines or JSON objects without blocking."""
-
     def __init__(self, fd: int, *, is_json: bool, node: str, also: Also | None = None) -> None:
         """`also` receives a copy of each event and must not block."""
         self._fd = fd
@@ -82,10 +80,7 @@ class GuardianLog:
 
 
 def _without_blocking(fd: int) -> int:
-    """Reopen a pipe in non-blocking mode.
-
-    Other processes write to the same pipe, and may fill it between our poll and our write.
-    """
+    """Reopen a pipe as non-blocking: other writers may fill it between our poll and our write."""
     try:
         return os.open(f"/proc/self/fd/{fd}", os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:

@@ -35,11 +35,7 @@ class Timer:
         self._armed: int | None = None
 
     def arm(self, at_ns: int | None) -> None:
-        """Fire at `at_ns` or up to 50 ms earlier; never if it is None, immediately if it is past.
-
-        The requested time drifts slightly on each iteration. The loop reads the clock after every
-        wake-up anyway, so a small change is not worth a system call.
-        """
+        """Fire at `at_ns`, or up to 50 ms earlier to save a system call; never if it is None."""
         armed = self._armed
         if at_ns is not None and armed is not None and 0 <= at_ns - armed < TIMER_EARLY_NS:
             return
@@ -54,8 +50,6 @@ class Timer:
 
 
 class EventLoop:
-    """A poll(2) loop that multiplexes all timeouts onto one timerfd."""
-
     def __init__(self) -> None:
         self._poll = select.poll()
         self._callbacks: dict[int, Callback] = {}

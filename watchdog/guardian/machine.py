@@ -1,7 +1,4 @@
-"""Executes the actions of `Deadline` on this host, and feeds the results back as inputs.
-
-This module makes no decisions (docs/election.md, "The guardian").
-"""
+"""Executes the actions of `Deadline` on this host, and feeds the results back as inputs."""
 
 import os
 import signal
@@ -139,10 +136,9 @@ class Machine:
         return self._protected.gate is not None
 
     def clean(self, *, had_vips: bool) -> None:
-        """Remove the VIPs and processes of a previous guardian (G8).
+        """Remove a previous guardian's VIPs, processes and, if it `had_vips`, its gate (G8).
 
-        `had_vips` means that it may also have left a gate. No process is started here, so
-        `node.lock` is not needed yet.
+        No process is started here, so `node.lock` is not needed yet.
         """
         problem = self._vips.remove()
         if problem:
@@ -348,8 +344,7 @@ class Machine:
     def apply_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
         """Apply the VIPs and hooks of a new plan (G13), or only validate them if `is_dry`.
 
-        `done` is called once, possibly before this method returns, with "" or with the reason for
-        the refusal.
+        `done` is called once, possibly synchronously, with "" or the reason for a refusal.
         """
         why = needs_restart(self._plan, plan)
         if self._plan_change and not self._plan_change.is_over:

@@ -53,15 +53,11 @@ class GuardianStartError(Exception):
 
 
 class ChildCommands(NamedTuple):
-    """The commands that start the node process and the helpers."""
-
     node: tuple[str, ...]
     helpers: Mapping[str, Sequence[str]]
 
 
 class Guardian:
-    """Connects the event loop, the `Deadline` state machine and the `Machine` that acts for it."""
-
     def __init__(self, plan: Plan, log: GuardianLog) -> None:
         self._loop = EventLoop()
         self._inputs: deque[act.Input] = deque()

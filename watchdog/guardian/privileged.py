@@ -1,7 +1,4 @@
-"""Alias of `watchdog.guardian.programs.privileged` for guardians of release 0.1.0.
-
-Such a guardian keeps running after a package upgrade, until the service is restarted.
-"""
+"""Alias of `programs.privileged`, for a 0.1.0 guardian still running after a package upgrade."""
 
 import sys
 

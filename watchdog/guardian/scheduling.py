@@ -75,10 +75,10 @@ def boost_session(scheduling: str) -> None:
 
 
 def apply_to_starting_node(pid: int, scheduling: str) -> bool:
-    """Give a starting node process a moderate priority. Return True if `apply_to_node` must follow.
+    """Give a starting node process moderate priority; return True if `apply_to_node` must follow.
 
-    Its imports take about 0.4 s of CPU time. At real-time priority they would stall the user's
-    service for that long, even on a multi-core host. The process holds no lease yet.
+    Its imports take about 0.4 s of CPU time, which at real-time priority would stall the user's
+    service even on a multi-core host. The process holds no lease yet.
     """
     if scheduling != "rt":
         return False

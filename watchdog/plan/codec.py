@@ -22,7 +22,7 @@ LIVE: Final = "live"
 LOCAL: Final = "local"
 """Annotates an option that may differ between nodes, so the configuration digests omit it."""
 INLINE: Final = "inline"
-"""Annotates a plain option of 0.2.0, which stays in its own table in the plan and the digests."""
+"""Annotates an option that 0.2.0 knows, so it is stored in its own table, not in `options`."""
 
 
 class PlanKey(NamedTuple):
@@ -42,8 +42,6 @@ class PlainOption(NamedTuple):
 
 
 class PlanField(NamedTuple):
-    """A dataclass field with its annotations unpacked."""
-
     name: str
     type: Any
     default: Any

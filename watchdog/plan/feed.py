@@ -21,9 +21,9 @@ DESCRIPTORS_MAX: Final = 253
 PACKET: Final = struct.Struct(">BQ")
 """A packet to the guardian: its kind (TAKEN, RELOAD or DRY_RUN) and a number."""
 TAKEN: Final = 1
-"""The child uses the plan with this number."""
+"""Packet kind: the child now uses the plan with this number."""
 RELOAD: Final = 2
-"""The user with this uid asks for a reload."""
+"""Packet kind: the user with this uid requests a reload."""
 DRY_RUN: Final = 3
 
 

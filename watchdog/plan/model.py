@@ -45,8 +45,6 @@ def _digests(table: Mapping[str, str]) -> Digests:
 
 @dataclass(frozen=True, slots=True)
 class MemberPlan:
-    """A member of the cluster and its address."""
-
     name: str
     address: str
     port: int
@@ -67,8 +65,6 @@ class PkiPlan:
 
 @dataclass(frozen=True, slots=True)
 class IpcPlan:
-    """The path of the control socket, and who may use it."""
-
     TABLE: ClassVar = "ipc"
     path: str
     group: str | None
@@ -82,16 +78,12 @@ class IpcPlan:
 
 
 class Listen(NamedTuple):
-    """A local or wildcard IP address and a TCP port to listen on."""
-
     address: str
     port: int
 
 
 @dataclass(frozen=True, slots=True)
 class HttpPlan:
-    """The addresses of the HTTP health port and of the HAProxy agent check."""
-
     TABLE: ClassVar = "http"
     address: str
     port: int
@@ -106,7 +98,7 @@ class PostgresqlPlan:
     data: str
     """The server's data directory; empty on a witness, which has no server."""
     uid: int | None
-    """Owner of `data` when the daemon started, or None if it was missing. The keeper's user."""
+    """The owner of `data` at start-up, as whom the keeper runs; None if `data` was missing."""
     takes_over: bool = False
     """Whether this server may be promoted when the primary is lost."""
     rejoin: Annotated[Literal["copy", "rewind", "off"], PlainOption(), INLINE] = "copy"
@@ -132,14 +124,14 @@ class OnFail:
 
     kind: Literal["release", "elsewhere", "veto", "priority", "restart", "report"]
     by: int = 0
-    """priority: the amount subtracted from the node's priority."""
+    """For `priority`: the amount subtracted from the node's priority."""
     argv: tuple[str, ...] = ()
-    """restart: the command."""
+    """For `restart`: the command to run."""
     restarts: int = 0
-    """restart: at most this many within `within_ms`; after that the check acts like `release`."""
+    """For `restart`: the limit within `within_ms`, after which the check acts like `release`."""
     within_ms: int = 0
     timeout_ms: int = 0
-    """restart: how long one run of the command may take."""
+    """For `restart`: how long one run of the command may take."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,8 +161,6 @@ class CheckPlan:
 
 @dataclass(frozen=True, slots=True)
 class LifecheckPlan:
-    """The checks that the lifecheck process runs, and how the node process treats its reports."""
-
     TABLE: ClassVar = "lifecheck"
     is_expected: Annotated[bool, PlanKey("node_process.lifecheck.expected")]
     """Whether this node runs a lifecheck process."""
@@ -213,8 +203,6 @@ class HookPlan:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodePlan:
-    """This node, its processes, and the cluster that it belongs to."""
-
     TABLE: ClassVar = "cluster"
     name: Annotated[str, PlanKey("node")]
     cluster: str
@@ -232,7 +220,7 @@ class NodePlan:
     listen: Annotated[str, PlanKey("node_process.listen")]
     address: Annotated[str, PlanKey("node_process.address")]
     members: Annotated[tuple[MemberPlan, ...], PlanKey("node_process.members")]
-    """In the order of the configuration file."""
+    """The members, in the order of the configuration file."""
     file_members: Annotated[tuple[MemberPlan, ...], PlanKey("node_process.file_members")] = ()
     """The nodes in the configuration file when it was last read. They may differ from `members`."""
     digest: Annotated[bytes, PlanKey("node_process.digest")]
@@ -271,14 +259,14 @@ class NodePlan:
     """Worst-case VIP outage after the coordinator fails silently; 0 if unknown."""
     postgresql: PostgresqlPlan | None = None
     services: tuple[ServicePlan, ...] = ()
-    """In start order; empty on a witness."""
+    """The services, in start order; empty on a witness."""
     fence: FencePlan | None = None
     file: Annotated[str, PlanKey("source.file")] = ""
     """The configuration file that a reload reads; empty if the guardian cannot reload."""
     number: Annotated[int, PlanKey("source.number")] = 0
     """The number of reloads since the daemon started."""
     reset_connections: bool = False
-    """Whether to reset TCP connections after a VIP move. Older guardians cannot, hence False."""
+    """Reset TCP connections after a VIP move. False by default, as older guardians cannot."""
 
     @property
     def peers(self) -> tuple[MemberPlan, ...]:
@@ -306,8 +294,6 @@ class NodePlan:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The whole plan of a node: its own settings, the VIPs, and the rules for holding them."""
-
     node: Annotated[NodePlan, PlanKey("")]
     vips: tuple[VipPlan, ...]
     hooks: HookPlan

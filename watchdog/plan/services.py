@@ -1,8 +1,4 @@
-"""The part of the plan for `[service.NAME]` and for fencing.
-
-An agent's meta-data is read once, when the plan is written.
-Parameters may be passwords, so no `repr` shows them.
-"""
+"""The plan of `[service.NAME]` and fencing. Parameters may be passwords: no `repr` has them."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -36,12 +32,10 @@ class MonitorPlan(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ServicePlan:
-    """One `[service.NAME]` table, completed with the agent's meta-data."""
-
     TABLE: ClassVar = "service.{name}"
     name: str
     agent: str
-    """As written in the configuration file."""
+    """The agent's name, as written in the configuration file."""
     kind: AgentKind
     target: str
     """The agent's executable, or the name of the systemd unit."""
@@ -61,7 +55,7 @@ class ServicePlan:
     notify_timeout_ms: int = 0
     """0 if the agent has no `notify` action."""
     monitors: tuple[MonitorPlan, ...] = (MonitorPlan(0, 10_000, 20_000),)
-    """At least one, the lowest level first."""
+    """The recurring monitor actions: at least one, the lowest level first."""
     pid_file: str = ""
     unit: str = ""
     """The systemd unit that the agent starts, if one is configured."""
@@ -96,4 +90,4 @@ class FencePlan:
     argv: tuple[str, ...] = field(repr=False)
     timeout_ms: int = 60_000
     params: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)
-    """Keyed by the node to fence; the key "" holds the parameters common to all nodes."""
+    """Agent parameters by the node to fence; the key "" holds those common to all nodes."""

@@ -10,7 +10,6 @@ SETTLED: Final = ("STANDBY", "COORDINATOR")
 
 
 def is_removed(body: StatusReply) -> bool:
-    """Return whether the queried node has been removed from the cluster."""
     return bool(body["membership"] and body["membership"]["standing"] == "removed")
 
 

@@ -46,10 +46,7 @@ def normalize(body: Mapping[str, object]) -> StatusReply:
 
 
 def parse(body: Mapping[str, Any]) -> StatusReply:
-    """Normalize `body`, but raise StatusError if a health check would have to guess.
-
-    The texts that health checks quote are reduced to one short line.
-    """
+    """Normalize `body` and shorten quoted texts. Raise StatusError if a required field is bad."""
     if body.get("schema") != SCHEMA:
         raise StatusError(f"its status has schema {str(body.get('schema'))[:TEXT_SIZE_MAX]}, not 1")
     status = normalize(body)

@@ -49,7 +49,6 @@ def encode(problems: Iterable[NodeProblem]) -> list[dict[str, str]]:
 
 
 def decode(rows: object) -> list[NodeProblem]:
-    """Return the valid problems of a JSON list."""
     found = []
     for row in rows[:ROWS_MAX] if isinstance(rows, list) else []:
         match row:
@@ -60,7 +59,6 @@ def decode(rows: object) -> list[NodeProblem]:
 
 
 def in_note(note: str) -> list[NodeProblem]:
-    """Return the problems that a keeper has published."""
     return decode(_split(note)[1]["published"].get(KEY))
 
 

@@ -9,8 +9,6 @@ from typing import Final, NamedTuple
 
 
 class ReasonCode(StrEnum):
-    """The machine-readable kind of a `Reason`."""
-
     NONE = ""
     OTHER = "other"
     """Any reason for which this version has no code."""

@@ -20,8 +20,6 @@ class QuorumStatus(TypedDict):
 
 
 class MemberStatus(TypedDict):
-    """An entry of the stored member list."""
-
     name: str
     address: str
     port: int
@@ -31,8 +29,6 @@ class MemberStatus(TypedDict):
 
 
 class MembershipStatus(TypedDict):
-    """The member list, and the progress of a change to it."""
-
     stored: bool
     number: int
     changing: bool
@@ -43,8 +39,6 @@ class MembershipStatus(TypedDict):
 
 
 class ProbeStatus(TypedDict):
-    """The results of one probe of a health check."""
-
     kind: str
     verdict: str
     reason: str
@@ -55,8 +49,6 @@ class ProbeStatus(TypedDict):
 
 
 class CheckStatus(TypedDict):
-    """The verdict of one health check on the local node."""
-
     name: str
     verdict: str
     reason: str
@@ -94,8 +86,6 @@ class ClientStatus(TypedDict):
 
 
 class LifecheckStatus(TypedDict):
-    """The local health checks, and the processes that report their results."""
-
     method: str
     expected: bool
     running: bool
@@ -158,8 +148,6 @@ class StandbyStatus(TypedDict):
 
 
 class PostgresqlStatus(TypedDict):
-    """The role and the replication state of the local PostgreSQL server."""
-
     role: str
     synchronous: str
     commits_wait: bool | None
@@ -188,8 +176,6 @@ class MaintenanceStatus(TypedDict):
 
 
 class NodeStatus(TypedDict):
-    """One member, as the local node sees it."""
-
     name: str
     id: int
     address: str
@@ -216,8 +202,6 @@ class NodeStatus(TypedDict):
 
 
 class VipStatus(TypedDict):
-    """A VIP, and whether the local node holds it."""
-
     name: str
     address: str
     held: bool
@@ -252,8 +236,6 @@ class KeyStatus(TypedDict):
 
 
 class RefusalCount(TypedDict):
-    """The statistics of one kind of refused connection or datagram."""
-
     count: int
     last_address: str
     last_ago_s: float
@@ -261,15 +243,11 @@ class RefusalCount(TypedDict):
 
 
 class AlarmStatus(TypedDict):
-    """An active alarm on the local node."""
-
     name: str
     text: str
 
 
 class PastAlarmStatus(AlarmStatus):
-    """A cleared alarm, with when it was last raised and how often."""
-
     at: str
     times: int
 

@@ -19,10 +19,7 @@ VARIETY_MIN: Final = 16
 SPELLED_VARIETY_MIN: Final = 20
 """Minimum number of distinct byte values in a hex or base64 key, where patterns are more likely."""
 SAME_CASE_MAX: Final = 0.55
-"""Text is treated as words if more than this fraction of adjacent letters has the same case.
-
-Base64 has about 0.16 and English words about 0.6.
-"""
+"""Above this share of same-case adjacent letters, text counts as words (0.6), not base64 (0.16)."""
 WORD_SHARE_MIN: Final = 0.9
 """A file with at least this fraction of printable ASCII counts as text. Random bytes have 0.38."""
 ROUNDS: Final = 50_000
@@ -46,10 +43,7 @@ FETCH: Final = "run `quorumdog key save` on a working node, and copy the key fil
 
 
 class ParsedKey(NamedTuple):
-    """The key in an authkey file, or the error that makes the file unusable.
-
-    `notice` is a warning (GUESSABLE, MARKED or ENDED) or empty; it does not prevent use of the key.
-    """
+    """An authkey file's key, or its `error`. `notice` is a non-fatal warning, such as GUESSABLE."""
 
     key: bytes
     error: str = ""
@@ -106,10 +100,7 @@ def _from_text(text: str) -> ParsedKey:
 
 
 def _has_key_inside(text: str) -> bool:
-    """Return whether any single word of `text` would be a valid key.
-
-    PEM and SSH key files are not searched, because part of such a key is public.
-    """
+    """Return whether a word of `text` is a valid key. Skip the partly public PEM and SSH keys."""
     if _find_other_key(text):
         return False
     return any(_from_text(word).key for word in _find_long_words(text))

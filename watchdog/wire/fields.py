@@ -113,7 +113,6 @@ def read_connections(value: object) -> bytes:
 
 
 def read_tenure(value: object) -> Tenure:
-    """Validate a tenure ID: (node, incarnation, number)."""
     if isinstance(value, tuple) and len(value) == TENURE_SIZE:
         node, inc, no = value
         return Tenure(read_name(node), read_inc(inc), read_u64(no))
@@ -121,7 +120,6 @@ def read_tenure(value: object) -> Tenure:
 
 
 def read_work(value: object) -> MaintenanceEntry:
-    """Validate a maintenance entry: (kind, node, stamp, author, for_ms, age_ms, by, reason)."""
     if isinstance(value, tuple) and len(value) == WORK_SIZE:
         kind, node, stamp, author, for_ms, age_ms, by, reason = value
         if len(read_text(by)) > BY_SIZE_MAX or len(read_text(reason)) > REASON_SIZE_MAX:
@@ -168,10 +166,7 @@ def read_seats(value: object) -> Seats:
 
 
 def read_membership(value: object) -> Membership:
-    """Validate a membership: (era, term, number, members, previous members).
-
-    The counters are bounded well below 2^64, so that incrementing them cannot overflow.
-    """
+    """Validate a membership. Its counters are bounded so that incrementing cannot overflow."""
     if isinstance(value, tuple) and len(value) == len(Membership._fields):
         era, term, number = (read_u64(part) for part in value[:3])
         read = Membership(era, term, number, read_seats(value[3]), read_seats(value[4]))
@@ -197,10 +192,7 @@ def maybe(kind: FieldKind) -> FieldKind:
 
 
 def added(kind: FieldKind) -> FieldKind:
-    """Mark a field as added after the first release.
-
-    It is omitted while it has its default value, so that older messages keep their encoding.
-    """
+    """Mark a field as added after 0.1.0: it is omitted at its default, to keep old encodings."""
     return kind._replace(is_added=True)
 
 

@@ -9,7 +9,6 @@ from typing import Final
 from watchdog.wire.errors import ProtocolError
 
 LENGTH_SIZE: Final = 4
-"""Size of the unsigned big-endian length prefix of a frame."""
 FRAME_SIZE_MAX: Final = 65536
 """Maximum payload size in bytes, about three times the size of the longest message."""
 
@@ -20,8 +19,6 @@ def pack(payload: bytes) -> bytes:
 
 
 class FrameSplitter:
-    """Splits the byte stream from one peer into frame payloads."""
-
     __slots__ = ("_buffer", "_failed", "_peer")
 
     def __init__(self, peer: str) -> None:

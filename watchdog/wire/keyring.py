@@ -39,7 +39,6 @@ class RetiredKeyError(Exception):
 
 
 def key_of(secret: bytes, cluster_id: bytes) -> Key:
-    """Return the authkey `secret` together with its derived key ID."""
     return Key(derive(secret, "mark", cluster_id, size=MARK_SIZE), secret)
 
 

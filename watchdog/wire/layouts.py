@@ -50,9 +50,7 @@ class MessageLayout:
     name: str
     fields: tuple[tuple[str, FieldKind, object], ...]
     readers: tuple[tuple[str, Callable[[object], object], object], ...]
-    """(key, validator, default) per field, precomputed for the codec."""
     added: frozenset[str]
-    """Keys that are omitted from the encoding while the field has its default value."""
 
 
 def _layout(number: int, cls: type[Message], **kinds: FieldKind) -> MessageLayout:

@@ -110,5 +110,4 @@ def _read_pieces(value: object) -> Entries:
 
 
 COMMANDS: Final = FieldKind("commands", _read_pieces, write=_write_pieces)
-"""Entries in HELLO. As plain arrays they would exceed the limits that older decoders enforce even
-on unknown fields."""
+"""Entries in HELLO, compressed because plain arrays would exceed older decoders' limits."""

@@ -25,13 +25,9 @@ from watchdog.wire.fields import (
 
 VERSION: Final = 1
 VERSION_WITH_LIST: Final = 2
-"""The record version that includes the full membership. Unknown versions are rejected."""
 
 MEMBERS_MAX: Final = 128
-"""Maximum number of members decoded.
-
-How many fit in a slot depends on the length of their names.
-"""
+"""Maximum number of members decoded. How many fit in a slot depends on their names."""
 
 _ARRAY_SIZE: Final = 8
 

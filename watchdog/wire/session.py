@@ -49,8 +49,6 @@ class OpenedDatagram(NamedTuple):
 
 
 class DatagramSession:
-    """Encrypts datagrams to one peer process and decrypts those received from it."""
-
     def __init__(
         self, authkey: bytes, cluster_id: bytes, ours: bytes, theirs: bytes, key_id: int = KEY_ID
     ) -> None:

@@ -78,15 +78,11 @@ class ReplayWindow:
 
 
 class Transport(Enum):
-    """The transport over which a message arrived."""
-
     UDP = "udp"
     TCP = "tcp"
 
 
 class TransportChoice(NamedTuple):
-    """The transports over which a message is sent."""
-
     udp: bool
     tcp: bool
 

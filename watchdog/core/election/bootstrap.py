@@ -32,8 +32,6 @@ class RecoveryState(Enum):
 
 
 class Bootstrap:
-    """Queries the peers until this node's stored state can be relied on."""
-
     def __init__(self, ctx: NodeContext, *, amnesiac: bool, now: Instant, wall_ms: int) -> None:
         self._ctx = ctx
         self._started = now
@@ -45,8 +43,7 @@ class Bootstrap:
         self._answers: dict[str, StateReply] = {}
         self._with_other_list: set[str] = set()
         self._answered_by: set[str] = set()
-        """The peers that have replied to the latest query, whatever their member list. Each reply
-        reports how long the promises of that peer can last."""
+        """The peers that have replied to the latest query, whatever their member list."""
         self._rid = 0
         self._is_asked = False
         self._is_forced = False
@@ -310,7 +307,10 @@ class Bootstrap:
             self._recover(max([*terms, *walls, ctx.guardian.last_epoch, self.unix_ms(now)]), now)
 
     def _is_list_known(self) -> bool:
-        """Return False if only peers vouch for the list: this node may have lost a newer one."""
+        """Return True if the member list is settled and matches the configuration file.
+
+        Otherwise this node may have lost a newer list together with its disk.
+        """
         roster = self._ctx.roster
         return not roster.is_changing and self.matches_config_file
 

@@ -22,8 +22,6 @@ RID_BITS: Final = 40
 
 
 class CandidacyPhase(Enum):
-    """The phase of an election that this node has started."""
-
     PRE_VOTE = "prevote"
     VOTE = "candidate"
 
@@ -40,8 +38,6 @@ class PreBallot:
 
 @dataclass(slots=True)
 class Ballot:
-    """A candidacy: its term, tenure and lease, and the peers that voted for it."""
-
     term: int
     tenure: Tenure
     lease: Lease
@@ -49,14 +45,12 @@ class Ballot:
     since: Instant
     votes: set[str] = field(default_factory=set)
     round_ns: int | None = None
-    """BOOTTIME at which the latest round was requested; None until the own vote is durable."""
+    """BOOTTIME of the latest round's request; None until this node's vote is durable."""
     until_ns: int | None = None
     """BOOTTIME at which the candidacy times out, counted from the first round sent."""
 
 
 class Candidacy:
-    """This node's pre-vote or election, and the time at which the next one may start."""
-
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
         self._eligibility = eligibility

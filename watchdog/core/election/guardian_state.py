@@ -1,8 +1,8 @@
 """The node process's view of its guardian, and the sequence numbers of guardian commands.
 
-This node counts as *not off* (it may hold the VIPs) from the moment it writes ESCALATE(n) until an
-OFF with a number >= n arrives. An OFF that the guardian sent before it read the ESCALATE has a
-smaller number, and is not the reply to it (docs/election.md, "The candidate and the leader").
+"Off" means that the guardian has confirmed that it holds no VIPs. That ends when ESCALATE(n) is
+written, and holds again only after an OFF numbered n or higher: a lower number means that the
+guardian sent it before it read the ESCALATE (docs/election.md, "The candidate and the leader").
 """
 
 from dataclasses import dataclass
@@ -23,8 +23,6 @@ class LeaseRound:
 
 
 class GuardianState:
-    """The node's side of the protocol with the guardian."""
-
     def __init__(self) -> None:
         self.last_epoch = 0
         self.is_connected = False
@@ -38,7 +36,6 @@ class GuardianState:
         self._unanswered_since: Instant | None = None
 
     def welcomed(self, hello: Welcome) -> None:
-        """Process the guardian's first packet."""
         self.is_connected = True
         self.is_off = hello.off_clean
         self.has_gate, self.has_watchdog = hello.gate, hello.watchdog
@@ -62,7 +59,7 @@ class GuardianState:
         self._unanswered_since = None
 
     def escalate(self, no: int, epoch: int, at: LeaseRound, now: Instant) -> Escalate:
-        """Return the command to escalate. From now on this node counts as not off."""
+        """Return the command to escalate. From now on this node may hold the VIPs."""
         assert self.is_off, "escalation of a node that is not off"
         self.asked(now)
         self._escalate_n = n = self._next_n()
@@ -75,7 +72,6 @@ class GuardianState:
         return Extend(self._next_n(), no, epoch, at.round, at.s)
 
     def deescalate(self, why: str, now: Instant) -> Deescalate:
-        """Return the command to de-escalate."""
         self.asked(now)
         self.is_on = False
         self._is_leaving = True

@@ -46,7 +46,7 @@ class TransferOffer:
     is_named: bool = True
     """Only `target` may take over. If False, it was merely the best candidate."""
     is_pausable: bool = False
-    """The transfer is due to checks or priorities, so a pause cancels it."""
+    """The transfer is caused by checks or priorities, so a pause cancels it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +67,6 @@ class _Repeat:
 
 
 class Handover:
-    """The pending leadership transfer, resignation and failback of this node."""
-
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
         self._eligibility = eligibility
@@ -152,13 +150,12 @@ class Handover:
         return None
 
     def expire(self, now: Instant) -> None:
-        """Stop waiting for a successor that does not answer."""
         offer = self.offer
         if offer is not None and now.boot_ns >= offer.until_ns:
             self._drop(f"{offer.target} did not answer in time", now)
 
     def obey_pause(self) -> None:
-        """Withdraw an offer that is due to checks or priorities, as the cluster is paused."""
+        """Withdraw an offer caused by checks or priorities, because the cluster is paused."""
         self._offered = None  # after the pause, the best node is asked again
         if self.offer is not None and self.offer.is_pausable:
             self.offer = None
@@ -261,7 +258,6 @@ class Handover:
         self.resignation = None
 
     def repeat_releases(self, now: Instant) -> None:
-        """Retransmit the recent RELEASE messages that are due."""
         if not self._repeats:
             return
         for repeat in self._repeats:
@@ -304,7 +300,6 @@ class Handover:
         return None
 
     def restart_failback(self) -> None:
-        """Restart the failback delay, because its options have changed."""
         self._failback_delay_ns = self._ctx.timing.failback_delay_ns
         self._eligible_since_ns.clear()
 

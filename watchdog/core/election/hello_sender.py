@@ -20,7 +20,7 @@ ALARMS_SENT_MAX: Final = 16
 VERDICTS_SENT_MAX: Final = 16
 UNFIT_SENT_MAX: Final = 200
 GRACE_DIVISOR: Final = 8
-"""A HELLO may be sent beacon/8 early or late, to share a wake-up with a round."""
+"""A HELLO may be an eighth of the beacon interval early or late, to save a wake-up."""
 
 
 class Announced(NamedTuple):
@@ -53,8 +53,6 @@ Digests = tuple[tuple[str, bytes], ...]
 
 
 class HelloSender:
-    """Decides when a HELLO is sent, and to which peers."""
-
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._count = 0
@@ -153,7 +151,6 @@ class HelloSender:
         self._sent = self._hello = None
 
     def greet(self, peer: str, now: Instant) -> None:
-        """Send HELLO to a peer whose connection has come up."""
         self._parts.ctx.send(peer, self.hello(now), now)
 
     def tick(self, now: Instant) -> None:

@@ -25,8 +25,6 @@ PROBE_GRACE_NS: Final = 2 * SECOND
 
 
 class LeadershipPhase(Enum):
-    """The progress of a leader from its election to its resignation."""
-
     ELECTED = "elected"
     ESCALATING = "escalating"
     ESCALATED = "escalated"
@@ -44,8 +42,6 @@ class Reelection:
 
 
 class Leadership:
-    """The state of the leader during one tenure."""
-
     def __init__(
         self,
         ctx: NodeContext,
@@ -121,7 +117,6 @@ class Leadership:
         self.act_on_lease(now)
 
     def granted(self, peer: str, grant: Grant, now: Instant) -> None:
-        """Count a peer's grant of a VOTE or BEACON of this tenure."""
         if self.phase is LeadershipPhase.RESIGNING or not self.lease.credit(peer, grant, now):
             return
         if not grant.is_vote:
@@ -135,7 +130,6 @@ class Leadership:
         return self._ctx.roster.weights.has_quorum(self.lease.with_own(self._beacon_voters))
 
     def forget(self, peer: str) -> None:
-        """Discard the grants and votes of a removed member."""
         self.lease.forget(peer)
         self._beacon_voters.discard(peer)
         if self._reelection is not None:
@@ -252,7 +246,7 @@ class Leadership:
         return self._reelection.term if self._reelection else None
 
     def vote_is_durable(self, now: Instant) -> None:
-        """Request the votes of a re-election once the own vote is durable and a round can open."""
+        """Request re-election votes once this node's vote is durable and a round can open."""
         pending = self._reelection
         if pending is None or pending.is_open:
             return

@@ -23,8 +23,6 @@ VOTERS_NAMED_MAX: Final = 8
 
 
 class Lease:
-    """The rounds sent and the grants received for one tenure."""
-
     def __init__(self, ctx: NodeContext, tenure: Tenure) -> None:
         self._ctx = ctx
         self.tenure = tenure

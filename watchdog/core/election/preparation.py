@@ -36,7 +36,7 @@ class PendingResignation:
     """This node resigns even if the preparation fails."""
     until_ns: int
     is_pausable: bool
-    """The handover is due to checks or priorities, so a pause cancels it."""
+    """The handover is caused by checks or priorities, so a pause cancels it."""
     is_done: bool = False
     """The workloads have stopped, and the successor has all of this node's data."""
     stage: int = 0
@@ -44,8 +44,6 @@ class PendingResignation:
 
 
 class HandoverPreparation:
-    """The pending resignation, and the progress that the resource managers have reported."""
-
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self.plan: PendingResignation | None = None
@@ -58,7 +56,7 @@ class HandoverPreparation:
 
     @property
     def is_needed(self) -> bool:
-        """True if the first manager has a workload that a successor can wait for."""
+        """True if the manager registered as KEEPER must stop its workload before a handover."""
         return self._reports[KEEPER].is_needed
 
     @property
@@ -103,8 +101,7 @@ class HandoverPreparation:
     ) -> bool:
         """Ask the resource managers to stop. Return False if this node can resign immediately.
 
-        `is_asked`: an operator requested the handover, so the back-off after failures does not
-        apply.
+        `is_asked`: an operator requested the handover, so no back-off applies.
         """
         awaited = self._awaited(must=must)
         if not awaited:
@@ -177,7 +174,7 @@ class HandoverPreparation:
         self._ctx.out.alarm(HANDOVER_FAILED, text)
 
     def obey_pause(self) -> None:
-        """Cancel a preparation that is due to checks or priorities, as the cluster is paused."""
+        """Cancel a preparation caused by checks or priorities, as the cluster is paused."""
         plan = self.plan
         if plan is None or not plan.is_pausable:
             return
@@ -187,7 +184,6 @@ class HandoverPreparation:
             self.plan = None
 
     def drop(self) -> None:
-        """Cancel the preparation, because the tenure is ending for another reason."""
         self.plan = None
 
     def next_ns(self) -> int | None:

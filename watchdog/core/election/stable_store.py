@@ -18,8 +18,6 @@ BAD_DISK_EXIT_NS: Final = 10 * SECOND
 
 
 class StableStore:
-    """The term, vote and longest promise, in memory and on disk."""
-
     def __init__(self, settings: Settings, loaded: HardState | None, now: Instant) -> None:
         self._settings = settings
         self._longest_at = now
@@ -77,7 +75,6 @@ class StableStore:
             self.max_promise_ms, self._is_dirty = promise_ms, True
 
     def membership_accepted(self) -> None:
-        """Discard the old member list, because the change to the new one is complete."""
         self.old_members, self._is_dirty = (), True
 
     def use(self, membership: Membership) -> None:

@@ -40,8 +40,6 @@ class VoteReservation:
 
 
 class Voter:
-    """This node's promise, and the rules for giving it."""
-
     def __init__(
         self,
         settings: Settings,
@@ -108,8 +106,7 @@ class Voter:
     def length_ms(self, hard_ms: int) -> int:
         """Return the length of a promise to a holder whose hard deadline is `hard_ms`.
 
-        Configurations differ while a new timing is rolled out, so each holder gets the length it
-        needs.
+        The length is per holder, because timings differ during a rolling configuration change.
         """
         return max(self._timing.promise_ms, covering_ms(hard_ms))
 
@@ -120,10 +117,9 @@ class Voter:
         return self.promise.ms * MS - elapsed_lo(now, self.promise.since)
 
     def expire(self, now: Instant) -> str | None:
-        """Expire the sit-out, the vote reservation and the promise if they are due.
+        """Expire the post-restart voting ban, the vote reservation and the promise if due.
 
-        Return the holder of an expired promise. That peer is not ranked again before its next
-        HELLO.
+        Return the holder of an expired promise, which is no candidate until its next HELLO.
         """
         if self._is_sitting_out and not self.is_sitting_out(now):
             self._is_sitting_out = False

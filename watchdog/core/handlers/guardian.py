@@ -53,8 +53,6 @@ Answer = (
 
 
 class GuardianHandler:
-    """Updates the election state from the guardian's packets."""
-
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._has_sealed_exit_release = False

@@ -65,8 +65,6 @@ class _PendingReplication:
 
 
 class OperatorHandler:
-    """Executes operator commands that were given on this node or forwarded by a peer."""
-
     def __init__(
         self, parts: NodeComponents, vote_removal: VoteRemoval, members: MemberChanges
     ) -> None:
@@ -79,11 +77,9 @@ class OperatorHandler:
         self._due: tuple[MaintenanceEntry, int] | None = None
         """The scheduled switchover that is due, and the BOOTTIME until which it is retried."""
         self._last_error = ""
-        """Why the last attempt at that switchover failed."""
         self._try_ns = 0
         """The earliest BOOTTIME for the next handover attempt."""
         self._last_target: str | None = None
-        """The target of the last handover attempt."""
         self._attempted_entry: tuple[int, str] | None = None
         """Stamp and author of the entry that caused the last handover attempt."""
         self._wake_ns: int | None = None
@@ -91,7 +87,6 @@ class OperatorHandler:
         self._saved: tuple[MaintenanceEntry, ...] = ()
 
     def receive(self, command: CommandReceived, now: Instant) -> None:
-        """Process a command that was given on this node."""
         match command.command:
             case Command.SWITCHOVER:
                 self._switchover(command, now)
@@ -181,7 +176,6 @@ class OperatorHandler:
             parts.resign(Reason.of(ReasonCode.CALLED_DEAD), now)
 
     def resign_answered(self, reply: ResignReply) -> None:
-        """Relay the coordinator's answer to the operator."""
         if self._waiting.pop(reply.rid, None) is not None:
             self._reply(reply.rid, reply.reason, ok=reply.ok)
 
@@ -207,7 +201,6 @@ class OperatorHandler:
             parts.ctx.send(leader, WorkRequest(rid, work), now)
 
     def work_requested(self, peer: str, request: WorkRequest, now: Instant) -> None:
-        """Handle a maintenance command that a peer has forwarded."""
         if self._parts.coordinator() == self._parts.ctx.me:
             self._accept(request.work._replace(author=peer), peer, request.rid, now)
         else:
@@ -303,7 +296,6 @@ class OperatorHandler:
         ]
 
     def _describe_effect(self, work: MaintenanceEntry, now: Instant) -> str:
-        """Return the reply to an accepted command, which describes its effect."""
         parts = self._parts
         if work.kind == PAUSE:
             return f"paused {lasting(work)}"

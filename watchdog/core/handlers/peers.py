@@ -56,8 +56,6 @@ PLAUSIBLE_MAX: Final = 2**63
 
 
 class PeerHandler:
-    """Updates the election state from the messages of peers."""
-
     def __init__(
         self,
         parts: NodeComponents,

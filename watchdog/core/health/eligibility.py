@@ -25,8 +25,6 @@ PENALTY_RESET_NS: Final = 60 * SECOND
 
 
 class Eligibility:
-    """The conditions that determine whether this node may lead, and its rank."""
-
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self.maintenance = Maintenance(ctx.me, [ctx.me, *ctx.roster.peers])
@@ -42,8 +40,7 @@ class Eligibility:
         self.elsewhere: Reason | None = None
         """Why the VIP belongs on another node, although this one is healthy."""
         self.is_waiting = False
-        """The keeper will allow this node to lead once the coordinator has stopped its
-        workloads."""
+        """The keeper will let this node lead once the coordinator has stopped its workloads."""
         self.elsewhere_prepared: Reason | None = None
         """Like `elsewhere`, but assuming that the coordinator has stopped its workloads."""
         self.ready_epoch = 0

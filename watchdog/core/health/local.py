@@ -46,8 +46,6 @@ LOST: Final = "the lifecheck is gone ([lifecheck] on_loss)"
 
 
 class LocalHealth:
-    """Applies the reports of this node's health sources."""
-
     def __init__(self, parts: NodeComponents, now: Instant) -> None:
         self._parts = parts
         self._sources = parts.sources
@@ -64,7 +62,6 @@ class LocalHealth:
     # --- reports of the sources
 
     def reported(self, event: LifecheckReported, now: Instant) -> None:
-        """Process a verdict about this node or another member."""
         parts = self._parts
         self._source_reported(event.source)
         if event.subject != parts.ctx.me and event.subject not in parts.roster.peers:
@@ -80,7 +77,6 @@ class LocalHealth:
         self._update_eligibility(now)
 
     def standing_reported(self, event: StandingReported, now: Instant) -> None:
-        """Apply the priority reduction and the veto that a health source has reported."""
         self._source_reported(event.source)
         self._sources.standing_reported(event)
         if event.source == KEEPER:
@@ -120,7 +116,6 @@ class LocalHealth:
         self._update_eligibility(now)
 
     def removed(self, peer: str, now: Instant) -> None:
-        """Discard all verdicts about a removed member."""
         self._sources.removed(peer)
         self._update_eligibility(now)
 
@@ -162,7 +157,6 @@ class LocalHealth:
     # --- consequences
 
     def tick(self, now: Instant) -> None:
-        """Abandon a candidacy or hand over leadership if this node's health requires it."""
         parts, leadership, eligibility = self._parts, self._parts.active, self._parts.eligibility
         if self._lost is not None and self._is_long_lost(now) and eligibility.is_healthy:
             self._update_eligibility(now)
@@ -245,7 +239,6 @@ class LocalHealth:
         return Reason(ReasonCode.PRIORITY_LOWERED, legacy.PRIORITY_LOWERED) if is_lowered else None
 
     def _why_replaced(self, now: Instant) -> Reason:
-        """Return the reason to report for a handover to a healthier node."""
         eligibility = self._parts.eligibility
         code = ReasonCode.VIP_LINK_DOWN if eligibility.vip_links.down else ReasonCode.UNHEALTHY
         return Reason.of(code, eligibility.effective_veto(now))

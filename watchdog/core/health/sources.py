@@ -30,8 +30,6 @@ ALWAYS: Final = 0
 
 @dataclass(slots=True)
 class _Source:
-    """The current verdicts of one health source."""
-
     dead: dict[str, tuple[str, int]] = field(default_factory=dict)
     """The reason and epoch for each node that is reported dead."""
     handicap: int = 0
@@ -39,8 +37,6 @@ class _Source:
 
 
 class HealthSources:
-    """The current verdicts of all health sources."""
-
     def __init__(self, me: str, deciding: Collection[str] = ()) -> None:
         """`deciding`: the sources that must all report before this node may hold the VIPs."""
         self._me = me
@@ -72,10 +68,9 @@ class HealthSources:
         return self._sources.setdefault(name, _Source())
 
     def forget(self, source: str) -> None:
-        """Discard the verdicts of a lost source, which never moves the VIP.
+        """Discard the verdicts of a lost source. A loss must never move the VIPs.
 
-        For that reason, the service location that the lifecheck or a manager last reported stays
-        valid.
+        So the service location that the lifecheck or a manager last reported stays valid.
         """
         self._sources.pop(source, None)
         if source not in (LIFECHECK, KEEPER, RUNNER):
@@ -103,7 +98,6 @@ class HealthSources:
             verdicts.dead.pop(subject, None)
 
     def dead_peers(self) -> set[str]:
-        """Return the peers that at least one source reports dead."""
         return {
             name
             for verdicts in self._sources.values()
@@ -112,11 +106,7 @@ class HealthSources:
         }
 
     def own_failure(self, epoch: int = ALWAYS) -> str:
-        """Return why a source reports this node dead, or "".
-
-        With an `epoch`, only verdicts about services of the VIP holder in that epoch count; with
-        ALWAYS, only the other verdicts.
-        """
+        """Return why a source reports this node dead, or "". Only verdicts of `epoch` count."""
         for verdicts in self._sources.values():
             reason, watched = verdicts.dead.get(self._me, ("", ALWAYS))
             if self._me in verdicts.dead and watched == epoch:

@@ -14,8 +14,6 @@ BACK_MIN_NS: Final = 500 * MS
 
 
 class Uplink:
-    """The debounced state of the interface through which peers reach this node."""
-
     def __init__(self, timing: Timing) -> None:
         self._lost_ns = timing.reach_ns
         self._back_ns = max(timing.promise_ns, BACK_MIN_NS)
@@ -36,7 +34,6 @@ class Uplink:
         return self._since_ns + (self._back_ns if self._is_reported_up else self._lost_ns)
 
     def tick(self, now: Instant) -> None:
-        """Accept a change that has lasted long enough."""
         if self._is_reported_up == self.is_up:
             return
         due_ns = self._due_ns()

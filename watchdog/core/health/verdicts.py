@@ -19,8 +19,6 @@ WANDERING: Final = "VERDICTS_WANDER"
 
 
 class PeerHealthPolicy:
-    """Decides whether to withhold grants from a leader that is reported dead."""
-
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
         self._eligibility = eligibility

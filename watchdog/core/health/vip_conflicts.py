@@ -21,8 +21,6 @@ KEPT_NS: Final = 600 * SECOND
 
 
 class VipConflicts:
-    """The machines that answer for a VIP, as the last coordinator and the other members report."""
-
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self._own: frozenset[bytes] | None = None
@@ -42,7 +40,6 @@ class VipConflicts:
         self._update_foreign()
 
     def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
-        """Store the claims in a peer's HELLO, and those that are not the peer's own."""
         if self._foreign_to.get(peer) != hello.foreign:
             self._foreign_to[peer] = hello.foreign
         # A de-escalated coordinator reports no claims, so its last list stays valid.

@@ -14,8 +14,6 @@ USABLE: Final = VipLinksChanged(0, is_missing=False, why="")
 
 
 class VipLinks:
-    """The reported and the debounced state of the VIPs' interfaces."""
-
     def __init__(self) -> None:
         self._reported = USABLE
         self._changed_ns = 0
@@ -52,7 +50,6 @@ class VipLinks:
             self._accept(now)
 
     def tick(self, now: Instant) -> None:
-        """Accept an interface that has come back and stayed up."""
         if self._reported is not self._accepted and now.boot_ns >= self._changed_ns + BACK_NS:
             self._accept(now)
 

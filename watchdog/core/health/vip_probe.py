@@ -26,8 +26,6 @@ CLAIMED: Final = "VIP_CLAIMED"
 
 
 class VipProbe:
-    """Schedules VIP probes, one at a time, and evaluates their results."""
-
     def __init__(self, ctx: NodeContext, claimants: VipConflicts) -> None:
         self._ctx = ctx
         self._vip_conflicts = claimants
@@ -66,7 +64,7 @@ class VipProbe:
         return False
 
     def is_answered(self) -> bool:
-        """Return True if another machine answered the newest probe of a VIP that is to be taken."""
+        """Return True if another machine answered the latest probe before an escalation."""
         return self._answered > 0 and not self._is_clear
 
     def is_lost(self) -> bool:

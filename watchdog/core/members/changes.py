@@ -39,8 +39,6 @@ UNCONFIRMED: Final = "it may still take effect: `quorumdog status` shows the mem
 
 @dataclass(slots=True)
 class _PendingChange:
-    """A membership change whose result an operator is waiting for."""
-
     asker: str
     request: MembersRequest
     until_ns: int
@@ -79,7 +77,6 @@ class MemberChanges:
             parts.ctx.send(leader, request, now)
 
     def requested(self, asker: str, request: MembersRequest, now: Instant) -> None:
-        """Accept or refuse a membership change that was requested on the node `asker`."""
         leadership = self._parts.active
         order = _PendingChange(asker, request, now.boot_ns + self._wait_ns)
         if leadership is None:
@@ -90,7 +87,6 @@ class MemberChanges:
             self._pending = order
 
     def answered(self, reply: ResignReply, now: Instant) -> None:
-        """Relay the coordinator's reply to the operator."""
         if self._forwarded is not None and self._forwarded.request.rid == reply.rid:
             self._answer(self._forwarded, reply.reason, now, ok=reply.ok)
 

@@ -30,8 +30,6 @@ OUTDATED_TEXT: Final = (
 
 
 class MemberLists:
-    """Switches all components of the node to a new member list."""
-
     def __init__(
         self,
         parts: NodeComponents,
@@ -46,7 +44,6 @@ class MemberLists:
         self.update_alarms()
 
     def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
-        """Adopt the member list in a peer's HELLO if it is newer than this node's."""
         parts, theirs, ours = self._parts, hello.membership, self._parts.roster.membership
         if theirs is None or not parts.roster.is_trusted(peer, hello):
             return
@@ -104,7 +101,6 @@ class MemberLists:
         self.use(ours._replace(term=leadership.term, number=max(1, ours.number)), now)
 
     def use(self, membership: Membership, now: Instant) -> None:
-        """Switch to a new member list, and store it."""
         parts, was = self._parts, self._parts.roster.membership
         parts.candidacy.abandon(now)
         gone = parts.roster.use(membership)
@@ -122,7 +118,6 @@ class MemberLists:
         self.update_alarms()
 
     def update_alarms(self) -> None:
-        """Raise or clear the alarms for a removed node and an outdated configuration file."""
         parts, roster = self._parts, self._parts.roster
         is_out = roster.standing in (MemberRole.LEAVING, MemberRole.REMOVED)
         if roster.standing is MemberRole.REMOVED:

@@ -38,7 +38,6 @@ class MemberEntry(NamedTuple):
 
     @property
     def machine(self) -> tuple[str, str, int]:
-        """What identifies the member: name, address and port."""
         return self.name, self.address, self.port
 
 
@@ -76,7 +75,6 @@ class Membership(NamedTuple):
         return self.before or self.seats
 
     def standing_of(self, own: MemberEntry) -> MemberRole:
-        """Return the role of the member `own` in this list."""
         for seat in self.seats:
             if seat.machine == own.machine:
                 return MemberRole.JOINING if seat.joining else MemberRole.MEMBER
@@ -98,7 +96,6 @@ class Membership(NamedTuple):
 
 
 def votes_of(seats: Seats) -> tuple[tuple[str, int], ...]:
-    """Return (name, weight) of the members that have joined."""
     return tuple((seat.name, seat.weight) for seat in seats if not seat.joining)
 
 

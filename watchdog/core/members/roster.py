@@ -34,8 +34,6 @@ class LostReason(Enum):
 
 
 class PeerState:
-    """The connection state and latest HELLO of one peer."""
-
     __slots__ = (
         "earlier_seq",
         "gone",
@@ -57,8 +55,7 @@ class PeerState:
         self.inc: bytes | None = None
         self.hello: Hello | None = None
         self.old_hello: Hello | None = None
-        """The last HELLO before the connection closed. The same process may still send
-        datagrams."""
+        """The last HELLO before the connection closed; that process may still send datagrams."""
         self.heard_ns: int | None = None
         """BOOTTIME of the peer's last authenticated message."""
         self.reach_ns = 0
@@ -67,8 +64,7 @@ class PeerState:
         """BOOTTIME at which the last BEACON or GRANT was sent to the peer."""
         self.is_linked = False
         self.is_ranked = False
-        """False from the end of the peer's tenure until its next HELLO, so that no election waits
-        for it."""
+        """False from the end of the peer's tenure to its next HELLO: no election waits for it."""
         self.remembered_seq = 0
         """The highest durable `seq` that the peer's current incarnation has reported."""
         self.earlier_seq = 0
@@ -93,8 +89,6 @@ down on the node, it is minus the number of affected VIPs.
 
 
 class Roster:
-    """The current member list, and the state of each peer."""
-
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._reach_ns = settings.timing.reach_ns
@@ -103,8 +97,7 @@ class Roster:
         self._reachable = 0
         self._is_connected = self._is_covered = False
         self.counts_successors = False
-        """This leader would stop its workloads before resigning, so peers that are waiting only for
-        that count as candidates."""
+        """Peers that wait only for this leader to stop its workloads count as candidates."""
         self.priorities = {member.name: member.priority for member in settings.members}
         """The configured priorities. Members that are not configured here send theirs in HELLO."""
         self.me = next(m for m in settings.members if m.name == settings.name)
@@ -167,7 +160,6 @@ class Roster:
         return peer.inc if peer else None
 
     def link_opened(self, name: str) -> None:
-        """Record that an authenticated connection to a peer is up."""
         self.peers[name].is_linked = True
 
     def link_closed(self, name: str, inc: bytes) -> bool:
@@ -253,7 +245,7 @@ class Roster:
             peer.is_ranked = False
 
     def is_reachable(self, name: str, now: Instant) -> bool:
-        """Return True if a message of `name` has arrived within its `reach`."""
+        """Return True if a message of `name` has arrived within its reachability timeout."""
         peer = self.peers[name]
         return peer.heard_ns is not None and now.boot_ns - peer.heard_ns < peer.reach_ns
 
@@ -264,10 +256,9 @@ class Roster:
         return self._reachable
 
     def _weigh(self, boot_ns: int) -> None:
-        """Add up the weights of the reachable voters.
+        """Sum the weights of the reachable voters, and cache that until one could time out.
 
-        Several rules of every step use the result, so it is kept until the first of these voters
-        has been silent for `reach`. Any earlier change sets `_weighed_until_ns` to 0.
+        Any earlier change must set `_weighed_until_ns` to 0.
         """
         reachable, covering = [self.me.name], [self.me.name]
         until_ns = boot_ns + self._reach_ns
@@ -283,7 +274,6 @@ class Roster:
         self._is_covered = self.weights.has_quorum(covering)
 
     def is_quorum_connected(self, now: Instant) -> bool:
-        """Return True if the reachable voters form a quorum."""
         if now.boot_ns >= self._weighed_until_ns:
             self._weigh(now.boot_ns)
         return self._is_connected

@@ -35,8 +35,6 @@ ANSWER_NS: Final = 200 * MS
 
 
 class VoteRemoval:
-    """Switches to a member list in which lost nodes have no vote."""
-
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._settings = parts.ctx.settings
@@ -48,7 +46,6 @@ class VoteRemoval:
         self._exit_ns: int | None = None
 
     def update_alarm(self) -> None:
-        """Raise an alarm as long as members have no vote."""
         out = self._parts.out
         if names := _listed(self._parts.roster.left_out):
             out.alarm(LEFT_OUT, f"{names}: no vote, since `quorumdog form --without`; {BACK}")

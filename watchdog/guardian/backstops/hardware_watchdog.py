@@ -1,8 +1,8 @@
-"""The hardware watchdog: a timer that resets this machine unless it is petted in time.
+"""The hardware watchdog: a timer that resets this machine unless it is fed (`pet`) in time.
 
-Opening the device arms it, so it is opened at the first pet. Closing it after writing the magic `V`
+Opening the device arms it, so the first `pet` opens it. Closing it after writing the magic `V`
 disarms it. A device without magic close is disarmed by any close, and one with `nowayout` by none.
-`rules/backstops.py` decides when to pet (docs/election.md, I5). See the kernel's
+`rules/backstops.py` decides when to feed it (docs/election.md, I5). See the kernel's
 Documentation/watchdog/watchdog-api.
 """
 

@@ -16,10 +16,7 @@ trigger_path: str = TRIGGER
 
 
 def fence(how: str, trigger: str = "") -> str:
-    """Reset this machine. Return an error message if that fails.
-
-    For `watchdog` this returns "" and does nothing: the device is armed and no longer petted.
-    """
+    """Reset this machine, or return an error message. For `watchdog`, do nothing: it will fire."""
     assert how in {"watchdog", "sysrq"}, how
     if how == "watchdog":
         return ""

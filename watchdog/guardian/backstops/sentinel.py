@@ -52,8 +52,7 @@ def start(
 ) -> "Sentinel":
     """Fork the sentinel and wait until it is ready. Raises SentinelError.
 
-    `mark` identifies this guardian's processes (see `marks`). `entries` is the socket for history
-    entries.
+    `mark` identifies this guardian's processes (see `marks`); `entries` is the history socket.
     """
     page = SharedPage()
     wake = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)

@@ -189,7 +189,6 @@ class SentinelLoop:
         return Due(watched.s, watched.hard_ns - self._plan.timing.slack_ns)
 
     def _check(self) -> None:
-        """Tear the node down if the guardian has missed its deadline."""
         self._read()
         if not self._watched.is_on or not self._due.is_past(clock.now()):
             self._is_off = False

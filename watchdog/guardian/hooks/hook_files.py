@@ -35,10 +35,7 @@ def problem(argv: tuple[str, ...], owners: set[int], account: users.Account | No
 def refusal(
     argv: tuple[str, ...], owners: set[int], account: users.Account | None = None
 ) -> HookRefusal | None:
-    """Return why the hook cannot run, or None.
-
-    `owners` are the trusted uids. `account` runs the hook, or None for the guardian's own user.
-    """
+    """Return why the hook cannot run as `account`, or None. `owners` are the trusted uids."""
     path = argv[0]
     name = shlex.quote(path)
     if not os.path.isabs(path):

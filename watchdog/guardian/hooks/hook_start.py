@@ -29,10 +29,7 @@ JOIN: Final = (
 )
 """Fixed shell code that joins the cgroup, sets OOM score and process limit, and execs the hook."""
 PROCESSES_MAX: Final = {"state_change": 4096}
-"""RLIMIT_NPROC by hook event; it has no effect for root.
-
-Only hooks that start no services are limited, because a service would inherit the limit.
-"""
+"""RLIMIT_NPROC (ineffective for root), only for hooks that start no service to inherit it."""
 OUTPUTS_MAX: Final = 64
 """Maximum number of output pipes that processes left by earlier hooks may keep open."""
 NOT_KEPT: Final = (
@@ -41,7 +38,7 @@ NOT_KEPT: Final = (
 )
 OUTPUT_MAX: Final = 64 * 1024
 LINES_MAX: Final = 500
-"""Lines are limited too, because each log line adds overhead to even the shortest output."""
+"""Maximum logged lines per hook, because even an empty line costs a full log entry."""
 CHUNK: Final = 16 * 1024
 DRAIN_SIZE: Final = 1 << 20
 DRAIN_GAP_NS: Final = 10 * MS
@@ -181,7 +178,6 @@ def command(
     join_file: str = "/dev/null",
     oom_score: int = 0,
 ) -> list[str]:
-    """Return the command line that starts a hook in its cgroup, with its limits and user."""
     whose = users.prefix(account, keeps_nothing=False) if account else []
     numbers = [str(oom_score), str(PROCESSES_MAX.get(event, 0))]
     return ["/bin/sh", "-c", JOIN, "sh", join_file, *numbers, *whose, *argv]
@@ -205,8 +201,6 @@ def environment(payload: Mapping[str, str | int]) -> dict[str, str]:
 
 
 class HookStarter:
-    """Spawns hooks as the configured user, and logs their output."""
-
     def __init__(self, plan: Plan, loop: EventLoop, log: GuardianLog) -> None:
         self._plan = plan
         self._loop = loop

@@ -54,7 +54,7 @@ class RestartRunner:
         self._starter = starter
         self._checks: dict[str, CheckPlan] = {}
         self._limits: dict[str, RestartBudget[Instant]] = {}
-        """Includes checks removed by a reload, whose actions may still be running or requested."""
+        """Restart limits by check, including removed checks whose actions may still be running."""
         self._running: dict[str, _Running] = {}
         self._timed_out: set[str] = set()
         self._logged_refusals: dict[str, str] = {}

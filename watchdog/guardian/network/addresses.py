@@ -254,10 +254,7 @@ class AddressSocket:
     def _listed(
         self, family: int = socket.AF_UNSPEC, interface: int = 0
     ) -> Iterator[NetlinkMessage]:
-        """Yield every message of an address dump, including the final one. Raises OSError.
-
-        Kernels before 4.20 ignore the interface filter.
-        """
+        """Yield an address dump's messages; before Linux 4.20, unfiltered. Raises OSError."""
         self._send(RTM_GETADDR, NLM_F_DUMP, ADDRESS.pack(family, 0, 0, 0, interface))
         for message in self._answers():
             if message.kind in (NLMSG_DONE, NLMSG_ERROR):

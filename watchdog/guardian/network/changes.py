@@ -33,7 +33,6 @@ FILTER: Final = b"".join(
         (0x06, 0, 0, 0xFFFF_FFFF),
     )
 )
-"""Classic BPF program that passes only RTM_DELADDR and RTM_NEWLINK."""
 
 
 class InterfaceState(NamedTuple):
@@ -47,8 +46,7 @@ class InterfaceState(NamedTuple):
 class AddressMonitor:
     """Calls `removed()` if a VIP may be gone, and `changed(how, was_down)` for InterfaceChanged.
 
-    Raises OSError if the netlink socket cannot be opened. Changes are then detected only by the
-    check that runs once a second.
+    Raises OSError if netlink is unavailable; only the periodic check then detects changes.
     """
 
     def __init__(

@@ -48,8 +48,7 @@ def _without(vips: tuple[VipPlan, ...], others: tuple[VipPlan, ...]) -> tuple[Vi
 class VipSet:
     """The VIPs of this node, and the sockets that manage and announce them.
 
-    `watch` and `forget` register descriptors with the event loop. `claimed` is called when another
-    host announces a VIP.
+    `watch` and `forget` (un)register descriptors. `claimed` reports another host's announcement.
     """
 
     def __init__(
@@ -127,7 +126,6 @@ class VipSet:
 
     @contextlib.contextmanager
     def _only(self, vips: tuple[VipPlan, ...]) -> Iterator[None]:
-        """Temporarily restrict the other methods to `vips`."""
         whole, self._vips = self._vips, vips
         try:
             yield

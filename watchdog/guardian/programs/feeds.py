@@ -13,12 +13,9 @@ from watchdog.guardian.loop import EventLoop
 from watchdog.plan.feed import DRY_RUN, PACKET, RELOAD, TAKEN
 
 NODE: Final = "node"
-"""The feed name of the node process; helpers use their own names."""
 
 
 class PlanFeeds:
-    """The plan socket of each child process, by name."""
-
     def __init__(self, loop: EventLoop, *, is_used: bool) -> None:
         self._loop = loop
         self._is_used = is_used

@@ -87,8 +87,6 @@ def helpers_of(plan: Plan) -> tuple[str, ...]:
 
 
 class HelperSetup(NamedTuple):
-    """The commands, accounts and descriptors needed to start helper processes."""
-
     commands: Mapping[str, Sequence[str]]
     plan: SealedPlan
     account: users.Account | None
@@ -101,8 +99,6 @@ class HelperSetup(NamedTuple):
 
 
 class Helper:
-    """One supervised helper process, together with the cgroup of its descendants."""
-
     def __init__(
         self,
         name: str,
@@ -152,7 +148,6 @@ class Helper:
                     assert_never(action)
 
     def clean(self) -> None:
-        """SIGKILL all descendants of the helper."""
         if self.has_cgroup:
             self._group.kill()
             return
@@ -330,8 +325,6 @@ class Helper:
 
 
 class Helpers:
-    """All helper processes of this node."""
-
     def __init__(
         self,
         names: tuple[str, ...],
@@ -393,8 +386,7 @@ class Helpers:
     def stop(self, *, spares_keeper: bool = False) -> None:
         """Ask the helpers to exit, without waiting.
 
-        `spares_keeper` leaves keeper and service runner running, because the node process needs
-        them to stop PostgreSQL and the services first.
+        `spares_keeper` leaves keeper and service runner running to stop their workloads first.
         """
         self._is_stopping = True
         for helper in self._helpers:

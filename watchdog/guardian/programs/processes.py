@@ -16,10 +16,7 @@ from watchdog.guardian.programs import marks
 from watchdog.system import procfs
 
 IGNORED: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
-"""Signals commonly sent to daemons, whose default action would kill the process and move the VIP.
-
-Only the guardian itself handles SIGHUP, as a reload request.
-"""
+"""Signals often sent to daemons, which must not kill a process. Only the guardian uses SIGHUP."""
 OUR_SIGNALS: Final = (signal.SIGPIPE, signal.SIGTERM, signal.SIGINT, *IGNORED)
 """Signals that the guardian handles or ignores. They are reset to the default in its children."""
 

@@ -17,8 +17,6 @@ Ended = Callable[[int], None]
 
 
 class Reaper:
-    """Reaps children and dispatches their exit codes to callbacks."""
-
     def __init__(self) -> None:
         self._waiting: dict[int, Ended] = {}
 

@@ -57,10 +57,7 @@ def read(run_dir: str, data_dir: str) -> RunRecord | None:
 
 
 def running_legacy_guardian(run_dir: str) -> int:
-    """Return the pid of a running 0.1.0 guardian that uses this run directory, or 0.
-
-    That release does not lock the run directory.
-    """
+    """Return the pid of a 0.1.0 guardian, which does not lock this run directory; 0 if none."""
     numbers = _numbers(os.path.join(run_dir, LEGACY), 3)
     if not numbers:
         return 0

@@ -17,8 +17,6 @@ SETPRIV: Final = ("/usr/bin/setpriv", "/bin/setpriv")
 
 
 class Account(NamedTuple):
-    """A local user account with its groups."""
-
     name: str
     uid: int
     gid: int

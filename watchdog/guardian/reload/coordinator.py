@@ -69,8 +69,6 @@ class _Run:
 
 
 class ReloadCoordinator:
-    """Runs this daemon's reloads, one at a time."""
-
     def __init__(
         self,
         plan: Plan,
@@ -101,7 +99,6 @@ class ReloadCoordinator:
         self._sealed = sealed
 
     def request(self, by: str, *, is_dry: bool = False) -> None:
-        """Start a reload now, or after the one in progress."""
         if self._plan.node.file:
             self._wanted.setdefault(is_dry, by)
             self._start_next()

@@ -27,8 +27,6 @@ PROBE_MIN_NS: Final = 50 * MS
 
 
 class PlanChangeContext(NamedTuple):
-    """The components of `Machine` that a plan change needs."""
-
     vips: VipSet
     protected: ProtectedVips
     jobs: BackgroundJobs

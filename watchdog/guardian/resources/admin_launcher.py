@@ -83,10 +83,7 @@ class AdminLauncher:
         self._answer = None
 
     def close(self) -> None:
-        """Run `adopt`, so that a cleanly stopped server can restart only as a standby.
-
-        The keeper has already exited. Waits up to CLOSE_NS for the command.
-        """
+        """Run `adopt`, waiting up to CLOSE_NS, so that the server can restart only as a standby."""
         if not self._is_used or self._is_busy():
             return
         self._start("adopt", "")

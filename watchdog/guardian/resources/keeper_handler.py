@@ -1,7 +1,4 @@
-"""Handles requests that the keeper and the service runner send to the guardian.
-
-Each request has a `ticket` number and gets one reply. No handler may block.
-"""
+"""Answers each request of the keeper and the service runner once, without blocking."""
 
 from collections.abc import Callable
 from typing import assert_never

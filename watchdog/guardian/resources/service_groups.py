@@ -33,10 +33,7 @@ HELD: Final = "held-"
 SLASH: Final = "|"
 """Replaces `/` in the PATH of `also/NAME/PATH`. Unit names cannot contain it."""
 UNIT_QUIET_NS: Final = 50 * MS
-"""How long a unit's cgroup must stay empty to count as stopped.
-
-systemd removes the cgroup of a stopped unit; an empty one may be between two commands.
-"""
+"""How long a unit's cgroup must stay empty to count as stopped, not just between commands."""
 
 
 def mount() -> str:
@@ -72,10 +69,7 @@ def _is_mountable() -> bool:
 
 
 class ServiceGroups:
-    """The service cgroups of one node. `name` is PREFIX followed by the node's tag.
-
-    No method waits for a disk or for another process.
-    """
+    """A node's service cgroups, under `name` (PREFIX and the node's tag). No method blocks."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -159,11 +153,9 @@ class ServiceGroups:
         return [f"{held}/+{name}" for held in _below(self.root, HELD)]
 
     def kept(self, name: str) -> str:
-        """Return the cgroup path of a service that runs on every node."""
         return f"{self.root}/kept/{_entry(name)}"
 
     def readers(self, name: str) -> str:
-        """Return the cgroup path of the processes that discard a service's output."""
         return f"{self.root}/readers/{_entry(name)}"
 
     def stopping(self, name: str) -> str:

@@ -51,8 +51,6 @@ class TimerLate(NamedTuple):
 
 
 class FromNode(NamedTuple):
-    """A packet received from the node process."""
-
     packet: ToGuardian
 
 
@@ -80,10 +78,7 @@ class LedgerSaved(NamedTuple):
 
 
 class VipsAdded(NamedTuple):
-    """Reply to AddVips and RefreshVips. `why` is the error message on failure.
-
-    A failed AddVips has removed the VIPs that it had already added.
-    """
+    """Reply to AddVips and RefreshVips. A failed AddVips is rolled back; `why` is the error."""
 
     ok: bool
     why: str
@@ -124,10 +119,7 @@ class HooksKilled(NamedTuple):
 
 
 class ServerRegistered(NamedTuple):
-    """The keeper has registered the local primary, which must be killed at teardown.
-
-    An empty `server` means that the running server is a standby, which is spared.
-    """
+    """The keeper has registered the primary to kill at teardown; empty for a standby."""
 
     server: str
 
@@ -224,20 +216,14 @@ class InterfaceChanged(NamedTuple):
 
 
 class SentinelLost(NamedTuple):
-    """The sentinel process has exited."""
-
     why: str
 
 
 class WatchdogFailed(NamedTuple):
-    """The hardware watchdog could not be armed or petted."""
-
     why: str
 
 
 class VipClaimed(NamedTuple):
-    """Another host has announced one of the VIPs as its own."""
-
     detail: str
 
 
@@ -246,10 +232,7 @@ class StopRequested(NamedTuple):
 
 
 class PlanChangeRequested(NamedTuple):
-    """A reload wants to apply a new plan. `added` and `removed` describe the changed VIPs.
-
-    No other plan change may be in progress.
-    """
+    """A reload wants a new plan; one at a time. `added` and `removed` describe the VIP changes."""
 
     policy: Policy
     added: str = ""
@@ -348,8 +331,7 @@ class OpenTicket(NamedTuple):
 class ArmGate(NamedTuple):
     """Open the gate to VIP traffic for `timeout_ns`, consuming the round's ticket.
 
-    If `ahead` is not 0, the same transaction adds the ticket of that later round, valid for
-    `ahead_ns`.
+    If `ahead` is not 0, the same transaction adds that later round's ticket for `ahead_ns`.
     """
 
     no: int
@@ -387,10 +369,7 @@ class CloseWatchdog(NamedTuple):
 
 
 class Fence(NamedTuple):
-    """Reset this machine, because teardown has failed.
-
-    `how` is `watchdog` (let the hardware watchdog expire) or `sysrq` (reset immediately).
-    """
+    """Reset this machine after a failed teardown: by `watchdog` expiry, or now by `sysrq`."""
 
     how: str
 
@@ -402,8 +381,6 @@ class AddVips(NamedTuple):
 
 
 class RefreshVips(NamedTuple):
-    """Renew the lifetime of all VIPs."""
-
     lifetime_s: int
 
 
@@ -449,10 +426,7 @@ class KillServices(NamedTuple):
 
 
 class KillServer(NamedTuple):
-    """SIGKILL all processes of a PostgreSQL server. Idempotent.
-
-    If that server has already exited, one that was started after it is spared.
-    """
+    """SIGKILL all processes of this PostgreSQL server, but not of a later one. Idempotent."""
 
     server: str
 
@@ -498,15 +472,11 @@ class TerminateNode(NamedTuple):
 
 
 class WriteLog(NamedTuple):
-    """Write a log line with the event `name`."""
-
     name: str
     text: str
 
 
 class RaiseAlarm(NamedTuple):
-    """Raise an alarm that needs an operator's attention."""
-
     name: str
     text: str
 

@@ -10,8 +10,6 @@ from watchdog.timing.instant import Instant, elapsed_hi
 
 
 class Backstops:
-    """Produces the actions that arm and disarm the configured backstops."""
-
     def __init__(self, policy: Policy) -> None:
         self._policy = policy
         self._lost = ""

@@ -112,7 +112,7 @@ class ClaimState:
 
     @property
     def _is_lease_extended(self) -> bool:
-        """True once the lease is being renewed. With services, that may be minutes before ON."""
+        """True once the lease is being renewed: with services, maybe minutes before the VIPs."""
         is_early = self.phase is ClaimPhase.ADDING and self.policy.has_services
         return is_early or self.phase is ClaimPhase.ON
 
@@ -133,10 +133,7 @@ class ClaimState:
     # --- time
 
     def expire(self, now: Instant) -> None:
-        """De-escalate if the lease or the gate has expired, or if the machine was suspended.
-
-        Called before each input is processed.
-        """
+        """Before each input, de-escalate if the lease or gate expired or the host was suspended."""
         jumped = has_jumped(now, self._now)
         self._now = now
         if jumped:
@@ -286,7 +283,7 @@ class ClaimState:
             self.out += self._teardown.on_server_registered(server)
 
     def on_promotion_announced(self, epoch: int) -> None:
-        """Hold the VIPs of `epoch` back until the keeper has finished promoting (G15)."""
+        """Withhold the VIPs of `epoch` until the keeper has promoted PostgreSQL (G15)."""
         self._promotion_epoch = epoch
         # With services, the promotion is announced while the VIPs already wait for the runner.
         if self._holds and epoch == self.epochs.last:

@@ -84,10 +84,7 @@ class Deadline:
 
     @property
     def is_settled(self) -> bool:
-        """True if this node holds the VIPs and its escalation hook has succeeded.
-
-        Restart actions of `escalated` checks may start only then.
-        """
+        """True if this node holds the VIPs and its escalation hook has succeeded."""
         return self._claims.is_settled
 
     def is_server_bound(self, epoch: int) -> bool:

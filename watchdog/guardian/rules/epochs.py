@@ -8,8 +8,6 @@ from watchdog.guardian.rules import actions as act
 
 
 class Epochs:
-    """The desired and the durable content of the guardian's ledger."""
-
     def __init__(self, ledger: act.LedgerRecord) -> None:
         self.last = ledger.last_epoch
         self.last_no: int | None = None

@@ -23,9 +23,8 @@ ROUNDS_MAX: Final = 64
 class Rounds:
     """The opening times of the latest ROUNDS_MAX lease renewal rounds.
 
-    Grants renew a claim only if their round was opened here *before* it was sent, by the guardian's
-    clock. The kernel has had the round's ticket since then, so the ticket expires by `s` +
-    `ticket`.
+    Grants renew a claim only if their round was opened here before its send time `s`. The kernel
+    has had the round's gate ticket since the opening, so it expires by `s` + `ticket`.
     """
 
     def __init__(self) -> None:
@@ -109,7 +108,7 @@ class GateState:
         return [act.SendToNode(RoundOpened(no, number))]
 
     def _opens(self, ahead: PreopenedTicket, now: Instant) -> bool:
-        """Return True if a pre-added ticket fits the round, and is neither too new nor too old."""
+        """Return True if a pre-added ticket is for this round, and neither too new nor too old."""
         if ahead[:2] != self._last or ahead.since is None:
             return False
         lead_ns, ticket_ns = self._policy.lead_ns, self._policy.ticket_ns

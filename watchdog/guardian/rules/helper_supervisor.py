@@ -20,16 +20,12 @@ EXIT_REFUSED: Final = 2
 
 
 class HelperAction(Enum):
-    """An action to execute on a helper process."""
-
     START = "start"
     TERMINATE = "SIGTERM"
     KILL = "SIGKILL"
 
 
 class HelperSupervisor:
-    """The restart and stop state of one helper, which has at most one live process."""
-
     def __init__(self) -> None:
         self.is_alive = False
         self._is_stopping = False

@@ -114,10 +114,7 @@ class NodeSupervisor:
         self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
 
     def on_off(self, now: Instant, *, is_exit_release_allowed: bool) -> list[act.Action]:
-        """Schedule the exit releases of dead node processes, now that teardown is confirmed.
-
-        They are dropped instead if the de-escalation hook has failed.
-        """
+        """After teardown, schedule the pending exit releases, or drop them if the hook failed."""
         if self._releases_pending and not is_exit_release_allowed:
             self._releases_pending.clear()
             return [

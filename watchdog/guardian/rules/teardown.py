@@ -21,8 +21,6 @@ AT_START: Final = "start"
 
 
 class TeardownStep(Enum):
-    """The stage that teardown has reached in running and killing hooks."""
-
     KILL_ESCALATION = "kill the escalation hook"
     DE_ESCALATION = "de-escalation hook"
     KILL_REST = "kill what is left"

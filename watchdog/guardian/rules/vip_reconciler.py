@@ -22,15 +22,10 @@ CONFLICT_GAP_NS: Final = 30 * SECOND
 REFRESH_GAP_NS: Final = SECOND
 CHECK_GAP_NS: Final = SECOND
 CHECK_BY_NS: Final = CHECK_GAP_NS * 10 // 9
-"""Timers fire at 0.9 of the remaining time (due.py).
-
-This value makes that coincide with the check, so one wake-up suffices.
-"""
+"""Timers fire at 0.9 of the remaining time (due.py); this makes one wake-up per check suffice."""
 
 
 class VipReconciler:
-    """Schedules VIP announcements and checks. Its methods return the actions to execute."""
-
     def __init__(self, policy: Policy, now: Instant) -> None:
         self._policy = policy
         self._announce: Due | None = None

@@ -126,10 +126,7 @@ def _chown_directory(path: str, uid: int, gid: int) -> None:
 
 
 def _chown_state(path: str, uid: int, gid: int) -> None:
-    """Give a state file to the node's user, even if its directory already has the right owner.
-
-    An earlier run may have kept root privileges and written the file as root.
-    """
+    """Chown a state file to the node's user, because an earlier run may have written it as root."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:

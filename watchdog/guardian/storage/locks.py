@@ -110,12 +110,9 @@ def _run_dir_taken(run_dir: str, owner: str) -> LockedError:
 def reserve_vips(vips: Iterable[VipPlan]) -> list[socket.socket]:
     """Reserve each VIP for this guardian. Raises LockedError if another guardian has one.
 
-    Otherwise a guardian with other directories would mistake a live VIP for a leftover and remove
-    it.
-
-    The reservation is an abstract socket name, which is scoped to the network namespace like an
-    address and is freed at process exit. Any user can bind such a name, so it counts only if the
-    listener has the guardian's uid.
+    Otherwise a guardian with other directories would remove a live VIP as a leftover. The
+    reservation is an abstract socket name: it is scoped to the network namespace and freed at exit.
+    Any user can bind such a name, so it counts only if the listener has the guardian's uid.
     """
     reserved = []
     for vip in vips:

@@ -20,8 +20,6 @@ class DeleteTables(NamedTuple):
 
 
 class UpdateTables(NamedTuple):
-    """Replace the gate's rules with those for `vips`."""
-
     vips: tuple[VipPlan, ...]
 
 

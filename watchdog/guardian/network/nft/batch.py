@@ -59,8 +59,6 @@ class NftRequest(NamedTuple):
 
 
 class NftReply(NamedTuple):
-    """An nf_tables message from the kernel: type, table family and attributes."""
-
     kind: int
     family: int
     attributes: bytes
@@ -91,10 +89,7 @@ def offsets(data: bytes) -> list[int]:
 
 
 def outcome(data: bytes) -> list[tuple[int, int]]:
-    """Parse the kernel's reply to a batch into (sequence number, errno) pairs; 0 is success.
-
-    Raises ValueError for any other kind of message.
-    """
+    """Parse a batch's reply into (sequence number, errno or 0) pairs. Raises ValueError."""
     found = []
     for message in _split(data):
         if message.kind != netlink.NLMSG_ERROR or len(message.body) < 4:

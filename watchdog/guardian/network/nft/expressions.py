@@ -1,7 +1,4 @@
-"""Encodes the nftables expressions that the gate's rules need: load, compare, lookup and drop.
-
-Pure. See linux/netfilter/nf_tables.h.
-"""
+"""Encodes the expressions of the gate's rules (linux/netfilter/nf_tables.h). Pure."""
 
 import struct
 from typing import Final

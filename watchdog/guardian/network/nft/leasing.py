@@ -37,15 +37,11 @@ _WORDS: Final = 0xFFFFFFFF
 
 
 class BatchOffsets(NamedTuple):
-    """Offsets of a ticket's key and of its timeout in a batch."""
-
     tickets: list[int]
     timeouts: list[int]
 
 
 class BatchTemplate:
-    """An encoded batch with placeholders for ticket keys and timeouts."""
-
     def __init__(self, requests: Sequence[NftRequest]) -> None:
         self.size = len(requests)
         self.data = bytearray(batch(requests))

@@ -49,8 +49,6 @@ _TABLE: Final = 1
 
 
 class NftObject(NamedTuple):
-    """A table, chain, set or rule: its description and the values that identify it."""
-
     text: str
     known_by: tuple[bytes, ...]
 

@@ -43,7 +43,7 @@ class GateTables:
         self._created: tuple[listing.NftObject, ...] = ()
         self._generation = 0
         self._commits = 0
-        """Our own transactions since the generation was read. Each increments the generation."""
+        """Our transactions since the ruleset's generation was read. Each increments it."""
         self._is_counted = False
         """False after a possible no-op transaction, which does not increment the generation."""
         self._is_proven = False
@@ -98,7 +98,6 @@ class GateTables:
             self._created = ()  # another program interfered; the next check recreates the tables
 
     def open(self, no: int, round_no: int, timeout_ms: int) -> GateResult:
-        """Add the ticket of a round to the kernel, synchronously."""
         self._opening.fill(no, round_no, timeout_ms)
         try:
             self._transact(self._opening)
