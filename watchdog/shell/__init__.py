@@ -1,1 +1,1 @@
-"""The node process: sockets, disk, clock and asyncio around the core."""
+"""The unprivileged node process, which does all I/O for the pure election logic in `core`."""

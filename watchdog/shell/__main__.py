@@ -76,7 +76,7 @@ def _socket(descriptor: int | None) -> socket.socket | None:
 
 
 def serve(inputs: NodeInputs, log: LogWriter) -> int:
-    """Run the daemon and log any exception, which no other process would report."""
+    """Run the node process and return its exit code, logging any exception that ends it."""
     try:
         return asyncio.run(NodeDaemon(inputs, log).run())
     except START_ERRORS as error:

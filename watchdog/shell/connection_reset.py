@@ -1,9 +1,10 @@
 """Resets the TCP connections left behind when the VIPs move, so that clients do not hang.
 
-Only the former holder knows these connections, and only the new holder may send from a VIP. After
-releasing the VIPs, a node therefore lists its sockets and offers them to its peers, one batch at a
-time. The current or next holder has its guardian send tickle ACKs and confirms the batch. The
-former holder then aborts its own sockets. Neither the release nor the election waits for this.
+Only the former VIP holder knows these connections, and only the new holder may send from a VIP.
+After releasing the VIPs, a node therefore lists its sockets and offers them to its peers, one batch
+at a time. The current or next holder has its privileged process send tickle ACKs and confirms the
+batch. The former holder then aborts its own sockets. Neither the release nor the election waits for
+this.
 """
 
 import asyncio
@@ -24,10 +25,10 @@ from watchdog.plan.model import Plan
 from watchdog.system import tcp_sockets
 
 BATCH: Final = 28
-"""Connections per message. The guardian handles this many in under a millisecond."""
+"""Connections per message; the privileged process handles this many in under a millisecond."""
 CONNECTIONS_MAX: Final = 200_000
 PASSES: Final = 3
-"""Times each connection is tickled: a tickle or the first VIP announcement may be lost."""
+"""How many tickle ACKs each connection gets, as one of them or the gratuitous ARP may be lost."""
 REPEAT_S: Final = 1.0
 SCAN_DELAY_S: Final = 0.02
 """Delay before listing sockets, so that the election after a release gets the CPU first."""
@@ -39,8 +40,8 @@ SHUTDOWN_S: Final = 1.0
 class ConnectionResetter:
     """Resets stale client connections, as either the former or the new holder of the VIPs.
 
-    `peers` returns the peers that support TickleRequest. `to_guardian` returns False if the
-    guardian is busy.
+    `peers` returns the peers that can send tickle ACKs. `to_guardian` passes a batch of connections
+    to the privileged process, and returns False if that process is busy.
     """
 
     def __init__(
@@ -63,14 +64,14 @@ class ConnectionResetter:
         self._log = log
         self._scan_wanted = asyncio.Event()
         self._delivered = asyncio.Event()
-        """Set when every known connection has been tickled at least once."""
+        """Set when a tickle ACK has been sent for every known client connection."""
         self._delivered.set()
         self._rid = 0
         self._confirmed = asyncio.Event()
         self._holder: str | None = None
-        """The node that confirmed the previous batch."""
+        """The node that confirmed sending tickle ACKs for the previous batch of connections."""
         self._requests: dict[str, TickleRequest] = {}
-        """The latest request from each node, kept until this node holds the VIPs."""
+        """Each node's latest request for tickle ACKs, kept until this node holds the VIPs."""
         self._may_serve = asyncio.Event()
 
     async def run(self) -> None:
@@ -96,7 +97,7 @@ class ConnectionResetter:
             self._confirmed.set()
 
     async def flush(self) -> None:
-        """Before a clean exit, wait briefly for the next holder to confirm all batches."""
+        """Before a clean exit, wait briefly for the next VIP holder to reset our old clients."""
         if self._peers():
             await _wait(self._delivered, SHUTDOWN_S)
 
@@ -136,7 +137,7 @@ class ConnectionResetter:
         return batches
 
     async def _deliver(self, records: bytes) -> None:
-        """Offer a batch until a holder confirms it, however long a partition lasts."""
+        """Offer a batch of connections until a VIP holder confirms it; there is no timeout."""
         self._rid += 1
         self._confirmed.clear()
         request = TickleRequest(self._rid, records)
@@ -177,7 +178,7 @@ class ConnectionResetter:
 
 
 def _list_batches(addresses: set[bytes], listed: Future[tuple[list[bytes], int]]) -> None:
-    """List the connections and resolve `listed` with (batches, count). Runs in a thread."""
+    """In a thread, list the TCP connections on `addresses`; set `listed` to (batches, count)."""
     batches, count = [], 0
     try:
         if os.sched_getscheduler(0) == os.SCHED_RR:

@@ -1,7 +1,7 @@
-"""Wires the components of the node process together and runs them. It makes no decisions.
+"""Creates the components of the node process and runs them; the core makes the decisions.
 
 All tasks share one TaskGroup, so a crash in any component terminates the process, after which the
-guardian removes the VIPs.
+privileged (guardian) process removes the VIPs.
 """
 
 import asyncio
@@ -79,7 +79,7 @@ from watchdog.wire import seal
 
 SLEEP_MIN_S: Final = 0.0005
 SLEEP_MAX_S: Final = 1.0
-"""Longest interval between steps of the core, which must detect a system suspend."""
+"""Longest sleep between runs of the election logic, which must detect a system suspend."""
 CLOSE_TIMEOUT_S: Final = 0.5
 NICEST: Final = -20
 WRONG_PATH: Final = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.EACCES, errno.ENAMETOOLONG)
@@ -98,7 +98,7 @@ class NodeInputs:
     questions: socket.socket | None
     """The socket for queries to the history process."""
     feed: PlanFeed | None = None
-    """The channel on which a new plan arrives after a reload."""
+    """The channel on which the new configuration arrives after a reload."""
 
 
 START_ERRORS: Final = (
@@ -112,7 +112,7 @@ START_ERRORS: Final = (
 
 
 class NodeDaemon:
-    """The node process. Call `run` once. Start-up may raise START_ERRORS, worded for operators."""
+    """The node process, which takes part in elections and serves clients. Call `run` once."""
 
     def __init__(self, inputs: NodeInputs, log: LogWriter) -> None:
         plan = self._plan = inputs.plan
@@ -216,7 +216,7 @@ class NodeDaemon:
         self._election.begin(self._executor, self._recorder, self._after_step)
 
     async def run(self) -> int:
-        """Run until the core requests an exit, and return the exit code that it chose."""
+        """Run until the election logic requests an exit, and return the requested exit code."""
         try:
             code = await self._serve()
             # Skipped after a crash: the guardian reacts only once this process has exited.
@@ -361,7 +361,7 @@ class NodeDaemon:
             self._peers.wake()
 
     def _may_have_moved(self, event: Event, outcome: tuple[Effect, ...]) -> bool:
-        """Return whether the coordinator may have changed. This avoids building a full status."""
+        """Return whether the coordinator may have changed, without building a full status."""
         match event:
             case MessageReceived(peer=peer, message=Beacon()):
                 return peer != self._moves.coordinator
@@ -405,7 +405,7 @@ class NodeDaemon:
         )
 
     def _record(self, wanted: Path) -> Recorder | None:
-        """Start recording. A bad path is fatal; other errors, such as a full disk, are warnings."""
+        """Start recording election events. Only a bad path is fatal; a full disk is a warning."""
         try:
             recorder = Recorder(wanted, self._start)
         except OSError as error:

@@ -1,4 +1,4 @@
-"""Executes all of the core's effects in order, without blocking; results arrive in the inbox."""
+"""Performs the I/O that the election logic requests, in order and without blocking."""
 
 from collections.abc import Callable
 from typing import assert_never
@@ -15,7 +15,7 @@ from watchdog.shell.transport.router import MessageRouter
 
 
 class EffectExecutor:
-    """Dispatches effects to their components. `exit_code` is set once the core asks to exit."""
+    """Performs the I/O that the election logic requests. An exit request sets `exit_code`."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class EffectExecutor:
         self.exit_code: int | None = None
 
     def rearm(self, will: packets.ArmExitRelease) -> None:
-        """Replace the release message that the guardian sends to peers if this process dies."""
+        """Replace the lease release that the privileged process sends if this process dies."""
         self._exit_release = will
         if self._is_armed:
             self._guard.send(will)

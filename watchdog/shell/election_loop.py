@@ -1,4 +1,4 @@
-"""Feeds events from the inbox and the timer to the core, one step at a time.
+"""Feeds queued events and timer ticks to the election state machine, one step at a time.
 
 Each step reads the clock once. All effects of a step are executed, in order, before the next event
 is handled. This module makes no decisions.
@@ -22,7 +22,7 @@ BURST: Final = 64
 
 
 class LoopLagMonitor:
-    """Logs and counts event loop stalls, and reports them to the core to explain a lost lease."""
+    """Logs and counts event loop stalls, so that a lost lease can be attributed to them."""
 
     def __init__(self, meter: StealMeter, log: LogWriter, boot_ns: Callable[[], int]) -> None:
         self._meter = meter
@@ -31,7 +31,7 @@ class LoopLagMonitor:
         self._stalls = self._worst_ms = self._stolen_ms = 0
 
     def tick(self, due_ns: int) -> Ticked | Stalled:
-        """Return Ticked for a timer that was due at `due_ns`, or Stalled if it fired late."""
+        """Return the event for a timer due at `due_ns`: Stalled if it fired late, else Ticked."""
         now_ns = self._boot_ns()
         stall = self._meter.sample(now_ns, now_ns - due_ns)
         if stall is None:
@@ -48,13 +48,13 @@ class LoopLagMonitor:
 
 
 class ElectionLoop:
-    """Drives the election core. Call `begin` once, then `turn` repeatedly."""
+    """Drives the election state machine. Call `begin` once, then `turn` repeatedly."""
 
     def __init__(self, start: RecordedStart, inbox: Inbox, lag_monitor: LoopLagMonitor) -> None:
         self.node = start.node()
         self.inbox = inbox
         self.deadline_ns = self.node.next_deadline
-        """BOOTTIME at which the core needs its next step."""
+        """The CLOCK_BOOTTIME time at which the election state machine must next run."""
         self._lag_monitor = lag_monitor
         self._executor: EffectExecutor | None = None
         self._recorder: Recorder | None = None
@@ -69,7 +69,7 @@ class ElectionLoop:
         self._executor, self._recorder, self._after_step = executor, recorder, after_step
 
     def turn(self) -> int | None:
-        """Handle due timers and queued events. Return the exit code once the core exits."""
+        """Handle due timers and queued events. Return an exit code, or None to keep running."""
         assert self._executor is not None, "turn() called before begin()"
         for _ in range(BURST):
             is_due = self.deadline_ns <= clock.now().boot_ns

@@ -1,9 +1,8 @@
-"""Exchanges packets with the guardian over the socketpair.
+"""Exchanges packets with the privileged parent process (the guardian) over a socketpair.
 
 A stalled guardian must not block this process, so packets wait in a bounded queue while the socket
-is full. If the queue fills too, the oldest lease renewal (Extend, OpenRound) is dropped. A
-Deescalate is never dropped. EOF means that the guardian has exited, and is reported as
-GuardianLost.
+is full. If the queue fills too, the oldest lease renewal is dropped. A request to release the VIPs
+is never dropped. EOF means that the guardian has exited.
 """
 
 import asyncio
@@ -36,7 +35,7 @@ class GuardianLink:
         return len(self._queue)
 
     def open(self) -> None:
-        """Start receiving. Call it once, on the running event loop."""
+        """Start reading packets from the socket. Call this once, on the running event loop."""
         self._is_open = True
         asyncio.get_running_loop().add_reader(self._connection, self._receive)
 
@@ -106,7 +105,7 @@ class GuardianLink:
             self._inbox.put_local(packets.unpack_to_node(data))
 
     def stop(self) -> None:
-        """Stop receiving, but keep the socket open: the guardian treats EOF as our exit."""
+        """Stop reading but keep the socket open: on EOF, the parent process kills this one."""
         if not self._is_open:
             return
         self._is_open = False

@@ -1,4 +1,4 @@
-"""The core's event queue. It may be used only from the event loop's thread.
+"""The election state machine's event queue, for use only from the event loop's thread.
 
 Local events (guardian, disk, operator, links) are never dropped: their sources are few and wait for
 replies. Peer messages are dropped if too many are queued, because the protocol retransmits
@@ -18,7 +18,7 @@ CROWDED: Final = 128
 
 
 class Inbox:
-    """A FIFO queue of events for the core. `dropped` counts discarded messages per peer."""
+    """A FIFO queue of election events. `dropped` counts the discarded messages of each peer."""
 
     def __init__(self, per_peer_max: int = PER_PEER_MAX) -> None:
         self._events: deque[Event] = deque()

@@ -1,7 +1,7 @@
-"""Pure functions that put the current member list into the node process's plan.
+"""Pure functions that put the current member list into the validated configuration (`Plan`).
 
-The core owns the member list. The daemon gives every component a plan whose `members` match it, so
-no component needs to know whether it came from the configuration file or from `quorumdog node`.
+The election core owns the member list. Every component gets a `Plan` whose `members` match it, so
+none needs to know whether the list came from the configuration file or from `quorumdog node`.
 """
 
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""Derives the election settings from the plan and the stored state.
+"""Derives the election settings from the configuration and the stored state.
 
 A node uses its stored member list until the operator accepts the configured one. Otherwise two
 different member lists could each have a quorum at the same time.
@@ -17,7 +17,7 @@ from watchdog.shell.members import in_file, seats_of
 from watchdog.timing.instant import MS, SECOND
 
 CONSENT_WAIT_NS: Final = 30 * SECOND
-"""How long escalation may wait for a PostgreSQL standby to replay its WAL and be promoted."""
+"""How long acquiring the VIPs may wait for a PostgreSQL standby to replay WAL and be promoted."""
 
 
 class MembershipError(Exception):
@@ -38,10 +38,10 @@ def settings_for(plan: Plan, record: HardState | None) -> Settings:
 
 
 def _with_list(plan: Plan, record: HardState, stored: Membership) -> Settings:
-    """Return settings with the stored member list, or the configured one if it was accepted.
+    """Return settings with the stored member list, or the configured one if accepted.
 
-    An acceptance applies only to the list that was stored when the daemon started. Otherwise a
-    restart of the node process would undo a later `quorumdog node` command.
+    The operator's acceptance applies only to the list that was stored when the daemon started.
+    Otherwise a restart of the node process would undo a later `quorumdog node` command.
     """
     node = plan.node
     settings, seats = _settings(plan, node.members), seats_of(node.members)

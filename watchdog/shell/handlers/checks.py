@@ -1,8 +1,8 @@
 """Handles `check set --all` and `check reset --all` on the requesting node and on its peers.
 
 A peer can do no more than `check set` and `check reset` can: its request is validated by the
-control socket's parser and then by lifecheck, and it is never forwarded. Peers that run an earlier
-version are skipped, because they close the connection on an unknown message.
+control socket's parser and then by the health-check process, and is never forwarded. Peers that run
+an earlier version are skipped, because they close the connection on an unknown message.
 """
 
 import asyncio
@@ -21,19 +21,19 @@ from watchdog.shell.handlers.health import CHANGE_S
 from watchdog.wire.fields import DURATION_MS_MAX, ITEMS_MAX, TEXT_SIZE_MAX
 
 ANSWER_S: Final = CHANGE_S + 1
-"""Timeout for the peers' replies, including the time that they wait for their lifecheck."""
+"""Timeout for the peers' replies, including their wait for their health-check process."""
 WAITING_MAX: Final = 8
-"""Maximum number of peer requests queued for this node's lifecheck."""
+"""Maximum number of peer requests queued for this node's health-check process."""
 GAP_S: Final = 0.05
 """Delay after each peer request, so that a peer cannot flood the probes or the log."""
 DONE, ABSENT, REFUSED, UNASKED, SILENT = "done", "absent", "refused", "unasked", "silent"
 
 
 class CheckHandler:
-    """Applies a change of check settings on every node.
+    """Applies a change of health check settings on every node.
 
-    `change` sends a request to the local lifecheck. `peers()` maps each peer to the reason why it
-    cannot be asked, or to "".
+    `change` sends a request to the local health-check process. `peers()` maps each peer to the
+    reason why that peer cannot be asked, or to "".
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class CheckHandler:
         self._requests: asyncio.Queue[tuple[str, CheckRequest]] = asyncio.Queue(WAITING_MAX)
 
     async def ask(self, wanted: CheckEverywhere, uid: int) -> Reply:
-        """Change the check here and on all peers. The reply has the outcome of each node."""
+        """Change a health check's settings on all nodes, and reply with each node's outcome."""
         if len(wanted.settings) > ITEMS_MAX:
             return bad(f"at most {ITEMS_MAX} settings can be sent at once; use two commands")
         rid, local = next(self._rids), self._plan().node.name

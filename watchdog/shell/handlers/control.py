@@ -1,4 +1,4 @@
-"""Handles control socket requests, either from the status or by sending a command to the core.
+"""Handles control socket requests, answering queries and passing commands to the election core.
 
 Any client that can open the socket may read. `report_uids` may also report nodes as dead or alive,
 and `admin_uids` may make changes. Root and the daemon's user may do everything. A command waits for
@@ -61,7 +61,7 @@ from watchdog.wire.fields import BY_SIZE_MAX
 STOP_RID: Final = 0
 """The request ID of the stop command sent on SIGTERM. No client waits for its reply."""
 ALL: Final = -1
-"""The node id for all nodes."""
+"""The node ID with which a client requests the list of all nodes."""
 REFUSAL_GAP_S: Final = 1.0
 """Minimum interval between log lines about refused commands."""
 
@@ -88,8 +88,8 @@ class ControlHandler:
     ) -> None:
         """Store the callbacks that requests are delegated to.
 
-        `status` returns the body of a `status` reply, and `core` returns Node.status(). `checks`
-        and `keys` also receive the client's UID.
+        `status` returns the body of a `status` reply, and `core` the election state. `checks` and
+        `keys` also receive the client's UID.
         """
         self._plan = plan
         self._inbox = inbox

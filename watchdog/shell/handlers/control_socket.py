@@ -1,7 +1,7 @@
 """Recreates the control socket's file if another program deletes it.
 
 A clean-up of /run can remove the file. Existing connections survive, but no new client can connect:
-`status`, switchovers and a restarted lifecheck would all fail.
+`status`, switchovers and a restarted health-check process would all fail.
 """
 
 import asyncio

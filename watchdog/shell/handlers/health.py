@@ -1,9 +1,9 @@
-"""Tracks the clients that report node health, and forwards their verdicts to the core.
+"""Tracks the clients that report nodes as alive or dead, and forwards these verdicts to the core.
 
 Each registered client is a separate source. Its verdicts become unknown when it disconnects, or
 `valid_ms` after its last report. Verdicts sent with `inform` share one source and do not expire.
-Nothing is decided here: the core receives each verdict with its source (docs/election.md,
-"Verdicts"). Requests to the built-in lifecheck and the resource managers also pass through here.
+The election core combines the sources (docs/election.md, "Verdicts"). Requests to the built-in
+health-check process (lifecheck) and to the PostgreSQL and service managers also pass through here.
 """
 
 import asyncio
@@ -45,14 +45,14 @@ from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
 DETAILS_S: Final = 0.1
-"""How long `status` waits for the built-in lifecheck before it uses the cached details."""
+"""How long `status` waits for the health-check process before it uses cached check results."""
 FIRST_DETAILS_S: Final = 0.5
-"""The timeout for the first details request, when nothing is cached yet."""
+"""How long `status` waits for the health-check process when no check results are cached yet."""
 FRESH_S: Final = 0.1
-"""How long details are cached, so that frequent `status` requests do not load the lifecheck."""
+"""How long check results are cached, so that polling `status` does not load the checker."""
 CHANGE_S: Final = 3.0
 START_S: Final = 10.0
-"""Grace period after start-up during which a missing lifecheck causes no warning."""
+"""Grace period after start-up during which a missing health-check process causes no warning."""
 REPLACED: Final = "another lifecheck of this node has registered since"
 NOT_RUNNING: Final = "the built-in lifecheck does not run here"
 NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
@@ -71,11 +71,11 @@ class HealthClient:
     pid: int
     channel: Channel
     verdicts: dict[str, str] = field(default_factory=dict)
-    """This client's current verdict on each node."""
+    """Maps each node's name to the health that this client last reported for it."""
     reason: str = ""
-    """The reason that this client gave for its verdict on the local node."""
+    """The reason that this client gave for the health that it reported for the local node."""
     last: Report | None = None
-    """This client's last report; None after an `inform`."""
+    """This client's last full health report; None once it has sent a single-node `inform`."""
     non_members: frozenset[str] = frozenset()
     """The names in this client's last report that are not cluster members."""
     is_current: bool = False
@@ -84,7 +84,7 @@ class HealthClient:
 
 
 class HealthRegistry:
-    """All sources of verdicts on this node, and the connection to the built-in lifecheck."""
+    """Tracks the local clients that report node health, including the health-check process."""
 
     def __init__(self, plan: Plan, inbox: Inbox, log: LogWriter) -> None:
         self._plan = plan
@@ -98,21 +98,21 @@ class HealthRegistry:
         self._pending: dict[int, asyncio.Future[Answer]] = {}
         self._details_rid = 0
         self.details: dict[str, object] = {}
-        """The built-in lifecheck's latest details about its checks."""
+        """The latest per-check results from the built-in health-check process."""
         self.is_answering = False
-        """Whether the built-in lifecheck answered the last details request in time."""
+        """Whether the health-check process answered the last request for results in time."""
         self._fresh_until_s = 0.0
         self.was_started = False
-        """Whether any lifecheck has reported to this process."""
+        """Whether any health-checking client has reported to this process."""
         self._began_ns = clock.now().boot_ns
         self._has_builtin_reported = False
 
     def start(self) -> None:
-        """Start the timeout for the PostgreSQL keeper's first report. Needs a running loop."""
+        """Start the timeout for the PostgreSQL manager's first report. Needs a running loop."""
         self.resources.expect_keeper(START_S)
 
     def apply_plan(self, plan: Plan) -> None:
-        """Switch to a reloaded plan, keeping all verdicts."""
+        """Switch to a reloaded configuration, keeping all health reports."""
         if plan.node.lifecheck.is_expected and not self._plan.node.lifecheck.is_expected:
             self._began_ns, self._has_builtin_reported = clock.now().boot_ns, False
         self._plan, self._fresh_until_s = plan, 0.0
@@ -120,9 +120,9 @@ class HealthRegistry:
     # --- registrations
 
     def register(self, client: Client, request: Register, channel: Channel) -> str:
-        """Add a client that may report, and return its source name.
+        """Register a client that may report node health; return the name that labels its reports.
 
-        The built-in lifecheck and the resource managers register under fixed names. The newest
+        The built-in health-check process and the resource managers have fixed names. The newest
         client of such a name replaces the earlier one, provided that it runs as the right user.
         """
         is_ours = client.uid in (0, os.geteuid())
@@ -186,9 +186,9 @@ class HealthRegistry:
     # --- verdicts
 
     def report(self, client: Client, report: Report) -> Reply:
-        """Replace all verdicts of a registered client with those in `report`.
+        """Replace everything that a registered client has reported about node health.
 
-        The client may have read a newer configuration file with different nodes. Verdicts on
+        The client may have read a newer configuration file with different nodes. Entries for
         non-members are ignored, and the others still count.
         """
         source = None if client.channel is None else self._sources.get(client.channel.id)
@@ -268,7 +268,7 @@ class HealthRegistry:
         source.timer = loop.call_later(valid_ms / 1000, self._withdraw, source, why)
 
     def inform(self, client: Client, inform: Inform) -> Reply:
-        """Record one verdict. It persists, unless a registered client sent it and disconnects."""
+        """Record one node as dead or alive. A registered client's report ends on disconnect."""
         if inform.node not in self._names:
             return bad(f"no node is called {inform.node}; the nodes are: {', '.join(self._names)}")
         if self._inbox.is_crowded:
@@ -304,7 +304,7 @@ class HealthRegistry:
     # --- requests to the built-in lifecheck
 
     async def refresh(self) -> None:
-        """Fetch the built-in lifecheck's check details, keeping the cached ones on a timeout."""
+        """Fetch results from the health-check process, keeping the cached ones on a timeout."""
         timeout_s = DETAILS_S if self._details_rid else FIRST_DETAILS_S
         pending = self._pending.get(self._details_rid)
         if pending is None:
@@ -332,7 +332,7 @@ class HealthRegistry:
         return ok(answer.body) if answer.ok else bad(_message(answer))
 
     async def take_over(self, *, accept_loss: bool) -> Reply:
-        """Ask the keeper to make its PostgreSQL server eligible even if commits may be lost."""
+        """Ask the PostgreSQL manager to allow promoting its server even if commits are lost."""
         keeper = self._managers.get(self.resources.keeper or "")
         if keeper is None:
             return bad("no keeper runs here: this node has no [postgresql], or it has just started")
@@ -348,7 +348,7 @@ class HealthRegistry:
         return await self._ask_manager(runner, "service", fields)
 
     def _current(self, manager: str | None) -> HealthClient | None:
-        """Return the client of a manager if its last report is still valid."""
+        """Return the client of the named resource manager; None if it has no unexpired report."""
         client = self._managers.get(manager or "")
         return client if client is not None and client.is_current else None
 

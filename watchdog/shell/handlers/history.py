@@ -28,16 +28,16 @@ from watchdog.history.sink import FLAGS
 from watchdog.timing import clock
 
 PAGE_TIMEOUT_S: Final = 0.45
-"""Timeout for a page. It is slightly shorter than the timeout of the requesting node."""
+"""Timeout for reading one page of history; a little shorter than the requesting node's."""
 BUSY: Final = "its disk is too slow to read its history now"
 NOT_THERE: Final = "its process is not running: restart the daemon"
 
 PageCallback = Callable[[HistoryPage | str], None]
-"""A callback that receives the compressed page or an error message."""
+"""A callback that receives a compressed page of history entries, or an error message."""
 ANSWER_S: Final = 0.6
 """Timeout for all nodes' replies, so that a hung node does not keep the operator waiting."""
 PIECE: Final = 1024
-"""Bytes of each item in `HistoryReply.data`."""
+"""A history page is sent to a peer in pieces of this many bytes."""
 FAULT_MAX: Final = 200
 SILENT: Final = "it did not answer in time"
 
@@ -48,7 +48,7 @@ Found = dict[str, object]
 class HistoryLink:
     """A non-blocking connection to the history process, which does the disk I/O.
 
-    `connection` is None under a guardian of an earlier version, which keeps no history.
+    `connection` is None if the parent process is of an earlier version, which keeps no history.
     """
 
     def __init__(self, connection: socket.socket | None) -> None:
@@ -57,7 +57,7 @@ class HistoryLink:
         """The last request's ID. Replies meant for a previous node process have lower IDs."""
         self._waiting: dict[int, PageCallback] = {}
         self.state = ""
-        """Why the last history entry could not be written, or "" if it was written."""
+        """Why the last history entry could not be written, or "" if the write succeeded."""
 
     def open(self) -> None:
         if self._connection is None:
@@ -68,7 +68,7 @@ class HistoryLink:
         self.ask(HistoryQuery(size=0), lambda _: None)  # the reply sets `state`
 
     def ask(self, query: HistoryQuery, callback: PageCallback) -> None:
-        """Request a page and pass it to `callback`, or pass BUSY after PAGE_TIMEOUT_S."""
+        """Request a page of history; pass it, or an error message on failure, to `callback`."""
         if self._connection is None:
             callback(self.state)
             return

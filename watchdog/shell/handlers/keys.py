@@ -1,9 +1,9 @@
-"""Executes the authkey rotation that `core.key_rotation` decides on.
+"""Carries out the rotation of the cluster's shared key (authkey).
 
-Each stage is first stored, then applied to TLS, datagrams and the exit release, and only then
-announced to the peers. Connections are not reopened for a new key: a peer proves on its existing
-connection that it has the key. When a key is retired, every connection without such a proof is
-closed. Key messages never reach the core, so they appear in no recording.
+Each stage is first stored, then applied to TLS, UDP and the lease release sent after a crash, and
+only then announced to the peers. Connections are not reopened for a new key: a peer proves on its
+existing connection that it has the key. When a key is retired, every connection without such a
+proof is closed. Key messages never reach the core, so they appear in no recording.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ RETRY_S: Final = 1.0
 
 @dataclass(slots=True)
 class _Exchange:
-    """The key messages sent and received on one connection."""
+    """The key rotation messages sent and received on one peer connection."""
 
     rotates: bool = False
     state: KeyState | None = None
@@ -60,7 +60,7 @@ class KeyHandler:
         core: Callable[[], CoreStatus],
         log: LogWriter,
     ) -> None:
-        """`rekey` installs keys for datagrams and the exit release. `core` is Node.status()."""
+        """`rekey` installs new keys for UDP messages; `core` returns the election state."""
         self._store = store
         self._peers = peers
         self._send = send
@@ -105,7 +105,7 @@ class KeyHandler:
                 self._log_waiting()
 
     def received(self, connection: Connection, message: Hello | KeyState | KeyOffer | None) -> None:
-        """Record a peer's key message. None means that the TLS handshake has completed."""
+        """Record a peer's key rotation message; None signals a completed TLS handshake."""
         exchange = self._exchange(connection)
         match message:
             case None:
@@ -232,7 +232,7 @@ class KeyHandler:
     # --- peers
 
     def _announce(self) -> None:
-        """Send each peer the key state and key offer that it lacks on its current connection."""
+        """Send each peer this node's key rotation state and any new key that the peer lacks."""
         ring, state = self._store.ring, self._state()
         for link in self._peers.links():
             if link.current is None or not link.current.has_sent_hello:
@@ -277,7 +277,7 @@ class KeyHandler:
         return key_rotation.PeerKeys(link.name, exchange.state, proven=proven, offer=offer)
 
     def _proven(self, connection: Connection) -> frozenset[bytes]:
-        """Return the IDs of the accepted keys for which the peer has sent a valid proof."""
+        """Return the IDs of the accepted keys that the peer has proved that it holds."""
         state = self._exchange(connection).state
         if state is None:
             return frozenset()

@@ -54,7 +54,7 @@ class MemberTable:
 
 
 def table_of(seats: Seats, plan: Plan) -> MemberTable:
-    """Convert member entries to a table. A member without a vote gets its configured weight."""
+    """Convert stored members to configured form; one without a vote gets the file's weight."""
     configured = {member.name: member.weight for member in in_file(plan)}
     least = min(entry.weight for entry in seats if entry.weight)
     weights = {entry.name: entry.weight or configured.get(entry.name, least) for entry in seats}
@@ -107,7 +107,7 @@ def edited(table: MemberTable, change: ChangeMembers, plan: Plan) -> MemberTable
 
 
 def lines(table: MemberTable, plan: Plan) -> list[str]:
-    """Return the [nodes] lines for `table`, keeping other options from the local configuration."""
+    """Return the configuration file's [nodes] lines for `table`, keeping other node options."""
     known = {member.name: member for member in in_file(plan)}
     return [_line(row, known.get(name)) for name, row in table.rows.items()]
 
@@ -187,14 +187,14 @@ def _address(name: str, text: str, rows: Mapping[str, MemberEntry], plan: Plan) 
 
 
 class PreparedChange(NamedTuple):
-    """The change for the core, and the fields of the reply (docs/ipc.md)."""
+    """A validated membership change, and the body of the reply to the client that asked."""
 
     change: MemberChange
     body: dict[str, object]
 
 
 def prepare(verb: ChangeMembers, plan: Plan, core: CoreStatus) -> PreparedChange:
-    """Validate a membership request against `core`, which is Node.status(). Raises EditError.
+    """Validate a membership request against the election state `core`. Raises EditError.
 
     The coordinator validates the change again and decides. The checks here answer a dry run, so
     that a client does not move the VIPs for a change that would be refused.

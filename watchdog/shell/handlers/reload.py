@@ -1,4 +1,4 @@
-"""Forwards reload requests to the guardian and keeps the last outcome.
+"""Forwards reload requests to the privileged (guardian) process and keeps the last outcome.
 
 A request is answered by the first reload that began after it, because an earlier one may have read
 the configuration file before the operator saved it. This module also logs which peers run a
@@ -23,13 +23,13 @@ EARLIER: Final = (
 )
 POLL_S: Final = 5.0
 STEP_S: Final = 0.01
-"""Delay that lets the core process the new configuration digests before they are compared."""
+"""Delay after a reload, so that the new configuration is in effect when peers are compared."""
 SHOWN: Final = ("at", "by", "ok", "changes", "restart", "faults")
 """The fields of a reload outcome that `status` shows."""
 
 
 class ReloadHandler:
-    """Handles `reload` requests. `plan` returns the current plan; `core` is Node.status()."""
+    """Handles `reload` requests. `plan` returns the configuration, `core` the election state."""
 
     def __init__(
         self,
@@ -47,12 +47,12 @@ class ReloadHandler:
         self.last: dict[str, Any] | None = None
         """The outcome of the last reload, or None if there has been none."""
         self.has_gate = False
-        """Whether the guardian had an nftables gate after the last reload (needs a VIP)."""
+        """Whether the nftables VIP filter was in use after the last reload; it needs a VIP."""
         if feed is not None:
             feed.on_outcome = self._on_outcome
 
     async def ask(self, client: Client, request: Reload) -> Reply:
-        """Ask the guardian to reload, and reply with the outcome."""
+        """Ask the privileged process to reload the configuration, and reply with the outcome."""
         node = self._plan().node
         if self._feed is None:
             return bad(EARLIER)

@@ -1,4 +1,4 @@
-"""The node process's side of the resource managers: their reports, and their part of `status`."""
+"""Receives the reports and status data of the PostgreSQL manager and the service manager."""
 
 import asyncio
 from dataclasses import replace
@@ -20,11 +20,11 @@ from watchdog.status.postgresql import NodeProblem
 from watchdog.wire.maintenance import read_service_commands
 
 KEEPER_RESTART_S: Final = 5.0
-"""Time for the guardian to restart the keeper before its absence is a problem."""
+"""Time allowed for the PostgreSQL manager to restart before it is reported as missing."""
 
 
 def events_of(manager: str, own: NodeHealth) -> list[Event]:
-    """Return the core's events for the fields of a report that only managers send."""
+    """Convert the fields of a health report that only resource managers send into core events."""
     details, step = own.manager, own.preparation
     return [
         ResourceReported(own.note, own.consent, details.record, details.completed, manager),
@@ -35,18 +35,18 @@ def events_of(manager: str, own: NodeHealth) -> list[Event]:
 
 
 class ResourceRegistry:
-    """Which managers this node has, and what they have sent. No reload changes the managers."""
+    """The latest data from this node's PostgreSQL and service managers; no reload adds one."""
 
     def __init__(self, node: NodePlan, inbox: Inbox) -> None:
         self._node = node
         self._inbox = inbox
         self.keeper = KEEPER if node.postgresql else None
         self.runner = (RUNNER if self.keeper else KEEPER) if node.has_runner else None
-        """The client names of the keeper and the runner; None if this node lacks that manager."""
+        """The client names of the PostgreSQL and service managers; None for an absent manager."""
         self.server: dict[str, object] = {}
-        """The keeper's part of `status`."""
+        """The PostgreSQL server's state as its manager last reported it, for `status`."""
         self.services: object = None
-        """The service runner's part of `status`."""
+        """The services' states as the service manager process last reported them, for `status`."""
         self.problems: list[NodeProblem] = []
         """What would prevent a PostgreSQL failover, as found on this node."""
         self.advice: list[str] = []
@@ -54,7 +54,7 @@ class ResourceRegistry:
         self._keeper_timer: asyncio.TimerHandle | None = None
 
     def is_manager(self, name: str, uid: int, *, is_trusted: bool) -> bool:
-        """Return True if a client may be the manager `name`. Root and our user are trusted."""
+        """Return True if user `uid` may register as resource manager `name`."""
         if name == self.keeper and self._node.postgresql:
             return is_trusted or uid == self._node.postgresql.uid
         return name == self.runner and is_trusted
@@ -97,7 +97,7 @@ class ResourceRegistry:
             self._keeper_timer = loop.call_later(within_s, self._publish_missing_keeper)
 
     def _publish_missing_keeper(self) -> None:
-        """Add the problem to the keeper's last payload, which the other nodes still receive."""
+        """Tell the peers that the PostgreSQL manager is down, by amending its last state."""
         cause = "the keeper process is not running or hangs"
         remedy = "see quorumdog's log on that node, or restart quorumdog there"
         self.problems = [NodeProblem(self._node.name, "keeper_down", cause, remedy)]

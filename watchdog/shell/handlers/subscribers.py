@@ -31,7 +31,7 @@ class Subscribers:
         self._listing = listing
         self._cluster_view = cluster_view
         self._managers: dict[int, tuple[str, ClusterView | None]] = {}
-        """Maps a channel ID to the manager's name and the view last sent to it."""
+        """Maps a channel ID to a resource manager's name and the cluster state last sent to it."""
         self._channels: dict[int, Channel] = {}
         self._natives: set[int] = set()
         self._last: StatusSummary | None = None
@@ -65,7 +65,7 @@ class Subscribers:
         self._update_managers()
 
     def notify(self) -> None:
-        """Push everything that changed since the last call. Call this after each core step."""
+        """Push all changes since the last call to the clients. Call after each election step."""
         if not self._channels:
             return
         self._update_managers()

@@ -30,7 +30,7 @@ def hooks_of(plan: Plan) -> dict[str, tuple[str, ...]]:
 
 
 class HookDigests:
-    """Posts HooksSeen when a hook file changes. `initial` holds the digests from start-up."""
+    """Reports changes of the hook files to the core. `initial` has their digests at start-up."""
 
     def __init__(
         self, hooks: Mapping[str, tuple[str, ...]], initial: Mapping[str, bytes], inbox: Inbox

@@ -30,7 +30,7 @@ _IFLA_PERM_ADDRESS: Final = 54
 _ADDRESSES: Final = (_IFLA_ADDRESS, _IFLA_PERM_ADDRESS)
 _MAC_SIZE: Final = 6
 _IFA_F_DADFAILED: Final = 0x08
-"""Another machine has the same IPv6 address, so the kernel does not use it here."""
+"""The address flag for failed IPv6 duplicate address detection; the address is unusable."""
 _IFF_UP: Final = 0x1
 _IFF_RUNNING: Final = 0x40
 
@@ -83,11 +83,11 @@ class Interfaces:
 
     @property
     def is_complete(self) -> bool:
-        """Whether both dumps have finished. The state must not be evaluated before that."""
+        """Whether the link and address dumps have finished; until then the state is partial."""
         return self.done == len(_DUMPS)
 
     def next_request(self) -> bytes:
-        """Return the request for the next dump. Send it at the start and after each dump."""
+        """Return the next netlink dump request, to be sent at the start and after each dump."""
         return dump_request(_DUMPS[self.done], self._seq)
 
     @property

@@ -1,7 +1,7 @@
 """Tracks the last change of coordinator, with its time and reason, for `status`.
 
-The reason comes from the former coordinator's RELEASE. Without one, this node only knows that the
-former coordinator became unreachable.
+The reason comes from the former coordinator's message that gave up the lease. Without one, this
+node only knows that the former coordinator became unreachable.
 """
 
 from collections.abc import Callable
@@ -14,7 +14,7 @@ from watchdog.status.reasons import Reason, ReasonCode
 
 @dataclass(frozen=True, slots=True)
 class LastMove:
-    """A change of coordinator. `former` is None for the first one that this process has seen."""
+    """A change of coordinator. `former` is None for the first coordinator seen since start-up."""
 
     former: str | None
     winner: str
@@ -23,14 +23,14 @@ class LastMove:
 
 
 class MoveTracker:
-    """Tracks the coordinator. `last` is None until the first one is seen."""
+    """Detects changes of coordinator. `last` is None until a coordinator has been seen."""
 
     def __init__(self) -> None:
         self.coordinator: str | None = None
         self.last: LastMove | None = None
 
     def update(self, core: CoreStatus, clock: Callable[[], str]) -> LastMove | None:
-        """Record and return the move if `core` has a new coordinator; `clock` gives its time."""
+        """Record and return the change if the election state `core` names a new coordinator."""
         winner, former = core["coordinator"], self.coordinator
         if winner is None or winner == former:
             return None

@@ -17,7 +17,7 @@ POLL_S: Final = 5.0
 
 
 class RttMonitor:
-    """Compares each peer's round-trip time with the limit. `links` is `Peers.stats`."""
+    """Warns if a peer's round-trip time is too long. `links` returns per-peer TCP statistics."""
 
     def __init__(
         self, plan: Plan, links: Callable[[], Mapping[str, Mapping[str, Any]]], log: LogWriter

@@ -20,7 +20,7 @@ from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors.interfaces import Interfaces
 
 _GROUPS: Final = 0x1 | 0x10 | 0x100
-"""RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR."""
+"""The netlink multicast groups RTMGRP_LINK, RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR."""
 _READ_SIZE: Final = 65_536
 _READ_BURST: Final = 16
 _ANSWER_S: Final = 2.0
@@ -32,7 +32,7 @@ LOOPBACK: Final = "a loopback address"
 
 
 def index_of(interface: str) -> int | None:
-    """Resolve an interface name or altname, as the guardian does. Not cached: names can change."""
+    """Return the index for an interface name or altname, or None. Uncached: names can change."""
     try:
         return socket.if_nametoindex(interface)
     except OSError:
@@ -40,7 +40,7 @@ def index_of(interface: str) -> int | None:
 
 
 class InterfaceWatch:
-    """Posts an event to the inbox when an interface changes. All are initially assumed to be up.
+    """Reports state changes of network interfaces, all of which are initially assumed to be up.
 
     `vips` maps each VIP's name to its interface. If there are VIPs, this host's MAC addresses are
     reported too.
@@ -111,14 +111,14 @@ class InterfaceWatch:
             self._timer = None
 
     def _start_over(self, why: str) -> None:
-        """Reopen the socket after a delay, since a burst of changes would overflow it again."""
+        """Reopen the netlink socket after a delay, so that a burst cannot overflow it again."""
         self._close()
         self.why = f"cannot be watched: {why}"
         self._timer = asyncio.get_running_loop().call_later(self._pause_s, self._open)
         self._pause_s = min(2 * self._pause_s, _PAUSE_MAX_S)
 
     def _request_dump(self) -> None:
-        """Request the next dump. The kernel serves one at a time per socket."""
+        """Request the next netlink dump; the kernel serves one dump at a time per socket."""
         assert self._socket is not None
         self._socket.send(self._interfaces.next_request())
 

@@ -1,7 +1,7 @@
 """Stores this node's rotated keys. The file is created by the first rotation.
 
 The daemon cannot write `authkey_file`, so newer keys are kept in the data directory and override an
-older key in that file. If `authkey_file` holds a key that is not in the stored ring, it was
+older key in that file. If `authkey_file` holds a key that is not among the stored keys, it was
 replaced manually, and only that key is used. A thread does the slow work of writing and
 fingerprinting.
 """
@@ -21,7 +21,7 @@ from watchdog.wire import authkey, keyring
 
 
 class KeyStore:
-    """The key ring in the data directory. Raises IdentityError if the configured key is retired."""
+    """This node's current and former authkeys on disk. Refuses to load a retired configured key."""
 
     def __init__(self, plan: Plan, configured: Secret) -> None:
         self.path = Path(plan.node.data_dir, keyring.FILE_NAME)

@@ -1,8 +1,8 @@
-"""Keeps the operator commands on disk, so that they survive a reboot.
+"""Keeps operator commands such as `pause` and `drain` on disk, so that they survive a reboot.
 
-A thread writes them to a two-slot file, which does not exist before the first command. No decision
-waits for the file, because the other nodes store the commands too. An error is therefore only a
-warning, and the next command replaces an unreadable file.
+A thread writes them to a crash-safe file, which the first command creates. No decision waits for
+the file, because the other nodes store the commands too. An error is therefore only a warning, and
+the next command replaces an unreadable file.
 """
 
 import contextlib
@@ -20,17 +20,17 @@ from watchdog.wire import maintenance
 
 FILE_NAME: Final = "operator-commands"
 FILE_NAME_0_2: Final = "planned-work"
-"""The file of version 0.2.0. It is read after an upgrade, and kept current for a downgrade."""
+"""The file name in version 0.2.0; that file is read after an upgrade and kept for a downgrade."""
 FORMATS: Final = {
     FILE_NAME_0_2: (maintenance.pack_work, maintenance.unpack_work),
     FILE_NAME: (maintenance.pack_commands, maintenance.unpack_commands),
 }
 QUEUE_MAX: Final = 4
-"""If the disk hangs, only the newest snapshots are kept."""
+"""Maximum number of queued writes. If the disk hangs, the oldest ones are dropped."""
 
 
 class MaintenanceFile:
-    """The stored operator commands in `directory`. Call `load` first."""
+    """The file that stores operator commands such as `pause` and `drain`. Call `load` first."""
 
     def __init__(self, directory: Path, cluster_id: bytes, node: str, disk: Disk = DISK) -> None:
         self._directory = directory
@@ -45,7 +45,7 @@ class MaintenanceFile:
         """Why the last read or write failed; "" if it succeeded."""
 
     def load(self) -> Entries:
-        """Return the entries of all readable files with their current ages, not yet merged."""
+        """Return the commands in the current and the 0.2.0 file, unmerged, with updated ages."""
         entries: Entries = ()
         for name, (_, unpack) in FORMATS.items():
             try:
@@ -63,7 +63,6 @@ class MaintenanceFile:
         return entries
 
     def save(self, entries: Entries) -> None:
-        """Queue the entries for the writer thread, without blocking."""
         if self._worker is None:
             self._worker = threading.Thread(target=self._run, name="commands", daemon=True)
             self._worker.start()

@@ -1,4 +1,4 @@
-"""Reads and writes this node's election state file, whose two slots are written alternately.
+"""Reads and writes this node's election state file, which alternates between two copies.
 
 A damaged file is treated as lost state and repaired. A file that belongs to another user or cluster
 is rejected (docs/election.md, "Persistent state").
@@ -24,7 +24,7 @@ from watchdog.wire.record import RecordError, pack_record, unpack_record
 
 FILE_NAME: Final = "state"
 QUEUE_MAX: Final = 16
-"""The core has at most one write in flight, so a full queue indicates a bug."""
+"""Size of the write queue. Only one write is ever in flight, so a full queue indicates a bug."""
 
 
 class StateFileError(Exception):
@@ -68,7 +68,7 @@ class Storage:
     # -- loading: before the event loop does anything else --------------------------------------
 
     def load(self) -> LoadedState:
-        """Read the file, or create an empty one. Raises StateFileError."""
+        """Read the election state file, creating it if it is missing. Raises StateFileError."""
         try:
             loaded = self._file.load()
             self._preallocate(self._file.descriptor())
@@ -166,7 +166,7 @@ class Storage:
     # -- saving: one thread, in order ------------------------------------------------------------
 
     def save(self, ticket: int, record: HardState) -> None:
-        """Queue `record` for the writer thread, which posts Saved or SaveFailed to the inbox."""
+        """Queue `record` for writing; a Saved or SaveFailed event with ID `ticket` follows."""
         if self._worker is None:
             loop = asyncio.get_running_loop()
             self._worker = threading.Thread(

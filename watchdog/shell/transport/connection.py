@@ -1,9 +1,9 @@
 """One TCP connection to or from a peer, with TLS, framing and timeouts.
 
-The handshake, the first HELLO and each frame must complete within two seconds, or the connection is
-closed. Each message is written immediately. While the kernel's buffer is full, messages wait in a
-send queue, where a newer one can replace an outdated one. This class only transports messages; the
-`ConnectionOwner` interprets them.
+The handshake, the peer's first message and each frame must complete within two seconds, or the
+connection is closed. Each message is written immediately. While the kernel's buffer is full,
+messages wait in a send queue, where a newer one can replace an outdated one. This class only
+transports messages; the `ConnectionOwner` interprets them.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ HELLO_TIMEOUT_S: Final = 2.0
 FRAME_TIMEOUT_S: Final = 2.0
 DISMISS_S: Final = 0.5
 UNSENT_SIZE_MAX: Final = 16_384
-"""TCP_NOTSENT_LOWAT. Further data stays in the send queue, where a newer beacon can replace it."""
+"""The TCP_NOTSENT_LOWAT value. Further data stays queued, where newer heartbeats replace older."""
 CLOSED_BY_PEER: Final = "closed by the peer"
 RESET_BY_PEER: Final = "connection reset by the peer"
 
@@ -102,7 +102,6 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def is_dialled(self) -> bool:
-        """True for an outgoing connection; `dialled` is then the name of the intended peer."""
         return self.dialled is not None
 
     @property
@@ -127,7 +126,7 @@ class Connection(asyncio.BufferedProtocol):
         self._set_timer(0, CloseReason(""))
 
     def dismiss(self, end: CloseReason) -> None:
-        """Ignore further input and close after a delay, so the peer can read our last frame."""
+        """Ignore further input and close after a delay, so the peer can read the last frame."""
         self._set_timer(DISMISS_S, end)
         self._is_dismissed = True
 
@@ -256,7 +255,7 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.write(data)
 
     def _end_of_stream(self, why: str) -> CloseReason:
-        """Return the close reason; an incoming handshake abandoned midway counts as a refusal."""
+        """Return the close reason; an abandoned incoming handshake is counted as a refused peer."""
         if self.peer is None and self._channel.has_heard and not self.is_dialled:
             return CloseReason(why, RefusalKind.GAVE_UP)
         return CloseReason(why)

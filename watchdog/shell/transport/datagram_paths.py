@@ -1,8 +1,8 @@
-"""Per-peer UDP state: address, incarnation, session keys and counters.
+"""Per-peer UDP state: address, process incarnation ID, session keys and counters.
 
-A peer's datagrams are accepted from the time its process sends HELLO over TLS until a newer process
-of that peer does so, or until the process announces its exit. They are accepted even without a TCP
-connection, so a stalled or broken connection does not interrupt lease renewal.
+A peer's datagrams are accepted from the time its process identifies itself over TLS until a newer
+process of that peer does so, or until the process announces its exit. They are accepted even
+without a TCP connection, so a stalled or broken connection does not interrupt lease renewal.
 """
 
 from collections import deque
@@ -48,7 +48,7 @@ class PacketLoss:
     )
 
     def __init__(self, round_trip_ns: int, reach_ns: int) -> None:
-        """Datagrams that are not acknowledged within `reach_ns` count as lost."""
+        """`round_trip_ns` is the longest RTT; a datagram unacknowledged for `reach_ns` is lost."""
         self._round_trip_ns = round_trip_ns
         self._reach_ns = reach_ns
         self._newest = 0
@@ -119,9 +119,9 @@ class PathStats(TypedDict):
     udp: bool | None
     """Whether our datagrams are acknowledged; None if none were sent recently."""
     is_blocked: bool
-    """Datagrams are being sent continuously, but none has been acknowledged for a long time."""
+    """Whether datagrams are sent continuously but none has been acknowledged for a long time."""
     last_round: str | None
-    """The transport over which the last BEACON or GRANT arrived: udp or tcp."""
+    """The transport, udp or tcp, that delivered the last heartbeat, acknowledgement or vote."""
     received: int
     sent: int
     copies: int
@@ -137,7 +137,7 @@ class DatagramPath:
         self.endpoint = (canonical(member.address), member.port)
         self.inc: bytes | None = None
         self.heard_ns: int | None = None
-        """When the last message from the peer arrived, from any of its incarnations."""
+        """When the last message from the peer arrived, even if the peer has restarted since."""
         self.session: DatagramSession | None = None
         """The session that encrypts outgoing datagrams."""
         self.sessions: dict[bytes, DatagramSession] = {}
@@ -174,7 +174,7 @@ class DatagramPath:
 
 
 class DatagramPaths:
-    """The UDP state for all peers. `inc` is the incarnation of this node process."""
+    """The UDP state for all peers. `inc` is the random ID of this run of the node process."""
 
     def __init__(self, plan: Plan, authkey: Secret, inc: bytes, now_ns: Callable[[], int]) -> None:
         self._cluster_id = plan.node.cluster_id
@@ -184,7 +184,7 @@ class DatagramPaths:
         self._timing = plan.timing
         self._paths = {peer.name: DatagramPath(peer, self._timing) for peer in plan.node.peers}
         self._sent_to_former = 0
-        """Highest number sent to a removed peer. If re-added, its nonces must not repeat."""
+        """Highest datagram number sent to a removed peer, so no nonce repeats if it rejoins."""
         self._tags: dict[bytes, DatagramPath] = {}
         self.addresses = frozenset(path.endpoint[0] for path in self._paths.values())
 
@@ -208,7 +208,7 @@ class DatagramPaths:
         return self._tags.get(tag)
 
     def start_session(self, peer: str, inc: bytes) -> None:
-        """Start a session with incarnation `inc`, which has sent HELLO over TLS. Idempotent."""
+        """Derive UDP keys for the peer process with ID `inc`, unless they exist already."""
         path = self._paths[peer]
         if path.inc == inc:
             return
@@ -216,14 +216,14 @@ class DatagramPaths:
         self._derive(path, inc)
 
     def rekey(self, authkeys: tuple[Secret, ...]) -> None:
-        """Encrypt with the first key and accept all. Numbering continues, so no nonce repeats."""
+        """Encrypt with the first key and decrypt with any; counters go on, so no nonce repeats."""
         self._authkeys = authkeys
         for path in self._paths.values():
             if path.session is not None and path.inc is not None:
                 self._derive(path, path.inc)
 
     def ended(self, peer: str, inc: bytes) -> None:
-        """Stop accepting datagrams from the peer's incarnation `inc`, which has exited."""
+        """Stop accepting datagrams from the peer process with ID `inc`, which has exited."""
         path = self._paths[peer]
         if path.inc == inc:
             self._forget(path)

@@ -1,10 +1,10 @@
-"""The node's UDP port, which carries election messages and exit releases.
+"""The node's UDP port, which carries election messages and the lease releases of dead processes.
 
-An election datagram is accepted if it was encrypted by the peer process that last sent HELLO over
-TLS, and is neither a replay nor a duplicate. An exit release (sent by the guardian of a dead node
-process) is accepted if it authenticates. Everything else is counted and never answered. The cheap
-checks (size, version, session, number) precede decryption. After too many invalid datagrams,
-reading pauses briefly.
+An election datagram is accepted if it was encrypted by the peer process that last identified itself
+over TLS, and is neither a replay nor a duplicate. A release that a peer's privileged process sends
+for its dead node process is accepted if it authenticates. Everything else is counted and never
+answered. The cheap checks (size, version, session, number) precede decryption. After too many
+invalid datagrams, reading pauses briefly.
 """
 
 import asyncio
@@ -29,13 +29,13 @@ from watchdog.wire.transports import TWO_WAYS, Transport
 READ_BATCH: Final = 16
 """Maximum number of datagrams read before yielding to the event loop."""
 GARBAGE_MAX: Final = 256
-"""Reading pauses for PAUSE_S once the cost of invalid datagrams exceeds this within GARBAGE_NS."""
+"""Budget for the CPU cost of invalid datagrams per 10 ms. Reading pauses when it is exceeded."""
 GARBAGE_NS: Final = 10 * MS
 PAUSE_S: Final = 0.01
 CHEAP: Final = 1
 SEALED: Final = 2
 SEALED_WILL: Final = 8
-"""Cost of an invalid exit release towards GARBAGE_MAX; the highest, as each needs a key derived."""
+"""Relative CPU cost of rejecting a forged lease release; the highest, as a key is derived."""
 
 
 class Datagrams:

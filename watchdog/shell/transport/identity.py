@@ -63,7 +63,7 @@ class Identity:
     public_key: bytes
     leaf: Leaf | None = None
     names_others: bool = False
-    """Also identify non-members with a certificate of this cluster, so they can be notified."""
+    """Whether non-members with a certificate of this cluster are identified, to be told so."""
 
     @property
     def is_from_files(self) -> bool:
@@ -107,7 +107,7 @@ def from_authkey(
 
 
 def rekeyed(identity: Identity, authkeys: Sequence[Secret], cluster_id: bytes) -> Identity:
-    """Return `identity` with its certificate reissued under the first authkey, trusting all."""
+    """Return `identity` with its certificate signed by the first authkey, trusting every key."""
     assert identity.leaf is not None
     server, client = _derived_contexts(identity.leaf, authkeys, cluster_id)
     return replace(identity, server_context=server, client_context=client)
@@ -294,7 +294,7 @@ def _pem_key(key: Ed25519PrivateKey) -> bytes:
 
 
 def _context(ca_pem: str, chain: Secret, *, server: bool) -> ssl.SSLContext:
-    """Build a TLS 1.3 context for mutual authentication. `Identity.name_of` checks names."""
+    """Build a TLS 1.3 context for mutual authentication, which leaves peer names unchecked."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED

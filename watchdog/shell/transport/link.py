@@ -1,12 +1,12 @@
 """The connections to one peer, and the backoff for redialling it.
 
 At most one connection is `current` and carries messages. `pending` connections, at most one per
-direction, have completed TLS and are waiting for the peer's HELLO. While there is neither, `idle`
-is set and the peer is dialled.
+direction, have completed TLS and are waiting for the peer's first message. While there is neither,
+`idle` is set and the peer is dialled.
 
-`arbitrate` chooses between two connections. Both sides use the same facts (the incarnation, and
-which node opened the connection), so they keep the same one without negotiating. A new incarnation
-(a restarted peer) supersedes every connection of the old one. If two connections were opened
+`arbitrate` chooses between two connections. Both sides use the same facts (the peer process's ID,
+and which node opened the connection), so they keep the same one without negotiating. A restarted
+peer's connection supersedes every connection of its old process. If two connections were opened
 simultaneously, the one opened by the node with the lower name is kept. If one arrived much later,
 the peer has lost the earlier one, so the later one is kept.
 """
@@ -32,14 +32,14 @@ WORKED_NS: Final = SECOND
 
 
 class ArbitrationResult(Enum):
-    """What to do with a connection whose first HELLO has just arrived."""
+    """What to do with a new connection once the peer's first message has identified its process."""
 
     FIRST = "first"
     """There is no other connection to the peer; use this one."""
     NEW_PROCESS = "new_process"
     """The peer has restarted; close the old link and start a new one on this connection."""
     SWAP = "swap"
-    """Replace the link's current connection with this one, without notifying the core."""
+    """The same peer process has reconnected; use the new connection and report no link loss."""
     SURPLUS = "surplus"
     """Keep the current connection and close this one."""
     OLD_PROCESS = "old_process"
@@ -48,7 +48,7 @@ class ArbitrationResult(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Contender:
-    """A connection under arbitration, opened at `opened_ns`, whose HELLO arrived at `up_ns`."""
+    """One of two competing connections to a peer; `up_ns` is when its first message arrived."""
 
     inc: bytes
     by_lower_name: bool
@@ -59,7 +59,7 @@ class Contender:
 def arbitrate(
     newcomer: Contender, current: Contender | None, replaced: Container[bytes]
 ) -> ArbitrationResult:
-    """Choose between a peer's new and current connection. `replaced`: its earlier incarnations."""
+    """Choose between a peer's new and current connection; `replaced` has its old process IDs."""
     if newcomer.inc in replaced:
         return ArbitrationResult.OLD_PROCESS
     if current is None:
@@ -141,7 +141,7 @@ class PeerLink:
         self._past_out = 0
 
     def refresh(self) -> None:
-        """Update `idle`; call after changing `current` or `pending`."""
+        """Set the `idle` event if the peer has no connection, and clear the event otherwise."""
         if self.current is None and not self.pending:
             self.idle.set()
         else:
@@ -173,7 +173,7 @@ class PeerLink:
         return was_current
 
     def remember(self, inc: bytes) -> None:
-        """Record the peer's current incarnation; the previous one is rejected from now on."""
+        """Record the ID of the peer's current process; its previous process is now rejected."""
         if self.last_inc is not None and self.last_inc != inc:
             self.replaced.append(self.last_inc)
         self.last_inc = inc

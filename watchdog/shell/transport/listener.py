@@ -130,7 +130,6 @@ class PeerListener:
         self.exhausted = 0
 
     def open(self) -> None:
-        """Bind and listen. Raises ListenError."""
         if self._socket is None:
             self._socket = bound_socket(self._address, self._port, socket.SOCK_STREAM)
             self._reserve = Reserve()

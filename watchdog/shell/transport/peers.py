@@ -1,8 +1,8 @@
 """Maintains one TLS connection to each peer, dialling and accepting as needed.
 
-Both sides dial and accept; `arbitrate` decides which connection is kept. The core receives
-LinkOpened after the handshake (and replies with HELLO, the first frame in each direction), then the
-peer's messages, and finally one LinkClosed. A certificate must name the member configured at the
+Both sides dial and accept, and one connection is kept. The core receives LinkOpened after the
+handshake, then the peer's messages, and finally one LinkClosed. The first frame in each direction
+is the node's status message (HELLO). A certificate must name the member configured at the
 connection's address; otherwise it is rejected, even if signed with the right key. Once the member
 list is stored, a rejected node is sent one HELLO, from which it learns that it is not a member.
 """
@@ -85,7 +85,7 @@ class Peers:
         self._is_outside = False
         self._hello: Callable[[], Hello] | None = None
         self._dismissed: dict[Connection, bool] = {}
-        """Non-members' connections about to be closed; True if one holds an `_admission` slot."""
+        """Maps non-members' closing connections to whether each counts as a pending handshake."""
         self._logged: deque[tuple[str, str]] = deque(maxlen=LOGGED_MAX)
         self._admission = HandshakeLimiter([link.address for link in self._links.values()])
         self._unauthenticated: set[Connection] = set()
@@ -95,7 +95,7 @@ class Peers:
         self.on_tickles: Callable[[str, TickleRequest | TickleReply], None] = lambda *_: None
         """Callback for messages about client connections to reset after the VIPs have moved."""
         self.on_keys: OnKeys = lambda *_: None
-        """Callback for HELLO and key rotation messages; None signals a completed handshake."""
+        """Callback for peer status and key rotation messages; None signals a finished handshake."""
         self._listener = PeerListener(
             plan.node.listen,
             plan.node.port,
@@ -125,8 +125,8 @@ class Peers:
     ) -> list[str]:
         """Switch to the peers of a stored member list; return the names of removed peers.
 
-        `hello` returns a HELLO that contains the list. If `is_outside`, this node is not a member
-        and dials nobody, since it would be refused.
+        `hello` returns this node's status message, which contains the list. If `is_outside`, this
+        node is not a member and dials nobody, since it would be refused.
         """
         endpoints = {peer.name: (canonical(peer.address), peer.port) for peer in peers}
         gone = [
@@ -181,7 +181,7 @@ class Peers:
         return "" if link.has_history else EARLIER
 
     def for_checks(self) -> dict[str, str]:
-        """Map each peer to the reason why it cannot take a CheckRequest, or to "" if it can."""
+        """Map each peer to why its health checks cannot be changed remotely, or to ""."""
         return {link.name: _no_checks_of(link) for link in self.links()}
 
     def for_tickles(self) -> list[str]:
@@ -191,7 +191,7 @@ class Peers:
         return list(self._links.values())
 
     def connections(self) -> list[Connection]:
-        """Return all connections, including those still in the handshake or awaiting HELLO."""
+        """Return all peer connections, including those that are not yet fully established."""
         known = [one for link in self.links() for one in (*link.pending, link.current) if one]
         return [*known, *self._unauthenticated]
 
@@ -361,7 +361,7 @@ class Peers:
         return PeerLink(peer.name, address, peer.port, us, Backoff(self._rng))
 
     def _reject_non_member(self, connection: Connection, name: str, hello: Hello) -> None:
-        """Reject a non-member with a valid certificate, sending it a HELLO with the member list."""
+        """Reject a non-member with a valid certificate, after sending it the member list."""
         machine, link = (name, connection.address), self._links.get(name)
         why = "it was removed, or `quorumdog node add` has not added it yet"
         if link is not None:

@@ -1,4 +1,4 @@
-"""Sends messages to peers over UDP, TCP or both, as `wire.transports` selects.
+"""Sends messages to peers over UDP, TCP or both, depending on whether UDP is getting through.
 
 A message is encoded once for all peers and both transports. Each peer has its own sequence number,
 which is the same in both copies. A message that cannot be sent over UDP (too long, buffer full, no
@@ -25,7 +25,7 @@ class MessageRouter:
         self._last: tuple[Message | None, Packed] = (None, Packed(b"", b""))
 
     def send(self, peer: str, message: Message) -> None:
-        """Send `message` to `peer`; without a usable transport it is dropped and counted."""
+        """Send `message` to `peer`, or drop and count it if neither UDP nor TCP is usable."""
         if peer not in self._paths:
             return  # the peer has left the cluster
         path, now_ns = self._paths.to(peer), self._now_ns()

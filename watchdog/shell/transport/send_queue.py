@@ -1,8 +1,9 @@
 """The queue of frames waiting for a slow peer, in which newer frames replace outdated ones.
 
-Only the latest BEACON and the latest GRANT for a beacon matter, so each removes an unsent older one
-and is appended. A newer HELLO replaces the older one in place, because HELLO must be the first
-frame. If the queue exceeds its limit, the peer is not reading and the connection is closed.
+Only the latest heartbeat and the latest heartbeat acknowledgement matter, so each removes an unsent
+older one and is appended. A newer status message (HELLO) replaces the older one in place, because
+it must be the first frame. If the queue exceeds its limit, the peer is not reading and the
+connection is closed.
 """
 
 from enum import Enum
@@ -14,7 +15,7 @@ OUTBOX_SIZE_MAX: Final = 256 * 1024
 
 
 class CoalescedFrame(Enum):
-    """Kinds of frames of which the queue holds at most one."""
+    """The kinds of frames for which a newer frame replaces the one already in the send queue."""
 
     HELLO = "hello"
     BEACON = "beacon"
@@ -22,7 +23,7 @@ class CoalescedFrame(Enum):
 
 
 def slot_of(message: Message) -> CoalescedFrame | None:
-    """Return the coalescing kind of `message`, or None if it never replaces an older one."""
+    """Return the kind of queued frame that `message` replaces, or None if it replaces none."""
     match message:
         case Hello():
             return CoalescedFrame.HELLO

@@ -124,7 +124,7 @@ class TlsChannel:
         return self._read() if self.is_up else b""
 
     def seal(self, data: bytes) -> None:
-        """Encrypt `data`; the ciphertext is returned by `outgoing()`."""
+        """Encrypt `data` and append the ciphertext to the bytes waiting to be sent."""
         written = self._tls.write(data)
         assert written == len(data), "a memory BIO takes everything"
 
