@@ -76,7 +76,7 @@ EQUIVALENTS: Final = {
 CLUSTER: Final = "--cluster"
 STDOUT: Final = "quorumdog.stdout"
 EXITS_ON_BROKEN_PIPE: Final = ("demo",)
-"""Long-running commands that may exit on a broken pipe, because no script needs their exit code."""
+"""The long-running commands that may die on a broken pipe, as no script needs their exit code."""
 
 
 class MainGroup(click.Group):
@@ -121,7 +121,6 @@ class MainGroup(click.Group):
         ctx: click.Context,  # noqa: ARG002 click's interface
         formatter: click.HelpFormatter,
     ) -> None:
-        """List the subcommands without importing them."""
         with formatter.section("Commands"):
             formatter.write_dl([(subcommand, text) for subcommand, (_, text) in VERBS.items()])
 

@@ -1,4 +1,4 @@
-"""A guardian of release 0.2.0 that is still running after an upgrade starts this module."""
+"""The reload validator under its 0.2.0 module path, for daemons still running after an upgrade."""
 
 import runpy
 

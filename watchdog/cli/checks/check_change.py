@@ -16,7 +16,7 @@ PROBES_MAX: Final = 16
 REPLY_TIMEOUT_S: Final = 10.0
 RESET: Final = "as configured again, fail count 0"
 _ANY: Final = ProbePlan("", DAY_MS, TIMEOUT_MIN_MS, 1, 1, 0, 0, {})
-"""A placeholder probe that accepts any valid setting. Lifecheck validates against the real one."""
+"""A dummy probe for syntax-checking settings; the daemon validates them against the real probe."""
 
 
 def set_check(daemon: DaemonSocket, name: str, changes: tuple[str, ...], *, is_all: bool) -> None:
@@ -32,7 +32,7 @@ def set_check(daemon: DaemonSocket, name: str, changes: tuple[str, ...], *, is_a
 
 
 def _describe(settings: Mapping[str, str], answer: Mapping[str, Any]) -> str:
-    """Describe the active overrides and their expiry, which an earlier `for=` may have set."""
+    """Describe a check's overridden settings and when the overrides expire."""
     if any(key.endswith("every") for key in settings):  # a shorter interval may lower a timeout
         timeouts = re.findall(r"(\S*timeout)=(\S+)", answer.get("changed", ""))
         settings = {**settings, **{key: value for key, value in timeouts if key not in settings}}
@@ -52,7 +52,7 @@ def reset_check(daemon: DaemonSocket, name: str, *, is_all: bool) -> None:
 
 
 def _change_on_all_nodes(daemon: DaemonSocket, name: str, settings: Mapping[str, str]) -> None:
-    """Apply a change on all nodes and print each outcome. Exit with 1 unless all confirm it."""
+    """Change a check on all nodes and print each outcome. Exit with 1 unless all confirm."""
     if settings:
         fields: dict[str, object] = {"name": name, "settings": settings}
         answer = daemon.ask_new("check_set_all", fields, "check set --all", REPLY_TIMEOUT_S)

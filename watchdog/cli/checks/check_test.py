@@ -1,7 +1,7 @@
 """`quorumdog check test NAME`: run the probes of one check once, in this process.
 
-To get the same result as the daemon's lifecheck, root first switches to the daemon's user and keeps
-only the raw sockets for `ping`. No service is restarted, and the daemon is not contacted.
+To get the same result as the daemon, root first switches to the daemon's user and keeps only the
+raw sockets for `ping`. No service is restarted, and the daemon is not contacted.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ class ProbeResult(NamedTuple):
 
 
 def run_check(name: str, file: str, settings: tuple[str, ...], user: str | None) -> NoReturn:
-    """Print the result of each probe; exit with 0 (UP) or 1 (DOWN)."""
+    """Run a check's probes once and print each result; exit with 0 if all pass, else with 1."""
     loaded = loaded_or_exit(file, settings)
     plan = _plan(loaded, name)
     local, _ = find_node(loaded.config.nodes, None, machine_addresses())

@@ -1,6 +1,6 @@
-"""`quorumdog hook test`: run a hook with a sample event, as the guardian would.
+"""`quorumdog hook test`: run a hook with a sample event, as the daemon would.
 
-The guardian's own functions build the arguments, environment and event. If the daemon's unit is
+The daemon's own functions build the arguments, environment and event. If the daemon's unit is
 installed, systemd runs the hook in that unit's sandbox; otherwise this process executes the hook
 with execve. Either way the output and exit code are the hook's. See docs/hooks.md.
 """
@@ -133,7 +133,7 @@ def _print(
 
 
 def _command_line(plan: Mapping[str, Any], argv: Sequence[str], kind: str) -> list[str]:
-    """Return the command line that the guardian would run, or exit if it would reject the hook."""
+    """Return the hook's command line as the daemon would run it; exit if the hook is unusable."""
     parsed = _parsed(plan)
     account = hook_start.user_of(parsed)
     if refusal := hook_start.problem(parsed, tuple(argv), account):

@@ -1,4 +1,4 @@
-"""`quorumdog inform`: report a node as dead or alive, as an external lifecheck does.
+"""`quorumdog inform`: report a node as dead or alive, as an external health checker does.
 
 A report holds until the opposite is reported or, for a remote node, until that node's daemon
 restarts. The coordinator changes only if a quorum of nodes has the same report.

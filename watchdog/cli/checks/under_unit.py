@@ -32,9 +32,9 @@ SHARED: Final = (
     "SystemCallErrorNumber", "ReadWritePaths", "ReadOnlyPaths", "InaccessiblePaths",
     "LimitNOFILE", "LimitNPROC", "LimitFSIZE", "TasksMax", "MemoryMax",
 )  # fmt: skip
-"""Properties that also restrict the programs started by the service."""
+"""The systemd unit properties that also restrict the programs that the service starts."""
 DIRECTORIES: Final = {"RuntimeDirectory": "/run", "StateDirectory": "/var/lib"}
-"""The service's directories, which the transient unit may write to but must not remove."""
+"""Maps the unit's directory properties to their base paths; a tested hook may write there."""
 EMPTY_MEANS_NONE: Final = ("CapabilityBoundingSet",)
 """Properties whose empty value means "none"; for the others it means "not set"."""
 

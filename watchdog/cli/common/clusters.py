@@ -43,7 +43,7 @@ class ClusterDefaults(NamedTuple):
     data_dir: str = DATA_DIR
     run_dir: str = RUN_DIR
     beside: tuple[LocalCluster, ...] = ()
-    """The other clusters on this machine."""
+    """The other quorumdog clusters configured on this machine."""
 
 
 def instance_of(file: Path, directory: Path = DIRECTORY) -> str:
@@ -65,7 +65,7 @@ def run_dir_of(file: Path) -> str:
 
 
 def port_in(run_dir: str) -> int:
-    """Return the port in the name of the only control socket in a directory, or the default."""
+    """Return the port number in the name of the only control socket in `run_dir`, else 9000."""
     with contextlib.suppress(OSError):
         ports = [_port(path.name, SOCKET) for path in Path(run_dir).glob(f"{SOCKET}*")]
         if len(ports) == 1:

@@ -1,7 +1,7 @@
 """Loads the full configuration for a command and prints its errors.
 
 All errors go to stderr together. The exit code is 2, or 3 if the file is unreadable. This module
-imports pydantic, so commands that must start quickly, such as `status`, use `local` instead.
+imports pydantic, so commands that must start quickly, such as `status`, must not import it.
 """
 
 import os

@@ -76,13 +76,13 @@ class DaemonSocket:
         return body
 
     def command(self, verb: str, fields: dict[str, object], typed: str = "") -> str:
-        """Send an operator command like `ask`; return the reply's message, or exit if refused."""
+        """Send an operator command and return the reply's message; exit if it is refused."""
         return printable(self.ask_new(verb, fields, typed or verb).get("MESSAGE") or "done")
 
     def ask_new(
         self, verb: str, fields: dict[str, object], typed: str, timeout_s: float = 5.0
     ) -> dict[str, Any]:
-        """Like `ask`, but advise an upgrade if the daemon is too old to know the request."""
+        """Send a request and return the reply body; advise an upgrade if the daemon is too old."""
         try:
             return client.call(self.socket, verb, fields, key=self.key, timeout_s=timeout_s)
         except UnreachableError as error:
@@ -91,7 +91,7 @@ class DaemonSocket:
             _fail_refused(typed, error)
 
     def history(self, fields: dict[str, object]) -> dict[str, Any]:
-        """Return pages of the nodes' histories, or exit if refused. Raises UnreachableError."""
+        """Fetch a page of each node's event history; exit if refused. Raises UnreachableError."""
         try:
             body = client.call(self.socket, "history", fields, key=self.key)
         except RefusedError as error:
@@ -131,7 +131,7 @@ class DaemonSocket:
         return normalize(self.raw_status())
 
     def raw_status(self) -> dict[str, Any]:
-        """Return the status as received, or exit if the daemon is not the node in --node."""
+        """Return the unprocessed status reply; exit if the daemon is not the node in --node."""
         body = self.ask("status")
         self._verify_node(body.get("local"))
         return body
@@ -162,7 +162,7 @@ def find(
 
 
 class DaemonOptions(TypedDict):
-    """The values of DAEMON_PARAMS, which are the arguments of `find`."""
+    """The values of the command-line options that select the local daemon."""
 
     config: str
     node: str | None

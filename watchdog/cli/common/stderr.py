@@ -24,7 +24,7 @@ def nonblocking_stderr() -> Iterator[None]:
 
 
 def write(descriptor: int, text: bytes) -> None:
-    """Write `text` in chunks, giving up if the descriptor stays unwritable for PATIENCE_MS."""
+    """Write `text` in chunks, giving up if the descriptor stays unwritable for half a second."""
     poll = select.poll()
     poll.register(descriptor, select.POLLOUT)
     # A pipe that polls as writable has room for PIPE_BUF bytes.

@@ -65,7 +65,6 @@ class SafeStdout:
         return self
 
     def restore(self) -> None:
-        """Restore the original `sys.stdout`, so that a broken pipe raises again."""
         if sys.stdout is not self._original:
             sys.stdout.flush()
             sys.stdout = self._original

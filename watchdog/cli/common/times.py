@@ -14,7 +14,7 @@ DAY_MS: Final = 86_400_000
 SPAN_MIN_MS: Final = 1_000
 DAYS_MAX: Final = 31
 SPAN_MAX_MS: Final = DAYS_MAX * DAY_MS
-"""The longest drain or pause that has an expiry time."""
+"""The longest duration of a drain or pause, unless it is unlimited (`--forever`)."""
 _UNITS_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": DAY_MS}
 _NUMBER: Final = r"(\d{1,12}(?:\.\d{1,6})?)"
 _PART: Final = _NUMBER + r" ?(ms|days?|d|hours?|h|minutes?|min|m|seconds?|sec|s) ?"
@@ -55,7 +55,8 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # not generic in cli
 def read_moment(text: str, now: datetime | None = None) -> int:
     """Parse a past point in time into ms since 1970. Raises click.BadParameter.
 
-    A naive `now` stands for local time, so each date gets the UTC offset that applied to it.
+    A `now` without a time zone stands for local time, so each date gets the UTC offset that applied
+    to it.
     """
     text, now = text.strip(), now or datetime.now()  # noqa: DTZ005
     ago_ms = parse_duration_ms(text.removesuffix(" ago"))
@@ -117,7 +118,7 @@ def read_coming(text: str, now: datetime) -> int:
 
 
 def short_moment(at: datetime, now: datetime) -> str:
-    """Format `at` as local time, with the date unless it is today. Both arguments are aware."""
+    """Format `at` as local time, with the date unless it is today. Both need a time zone."""
     here = at.astimezone()
     is_today = here.date() == now.astimezone().date()
     return f"{here:%H:%M}" if is_today else f"{here:%Y-%m-%d %H:%M}"

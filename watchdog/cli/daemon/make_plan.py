@@ -1,4 +1,4 @@
-"""Creates the plan for `run`, or reports every error that prevents a start and exits with 2."""
+"""Validates the configuration for `quorumdog run` and resolves it into the daemon's settings."""
 
 import os
 from collections.abc import Iterable, Iterator
@@ -36,10 +36,10 @@ def plan_or_exit(
     accept_membership: bool = False,
     record: str | None = None,
 ) -> tuple[dict[str, Any], str | None]:
-    """Return the plan, and an alarm text if it uses other members than the file.
+    """Return the validated configuration, and a warning if stored members override the file's.
 
-    Warnings go to stderr. The caller must store the members' addresses
-    (`membership.write_addresses`) once the data directory exists.
+    On errors, print them and exit with 2. Other warnings go to stderr. The caller must store the
+    members' addresses (`membership.write_addresses`) once the data directory exists.
     """
     loaded = loaded_or_exit(file, settings)
     warn(loaded.warnings)

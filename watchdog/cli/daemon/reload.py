@@ -34,7 +34,7 @@ from watchdog.config.text import decode
 from watchdog.status import legacy
 
 ANSWER_S: Final = 35.0
-"""Longer than the daemon's own limit for an answer."""
+"""Timeout for the reply to a reload request; longer than the daemon's own timeout."""
 PID_MAX: Final = 1 << 22
 START_POLLS: Final = 100
 START_PAUSE_S: Final = 0.1
@@ -120,7 +120,7 @@ def _wait_for(socket: Path) -> None:
 
 
 def _socket_of(pid: int | None) -> str | None:
-    """Return the control socket path from a guardian's plan; None if that is not readable."""
+    """Return the control socket path of the daemon with main process `pid`; None if unreadable."""
     if pid is None:
         return None
     try:

@@ -1,8 +1,8 @@
-"""The process that validates the configuration for a reload. Only the guardian starts it.
+"""The child process that validates the configuration file for a reload, and applies nothing.
 
-It has the guardian's privileges and environment, and may block on disk I/O. It reads the file with
-the options of `run`, validates it as `check` does, and applies nothing. Descriptor 3 is the running
-plan. The next plan goes to descriptor 4, unless there is an error, and a report to descriptor 5.
+It has the daemon's privileges and environment, and may block on disk I/O. It reads the file with
+the options of `run` and validates it as `check` does. It reads the running configuration from
+descriptor 3, and writes the new one (unless invalid) to descriptor 4 and a report to descriptor 5.
 """
 
 import contextlib
@@ -69,7 +69,7 @@ def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str,
 
 
 def _refusal(error: ConfigError) -> dict[str, Any]:
-    """Build the failure report. Errors may quote passwords, so the public version omits them."""
+    """Report a failed reload. Errors may quote passwords, so the text for `status` omits them."""
     report = {"code": error.exit_code, "faults": _lines(error.errors)}
     if error.exit_code == EXIT_INVALID:
         first = error.errors[0].where
@@ -196,7 +196,7 @@ def _lines(items: Iterable[object]) -> list[str]:
 
 
 def _restore_owners(node: NodePlan) -> None:
-    """Undo the chown to root of RuntimeDirectory= and StateDirectory= by `systemctl reload`."""
+    """Restore the owner of the run and data directories, which `systemctl reload` sets to root."""
     if os.environ.keys() & {"RUNTIME_DIRECTORY", "STATE_DIRECTORY"}:
         # The node process reports a directory that it cannot use, and this reload may correct it.
         with contextlib.suppress(OSError, directories.DirectoryError):

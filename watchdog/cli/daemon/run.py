@@ -1,7 +1,7 @@
-"""`quorumdog run`: validates everything, then becomes the guardian.
+"""`quorumdog run`: validates the configuration, then executes the daemon's privileged process.
 
-The file is turned into a plan, which is passed on in a memory file, and this process is replaced.
-So the memory used for validation is freed, and the guardian never parses user input.
+The validated configuration is passed on in a memfd. The exec frees the memory used for validation,
+and the privileged (guardian) process never parses user input.
 """
 
 import importlib.util
@@ -110,7 +110,7 @@ def check_package() -> None:
 
 
 def become_guardian(plan: Mapping[str, Any]) -> NoReturn:
-    """Replace this process by the guardian, which inherits the plan as a memory file."""
+    """Execute the daemon's privileged main process, passing it the configuration in a memfd."""
     descriptor = os.memfd_create("quorumdog-plan", 0)
     os.write(descriptor, json.dumps(plan).encode())
     os.lseek(descriptor, 0, os.SEEK_SET)

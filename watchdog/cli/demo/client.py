@@ -38,7 +38,7 @@ class EchoService:
 
 
 class VipClient:
-    """Sends numbered UDP probes to the VIP. Create it in the bridge's namespace."""
+    """A client that sends numbered UDP probes to the VIP. Create it in the bridge's namespace."""
 
     def __init__(self, vip: str) -> None:
         self._vip = vip

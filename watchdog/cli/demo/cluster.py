@@ -1,8 +1,8 @@
 """A cluster of real daemons on this machine: its files, processes and status.
 
-With a `Lab`, each node has its own network namespace; otherwise the nodes use 127.0.0.1, .2 and so
-on. Used by the demo, the system tests and the benchmarks. The nodes' `status` only decides when to
-proceed; measurements never rely on it.
+On a virtual network, each node has its own network namespace; otherwise the nodes use 127.0.0.1, .2
+and so on. Used by the demo, the system tests and the benchmarks. The nodes' `status` only decides
+when to proceed; measurements never rely on it.
 """
 
 import json
@@ -43,7 +43,7 @@ class ClusterLayout:
     tables: str = ""
     """Extra TOML tables; `{home}` is replaced by the node's directory."""
     has_service: bool = False
-    """Add a check that monitors the node's demo service (see `DemoServices`)."""
+    """Whether to configure a health check that monitors each node's demo echo service."""
 
     def text(self, key: Path, home: Path) -> str:
         lines = [
@@ -69,7 +69,7 @@ class ClusterLayout:
 
 
 class DemoCluster:
-    """Starts, stops and queries the nodes of a layout. The caller must remove `folder`."""
+    """Starts, stops and queries the daemons of a demo cluster. The caller removes `folder`."""
 
     def __init__(
         self, folder: Path, layout: ClusterLayout, lab: Lab | None, interrupt: Interrupt
@@ -135,7 +135,7 @@ class DemoCluster:
             return None
 
     def coordinator(self) -> str | None:
-        """Return the node that reports itself as escalated coordinator; None if not exactly one."""
+        """Return the coordinator that reports holding the VIPs; None unless exactly one does."""
         found = [
             name
             for name in self.names
@@ -158,7 +158,7 @@ class DemoCluster:
         return self.wait_coordinator(seconds=seconds)
 
     def wait_coordinator(self, other_than: str | None = None, seconds: float = 20.0) -> str:
-        """Wait for an escalated coordinator other than `other_than`, and return it."""
+        """Wait until a node other than `other_than` leads and holds the VIPs; return its name."""
         found: list[str] = []
 
         def is_there() -> bool:

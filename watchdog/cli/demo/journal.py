@@ -14,7 +14,6 @@ from typing import Any
 
 
 def now_ns() -> int:
-    """Return CLOCK_BOOTTIME in ns, the clock shared by all observers."""
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 

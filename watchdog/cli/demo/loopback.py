@@ -1,8 +1,9 @@
 """The unprivileged demo: three nodes on 127.0.0.1 to .3, with hooks that write to the journal.
 
-Addresses cannot be changed without root, so a node counts as the holder from its escalation hook
-until its de-escalation hook. Partitioning a node requires a private network namespace. If the
-kernel does not allow unprivileged namespaces, the demo skips that fault and reports it.
+Addresses cannot be changed without root, so a node counts as the VIP holder from the run of its
+`escalation` hook until that of its `de_escalation` hook. Partitioning a node requires a private
+network namespace. If the kernel does not allow unprivileged namespaces, the demo skips that fault
+and reports it.
 """
 
 import os

@@ -32,7 +32,7 @@ class ObserverProcess:
             raise LabError("the observer did not start; its error is above")
 
     def close(self) -> None:
-        """Stop the observer by closing its stdin; kill it if it does not exit within END_S."""
+        """Stop the observer process by closing its stdin; kill it if it does not exit in time."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.close()
@@ -59,7 +59,7 @@ def built(lab: Lab) -> Iterator[None]:
 def observed(
     lab: Lab, journal: Path, vips: tuple[str, ...], *, serves: bool = True
 ) -> Iterator[None]:
-    """Run an observer for `lab`. If `serves`, it also answers on the VIP on the nodes' behalf."""
+    """Record VIP moves in `lab` from a child process, which also answers probes if `serves`."""
     nodes = {place.nsid: (place.name, place.namespace) for place in lab.places.values()}
     observer = ObserverProcess(ObserverSpec(str(journal), lab.network, nodes, vips, ASK_MS, serves))
     try:

@@ -14,7 +14,7 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 GROUPS: Final = 0x10 | 0x100
-"""RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR."""
+"""The netlink multicast groups RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR."""
 RECEIVE_BUFFER: Final = 8 << 20
 _SOL_NETLINK: Final = 270
 _LISTEN_ALL_NSID: Final = 8

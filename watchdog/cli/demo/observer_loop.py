@@ -38,7 +38,7 @@ class ObserverSpec:
     vips: tuple[str, ...]
     every_ms: int
     serves: bool = True
-    """Answer on the VIP from this process; False if the nodes have their own service."""
+    """Whether the observer answers the probes to the VIP; False if the nodes run a service."""
 
     def to_json(self) -> str:
         nodes = list(self.nodes.items())
@@ -54,7 +54,7 @@ class ObserverSpec:
 
 
 def inside(namespace: str, make: Callable[[], _T]) -> _T:
-    """Call `make` in a network namespace, where its sockets stay. OSError if there is none."""
+    """Call `make` inside a network namespace, to create sockets there. Raises OSError."""
     before = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     there = os.open(NETNS_FOLDER / namespace, os.O_RDONLY | os.O_CLOEXEC)
     try:

@@ -1,7 +1,7 @@
 """Finds, signals and stops the processes of a demo node.
 
-A node consists of the guardian (the process that was started) and its children. The node process is
-the child that runs `watchdog.shell`. Each node has its own session, so that Ctrl-C reaches only the
+A node consists of the daemon's main (guardian) process and its children. The node process is the
+child that runs `watchdog.shell`. Each node has its own session, so that Ctrl-C reaches only the
 demo, which then stops the nodes cleanly.
 """
 
@@ -36,20 +36,20 @@ class RunningNode:
 
     @property
     def pid(self) -> int:
-        """The pid of the guardian; the started command becomes the guardian by exec."""
+        """The pid of the started process, which for a daemon is its main process."""
         return self._process.pid
 
     @property
     def exit_code(self) -> int | None:
-        """The exit code of the guardian; None while it runs."""
+        """The exit code of the started process; None while it runs."""
         return self._process.poll()
 
     def node_pid(self) -> int | None:
-        """Return the pid of the node process; None if there is none."""
+        """Return the pid of the daemon's child that runs the election; None if there is none."""
         return next((pid for pid in children(self.pid) if runs(pid, NODE_MODULE)), None)
 
     def family(self) -> list[int]:
-        """Return the guardian and all its descendants, the guardian first."""
+        """Return the pid of the started process, followed by those of all its descendants."""
         found = [self.pid]
         for pid in found:
             found += children(pid)
@@ -60,7 +60,7 @@ class RunningNode:
             self._process.send_signal(number)
 
     def wait(self, seconds: float) -> int | None:
-        """Wait for the guardian. Return its exit code; None if it still runs after `seconds`."""
+        """Wait for the process to exit and return its exit code; None after `seconds`."""
         try:
             return self._process.wait(seconds)
         except subprocess.TimeoutExpired:

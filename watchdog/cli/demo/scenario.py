@@ -86,7 +86,7 @@ def cut_off(scene: DemoContext, coordinator: str) -> str:
 
 
 def switch_over(scene: DemoContext, giver: str, taker: str | None, title: str) -> str:
-    """Run `quorumdog switchover`, retrying while the target is not ready; return the new holder."""
+    """Run `quorumdog switchover`, retrying until it is accepted; return the new coordinator."""
     arguments = ["--to", taker] if taker else []
     config = ["--config", str(scene.cluster.config(giver)), "--reason", "demo"]
     command = scene.cluster.command(giver, "switchover", *config, *arguments)
@@ -106,7 +106,7 @@ def switch_over(scene: DemoContext, giver: str, taker: str | None, title: str) -
 
 
 def plant_two_holders(scene: DemoContext, coordinator: str) -> None:
-    """Make a second node a holder behind the daemon's back, to show that this is detected."""
+    """Give a second node the VIP, bypassing the daemons, to show that the demo detects this."""
     second = next(name for name in scene.cluster.names if name != coordinator)
     _record_fault(scene, f"{second}: made a second holder on purpose")
     scene.plant(second, True)

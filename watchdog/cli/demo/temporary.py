@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Final
 
 SIZE_MAX: Final = 40
-"""Maximum length of the parent's path, which leaves room for the run, node and socket names."""
+"""Maximum length of the temporary directory's path, so that socket paths below it fit."""
 NODE_USER: Final = "quorumdog"
 
 
 def choose(usual: str | None = None) -> str:
-    """Return the first usable temporary directory, falling back to the system default."""
+    """Return a directory in which the demo can put hooks and sockets, else the system default."""
     usual = usual or tempfile.gettempdir()
     home = os.environ.get("HOME", "/")
     candidates = [usual, "/tmp", "/var/tmp", home]  # noqa: S108 mkdtemp makes this safe

@@ -1,4 +1,4 @@
-"""Computes the demo's results from the journal: who held the service when, and the outages.
+"""Computes the demo's results from its observations: which node held the VIP when, and outages.
 
 A holder is a node whose kernel has a VIP (observation kind `address`). Without root, it is a node
 whose escalation hook has run and whose de-escalation hook has not (kind `stamp`). An outage is the
@@ -73,7 +73,7 @@ def holders(observations: Sequence[Observation]) -> Holders:
 
 
 def outages(observations: Sequence[Observation]) -> list[Outage]:
-    """Return the outage of each fault; it is measured until the next fault."""
+    """Return the service outage caused by each injected fault, measured up to the next fault."""
     faults = [one for one in observations if one["kind"] == "fault"]
     ends = [*(one["t"] for one in faults), _end(observations)][1:]
     service = list(_service(observations))
@@ -157,7 +157,7 @@ def render(observations: Sequence[Observation]) -> str:
 
 
 def _is_stamped(observations: Sequence[Observation]) -> bool:
-    """Return whether holders are determined by hook runs rather than by netlink events."""
+    """Return whether VIP ownership is inferred from hook runs rather than from netlink events."""
     return any(
         one["kind"] == "stamp" or (one["kind"] == "start" and one.get("mode") == "loopback")
         for one in observations

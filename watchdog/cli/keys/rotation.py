@@ -118,7 +118,7 @@ def _poll(
 
 
 def _finish(key: KeyStatus, *, is_done: bool, as_json: bool) -> None:
-    """Print the output shared by `rotate` and `retire`, and exit with 1 if nodes are pending."""
+    """Print the result of a key rotation step, and exit with 1 if some nodes have not done it."""
     if as_json:
         click.echo(json.dumps(key, indent=2))
     if key["pki"]:

@@ -23,7 +23,7 @@ CANCEL_COMMANDS: Final = {
 
 
 def duration_fields(span: str | None, *, forever: bool) -> dict[str, object]:
-    """Return the fields for `--for` or `--forever`. Raises click.UsageError if none is given."""
+    """Convert `--for` or `--forever` to request fields. Raises UsageError unless one is given."""
     if forever and span is not None:
         raise click.UsageError("--for and --forever cannot be combined")
     if forever:
@@ -41,7 +41,7 @@ def reason(_: click.Context, __: click.Parameter, value: str) -> str:
 
 
 def one_line(value: str) -> str:
-    """Check a reason: one line of text, which every node stores. Raises click.BadParameter."""
+    """Validate the text of `--reason` as one short printable line. Raises click.BadParameter."""
     value = value.strip()
     if len(value) > REASON_MAX:
         raise click.BadParameter(f"the reason has {len(value)} characters; limit: {REASON_MAX}")
@@ -60,7 +60,7 @@ def user() -> str:
 
 
 def until(row: MaintenanceStatus, now: datetime | None = None) -> str:
-    """Format the expiry of a maintenance entry in local time, such as `until 14:00`."""
+    """Format the expiry of a drain, pause or scheduled switchover, such as `until 14:00`."""
     if row["until"] is None:
         return "indefinitely"
     at = datetime.fromisoformat(row["until"])
@@ -68,7 +68,7 @@ def until(row: MaintenanceStatus, now: datetime | None = None) -> str:
 
 
 def lines(body: StatusReply, now: datetime | None = None) -> Iterator[str]:
-    """Yield a line for each maintenance entry in a status, with the command that cancels it."""
+    """Yield a line for each drain, pause or scheduled switchover, with how to cancel it."""
     for row in body["planned_work"]:
         by = f"by {row['by']}: {row['reason']}" if row["reason"] else f"by {row['by']}"
         end = f"`{CANCEL_COMMANDS[row['kind']].format(node=row['node'])}` cancels it"

@@ -30,7 +30,7 @@ REPLY_TIMEOUT_S: Final = 35.0
 POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
 SETTLED_S: Final = 0.5
-"""The time within which the alarm of an earlier handover attempt is cleared."""
+"""How long to ignore a HANDOVER_FAILED alarm, which may be left from an earlier switchover."""
 HANDOVER_FAILED: Final = "HANDOVER_FAILED"
 
 
@@ -112,7 +112,6 @@ def command(
 
 
 def _parse_at(at: str) -> int:
-    """Parse `--at`, and return Unix time in milliseconds."""
     try:
         return read_coming(at, datetime.now())  # noqa: DTZ005 --at is in local time
     except click.BadParameter as error:
@@ -166,7 +165,7 @@ def _failure(body: StatusReply, before: str | None) -> str:
 def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
     """Wait until `successor` has the VIPs and its hook has succeeded; exit on failure.
 
-    The guardian kills a hook that times out. Daemons of earlier versions do not report hooks.
+    The daemon kills a hook that times out. Daemons of earlier versions do not report hooks.
     """
     advice = f"`quorumdog status` and the log on {successor} show the reason"
     started_s = time.monotonic()

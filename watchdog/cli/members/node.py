@@ -1,4 +1,4 @@
-"""`quorumdog node`: parses commands that add, remove or replace members; see `node_change`."""
+"""`quorumdog node`: parses the commands that add, remove or replace cluster members."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, Unpack

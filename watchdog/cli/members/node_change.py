@@ -26,7 +26,7 @@ Body = Mapping[str, Any]
 
 
 class MemberOperation:
-    """One membership change: the request's `fields`, and the daemon's `status` before it."""
+    """Carries out one membership change. `fields` is the request; `status` precedes the change."""
 
     def __init__(
         self, daemon: DaemonSocket, status: StatusReply, fields: dict[str, Any], timeout_s: float

@@ -23,9 +23,9 @@ class StoredState:
     """(name, weight) of each stored member; None if there is no valid record of this node."""
     term: int = 0
     foreign: str = ""
-    """An error message if the file belongs to another node or cluster, which prevents start-up."""
+    """An error message if the state file belongs to another node or cluster, otherwise ""."""
     hidden: str = ""
-    """An error message if this user may not read the file."""
+    """An error message if this user may not read the state file, otherwise ""."""
     listed: Membership | None = None
     """The full member list, which is stored once `quorumdog node` has been used."""
 

@@ -27,7 +27,7 @@ from watchdog.status.services import UP
 WIDTH: Final = 100
 POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
-"""How long to wait for a command, in addition to the services' own timeouts."""
+"""How long to wait for a service to start or stop, in addition to its configured timeouts."""
 PROGRESS_AFTER_S: Final = 2.0
 JSON: Final = click.Option(["--json", "as_json"], is_flag=True, help="Print one JSON object.")
 COMMAND_PARAMS: Final = (
@@ -221,7 +221,7 @@ def _start_blocker(body: StatusReply, now: ServiceStatus) -> str:
 
 
 def _failure(action: str, before: ServiceStatus, now: ServiceStatus) -> str:
-    """Return the failure that has occurred since the command; "" if it may still succeed."""
+    """Return how the service has failed since `action` was requested, or "" if it has not."""
     for node, row in now["nodes"].items():
         if row["state"] == "stop_failed":
             return f"{now['name']} could not be stopped on {node}: {row['why']}"

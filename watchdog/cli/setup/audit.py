@@ -1,4 +1,4 @@
-"""Detects whether the kernel audit log records every renewal of the nftables gate.
+"""Detects whether the kernel audit log records every renewal of the nftables VIP filter.
 
 Only root may ask the kernel, which also shows the rules that exclude records. Other users can only
 see whether `auditd` is running. See linux/audit.h.
@@ -30,14 +30,14 @@ MESSAGE_TYPE: Final = 12
 IS_EQUAL: Final = 0x40000000
 FIELDS_MAX: Final = 64
 BYTES_PER_RENEWAL: Final = 1150
-"""Size in the log of auditd 3.0: three tables, the system call, and the command line."""
+"""Bytes that auditd 3.0 logs for each lease renewal, which updates three nftables tables."""
 TIMEOUT_S: Final = 1.0
 _STATUS: Final = struct.Struct("=II")
 _RULE: Final = struct.Struct(f"=III64I{FIELDS_MAX}I{FIELDS_MAX}I{FIELDS_MAX}I")
 
 
 class AuditRule(NamedTuple):
-    """One audit rule: its list, and its conditions as (field, operator, value)."""
+    """One kernel audit rule: its filter list, and its conditions as (field, operator, value)."""
 
     kernel_list: int
     conditions: tuple[tuple[int, int, int], ...]

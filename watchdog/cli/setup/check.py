@@ -15,7 +15,7 @@ USER_HELP: Final = "Run the probes as this user; for root, the default is the da
 
 
 class CheckGroup(click.Group):
-    """The `check` command group; prints a hint for `quorumdog check NAME`."""
+    """The `check` command group, which suggests `check test NAME` for an unknown subcommand."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

@@ -1,4 +1,4 @@
-"""`quorumdog check` without a subcommand: prints the errors, or the time budget.
+"""`quorumdog check` without a subcommand: prints configuration errors or failover times.
 
 Everything that `run` would refuse on this machine is an error. Files that this user cannot read are
 listed as not checked. Notices need no change, so --strict ignores them. Exit codes: 0 ok, 1
@@ -73,11 +73,11 @@ class ConfigReport:
     loaded: LoadedConfig
     name: str | None
     is_here: bool
-    """Whether this machine has that node's address, so the start-up checks of `run` apply."""
+    """Whether this machine has the address of node `name`, so that host checks apply."""
     accepts: bool = False
-    """Validate as `run --accept-membership`."""
+    """Whether a changed member list is accepted, as with `run --accept-membership`."""
     is_reload: bool = False
-    """A reload changes no membership, so a different node list is not an error."""
+    """Whether this validates a reload, for which a changed node list is not an error."""
     errors: list[ConfigDiagnostic] = field(default_factory=list)
     warnings: list[ConfigDiagnostic] = field(default_factory=list)
     unread: list[str] = field(default_factory=list)
@@ -330,11 +330,11 @@ VALIDATORS: Final[tuple[Callable[[ConfigReport], None], ...]] = (
     _membership,
     _measured,
 )
-"""The checks against this machine, in order; each adds its findings to the report."""
+"""The functions that validate the configuration against this machine, in the order they run."""
 RELOAD_VALIDATORS: Final = tuple(
     validator for validator in VALIDATORS if validator is not _measured
 )
-"""The checks for a reload, which must not wait for the daemon."""
+"""The validators for a reload: all except the one that queries the running daemon."""
 
 
 def _print_budget(loaded: LoadedConfig) -> None:

@@ -10,7 +10,7 @@ from watchdog.config.schema import Config
 
 
 def shared(config: Config, file: Path, found: Iterable[LocalCluster]) -> Iterator[OptionProblem]:
-    """Find what another local cluster uses too. Files with our cluster name are copies: skipped."""
+    """Yield a problem for each port, directory or VIP that another local cluster also uses."""
     own: list[tuple[ConfigPath, object]] = [
         (("cluster", "port"), config.cluster.port),
         (("cluster", "data_dir"), config.cluster.data_dir),

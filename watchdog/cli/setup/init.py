@@ -2,7 +2,7 @@
 
 The file has passed `check` before it is written, existing files are never overwritten, and after a
 failure nothing is left behind. If this machine has another cluster, the new one gets its own ports
-and directories (`clusters`).
+and directories.
 """
 
 import contextlib
@@ -185,7 +185,7 @@ def _check(command: str) -> tuple[str, ...]:
 
 
 def _key(name: str) -> str:
-    """Return the name of a node as a TOML key: with dots it needs quotes."""
+    """Return `name` as a TOML key, quoted if it contains a dot."""
     return f'"{name}"' if "." in name else name
 
 
@@ -225,7 +225,7 @@ def _witnesses(names: list[str], members: dict[str, str]) -> list[str]:
 
 
 def _vips(entries: Iterable[str]) -> list[tuple[str, str]]:
-    """Return (address with prefix, interface) of each VIP; missing parts are added."""
+    """Parse `--vip` values into (address/prefix, interface), inferring the omitted parts."""
     found = []
     for entry in entries:
         address, at, interface = entry.partition("@")
@@ -238,7 +238,7 @@ def _vips(entries: Iterable[str]) -> list[tuple[str, str]]:
 
 
 def _completed(entry: str, address: str, interface: str) -> tuple[str, str]:
-    """Add prefix and interface, if exactly one network of this machine fits the address."""
+    """Infer a VIP's prefix length and interface from the one local network that contains it."""
     here = _networks()
     fitting = [found for found in here if _is_in(address, found[1]) and interface in {"", found[0]}]
     if len(fitting) == 1:
@@ -301,7 +301,7 @@ def _refuse_existing(file: Path, *, is_named: bool) -> None:
 
 
 def _refuse_taken(vips: Iterable[tuple[str, str]], resources: clusters.ClusterDefaults) -> None:
-    """Refuse a VIP of another cluster: it would have two holders."""
+    """Reject a VIP that another cluster on this machine uses, since both would hold it."""
     for cluster in resources.beside:
         for address, _ in vips:
             is_taken = address.partition("/")[0] in cluster.vips
@@ -326,7 +326,7 @@ def _validated_text(text: str) -> LoadedConfig:
 
 
 def _without_lines(errors: Iterable[ConfigDiagnostic]) -> ConfigError:
-    """Remove the line numbers from errors: the user has never seen this text."""
+    """Strip line numbers from the errors in a generated file, which the user has never seen."""
     return ConfigError(
         ConfigDiagnostic("init", error.what, error.why, error.hint) for error in errors
     )

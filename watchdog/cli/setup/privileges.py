@@ -1,4 +1,4 @@
-"""Finds out what the kernel allows this process: network administration, scheduling, resets.
+"""Checks whether this process may manage addresses, raise its priority and reset the machine.
 
 Scheduling classes are tried and restored at once, because the result depends on limits,
 capabilities and control groups together (sched(7), capabilities(7)). A hardware watchdog is not
@@ -22,11 +22,11 @@ CAP_NET_ADMIN: Final = 12
 CAP_NET_RAW: Final = 13
 SYSRQ_TRIGGER: Final = "/proc/sysrq-trigger"
 RR_PRIORITY: Final = 10
-"""Real-time priority of the guardian; the node process gets one less."""
+"""The SCHED_RR priority of the daemon's privileged process; the node process gets one less."""
 NICE: Final = -20
 ORDER: Final = ("rt", "nice", "normal")
 SUDO_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-"""Debian's `secure_path` (sudoers(5))."""
+"""The PATH that sudo uses on Debian (`secure_path` in sudoers(5))."""
 
 
 def has_capability(number: int) -> bool:
@@ -39,7 +39,7 @@ def has_capability(number: int) -> bool:
 def unreadable(user: str, paths: Iterable[str]) -> str:
     """Return the first path that the user cannot read, or "". Switches to that user for the test.
 
-    Only for root. KeyError if there is no such user.
+    The caller must be root. Raises KeyError if there is no such user.
     """
     entry = pwd.getpwnam(user)
     group = os.getegid()

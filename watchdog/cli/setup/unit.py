@@ -25,14 +25,14 @@ def has_unit(name: str = UNIT) -> bool:
 
 
 def installer() -> Path | None:
-    """Return the script that installs the units of a wheel; None in a checkout."""
+    """Return the path of the systemd unit installer shipped in the wheel; None if it is absent."""
     schemes = (sysconfig.get_default_scheme(), sysconfig.get_preferred_scheme("user"))
     places = (Path(sysconfig.get_path("data", scheme), INSTALLER) for scheme in schemes)
     return next((place for place in places if place.exists()), None)
 
 
 def start_commands(unit: str = UNIT, run: str = "quorumdog run") -> list[str]:
-    """Return the commands that start the daemon here: with `unit`, if it is or can be installed."""
+    """Return the shell commands that start the daemon on this host, through systemd if possible."""
     template = f"{unit.partition('@')[0]}@.service" if "@" in unit else unit
     enable = f"systemctl enable --now {unit.removesuffix('.service')}"
     if has_unit(template):
