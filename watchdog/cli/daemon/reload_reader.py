@@ -48,7 +48,7 @@ FIRST_FREE_PORT: Final = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 
 
 def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str, Any]]:
-    """Return the next plan, or None if the file has an error, and the report."""
+    """Reread the file; return the new configuration (None if it is invalid) and a report."""
     try:
         checked = _checked(running)
         result = _next(running, checked)

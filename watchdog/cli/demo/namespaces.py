@@ -104,7 +104,7 @@ def scene(
 
 
 def end(cluster: DemoCluster, journal: Journal) -> None:
-    """Stop the nodes. Outages from here on are not attributed to the last fault."""
+    """Record the end of the demo and stop the nodes; the shutdown is not counted as an outage."""
     journal.write("end")
     for name in cluster.stop_all():
         journal.write("problem", text=f"{name} did not stop in time and was killed")

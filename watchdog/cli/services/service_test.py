@@ -77,7 +77,7 @@ def try_agent(
 
 @contextlib.contextmanager
 def _unit_allowed(name: str, data_dir: str) -> Iterator[None]:
-    """Temporarily lift the guard that keeps systemd from starting the service's unit by hand."""
+    """On the coordinator, temporarily allow systemd to start the unit of the tested service."""
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):  # no daemon has run here, or the start shows the error
             tree = service_groups.PREFIX + directories.group_tag_of(data_dir)
