@@ -14,20 +14,20 @@ from watchdog.timing.instant import SECOND
 
 ALARMS_MAX: Final = 32
 SELF_CLEARING_NS: Final = 600 * SECOND
-"""The lifetime of an alarm whose cause cannot be observed to disappear."""
+"""How long an alarm stays active if the node cannot detect that the problem is gone."""
 REPAIRED_NS: Final = 5 * SECOND
 """The lifetime of an alarm about a repaired problem; longer than the guardian's poll interval."""
 RECURRING_COUNT: Final = 3
 RECURRING_WINDOW_NS: Final = 120 * SECOND
 RECURRING_NS: Final = 60 * SECOND
-"""The lifetime of an alarm that began RECURRING_COUNT times within RECURRING_WINDOW_NS."""
+"""How long an alarm stays active if its problem was repaired but keeps coming back."""
 
 REPAIRED: Final = frozenset({"GATE_WAS_GONE", "VIP_WAS_GONE", "VIP_WAS_LEFT"})
-"""Guardian alarms about a problem that the guardian has already repaired."""
+"""Alarms about a problem that the privileged (guardian) process has already repaired."""
 CLEARED_BY_NODE: Final = frozenset(
     {"LEDGER_FAILED", "OFF_FAILED", "VIP_CLAIMED", "VIP_FAILED", "VIP_LEFT_OUT"}
 )
-"""Guardian alarms that the node process clears when their cause disappears."""
+"""Alarms that the privileged process raises and the node process clears once they are fixed."""
 SELF_CLEARING: Final = frozenset(
     {
         "HANDOVER_FAILED",
@@ -38,7 +38,7 @@ SELF_CLEARING: Final = frozenset(
         "WALL_CLOCKS_DIFFER",
     }
 )
-"""Alarms of the node process that expire after SELF_CLEARING_NS."""
+"""Alarms that expire after ten minutes, because the node cannot detect their end."""
 
 
 @dataclass(slots=True)
@@ -68,18 +68,18 @@ class AlarmHistory:
 class Alarms:
     def __init__(self) -> None:
         self.now_ns = 0
-        """BOOTTIME of the current step."""
+        """BOOTTIME of the event that is being processed."""
         self.standing: dict[str, str] = {}
         self.history: dict[str, AlarmHistory] = {}
         self._ends_ns: dict[str, int] = {}
 
     def raised(self, name: str, text: str) -> None:
-        """Record an alarm of the node process. The caller reports each text only once."""
+        """Record an alarm that this process raises. The caller filters out repetitions."""
         if self._activate(name, text, is_new=name not in self.standing) and name in SELF_CLEARING:
             self._ends_ns[name] = self.now_ns + SELF_CLEARING_NS
 
     def warned(self, name: str, text: str) -> None:
-        """Record an alarm of the guardian, which may repeat it."""
+        """Record an alarm from the privileged process, which may send it repeatedly."""
         if not self._activate(name, text, is_new=True) or name in CLEARED_BY_NODE:
             return
         active_ns = SELF_CLEARING_NS
@@ -114,7 +114,6 @@ class Alarms:
         return sorted(over, key=lambda known: known[1].last_ns, reverse=True)
 
     def over(self) -> list[str]:
-        """Return the names of the alarms that have expired."""
         if not self._ends_ns:
             return []
         return [name for name, end_ns in self._ends_ns.items() if end_ns <= self.now_ns]

@@ -43,11 +43,11 @@ class NodeComponents:
         self.has_exited = False
         self.lateness = LagAccumulator()
         self.hook_digests: tuple[tuple[str, bytes], ...] = ()
-        """Digests of the hook programs, sent in HELLO. They can change while the node runs."""
+        """Digests of the hook programs, for comparison with peers. They can change at run time."""
         self.inherited = 0
-        """The last epoch whose coordinator prepared a handover to this node; 0 if none."""
+        """The last term whose leader stopped its workloads cleanly for this node; 0 if none."""
         self.last_end: tuple[str, Reason] | None = None
-        """The node and the reason of the last tenure that is known to have ended."""
+        """The last leader that is known to have lost leadership, and the reason."""
         self._settings = settings
         self._loaded = loaded
         self._rng = rng
@@ -87,7 +87,7 @@ class NodeComponents:
     # --- transitions
 
     def win(self, now: Instant) -> None:
-        """Become leader after winning the election, and send the first BEACON immediately."""
+        """Become leader after winning the election, and send the first heartbeat at once."""
         ballot = self.candidacy.ballot
         assert ballot is not None, "won without a ballot"
         self.candidacy.ballot = None
@@ -108,7 +108,7 @@ class NodeComponents:
         """Resign gracefully, after stopping the workloads cleanly if there are any.
 
         Use this for every resignation that can wait. `is_asked`: an operator requested it. `must`:
-        resign even if the preparation fails. `is_pausable`: a pause cancels the preparation.
+        resign even if stopping fails. `is_pausable`: pausing the cluster cancels the resignation.
         """
         is_on = self.leadership is not None and self.leadership.phase is LeadershipPhase.ESCALATED
         if not is_on or not self.preparation.prepare(
@@ -125,7 +125,7 @@ class NodeComponents:
         releases: bool = True,
         is_prepared: bool = False,
     ) -> None:
-        """De-escalate now. If `releases` is set, RELEASE follows once the guardian confirms OFF."""
+        """Drop the VIPs now. With `releases`, give up the lease once they are confirmed gone."""
         leadership = self.leadership
         self.preparation.drop()
         if leadership is None:
@@ -142,7 +142,7 @@ class NodeComponents:
             self.end_tenure(now)
 
     def end_tenure(self, now: Instant) -> None:
-        """End the tenure and send RELEASE. The guardian must have confirmed OFF."""
+        """Stop being leader and give up the lease. The VIPs must be confirmed as removed."""
         leadership = self.leadership
         assert leadership is not None, "no tenure to end"
         self.leadership = None
@@ -152,12 +152,12 @@ class NodeComponents:
         self.candidacy.redraw()
 
     def end_without_release(self, now: Instant) -> None:
-        """End the tenure without RELEASE, because OFF is unconfirmed. Promises must expire."""
+        """Stop being leader, but let the lease expire, as the VIPs may still be configured."""
         self.leadership = None
         self.handover.forget(now)
 
     def promise_ended(self, holder: str, now: Instant) -> None:
-        """Handle the expiry of this node's promise to `holder`, which did not renew it."""
+        """Prepare for an election, because `holder` let its lease expire on this voter."""
         if holder != self.ctx.me:
             self.last_end = (holder, Reason(ReasonCode.SILENT, legacy.FELL_SILENT))
         self.candidacy.redraw()
@@ -165,7 +165,7 @@ class NodeComponents:
         self.probe.holder_fell_silent(now)
 
     def was_released(self, release: Release, now: Instant) -> None:
-        """Handle a RELEASE that has ended this node's promise."""
+        """Prepare for an election, because the node that this voter supported gave up its lease."""
         holder = release.tenure.node
         if release.was_on:
             self.last_end = (
@@ -177,7 +177,6 @@ class NodeComponents:
         self.verdicts.promise_ended(holder, now)
 
     def exit(self, code: int, why: str) -> None:
-        """Request the exit of the node process. Only the first call has an effect."""
         if not self.has_exited:
             self.has_exited = True
             self.out.put(Exit(code, why))
@@ -189,5 +188,4 @@ class NodeComponents:
         return None if held is None or held.phase is LeadershipPhase.RESIGNING else held
 
     def coordinator(self) -> str | None:
-        """Return the name of the coordinator, or None if it is unknown."""
         return self.ctx.me if self.active else self.voter.follows()

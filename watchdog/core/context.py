@@ -29,7 +29,7 @@ class NodeContext:
     timing: Timing = field(init=False)
 
     def __post_init__(self) -> None:
-        """Cache `me` and `timing` as fields, because each step reads them about 100 times."""
+        """Cache the node's name and timing as fields, as each event reads them about 100 times."""
         object.__setattr__(self, "me", self.settings.name)
         object.__setattr__(self, "timing", self.settings.timing)
 

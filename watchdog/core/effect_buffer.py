@@ -1,6 +1,6 @@
-"""Collects the effects of one step, and raises and clears alarms.
+"""Collects the actions (effects) that one event causes, and raises and clears alarms.
 
-Components add effects in any order, but they are executed in a fixed order: de-escalation, disk,
+Components add effects in any order, but they are executed in a fixed order: VIP removal, disk,
 peers, guardian, then log and operators (docs/election.md, "Order").
 """
 
@@ -52,7 +52,7 @@ GROUP: Final[dict[type, int]] = {
     CloseLink: 5,
     Exit: 6,
 }
-"""The sort key of each effect type in the output of a step."""
+"""The position of each type of effect in the execution order."""
 
 
 def _format_value(value: object) -> str:
@@ -69,7 +69,7 @@ class EffectBuffer:
         """The text of each active alarm, by name."""
 
     def tick(self, now: Instant) -> None:
-        """Begin a step by clearing the expired alarms."""
+        """Clear the expired alarms before an event is processed."""
         self.all_alarms.now_ns = now.boot_ns
         for name in self.all_alarms.over():
             self.clear_alarm(name)
@@ -88,7 +88,7 @@ class EffectBuffer:
         self.put(Alarm(name, text))
 
     def warned(self, name: str, text: str) -> None:
-        """Record an alarm that the guardian has already logged."""
+        """Record an alarm that the privileged (guardian) process has already logged."""
         self.all_alarms.warned(name, text)
 
     def clear_alarm(self, name: str) -> None:

@@ -1,6 +1,6 @@
-"""The invariants that are asserted after every step, in the simulator and in production.
+"""The invariants that are asserted after every event, in the simulator and in production.
 
-A violation is an unknown bug. The process crashes and the guardian de-escalates, which is safe.
+A violation is an unknown bug. The process crashes and its VIPs are removed, which is safe.
 Invariants that span nodes (one VIP holder, one winner per term) are checked by the simulator.
 """
 

@@ -33,9 +33,9 @@ class KeyRing:
 
     used: Key
     new: Key | None = None
-    """Accepted, but not used yet."""
+    """The next key, which this node accepts but does not use yet."""
     old: Key | None = None
-    """Still accepted, but no longer used."""
+    """The previous key, which this node still accepts but no longer uses."""
     retired: tuple[Key, ...] = ()
     """Keys that are rejected, oldest first."""
 
@@ -52,7 +52,6 @@ class PeerKeys:
     name: str
     state: KeyState | None = None
     absence: str = ""
-    """Why `state` is None."""
     proven: frozenset[bytes] = frozenset()
     """The IDs of the local keys that the peer has proved to possess."""
     offer: Key | None = None
@@ -79,13 +78,16 @@ def advanced(ring: KeyRing, peers: Sequence[PeerKeys], seen_in_use: bytes | None
 
 
 def retired(ring: KeyRing) -> KeyRing:
-    """Return the ring without the older one of its two keys."""
+    """Return the key ring with the older of its two keys retired."""
     older = ring.old or ring.used
     return KeyRing(ring.new or ring.used, retired=(*ring.retired, older)[-RETIRED_MAX:])
 
 
 def offer_for(ring: KeyRing, state: KeyState | None) -> Key | None:
-    """Return the key to send to a peer. Never a key in use: the old key must not obtain it."""
+    """Return the new key if the peer still needs it, or None.
+
+    A key that is already in use is never sent, so that the old key is not enough to obtain it.
+    """
     if ring.new is None or state is None or state.used != ring.used.mark:
         return None
     return ring.new if (state.new or b"") < ring.new.mark else None
@@ -137,7 +139,7 @@ def against_retiring(
     *,
     force: bool,
 ) -> str:
-    """Return why the old key may not be retired, or "". `out` comes from `locked_out`."""
+    """Return why the old key may not be retired, or "". `out` has the nodes lacking the new key."""
     if not out:
         return ""
     what = f"this may lock out {', '.join(out)}: {listed(out)}"

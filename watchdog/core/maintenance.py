@@ -1,10 +1,10 @@
 """The replicated store of operator commands: maintenance and `quorumdog service`.
 
-The store is a last-writer-wins map with one entry per subject (see `supersedes`). Every member,
-including a witness, stores all entries and sends them in HELLO, so a returning node has them before
-it can be elected. A cancelled or expired entry stays as a tombstone, so that no peer can bring it
-back. Entries expire by their age, which each node measures by BOOTTIME: changing the wall clock of
-a running node has no effect.
+The store is a last-writer-wins map with one entry per subject, such as the drain of one node. Every
+member, including a witness, stores all entries and sends them to its peers, so a returning node has
+them before it can be elected. A cancelled or expired entry stays as a tombstone, so that no peer
+can bring it back. Entries expire by their age in BOOTTIME: changing the wall clock of a running
+node has no effect.
 """
 
 from collections import Counter
@@ -16,28 +16,28 @@ from watchdog.core.messages import Hello, MaintenanceEntry
 from watchdog.timing.instant import MS, SECOND, Instant
 
 DRAIN: Final = "drain"
-"""`MaintenanceEntry.node` votes, but is ineligible to lead."""
+"""The command that keeps a node from leading. The node still votes."""
 PAUSE: Final = "pause"
-"""Checks, verdicts, priorities and failback do not move the VIPs."""
+"""The command that keeps health checks, priorities and failback from moving the VIPs."""
 SWITCHOVER: Final = "switchover"
-"""When the entry expires, `MaintenanceEntry.node` takes over; None: the best other node."""
+"""A scheduled switchover: when the entry expires, its node (or the best one) takes over."""
 STOP: Final = "stop"
-"""The service `MaintenanceEntry.node` stays stopped. `service start` writes the tombstone."""
+"""The command that keeps a service stopped until `service start` cancels it."""
 RESTART: Final = "restart"
-"""Restart the service once, on the node `MaintenanceEntry.author`."""
+"""The command that restarts a service once, on the node in the entry's `author` field."""
 RESET: Final = "reset"
-"""Clear the fail counts of the service once, on every node."""
+"""The command that clears the fail counts of a service once, on every node."""
 SERVICE_KINDS: Final = (STOP, RESTART, RESET)
 CAPACITY: Final = {DRAIN: 40, PAUSE: 1, SWITCHOVER: 1, STOP: 32, RESTART: 16, RESET: 16}
 """Entries kept of each kind: enough for 31 members and 16 services, and for some removed ones."""
 FOREVER_MS: Final = 2**62
 """`MaintenanceEntry.for_ms` of an entry that does not expire."""
 STAMP_MAX: Final = 2**62
-"""Entries with a higher stamp are ignored, so that later stamps still fit into 64 bits."""
+"""Entries with a higher timestamp are ignored, so that later ones still fit into 64 bits."""
 WORK_MAX: Final = 16
 """The most maintenance entries that can be active, and that version 0.2.0 can read."""
 REFRESH_NS: Final = 60 * SECOND
-"""How often the ages are sent and stored again. After a restart, the stored age counts."""
+"""How often the commands' ages are sent to the peers and written to disk again."""
 NEVER_NS: Final = 2**63
 CONFIRMED_NS: Final = 10 * SECOND
 """For this long after startup, a peer can correct the age of a stored entry. That age relies on the
@@ -67,7 +67,7 @@ class _Known:
     doubt_ns: int = 0
     """Until this BOOTTIME the age is unconfirmed: the entry neither expires nor is sent."""
     needed_ns: int = 0
-    """When a peer last sent the entry that this tombstone cancels (see `split_for_0_2`)."""
+    """When a peer last sent the entry that this tombstone cancels, and so still needed it."""
 
     @property
     def end_ns(self) -> int:
@@ -78,7 +78,7 @@ class _Known:
 
 class Maintenance:
     def __init__(self, me: str, members: Collection[str] = ()) -> None:
-        """With empty `members`, every node counts as a member."""
+        """Create an empty store for the node `me`. With no `members`, any node name is accepted."""
         self._me = me
         self._members = members
         self._known: dict[Subject, _Known] = {}
@@ -88,14 +88,14 @@ class Maintenance:
         """All entries, most important first, with their ages at the last refresh. The object stays
         the same until something changes."""
         self.announced: Entries = ()
-        """The entries for HELLO: `stored` without those whose age is unconfirmed."""
+        """The entries to send to peers: all except those whose age is unconfirmed."""
         self.services: Entries = ()
         self.is_paused = False
         self.drain: MaintenanceEntry | None = None
         """The active drain of this node."""
 
     def learn(self, work: MaintenanceEntry, now: Instant, *, is_from_disk: bool = False) -> None:
-        """Merge an entry from an operator, a peer, the service runner or the disk."""
+        """Merge a command from an operator, a peer, the service manager process or the disk."""
         if work.kind not in CAPACITY or work.stamp > STAMP_MAX:
             return
         if not has_ended(work) and not self._applies(work):
@@ -201,7 +201,7 @@ class Maintenance:
         return None if known is None or has_ended(known.work) else known.work
 
     def next_stamp(self, wall_ms: int) -> int:
-        """Return the stamp for a new entry: the wall clock, or above the highest known stamp."""
+        """Return the timestamp for a new entry: the wall clock, but above all known entries."""
         return max([wall_ms, *(known.work.stamp + 1 for known in self._known.values())])
 
     def next_ns(self) -> int | None:

@@ -1,7 +1,7 @@
 """The messages between nodes, as immutable data. `wire.codec` serializes them.
 
 The sender is the name in the connection's certificate, not a field. A `Tenure` is one continuous
-claim to leadership by one incarnation of one node; a grant counts only for its own tenure.
+claim to leadership by one run of a node's process; a vote counts only for that claim.
 docs/protocol.md specifies the meaning and encoding of each message.
 """
 
@@ -14,11 +14,11 @@ from watchdog.timing.instant import Instant
 PROTOCOL: Final = 1
 INC_SIZE: Final = 16
 GONE_NO: Final = 2**64 - 1
-"""The `Tenure.no` in an exit release, which covers every tenure of an incarnation."""
+"""The candidacy number with which an exited process gives up all its claims to leadership."""
 
 
 class Tenure(NamedTuple):
-    """A claim to leadership: node, incarnation (16 random bytes per start), candidacy number."""
+    """One claim to leadership: the node, the random ID of its process, and a candidacy number."""
 
     node: str
     inc: bytes
@@ -45,7 +45,7 @@ class MaintenanceEntry(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """A node's state, sent every beacon interval and immediately after a change."""
+    """A node's status, sent to its peers every heartbeat interval and at once after a change."""
 
     inc: bytes
     cluster_id: bytes
@@ -78,15 +78,15 @@ class Hello:
     claimants: tuple[bytes, ...] = ()
     """Other hosts that answer for a VIP of the sender: MAC address (6 bytes) and VIP (16)."""
     foreign: tuple[bytes, ...] = ()
-    """The `claimants` of another node whose MAC address is not one of the sender's."""
+    """The (MAC, VIP) conflicts that the coordinator has listed and that are not the sender's."""
     hook_runs: bool = False
-    """The node leads, and its escalation hook has not succeeded yet."""
+    """The sender leads, but its escalation hook or its services are not ready yet."""
     left_out: tuple[str, ...] = ()
     """The members whose vote was removed by `quorumdog form --without`."""
     history: bool = False
     """The sender supports HISTORY_REQUEST. Older versions would close the connection."""
     note: str = ""
-    """The payload of the resource manager that is registered as KEEPER."""
+    """The state that the sender's main resource manager (PostgreSQL's, if any) publishes."""
     work: tuple[MaintenanceEntry, ...] | None = None
     """The sender's maintenance entries; None if its version does not support them."""
     heir: bool = False
@@ -98,17 +98,17 @@ class Hello:
     membership: Membership | None = None
     """The sender's member list; None if it is the configured one, or is still being accepted."""
     note_rest: tuple[bytes, ...] = ()
-    """The remainder of a long payload in `note`, as UTF-8."""
+    """The part of the resource manager's state that does not fit into `note`, as UTF-8."""
     sets_checks: bool = False
     """The sender supports CHECK_REQUEST. Older versions would close the connection."""
     tickles: bool = False
-    """The sender supports TICKLE messages. Older versions would close the connection."""
+    """The sender supports TCP tickle requests. Older versions would close the connection."""
     commands: tuple[MaintenanceEntry, ...] | None = None
     """The operator commands that do not fit into `work`; None before version 0.3.0."""
     unfit_code: str = ""
-    """The `ReasonCode` of `unfit`. Versions before 0.3.0 send none."""
+    """The code for why the sender is ineligible. Versions before 0.3.0 send none."""
     runner_note: tuple[bytes, ...] = ()
-    """The payload of a service runner that runs beside a keeper, as UTF-8."""
+    """The state of the sender's service manager if it also manages PostgreSQL, as UTF-8."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +125,7 @@ class PreVote:
 
 @dataclass(frozen=True, slots=True)
 class PreVoteReply:
-    """The reply to PREVOTE. `retry_ms` is the time left of a promise that prevents a vote, or 0."""
+    """The reply to a pre-vote. `retry_ms` is the time until the voter is free to vote, or 0."""
 
     rid: int
     ok: bool
@@ -145,12 +145,12 @@ class Vote:
     hard_ms: int
     digest: bytes
     transfer: Tenure | None = None
-    """The tenure whose RELEASE named the sender as successor, in case this VOTE overtakes it."""
+    """The leadership that was handed to the sender, in case this request outruns that news."""
 
 
 @dataclass(frozen=True, slots=True)
 class Beacon:
-    """The leader's heartbeat, which asks voters to renew their promises and reveals rivals."""
+    """The leader's heartbeat, which renews its lease and reveals rival leaders."""
 
     term: int
     tenure: Tenure
@@ -163,7 +163,7 @@ class Beacon:
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """A voter's positive reply to a VOTE or BEACON. This message *is* the promise."""
+    """A vote or heartbeat acknowledgement: the sender promises not to vote for another node."""
 
     term: int
     tenure: Tenure
@@ -177,7 +177,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class Nack:
-    """The rejection of a BEACON, with the sender's term and whether it is a leader itself."""
+    """The rejection of a heartbeat, with the sender's term and whether it is a leader itself."""
 
     term: int
     leading: bool
@@ -186,18 +186,18 @@ class Nack:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Announces that a tenure has ended and its holder has de-escalated, which ends promises."""
+    """Gives up a lease or a candidacy, which frees the voters. The sender holds no VIPs."""
 
     tenure: Tenure
     term: int
     successor: str | None
     gone: bool
     was_on: bool = False
-    """The tenure held the VIPs and has removed them, so the next leader need not probe."""
+    """The sender held the VIPs and has removed them, so the next leader need not probe."""
     reason: str = ""
-    """Why the tenure ended. `status` shows this text as the reason for the failover."""
+    """Why the sender stopped leading. `status` shows this text as the reason for the failover."""
     prepared: int = 0
-    """The tenure's epoch if its workloads were stopped cleanly for `successor`; otherwise 0."""
+    """The sender's election term if its workloads stopped cleanly for `successor`; otherwise 0."""
     reason_code: str = ""
     """The `ReasonCode` of `reason`. Versions before 0.3.0 send none."""
 
@@ -211,7 +211,7 @@ class Transfer:
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """The reply to TRANSFER, sent after the target's guardian has checked its readiness."""
+    """The reply to an offer of leadership: whether the sender could acquire the VIPs now."""
 
     tenure: Tenure
     ok: bool
@@ -239,7 +239,7 @@ class ResignReply:
 
 @dataclass(frozen=True, slots=True)
 class StateRequest:
-    """Requests a peer's state, to recover or detect a rollback. `seq` is the sender's own."""
+    """Requests a peer's election state, to recover lost state or detect a restored backup."""
 
     rid: int
     seq: int
@@ -247,7 +247,7 @@ class StateRequest:
 
 @dataclass(frozen=True, slots=True)
 class StateReply:
-    """A node's election state. `remembered_seq` is the highest `seq` it saw from the requester."""
+    """A node's election state, with the newest state version that it saw from the requester."""
 
     rid: int
     inc: bytes
@@ -262,7 +262,7 @@ class StateReply:
 
 @dataclass(frozen=True, slots=True)
 class HistoryRequest:
-    """Requests a page of the peer's event history. Handled by the shell."""
+    """Requests a page of the peer's event history."""
 
     rid: int
     before: int
@@ -275,7 +275,7 @@ class HistoryRequest:
 
 @dataclass(frozen=True, slots=True)
 class HistoryReply:
-    """The newest page of event history that matches the request. Handled by the shell."""
+    """The newest page of event history that matches the request."""
 
     rid: int
     wall_ms: int
@@ -285,12 +285,11 @@ class HistoryReply:
     data: tuple[bytes, ...]
     """The compressed page, in pieces."""
     fault: str = ""
-    """The error, if there is no page."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorkRequest:
-    """Forwards a maintenance command to a leader whose HELLO has `work`. Reply: RESIGN_REPLY."""
+    """Forwards a drain, pause or scheduled switchover to the leader."""
 
     rid: int
     work: MaintenanceEntry
@@ -298,7 +297,7 @@ class WorkRequest:
 
 @dataclass(frozen=True, slots=True)
 class KeyState:
-    """The IDs of the keys that the sender has stored. Handled by the shell."""
+    """The IDs of the cluster keys that the sender has stored."""
 
     used: bytes
     new: bytes | None
@@ -315,7 +314,7 @@ class KeyState:
 
 @dataclass(frozen=True, slots=True)
 class KeyOffer:
-    """Distributes a new authkey. Handled by the shell."""
+    """Distributes a new shared cluster key during a key rotation."""
 
     after: bytes
     """The ID of the key that `key` replaces."""
@@ -324,7 +323,7 @@ class KeyOffer:
 
 @dataclass(frozen=True, slots=True)
 class MembersRequest:
-    """Asks a leader whose HELLO has `address` to replace the list `base`. Reply: RESIGN_REPLY."""
+    """Asks the leader to change the members to `seats`, provided that they are still `base`."""
 
     rid: int
     base: Seats
@@ -334,7 +333,7 @@ class MembersRequest:
 
 @dataclass(frozen=True, slots=True)
 class CheckRequest:
-    """Forwards `check set`, or `check reset` if `settings` is empty. Handled by the shell."""
+    """Forwards `quorumdog check set`, or `check reset` if `settings` is empty, to a peer."""
 
     rid: int
     check: str
@@ -345,7 +344,7 @@ class CheckRequest:
 
 @dataclass(frozen=True, slots=True)
 class CheckReply:
-    """The outcome of a CHECK_REQUEST. Handled by the shell."""
+    """The outcome of a forwarded `quorumdog check set` or `check reset`."""
 
     rid: int
     outcome: str

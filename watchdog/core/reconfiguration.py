@@ -1,8 +1,8 @@
 """Applies the settings of a configuration reload to a running node.
 
-These settings only decide which node should lead. Members, weights and the durations of leases and
-promises are unchanged, so a reload is safe in every phase of an election. Peers learn a new
-priority from HELLO, as they do when a check lowers it.
+These settings only decide which node should lead. Members, weights and lease durations are
+unchanged, so a reload is safe in every phase of an election. Peers learn a new priority from the
+periodic status message, as they do when a check lowers it.
 """
 
 from dataclasses import replace

@@ -1,8 +1,8 @@
 """Combines the reports of this node's resource managers, and orders their steps.
 
-After an election the service runner fences the former coordinator, the keeper promotes PostgreSQL,
-and the runner starts the services. Each manager sees the other only as `ClusterView.blocked`.
-`election.preparation` stops them in the reverse order. Nothing here changes a promise or a lease.
+After an election the service manager process (runner) fences the former coordinator, the PostgreSQL
+manager (keeper) promotes its server, and the runner starts the services. Each manager learns only
+whether it must wait for the other. They stop in the reverse order. Nothing here changes a lease.
 """
 
 from typing import Final
@@ -23,17 +23,17 @@ PIECES_MAX: Final = 16
 class ResourceManagers:
     def __init__(self, ctx: NodeContext) -> None:
         self.followed: Beacon | None = None
-        """The last round that this node has granted."""
+        """The last heartbeat of a leader that this node has acknowledged."""
         self.released = 0
-        """The last epoch whose coordinator has confirmed that it stopped everything; 0: none."""
+        """The last term whose coordinator has confirmed that it stopped everything; 0 if none."""
         self.payloads: tuple[str, str] = ("", "")
-        """The payloads of KEEPER and RUNNER, for HELLO."""
+        """The state that each of the two resource managers publishes to the peers."""
         self._ctx = ctx
         names = (KEEPER, RUNNER) if ctx.settings.has_two_managers else (KEEPER,)
         self._reports = {name: ResourceReported("", 0) for name in names}
         self._services = ServicesReported()
         self._fenced = self._promoted = 0
-        """The highest epochs that RUNNER and KEEPER have completed; used only with both."""
+        """The last terms in which fencing and promotion finished; used only with two managers."""
         self._promote_by_ns = 0
 
     def reported(self, event: ResourceReported, now: Instant) -> None:
@@ -55,14 +55,14 @@ class ResourceManagers:
                 self._ctx.out.clear_alarm(name)
 
     def release_received(self, tenure: Tenure) -> None:
-        """Record that a RELEASE has ended this tenure and the earlier ones of its process."""
+        """Record that the leader that this node followed has stopped everything, if it has."""
         beacon = self.followed
         if beacon and beacon.tenure.inc == tenure.inc and beacon.tenure.no <= tenure.no:
             self.released = beacon.epoch
 
     @property
     def ready_epoch(self) -> int:
-        """The epoch for which every manager is ready; 0 if they differ."""
+        """The election term for which every resource manager is ready; 0 if they differ."""
         epochs = {report.consent for report in self._reports.values()}
         return epochs.pop() if len(epochs) == 1 else 0
 
@@ -74,8 +74,8 @@ class ResourceManagers:
     def promotion_deadline_ns(self, leadership: Leadership | None) -> int | None:
         """Return the BOOTTIME at which to step down if PostgreSQL is still not promoted, if any.
 
-        With a service runner, the guardian confirms the escalation before the promotion, so the
-        escalation timeout does not cover it. Fencing has its own timeouts.
+        With managed services, the takeover is confirmed before the promotion, so the takeover
+        timeout does not cover it. Fencing has its own timeouts.
         """
         if leadership is None or leadership.phase is not LeadershipPhase.ESCALATED:
             return None
@@ -95,7 +95,7 @@ class ResourceManagers:
         return not self._ctx.settings.has_services or self._services.is_steady
 
     def has_records(self, hello: Hello | None) -> bool:
-        """Return True if the sender of `hello` has stored the record of every local manager."""
+        """Return True if the peer has stored the failover data of every local resource manager."""
         return all(
             hello is not None and f"{payload_of(hello, name)} ".startswith(f"{report.record} ")
             for name, report in self._reports.items()
@@ -108,7 +108,7 @@ class ResourceManagers:
 
 
 def pieces(text: str) -> tuple[bytes, ...]:
-    """Split a payload, because a field of HELLO has a size limit."""
+    """Split a resource manager's state into chunks that fit the fields of a peer message."""
     data = text.encode()[: PIECES_MAX * PIECE_SIZE]
     return tuple(data[at : at + PIECE_SIZE] for at in range(0, len(data), PIECE_SIZE))
 

@@ -14,7 +14,7 @@ from watchdog.timing.intervals import Timing
 RHO_PER_MILLE = 10
 """The largest error in the rate of a clock, in 1/1000. Real oscillators have about 0.1."""
 LENT_MAX_MS: Final = 10_000
-"""The longest promise to a holder whose timing is slower than that of this node."""
+"""The longest lease that this node honours for a leader with a slower timing than its own."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Member:
 
     @property
     def endpoint(self) -> str:
-        """The address and port, in the format of `Hello.address`."""
+        """The address and port, separated by a space."""
         return f"{self.address} {self.port}"
 
 
@@ -51,32 +51,31 @@ class Settings:
     failback: bool = False
     has_vip: bool = False
     takeover: bool = False
-    """`on_conflict = "takeover"`: escalate even if another machine answers for a VIP."""
+    """Acquire the VIPs even if another host answers for one (`on_conflict = "takeover"`)."""
     follows_service: bool = False
-    """A check locates the VIPs' service, so this node may not lead before its first result."""
+    """The VIPs follow a service that a check detects, so leading needs that check's result."""
     has_keeper: bool = False
-    """The VIPs wait until the resource manager that registers as KEEPER is ready."""
+    """This node runs a resource manager, and adds the VIPs only once that is ready."""
     has_services: bool = False
-    """The service runner starts services or fences other nodes here."""
+    """This node manages services or fences other nodes."""
     has_two_managers: bool = False
-    """The keeper and the service runner both run."""
+    """This node runs both the PostgreSQL manager and the service manager process."""
     consent_wait_ns: int = 0
-    """Extra time for an escalation while the local PostgreSQL server is promoted."""
+    """Extra time for acquiring the VIPs while the local PostgreSQL server is promoted."""
     preparation_ns: int = 60 * SECOND
-    """How long a planned resignation waits for its preparation."""
     on_loss_release: bool = False
-    """`[lifecheck] on_loss = "release"`: a node whose built-in lifecheck is gone may not lead."""
+    """A node may not lead while its health-check process is missing (`on_loss = "release"`)."""
     lifecheck_deadtime_ns: int = 10 * SECOND
-    """How long the built-in lifecheck may be gone before `on_loss_release` applies."""
+    """How long the health-check process may be missing before that counts as a failure."""
     old_members: tuple[tuple[str, int], ...] | None = None
     """(name, weight) of the list that `--accept-membership` replaces; None in ordinary starts."""
     membership: Membership | None = None
-    """The stored member list. If set, `members` only supplies priorities and the own address."""
+    """The member list from disk, if any, which overrides the members in the configuration file."""
     file_seats: Seats = ()
     """The members in the configuration file, if they can differ from `members`; otherwise ()."""
 
     def first_list(self) -> tuple[Membership, bytes]:
-        """Return the member list at startup and its digest. The roster has the current one."""
+        """Return the member list as it was at startup, and its digest."""
         if self.membership is not None:
             return self.membership, self.membership.digest(self.cluster_id)
         return Membership(0, 0, 0, tuple(member.seat for member in self.members)), self.digest
@@ -93,12 +92,12 @@ def is_before_left_out(command_term: int, term: int) -> bool:
 
 
 def promise_covers(promise_ms: int, hard_ms: int) -> bool:
-    """Return True if a promise outlasts a hard deadline for any two clocks (inequality I3)."""
+    """Return True if voters stay bound longer than the leader keeps the VIPs, despite drift."""
     fast, slow = 1000 + RHO_PER_MILLE, 1000 - RHO_PER_MILLE
     return (promise_ms - 20) * slow >= hard_ms * fast
 
 
 def covering_ms(hard_ms: int) -> int:
-    """Return the shortest promise, in whole ms, that covers a holder's `hard_ms`."""
+    """Return how many ms voters must stay bound to a leader that keeps the VIPs for `hard_ms`."""
     fast, slow = 1000 + RHO_PER_MILLE, 1000 - RHO_PER_MILLE
     return -(-hard_ms * fast // slow) + 20

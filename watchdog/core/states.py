@@ -14,7 +14,7 @@ from transitions import Machine
 
 
 class State(Enum):
-    """The state of a node, as it appears in `status`, in the log and in HELLO."""
+    """The state of a node, as `status`, the log and the peers see it."""
 
     LOADING = "LOADING"
     STANDBY = "STANDBY"
@@ -37,12 +37,12 @@ class Trigger(Enum):
 class StateInputs(NamedTuple):
     uplink_up: bool
     loaded: bool
-    """The stored state is intact, the node may vote, and the guardian is connected. The guardian
-    holds no VIPs, unless this node leads."""
+    """The stored state is intact, the node may vote, and its privileged process is connected. No
+    VIPs are configured, unless this node leads."""
     quorum: bool
     """A quorum of voters is reachable, or this node follows a live coordinator."""
     leading: bool
-    """This node has won a tenure that has not ended. The tenure includes the de-escalation."""
+    """This node has won an election, and has not yet finished stepping down."""
 
 
 class Transition(NamedTuple):
@@ -95,7 +95,7 @@ class NodeState:
     def __init__(self, initial: State = State.LOADING) -> None:
         self.uplink_up = self.loaded = self.quorum = self.leading = False
         self.word = initial.value
-        """The name of the current state, cached for HELLO because `Enum.value` is slow."""
+        """The name of the current state, cached because `Enum.value` is slow."""
         self._row: Transition | None = None
         self._settled: StateInputs | None = None
         """The last inputs for which no transition applied."""

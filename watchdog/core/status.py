@@ -28,7 +28,7 @@ LOST_CODES: Final = {
 
 
 class CoreNodeStatus(TypedDict):
-    """One member, as the core sees it. `verdicts` lists the members that it reports as dead."""
+    """One member, as the election sees it. `verdicts` lists the members that it reports dead."""
 
     name: str
     state: str | None
@@ -52,7 +52,7 @@ class CoreNodeStatus(TypedDict):
 
 
 class CoreStatus(ElectionStatus):
-    """The result of `Node.status()`. Times are relative, because the core has no wall clock."""
+    """The election's part of the node status. Times are relative, as it has no wall clock."""
 
     armed_epoch: int
     hook_runs_ms: int | None
@@ -66,7 +66,7 @@ class CoreStatus(ElectionStatus):
 
 
 class StatusSummary(NamedTuple):
-    """The part of the status that subscribers are notified of; cheap to compute after each step."""
+    """The part of the status that subscribers are notified of, which is cheap to compute."""
 
     state: str
     is_candidate: bool
@@ -74,7 +74,7 @@ class StatusSummary(NamedTuple):
     has_quorum: bool
     is_on: bool
     armed_epoch: int
-    """The epoch of the escalation whose hook has succeeded; 0 if there is none."""
+    """The term in which this node took over, once its hook and services are up; otherwise 0."""
     states: tuple[str | None, ...]
     """The last known state of each peer, in member order; None if it is unreachable."""
     is_ready: bool = False
@@ -99,7 +99,7 @@ def summary(parts: NodeComponents, now: Instant) -> StatusSummary:
 
 
 def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterView:
-    """Return the view for one resource manager. It is compared after every step."""
+    """Return the cluster state that the resource manager `manager` needs for its decisions."""
     roster, leadership, settings = parts.roster, parts.leadership, parts.ctx.settings
     epoch = parts.active.epoch if parts.active else 0
     plan = parts.preparation.plan_for(manager)
@@ -157,7 +157,7 @@ def _ready_epoch(parts: NodeComponents) -> int:
 def _is_ready(parts: NodeComponents) -> bool:
     """Return whether the coordinator holds the VIPs and its escalation hook has succeeded.
 
-    A HELLO whose state is not yet COORDINATOR predates the election and is ignored.
+    A peer status that does not say COORDINATOR yet predates the election and is ignored.
     """
     leader = parts.coordinator()
     if leader is None or leader == parts.ctx.me:
@@ -167,7 +167,7 @@ def _is_ready(parts: NodeComponents) -> bool:
 
 
 def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
-    """Return how long the escalation hook of this node has been running; None if it is not."""
+    """Return how long this node's escalation hook has been running; None if it is not."""
     leadership = parts.leadership
     if (
         leadership is None

@@ -1,10 +1,10 @@
 """Bootstrap and recovery: how a node with empty, lost or outdated state regains its vote.
 
 An empty directory looks the same in a new cluster and after a disk replacement, so no rule depends
-on the difference. A node without durable state (*amnesiac*) first waits until its earlier promises
-have expired (the sit-out), then queries its peers. Only replies to requests sent after the sit-out
-count. A node with intact state also queries them before it leaves LOADING, because it cannot tell
-by itself whether its state file is an old copy (docs/election.md, "Bootstrap and lost state").
+on the difference. A node without durable state (*amnesiac*) first waits until any lease that it may
+have supported has expired (the sit-out), then queries its peers. Only replies to later requests
+count. A node with intact state also queries them at startup, because it cannot tell by itself
+whether its state file is an old copy (docs/election.md, "Bootstrap and lost state").
 """
 
 from enum import Enum
@@ -49,7 +49,7 @@ class Bootstrap:
         self._is_forced = False
         self._first_asked_ns = now.boot_ns
         self._has_waited_longest = False
-        """Whether the longest promise that this node may have forgotten has expired."""
+        """Whether every lease that this node may have supported before it started has expired."""
         self._is_written = False
         self._is_counted = False
         self._asked_ns = now.boot_ns
@@ -67,7 +67,7 @@ class Bootstrap:
 
     @property
     def _is_list_stored(self) -> bool:
-        """True if the member list that this node is accepting is on its disk."""
+        """True if the new member list that this node is switching to is on its disk."""
         durable = self._ctx.store.durable
         if durable is None or durable.membership != self._ctx.settings.membership:
             return False
@@ -96,7 +96,7 @@ class Bootstrap:
 
     @property
     def is_over(self) -> bool:
-        """True if the state is intact and this process has written it at least once."""
+        """True once the election state is trusted and this process has written it to disk."""
         store = self._ctx.store
         return (
             self.recovery is RecoveryState.INTACT
@@ -123,7 +123,6 @@ class Bootstrap:
         return has_quorum and not self._ctx.voter.is_sitting_out(now)
 
     def waiting_for(self) -> list[str]:
-        """Return the members whose reply is still needed."""
         if self.recovery is RecoveryState.INTACT:
             return []
         return sorted(self._joined_peers() - set(self._answers))
@@ -137,7 +136,7 @@ class Bootstrap:
     # --- sending queries
 
     def tick(self, now: Instant) -> None:
-        """Query all peers every beacon interval: during the sit-out if intact, else after it."""
+        """Poll the peers for their election state while this node starts up or recovers."""
         sitting_out = self._ctx.voter.is_sitting_out(now)
         if self.recovery is RecoveryState.INTACT:
             if not sitting_out:
@@ -169,7 +168,7 @@ class Bootstrap:
         self._with_other_list.clear()
 
     def next_ns(self, now: Instant) -> int | None:
-        """Return the BOOTTIME of the next query, if any."""
+        """Return the BOOTTIME at which to ask the peers for their election state, if any."""
         sitting_out = self._ctx.voter.is_sitting_out(now)
         if self.recovery is RecoveryState.INTACT:
             if not sitting_out:
@@ -181,7 +180,7 @@ class Bootstrap:
     # --- answering queries
 
     def answer(self, peer: str, request: StateRequest, now: Instant) -> None:
-        """Send `peer` this node's state, and the highest `seq` that `peer` has reported."""
+        """Send `peer` this node's election state, and the newest state version seen from `peer`."""
         ctx = self._ctx
         if self.recovery is RecoveryState.ACCEPTING and not ctx.store.has_written:
             # The change to the new list must be durable before another node counts on it.
@@ -265,10 +264,10 @@ class Bootstrap:
             self._recover_from_answers(now)
 
     def _accept_if_moved(self, now: Instant) -> None:
-        """Switch to the new list once the remaining members are not a quorum of the old one.
+        """Switch to the new member list once the nodes that lack it are no quorum of the old one.
 
-        Promises that earlier processes of the counted members gave under the old list must have
-        expired too, so a full sit-out passes between the count and the switch.
+        Leases that the switched nodes supported under the old list must have expired too, so the
+        switch is delayed by the full no-voting period that follows a restart.
         """
         voter, store = self._ctx.voter, self._ctx.store
         moved = {self._ctx.me, *self._answers}
@@ -289,7 +288,7 @@ class Bootstrap:
         self._become_intact(now)
 
     def _recover_from_answers(self, now: Instant) -> None:
-        """Apply bootstrap rule 3: (i) enough peers with intact state, or (ii) any quorum."""
+        """Rebuild the lost election state from the peers' replies, if enough have arrived."""
         if self._ctx.voter.is_sitting_out(now) or not self._has_outlived_promises(now):
             return
         ctx, weights = self._ctx, self._ctx.roster.weights
@@ -321,10 +320,10 @@ class Bootstrap:
         return not self.waiting_for() and all(seat.machine in asked for seat in self._file_seats)
 
     def _has_outlived_promises(self, now: Instant) -> bool:
-        """Return True if every promise that this node may have forgotten has expired.
+        """Return True if every lease that this node may have supported before has expired.
 
-        Members that reply report the promise length they need, which has extended the sit-out. A
-        silent member that may lead could have a slower timing and hold a promise of the maximum
+        Members that reply report their lease duration, which this node has already waited out. A
+        silent member that may lead could have a slower timing and hold a lease of the maximum
         length.
         """
         peers = self._ctx.roster.peers

@@ -1,9 +1,9 @@
 """The candidate role: a pre-vote (Ongaro 9.6) followed by a vote.
 
-Priority decides who starts first, never whether an election can succeed: rank r starts r slots
-after the last promise ended. Voters reject a node in favour of a better candidate only within
-`window` (docs/election.md, "The candidate and the leader"). A candidate that finds no quorum gives
-up and sends a RELEASE for its tenure, which never escalated.
+Priority decides who starts first, never whether an election can succeed: the node of rank r starts
+r time slots after the last lease ended. Voters reject a node in favour of a better candidate only
+for a short time (docs/election.md, "The candidate and the leader"). A candidate that finds no
+quorum gives up, and tells its voters that they may vote for another node.
 """
 
 from dataclasses import dataclass, field
@@ -45,9 +45,9 @@ class Ballot:
     since: Instant
     votes: set[str] = field(default_factory=set)
     round_ns: int | None = None
-    """BOOTTIME of the latest round's request; None until this node's vote is durable."""
+    """BOOTTIME of the latest vote request; None until this node's own vote is on disk."""
     until_ns: int | None = None
-    """BOOTTIME at which the candidacy times out, counted from the first round sent."""
+    """BOOTTIME at which the candidacy times out, counted from the first vote request."""
 
 
 class Candidacy:
@@ -64,7 +64,6 @@ class Candidacy:
 
     @property
     def poll(self) -> CandidacyPhase | None:
-        """The phase of this node's candidacy; None if it is not a candidate."""
         if self.ballot is not None:
             return CandidacyPhase.VOTE
         return CandidacyPhase.PRE_VOTE if self.pre is not None else None
@@ -103,7 +102,6 @@ class Candidacy:
         )
 
     def is_reserved_for_another(self) -> bool:
-        """Return True if this node's vote is reserved for another node as successor."""
         reserve = self._ctx.voter.reserve
         return reserve is not None and reserve.node != self._ctx.me
 
@@ -192,7 +190,7 @@ class Candidacy:
     # --- vote
 
     def stand(self, now: Instant, transfer: Tenure | None = None) -> None:
-        """Become a candidate and vote for this node. VOTE is sent once that vote is durable."""
+        """Become a candidate and vote for this node. Peers are asked once that vote is on disk."""
         ctx = self._ctx
         self.pre = None
         self._no += 1
@@ -205,7 +203,7 @@ class Candidacy:
         ctx.out.log("stands", term=ctx.store.term, tenure=self._no)
 
     def vote_is_durable(self, now: Instant) -> None:
-        """Open the first round if this node's own vote has just become durable."""
+        """Start requesting the peers' votes if this node's own vote has just reached the disk."""
         ballot = self.ballot
         if ballot is None or ballot.round_ns is not None:
             return
@@ -218,7 +216,7 @@ class Candidacy:
         self._ctx.out.put(ask)
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
-        """Send VOTE to the peers that have not voted yet. Return True if the election is won."""
+        """Request the votes that are still missing. Return True if the election is won."""
         ballot = self.ballot
         if ballot is None or not ballot.lease.round_opened(no, round_no, now):
             return False
@@ -240,7 +238,6 @@ class Candidacy:
         return self._is_won(ballot)
 
     def count_vote(self, peer: str, grant: Grant, now: Instant) -> bool:
-        """Count a vote. Return True if the election is won."""
         ballot = self.ballot
         if ballot is None or not ballot.lease.credit(peer, grant, now):
             return False
@@ -274,7 +271,7 @@ class Candidacy:
         return elapsed_hi(now, ballot.since) >= self._ctx.timing.promise_ns
 
     def abandon(self, now: Instant) -> None:
-        """Cancel the pre-vote or the candidacy, and release the promises to a candidacy."""
+        """Cancel the pre-vote or the candidacy, and free the voters to vote for another node."""
         self.pre = None
         ballot, self.ballot = self.ballot, None
         if ballot is None:

@@ -1,8 +1,8 @@
-"""The node process's view of its guardian, and the sequence numbers of guardian commands.
+"""Tracks whether the privileged (guardian) process holds the VIPs, and numbers its commands.
 
-"Off" means that the guardian has confirmed that it holds no VIPs. That ends when ESCALATE(n) is
-written, and holds again only after an OFF numbered n or higher: a lower number means that the
-guardian sent it before it read the ESCALATE (docs/election.md, "The candidate and the leader").
+"Off" means that the guardian has confirmed that it holds no VIPs. That ends when command n asks it
+to add them, and holds again only after a confirmation numbered n or higher: one with a lower number
+was sent before the guardian read that command (docs/election.md, "The candidate and the leader").
 """
 
 from dataclasses import dataclass
@@ -16,7 +16,7 @@ NEVER: Final = -1
 
 @dataclass(frozen=True, slots=True)
 class LeaseRound:
-    """The round at which a lease starts: its number, and the instant `s` before it was sent."""
+    """One lease renewal: its number, and the instant `s` just before it was sent."""
 
     round: int
     s: Instant
@@ -59,7 +59,7 @@ class GuardianState:
         self._unanswered_since = None
 
     def escalate(self, no: int, epoch: int, at: LeaseRound, now: Instant) -> Escalate:
-        """Return the command to escalate. From now on this node may hold the VIPs."""
+        """Return the command to add the VIPs. From now on this node may be holding them."""
         assert self.is_off, "escalation of a node that is not off"
         self.asked(now)
         self._escalate_n = n = self._next_n()
@@ -68,7 +68,7 @@ class GuardianState:
         return Escalate(n, no, epoch, at.round, at.s)
 
     def extend(self, no: int, epoch: int, at: LeaseRound) -> Extend:
-        """Return the command to extend the deadline. The guardian replies only to refuse it."""
+        """Return the command to keep the VIPs for a renewed lease. Only a refusal gets a reply."""
         return Extend(self._next_n(), no, epoch, at.round, at.s)
 
     def deescalate(self, why: str, now: Instant) -> Deescalate:
@@ -78,7 +78,7 @@ class GuardianState:
         return Deescalate(self._next_n(), why)
 
     def escalated(self, n: int) -> bool:
-        """Record that ESCALATE(n) succeeded. Return False if a later command superseded it."""
+        """Record that command `n` has added the VIPs. Return False if it is superseded."""
         if n != self._escalate_n or self.is_off or self._is_leaving:
             return False
         self.is_on = True
@@ -88,7 +88,7 @@ class GuardianState:
         return n == self._escalate_n
 
     def went_off(self, n: int) -> bool:
-        """Record OFF(n). Return False, and ignore it, if it predates the latest ESCALATE."""
+        """Record that the VIPs are removed. Return False if command `n` predates adding them."""
         if n < self._escalate_n:
             return False
         self.is_off, self.is_on = True, False
@@ -96,7 +96,7 @@ class GuardianState:
         return True
 
     def failed_to_go_off(self, n: int, why: str) -> bool:
-        """Record a failed de-escalation. Return False if it predates the latest ESCALATE."""
+        """Record a failed VIP removal. Return False if command `n` predates adding the VIPs."""
         if n < self._escalate_n:
             return False
         self.is_on = False
@@ -105,5 +105,5 @@ class GuardianState:
         return True
 
     def unanswered_ns(self, now: Instant) -> int:
-        """Return the age of the oldest request that the guardian has not answered, or 0."""
+        """Return how long the privileged process has left a request unanswered, or 0."""
         return elapsed_hi(now, self._unanswered_since) if self._unanswered_since else 0

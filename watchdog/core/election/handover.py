@@ -1,8 +1,8 @@
 """Resignation, leadership transfer and failback.
 
-A leader steps down only by resigning: it de-escalates first, then ends the tenure, and only *then*
-sends RELEASE to all members. A successor is named only after its READY. If the guardian cannot
-confirm OFF there is no RELEASE, and the others wait for their promises to expire (docs/election.md,
+A leader steps down only by resigning: it removes its VIPs first, and only *then* tells all members
+that it gives up the lease. It names a successor only after that node has reported that it is ready.
+If the removal is not confirmed, the others wait for the lease to expire (docs/election.md,
 "Resign").
 """
 
@@ -28,7 +28,7 @@ RELEASE_GAP_NS: Final = 20 * MS
 FAILBACK: Final = Reason.of(ReasonCode.FAILBACK)
 FAILBACK_DELAY_MAX_NS: Final = 3600 * SECOND
 FAILBACK_HOLDS_NS: Final = 60 * SECOND
-"""A failback succeeded if the other node led for this long, plus the escalation timeout."""
+"""A failback has succeeded once its target has led this long, plus the escalation timeout."""
 
 
 @dataclass(slots=True)
@@ -46,12 +46,12 @@ class TransferOffer:
     is_named: bool = True
     """Only `target` may take over. If False, it was merely the best candidate."""
     is_pausable: bool = False
-    """The transfer is caused by checks or priorities, so a pause cancels it."""
+    """Health checks or priorities caused the transfer, so pausing the cluster cancels it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resignation:
-    """A resignation that is waiting for the guardian to confirm de-escalation."""
+    """A resignation that is waiting for the confirmation that the VIPs are removed."""
 
     successor: str | None
     reason: Reason
@@ -76,7 +76,7 @@ class Handover:
         self._checks: dict[int, tuple[str, Tenure]] = {}
         self._check_rid = 0
         self._offered: int | None = None
-        """The number of the last tenure in which leadership was offered to the best node."""
+        """The number of the last leadership period in which the best peer was offered the lead."""
         self._eligible_since_ns: dict[str, int] = {}
         self._failback_delay_ns = ctx.timing.failback_delay_ns
         self._failed_back: Instant | None = None
@@ -101,14 +101,14 @@ class Handover:
         return ""
 
     def ask_ready(self, offer: TransferOffer, leadership: Leadership, now: Instant) -> None:
-        """Ask the successor whether it is ready. It has two beacon intervals to answer."""
+        """Ask the successor whether it is ready. It has two heartbeat intervals to answer."""
         self._drop(f"gave way to {offer.reason.text}", now)
         offer.until_ns = now.boot_ns + 2 * self._ctx.timing.beacon_ns
         self.offer = offer
         self._ctx.send(offer.target, Transfer(leadership.tenure), now)
 
     def ask_best(self, leadership: Leadership, reason: Reason, now: Instant) -> bool:
-        """Offer leadership to the best node, once per tenure. Return True if a reply is due.
+        """Offer leadership to the best peer, once per election won. Return True if a reply is due.
 
         If a handover is already in progress, its reply is awaited, whatever its reason.
         """
@@ -126,7 +126,6 @@ class Handover:
         return True
 
     def answer(self, asker: str | None, rid: int, text: str, now: Instant, *, ok: bool) -> None:
-        """Send the result of a handover to the operator who asked for it."""
         if asker == self._ctx.me:
             self._ctx.out.put(CommandReply(rid, ok, text))
         elif asker is not None:
@@ -135,7 +134,7 @@ class Handover:
     def ready_received(
         self, peer: str, ready: Ready, leadership: Leadership | None, now: Instant
     ) -> TransferOffer | None:
-        """Process READY. Return the accepted offer, or None for a stale reply or a refusal."""
+        """Process the successor's answer. Return the offer, or None if stale or refused."""
         offer = self.offer
         if offer is None or leadership is None or peer != offer.target:
             return None
@@ -167,9 +166,9 @@ class Handover:
             self.answer(offer.asker, offer.rid, why, now, ok=False)
 
     def target_covering_me(self, leadership: Leadership, now: Instant) -> str | None:
-        """Return a successor for a leader whose `hard` timeout exceeds some voters' promises.
+        """Return a successor for a leader whose lease is longer than some voters will honour.
 
-        The successor's timeout must be shorter, and covered by the promises of those voters.
+        The successor's lease must be shorter, and acceptable to those voters.
         """
         roster, hard_ms = self._ctx.roster, self._ctx.timing.hard_ms
         refusing = [name for name, why in leadership.lease.refusals.items() if why == "promise"]
@@ -186,7 +185,7 @@ class Handover:
     # --- the successor's side
 
     def transfer_asked(self, peer: str, tenure: Tenure, now: Instant) -> None:
-        """Handle TRANSFER: refuse it if ineligible, otherwise let the guardian check readiness."""
+        """Handle an offer of leadership: refuse it, or check that the VIPs could be added here."""
         if not (self._eligibility.is_eligible(now) or self._eligibility.is_heir(now)):
             unfit = self._eligibility.ineligibility_reason(now)
             reason = unfit.text if unfit else "its guardian is not off"
@@ -197,7 +196,7 @@ class Handover:
         self._ctx.out.put(CheckReady(self._check_rid))
 
     def ready_checked(self, rid: int, reason: str, now: Instant) -> None:
-        """Send the guardian's readiness result to the leader. `reason` is "" if ready."""
+        """Tell the leader whether this node could add the VIPs. `reason` is "" if it could."""
         asked = self._checks.pop(rid, None)
         if asked is not None:
             peer, tenure = asked
@@ -214,7 +213,7 @@ class Handover:
         *,
         is_prepared: bool = False,
     ) -> None:
-        """Stop leading, and tell the guardian to de-escalate."""
+        """Stop leading, and tell the privileged (guardian) process to remove the VIPs."""
         assert leadership.phase is not LeadershipPhase.RESIGNING, "resigned twice"
         leadership.phase = LeadershipPhase.RESIGNING
         self._drop(f"resigned meanwhile: {reason.text}", now)
@@ -233,7 +232,7 @@ class Handover:
             self._ctx.out.put(self._ctx.guardian.deescalate(reason.text, now))
 
     def release(self, leadership: Leadership, now: Instant) -> None:
-        """Send RELEASE for an ended tenure, three times. The guardian must have confirmed OFF."""
+        """Tell the peers three times that the lease is given up. The VIPs must be gone already."""
         assert self._ctx.guardian.is_off, "release before off"
         resignation, self.resignation = self.resignation, None
         successor = resignation.successor if resignation else None
@@ -253,7 +252,7 @@ class Handover:
         self._repeats.append(_Repeat(release, RELEASE_COPIES - 1, now.boot_ns + RELEASE_GAP_NS))
 
     def forget(self, now: Instant) -> None:
-        """Cancel any handover, because the tenure has ended without a RELEASE."""
+        """Cancel any handover, because leadership has ended without a confirmed VIP removal."""
         self._drop("the tenure ended", now)
         self.resignation = None
 

@@ -1,7 +1,7 @@
-"""Sends HELLO every beacon interval, and immediately when its contents change.
+"""Sends the peer status message (HELLO) every heartbeat interval, and at once after a change.
 
-A peer that was sent a BEACON or GRANT within the interval is skipped, except every fifth time.
-Without that exception, a peer that has stopped ranking this node would never rank it again.
+A peer that was sent a heartbeat or an acknowledgement within the interval is skipped, except every
+fifth time. Otherwise a peer that has stopped counting this node as a candidate would never resume.
 """
 
 from collections.abc import Collection
@@ -20,11 +20,11 @@ ALARMS_SENT_MAX: Final = 16
 VERDICTS_SENT_MAX: Final = 16
 UNFIT_SENT_MAX: Final = 200
 GRACE_DIVISOR: Final = 8
-"""A HELLO may be an eighth of the beacon interval early or late, to save a wake-up."""
+"""A status message may be 1/8 of the heartbeat interval early or late, to save a wake-up."""
 
 
 class Announced(NamedTuple):
-    """The fields of HELLO whose change is sent immediately."""
+    """The fields of the peer status message whose change is sent immediately."""
 
     eligible: bool
     standing_down: bool
@@ -91,7 +91,7 @@ class HelloSender:
         )
 
     def hello(self, now: Instant) -> Hello:
-        """Return the current HELLO, which is the same object while its contents are unchanged."""
+        """Return the current peer status message; the same object until its contents change."""
         announced, seq = self._facts(now), self._parts.ctx.store.durable_seq
         unfit = self._parts.eligibility.ineligibility_reason(now) or NO_REASON
         facts = announced, seq, unfit, self._parts.hook_digests
@@ -147,14 +147,14 @@ class HelloSender:
         )
 
     def renew(self) -> None:
-        """Send all peers a new HELLO in this step, because the settings have changed."""
+        """Have a new status message sent to all peers at once, as the settings have changed."""
         self._sent = self._hello = None
 
     def greet(self, peer: str, now: Instant) -> None:
         self._parts.ctx.send(peer, self.hello(now), now)
 
     def tick(self, now: Instant) -> None:
-        """Send HELLO to the peers for which it is due, or to all if its contents changed."""
+        """Send the status message to the peers for which it is due, or to all if it has changed."""
         facts = self._facts(now)
         if facts != self._sent:
             self._sent = facts
@@ -184,7 +184,7 @@ class HelloSender:
                 self._parts.ctx.send(name, hello, now)
 
     def _next_due_ns(self, now: Instant) -> int:
-        """Return the latest BOOTTIME for the next HELLO: about when the next round arrives."""
+        """Return the BOOTTIME by which to send the next status message: near the next heartbeat."""
         beacon_ns, promise = self._parts.ctx.timing.beacon_ns, self._parts.voter.promise
         if promise is None:
             return now.boot_ns + beacon_ns

@@ -1,10 +1,10 @@
-"""The leader role: beacons, lease renewal and escalation during one tenure.
+"""The leader role: heartbeats, lease renewal and acquiring the VIPs.
 
-The leader opens a round every beacon interval, or after `repeat` while the last one has no quorum.
-Whenever the lease advances, it asks the guardian to extend the deadline. It escalates only if
-enough of the lease is left, a quorum has granted a BEACON of this tenure, the guardian is off, this
-node is eligible, its resource managers are ready, and no other host answers for the VIP. If a
-member is stuck in a higher term, the tenure is re-elected above that term without an outage.
+The leader sends a heartbeat every interval, or sooner while the last one has no quorum. Whenever
+the lease advances, it asks the privileged (guardian) process to keep the VIPs longer. It acquires
+them only if enough of the lease is left, a quorum has acknowledged a heartbeat, its earlier VIPs
+are gone, it is eligible, its resource managers are ready, and no other host answers for the VIP. If
+a member is stuck in a higher term, the leader is re-elected above that term without an outage.
 """
 
 from dataclasses import dataclass, field
@@ -21,7 +21,7 @@ from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import SECOND, Instant, elapsed_hi
 
 PROBE_GRACE_NS: Final = 2 * SECOND
-"""Extra time for an escalation while another machine answers for the VIP."""
+"""Extra time that a new leader gets to acquire the VIPs while another host answers for one."""
 
 
 class LeadershipPhase(Enum):
@@ -33,7 +33,7 @@ class LeadershipPhase(Enum):
 
 @dataclass(slots=True)
 class Reelection:
-    """An election of the same tenure in a higher term. The old term is valid until it is won."""
+    """A re-election of the current leader in a higher term. Until it wins, the old term holds."""
 
     term: int
     since: Instant
@@ -60,7 +60,7 @@ class Leadership:
         self.phase = LeadershipPhase.ELECTED
         self.was_on = False
         self.is_armed = False
-        """The escalation hook has succeeded, so services that follow the VIP should be running."""
+        """The hook that runs after adding the VIPs has succeeded, so services should be up."""
         self.on_since_ns: int | None = None
         """BOOTTIME at which the VIPs were up and the escalation hook started."""
         self._escalation_from_ns = now.boot_ns
@@ -68,7 +68,7 @@ class Leadership:
         self._beacon_ns = now.boot_ns
         self._extended_to: LeaseRound | None = None
         self._refused: LeaseRound | None = None
-        """The round of the last ESCALATE that the guardian has refused."""
+        """The lease renewal with which the privileged process last refused to add the VIPs."""
         self._reelection: Reelection | None = None
         self._reelected: Instant | None = None
         self.lease.recount()  # votes are promises: the lease starts with them
@@ -80,7 +80,7 @@ class Leadership:
         self._ctx.out.put(self.lease.open_round(now))
 
     def tick(self, now: Instant) -> None:
-        """Start a round if one is due and the guardian has opened the previous one."""
+        """Start a lease renewal if one is due, and check periodically for VIP conflicts."""
         if self.phase is LeadershipPhase.RESIGNING:
             return
         if self.phase is LeadershipPhase.ESCALATED:
@@ -90,13 +90,13 @@ class Leadership:
         self.vote_is_durable(now)
 
     def _round_due_ns(self) -> int:
-        """Return the BOOTTIME of the next round. Resending an old one would not renew the lease."""
+        """Return the BOOTTIME of the next heartbeat, which is early if the last has no quorum."""
         timing = self._ctx.timing
         gap_ns = timing.beacon_ns if self.lease.is_granted else timing.repeat_ns
         return self._beacon_ns + gap_ns
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> None:
-        """Send the BEACON of a round that the guardian has opened. Its lease counts from `now`."""
+        """Send a heartbeat once the privileged process has registered the lease renewal."""
         if self.phase is LeadershipPhase.RESIGNING or not self.lease.round_opened(
             no, round_no, now
         ):
@@ -126,7 +126,7 @@ class Leadership:
         self.act_on_lease(now)
 
     def has_beacon_quorum(self) -> bool:
-        """Return True if a quorum has granted a BEACON of this tenure."""
+        """Return True if a quorum has acknowledged a heartbeat since this node was elected."""
         return self._ctx.roster.weights.has_quorum(self.lease.with_own(self._beacon_voters))
 
     def forget(self, peer: str) -> None:
@@ -138,7 +138,7 @@ class Leadership:
     # --- the lease and the guardian
 
     def act_on_lease(self, now: Instant) -> None:
-        """Recompute the lease, then extend the guardian's deadline or escalate if allowed."""
+        """Recompute the lease, then prolong the hold on the VIPs or acquire them if allowed."""
         if self.phase is LeadershipPhase.RESIGNING:
             return
         moved = self.lease.recount()
@@ -156,7 +156,7 @@ class Leadership:
 
     @property
     def _may_be_promoting(self) -> bool:
-        """True if the guardian may be delaying the VIPs for a PostgreSQL promotion (rule G15)."""
+        """True if adding the VIPs may be waiting for the promotion of the local PostgreSQL."""
         return self.phase is LeadershipPhase.ESCALATING and self._ctx.settings.consent_wait_ns > 0
 
     def _extend(self, start: LeaseRound) -> None:
@@ -178,7 +178,6 @@ class Leadership:
         ctx.out.put(ctx.guardian.escalate(self.tenure.no, self.epoch, start, now))
 
     def escalated(self, now: Instant) -> None:
-        """Record that the guardian has escalated, and start extending its deadline."""
         if self.phase is LeadershipPhase.ESCALATING:
             self.phase = LeadershipPhase.ESCALATED
             self.was_on = True
@@ -188,27 +187,26 @@ class Leadership:
             self.act_on_lease(now)
 
     def probe_ended(self, now: Instant) -> None:
-        """Restart the escalation timeout and try to escalate, as the VIP probe has finished."""
+        """Try to acquire the VIPs with a fresh timeout, as the address conflict probe has ended."""
         self._escalation_from_ns = now.boot_ns
         self.act_on_lease(now)
 
     def managers_ready(self, now: Instant) -> None:
-        """Restart the escalation timeout and try to escalate, as the managers are now ready."""
+        """Try to acquire the VIPs with a fresh timeout, as the resource managers are now ready."""
         self._escalation_from_ns = now.boot_ns
         self.act_on_lease(now)
 
     def refused(self, now: Instant) -> None:
-        """Handle a refused ESCALATE by retrying with a later round, as soon as one is granted.
+        """Retry a refused request to add the VIPs as soon as a later lease renewal succeeds.
 
-        The gate ticket of the refused round may have expired. Retrying with that round could take
-        until the next round's ticket has expired too.
+        Each renewal has an expiring nftables entry, and that of the refused one may be gone.
+        Retrying with the same renewal could take until the next one's entry has expired too.
         """
         if self.phase is LeadershipPhase.ESCALATING:
             self.phase, self._refused = LeadershipPhase.ELECTED, self._extended_to
             self.act_on_lease(now)
 
     def reason_to_resign(self, now: Instant) -> ReasonCode | None:
-        """Return why this node must step down now, if it must."""
         timing = self._ctx.timing
         if self.phase is LeadershipPhase.RESIGNING:
             return None
@@ -230,7 +228,7 @@ class Leadership:
     # --- re-election in place
 
     def reelect(self, nack: Nack, now: Instant) -> None:
-        """Start an election for this tenure above the term in which a member is stuck."""
+        """Have this leader re-elected in a term above that of the voter that rejected it."""
         timing = self._ctx.timing
         if self._reelected is not None and elapsed_hi(now, self._reelected) < timing.soft_ns:
             return
@@ -242,11 +240,10 @@ class Leadership:
         self._reelection = Reelection(store.term, now)
 
     def pending_term(self) -> int | None:
-        """Return the term of a re-election in progress; None if there is none."""
         return self._reelection.term if self._reelection else None
 
     def vote_is_durable(self, now: Instant) -> None:
-        """Request re-election votes once this node's vote is durable and a round can open."""
+        """Request votes for a re-election once this node's own vote is on disk."""
         pending = self._reelection
         if pending is None or pending.is_open:
             return

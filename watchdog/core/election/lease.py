@@ -1,9 +1,9 @@
-"""The leader's lease: the time for which the promises of a quorum are certain to hold.
+"""The leader's lease: the time for which a quorum is certain not to vote for another node.
 
-The lease counts from the instant at which the granted round was *sent*, so delay, reordering and
-duplication can only shorten it (Gray and Cheriton, SOSP 1989). A leader may hold the VIPs only
-while `elapsed_hi(start) < soft`. This node's own weight counts for its newest open round, and only
-while its own promise is to the same tenure.
+The lease counts from the instant at which the acknowledged heartbeat (a "round") was *sent*, so
+delay, reordering and duplication can only shorten it (Gray and Cheriton, SOSP 1989). A leader must
+start releasing the VIPs when the lease expires. Its own vote counts for its newest heartbeat, and
+only while it supports its own leadership as a voter.
 """
 
 from collections import OrderedDict
@@ -17,9 +17,8 @@ from watchdog.core.messages import Grant, Tenure
 from watchdog.timing.instant import MS, Instant, elapsed_hi
 
 ROUNDS_MAX: Final = 64
-"""The number of recent rounds that are kept. A grant of an older one would be too late."""
+"""How many recent heartbeats are remembered. A reply to an older one would be too late."""
 VOTERS_NAMED_MAX: Final = 8
-"""The maximum number of voters in the log line about a lost lease."""
 
 
 class Lease:
@@ -33,19 +32,19 @@ class Lease:
         self._newest: LeaseRound | None = None
         self._grants: dict[str, LeaseRound] = {}
         self._stored: dict[str, bytes | None] = {}
-        """The digest of the member list on each voter's disk, from its latest grant."""
+        """The digest of the member list on each voter's disk, from its latest acknowledgement."""
         self.refusals: dict[str, str] = {}
-        """The reason of each voter that has sent a NACK since its last grant."""
+        """Why each voter has rejected a heartbeat since its last acknowledgement."""
 
     def open_round(self, now: Instant) -> OpenRound:
-        """Start a round. Nothing is sent before the guardian has opened it."""
+        """Start a lease renewal, which the privileged process must register before it is sent."""
         self._ctx.guardian.asked(now)
         self._last_round += 1
         self._opening = self._last_round
         return OpenRound(self.tenure.no, self._last_round)
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
-        """Record that the round is open and is sent at `now`. Return False for a stale reply."""
+        """Record that lease renewal `round_no` is sent at `now`. Return False if it is outdated."""
         if no != self.tenure.no or round_no != self._opening:
             return False
         self._opening = None
@@ -57,7 +56,7 @@ class Lease:
         return True
 
     def credit(self, voter: str, grant: Grant, now: Instant) -> bool:
-        """Count a grant. Return False if it is late, or for another tenure or incarnation."""
+        """Count an acknowledgement. Return False if late, or of another candidacy or process."""
         if grant.tenure != self.tenure or grant.voter_inc != self._ctx.roster.current_inc(voter):
             return False
         sent = self._sent.get(grant.round)
@@ -71,17 +70,17 @@ class Lease:
         return True
 
     def granted_within(self, voter: str, ns: int, now: Instant) -> bool:
-        """Return True if `voter` granted a round that was sent less than `ns` ago."""
+        """Return True if `voter` acknowledged a lease renewal that was sent less than `ns` ago."""
         known = self._grants.get(voter)
         return known is not None and elapsed_hi(now, known.s) < ns
 
     def with_own(self, voters: Collection[str]) -> set[str]:
-        """Return `voters`, plus this node if its own promise is to this tenure."""
+        """Return `voters`, plus this node if its own vote still supports this lease."""
         is_own = self._ctx.voter.is_promised_to(self.tenure)
         return {*voters, self._ctx.me} if is_own else set(voters)
 
     def followers(self, now: Instant) -> set[str]:
-        """Return the reachable members whose grants are recent enough to support the lease."""
+        """Return the reachable members whose acknowledgements are recent enough for the lease."""
         soft_ns, roster = self._ctx.timing.soft_ns, self._ctx.roster
         fresh = [name for name in self._grants if self.granted_within(name, soft_ns, now)]
         return self.with_own([name for name in fresh if roster.is_reachable(name, now)])
@@ -94,12 +93,12 @@ class Lease:
         return {name for name in self.followers(now) if stored.get(name) == ctx.roster.digest}
 
     def forget(self, voter: str) -> None:
-        """Discard a removed member's grants, which must not count for a new one of that name."""
+        """Discard a removed member's acknowledgements, so a new one of its name inherits none."""
         self._grants.pop(voter, None)
         self.refusals.pop(voter, None)
 
     def recount(self) -> bool:
-        """Advance `start` to the newest round granted by a quorum. Return True if it moved."""
+        """Restart the lease at the newest heartbeat with a quorum. Return True if it advanced."""
         rounds = list(self._grants.items())
         if self._newest is not None:
             rounds += [(me, self._newest) for me in self.with_own(())]
@@ -125,20 +124,18 @@ class Lease:
 
     @property
     def is_granted(self) -> bool:
-        """True if a quorum has granted the newest round that was sent."""
         if self._newest is None or self.start is None:
             return False
         return self.start.round >= self._newest.round
 
     @property
     def is_opening(self) -> bool:
-        """True while the guardian has not answered the newest OPEN_ROUND."""
         return self._opening is not None
 
     # --- for the log
 
     def why_lost(self, now: Instant) -> str:
-        """Describe the age of the newest round, and of the last round that each voter granted.
+        """Describe the age of the newest heartbeat, and of the last that each voter acknowledged.
 
         Call this when the lease expires: later it is impossible to tell whether a voter, the
         network or this host was slow.

@@ -4,7 +4,7 @@ The resource managers stop one after the other, the services first and PostgreSQ
 node keeps its VIPs and its lease. The node steps down when all of them have finished and the
 successor is eligible. After a failure or a timeout it remains coordinator and raises an alarm,
 unless its daemon is stopping. An expired lease waits for nothing: it cancels the preparation, and
-the hard deadline applies as always (docs/election.md, "Preparation").
+the VIPs are removed on time anyway (docs/election.md, "Preparation").
 """
 
 from dataclasses import dataclass
@@ -28,19 +28,18 @@ class PendingResignation:
     """A resignation that waits for the resource managers to stop their workloads."""
 
     no: int
-    """The sequence number of the preparation within this process."""
     reason: Reason
     successor: str | None
     """The node that should lead next; None lets the resource manager choose."""
     must: bool
-    """This node resigns even if the preparation fails."""
+    """This node resigns even if its workloads fail to stop."""
     until_ns: int
     is_pausable: bool
-    """The handover is caused by checks or priorities, so a pause cancels it."""
+    """Health checks or priorities caused the handover, so pausing the cluster cancels it."""
     is_done: bool = False
     """The workloads have stopped, and the successor has all of this node's data."""
     stage: int = 0
-    """The managers up to this index of STOP_ORDER have been asked to stop."""
+    """The position in the stop order of the last resource manager that was asked to stop."""
 
 
 class HandoverPreparation:
@@ -56,12 +55,12 @@ class HandoverPreparation:
 
     @property
     def is_needed(self) -> bool:
-        """True if the manager registered as KEEPER must stop its workload before a handover."""
+        """True if the main resource manager (PostgreSQL's, if any) must stop before a handover."""
         return self._reports[KEEPER].is_needed
 
     @property
     def is_heir(self) -> bool:
-        """True if the keeper will allow this node to lead once the coordinator has stopped."""
+        """True if the resource manager lets this node lead once the coordinator has stopped."""
         return self._reports[KEEPER].is_heir
 
     def reported(self, event: PreparationReported) -> None:
@@ -78,9 +77,9 @@ class HandoverPreparation:
         return plan if plan is not None and STOP_ORDER.index(manager) <= plan.stage else None
 
     def _awaited(self, *, must: bool) -> list[str]:
-        """Return the managers that have a workload. A forced stop skips disconnected ones.
+        """Return the resource managers to wait for. With `must`, disconnected ones are skipped.
 
-        Once the primary is gone, the failover does not wait for the services; they are killed.
+        Once the PostgreSQL primary is gone, the failover kills the services instead of waiting.
         """
         if self.is_keeper_ineligible and not self.is_needed:
             return []
@@ -123,7 +122,7 @@ class HandoverPreparation:
         return True
 
     def finished(self, now: Instant) -> PendingResignation | None:
-        """Advance the preparation. Return the resignation, with its successor, once it is due."""
+        """Continue stopping the workloads. Return the pending resignation once it may proceed."""
         plan = self.plan
         if plan is None:
             return None
@@ -162,7 +161,6 @@ class HandoverPreparation:
         return plan
 
     def _is_fit(self, name: str, now: Instant) -> bool:
-        """Return True if the successor reports that it is eligible already."""
         roster = self._ctx.roster
         hello = roster.peers[name].hello if name in roster.peers else None
         return hello is not None and hello.eligible and roster.is_candidate(name, now)
@@ -174,7 +172,7 @@ class HandoverPreparation:
         self._ctx.out.alarm(HANDOVER_FAILED, text)
 
     def obey_pause(self) -> None:
-        """Cancel a preparation caused by checks or priorities, as the cluster is paused."""
+        """Cancel a handover caused by health checks or priorities, as the cluster is paused."""
         plan = self.plan
         if plan is None or not plan.is_pausable:
             return

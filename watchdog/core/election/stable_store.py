@@ -1,4 +1,4 @@
-"""The persistent election state (term, vote, longest promise, members) and its disk writes.
+"""The persistent election state (term, vote, longest lease, members) and its disk writes.
 
 A message that relies on a value is sent only when a record with that value is durable. One write is
 in flight at a time and all later changes go into the next, so a slow disk never builds up a
@@ -21,7 +21,7 @@ class StableStore:
     def __init__(self, settings: Settings, loaded: HardState | None, now: Instant) -> None:
         self._settings = settings
         self._longest_at = now
-        """The latest time at which a promise of `max_promise_ms` may have been given."""
+        """The latest time at which this node may have supported a lease of `max_promise_ms`."""
         self.seq = loaded.seq if loaded else 0
         self.term = loaded.term if loaded else 0
         self.voted_for = loaded.voted_for if loaded else None
@@ -31,7 +31,7 @@ class StableStore:
         self.durable = loaded
         """The newest record known to be on disk; None if nothing there can be trusted."""
         self._started = loaded
-        """The newest record submitted to the disk. A power failure leaves it or `durable`."""
+        """The newest record submitted to the disk. A power failure leaves it or the one before."""
         self.has_written = False
         """Whether this process has made a record durable."""
         self.is_held = False
@@ -43,7 +43,6 @@ class StableStore:
         self.failed_at: Instant | None = None
 
     def touch(self) -> None:
-        """Schedule a write, even if nothing has changed."""
         self._is_dirty = True
 
     def vote(self, term: int, node: str) -> None:
@@ -60,14 +59,14 @@ class StableStore:
             self.term, self.voted_for, self._is_dirty = term, voted_for, True
 
     def promise(self, promise_ms: int, now: Instant) -> None:
-        """Record the length of a promise, because a restarted node must not vote for that long."""
+        """Record how long this node will not vote for another, so that a restart honours it."""
         if promise_ms >= self.max_promise_ms:
             self._longest_at = now
         if promise_ms > self.max_promise_ms:
             self.max_promise_ms, self._is_dirty = promise_ms, True
 
     def forget_longer_promises(self, now: Instant, promise_ms: int) -> None:
-        """Lower `max_promise_ms` to `promise_ms` once all longer promises have expired."""
+        """Lower the stored no-voting time to `promise_ms` once all longer leases have expired."""
         longest = self.max_promise_ms
         if longest <= promise_ms:
             return
@@ -90,7 +89,7 @@ class StableStore:
         self.adopt(term, BLOCKED)
 
     def raise_seq(self, seq: int) -> None:
-        """Make the next record newer than any that a peer remembers of this node."""
+        """Give the next state record a higher version than `seq`, which a peer remembers."""
         self.seq = max(self.seq, seq)
 
     def next_save(self, now: Instant) -> Save | None:
@@ -132,7 +131,7 @@ class StableStore:
 
     @property
     def durable_seq(self) -> int:
-        """The `seq` of the last durable record, for HELLO and STATE_REQ."""
+        """The version number of the last state record that reached the disk; 0 if none has."""
         return self.durable.seq if self.durable else 0
 
     @property
@@ -141,16 +140,14 @@ class StableStore:
         return self.durable.digest if self.durable and self.durable.membership else None
 
     def holds_term(self, term: int) -> bool:
-        """Return True if `term` or a higher one is on disk."""
         return self.durable is not None and self.durable.term >= term
 
     def holds_vote(self, term: int, node: str) -> bool:
-        """Return True if exactly this vote is on disk."""
         record = self.durable
         return record is not None and (record.term, record.voted_for) == (term, node)
 
     def holds_promise(self, promise_ms: int) -> bool:
-        """Return True if the next process will find a promise of at least `promise_ms` on disk.
+        """Return True if the disk will make a restarted node abstain for at least `promise_ms`.
 
         Unlike terms, this number can also fall, so a write in progress may lower it again.
         """
@@ -158,7 +155,7 @@ class StableStore:
         return all(record and record.max_promise_ms >= promise_ms for record in records)
 
     def is_bad(self, now: Instant) -> bool:
-        """Return True if a write has failed, or takes longer than a promise lasts."""
+        """Return True if a disk write has failed, or takes longer than a vote binds this node."""
         if self.failed_at is not None:
             return True
         if self._in_flight is None:

@@ -1,10 +1,10 @@
-"""The voter role. A voter has at most one promise, which ends only by expiry or RELEASE.
+"""The voter role: a voter supports one leader at a time, until its lease expires or is given up.
 
-A promise means: "until it expires by my clock, I support only this tenure". A vote gives it, and
-every granted beacon renews it. The proof that two nodes never hold the VIPs together rests on
-`may_promise` alone (docs/election.md, "The voter's rule" and "Why two nodes are never on
-together"). A promise lasts as long as its holder may hold the VIPs, whatever this node's timing. It
-is not stored: a restarted node instead does not vote until it must have expired (the sit-out).
+A promise means: "until it expires by my clock, I support only this leader or candidate". A vote
+gives it, and every acknowledged heartbeat renews it. The proof that two nodes never hold the VIPs
+together rests on `may_promise` alone (docs/election.md, "The voter's rule" and "Why two nodes are
+never on together"). A promise lasts as long as its holder may hold the VIPs, whatever this node's
+timing. It is not stored: a restarted node does not vote until it must have expired (the sit-out).
 """
 
 from collections import OrderedDict
@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Promise:
-    """A commitment to support only `tenure` until `since` + `ms`, by the slower clock."""
+    """A commitment to support no other leader for `ms` after `since`, by the slower clock."""
 
     tenure: Tenure
     round: int
@@ -57,7 +57,7 @@ class Voter:
         self.promise: Promise | None = None
         self.reserve: VoteReservation | None = None
         self.free_since = now
-        """When the last promise ended. Candidate delays and the priority window count from it."""
+        """When this node became free to vote. The candidates' start delays count from then."""
         self._sitout_since = now
         self._sitout_ns = max(self._timing.promise_ns, store.max_promise_ms * MS)
         self._is_sitting_out = True
@@ -67,11 +67,11 @@ class Voter:
     # --- the sit-out: an earlier process may have given a promise, so do not vote yet
 
     def is_sitting_out(self, now: Instant) -> bool:
-        """Return True while a promise of this node's previous process may still be valid."""
+        """Return True while a lease that this node supported before a restart may be valid."""
         return self.sitout_left_ns(now) > 0
 
     def sitout_left_ns(self, now: Instant) -> int:
-        """Return the remaining time in which this node must not vote, by the slower clock."""
+        """Return how much longer this node must not vote after its restart; 0 if it may vote."""
         if not self._is_sitting_out:
             return 0
         return max(0, self._sitout_ns - elapsed_lo(now, self._sitout_since))
@@ -82,7 +82,7 @@ class Voter:
         self._sitout_since, self._is_sitting_out = now, True
 
     def prolong_sitout(self, max_promise_ms: int, now: Instant) -> bool:
-        """Extend the no-voting period to `max_promise_ms`. Return False if it is that long."""
+        """Extend the no-voting period to `max_promise_ms`. Return False if already long enough."""
         if max_promise_ms * MS <= self._sitout_ns:
             return False
         self._sitout_ns = max_promise_ms * MS
@@ -93,33 +93,34 @@ class Voter:
 
     @property
     def needed_ms(self) -> int:
-        """The length of the longest promise that this node, or a peer by its last HELLO, needs."""
+        """The longest time for which this node or a known peer, as leader, binds its voters."""
         hellos = [peer.hello or peer.old_hello for peer in self._roster.peers.values()]
         hard_ms = max([hello.hard_ms for hello in hellos if hello is not None], default=0)
         return min(self.length_ms(hard_ms), self.longest_ms)
 
     @property
     def longest_ms(self) -> int:
-        """The length of the longest promise that this voter gives."""
+        """The longest time for which this voter will promise not to vote for another node."""
         return max(self._timing.promise_ms, LENT_MAX_MS)
 
     def length_ms(self, hard_ms: int) -> int:
-        """Return the length of a promise to a holder whose hard deadline is `hard_ms`.
+        """Return how long to vote for no other node if the leader may keep the VIPs for `hard_ms`.
 
-        The length is per holder, because timings differ during a rolling configuration change.
+        The time is per leader, because timings differ during a rolling configuration change.
         """
         return max(self._timing.promise_ms, covering_ms(hard_ms))
 
     def promise_left_ns(self, now: Instant) -> int:
-        """Return the remaining time of the promise, by the slower clock; 0 if there is none."""
+        """Return how much longer this voter must not vote for another node; 0 or less if free."""
         if self.promise is None:
             return 0
         return self.promise.ms * MS - elapsed_lo(now, self.promise.since)
 
     def expire(self, now: Instant) -> str | None:
-        """Expire the post-restart voting ban, the vote reservation and the promise if due.
+        """Lift the restrictions on this node's vote that have timed out.
 
-        Return the holder of an expired promise, which is no candidate until its next HELLO.
+        Return the node whose lease has expired here, if any. It is no candidate until it reports
+        again.
         """
         if self._is_sitting_out and not self.is_sitting_out(now):
             self._is_sitting_out = False
@@ -136,7 +137,7 @@ class Voter:
         return holder
 
     def next_ns(self, now: Instant) -> int | None:
-        """Return the BOOTTIME at which the promise, sit-out or reservation expires, if any."""
+        """Return the BOOTTIME at which the next restriction on this node's vote expires, if any."""
         end_ns = None
         if self.promise is not None:
             end_ns = now.boot_ns + self.promise_left_ns(now)
@@ -148,7 +149,6 @@ class Voter:
         return end_ns
 
     def follows(self) -> str | None:
-        """Return the peer that holds this node's promise, if any."""
         promise = self.promise
         if promise is None or promise.tenure.node not in self._roster.peers:
             return None
@@ -158,7 +158,7 @@ class Voter:
         return self.promise is not None and self.promise.tenure == tenure
 
     def may_promise(self, tenure: Tenure, round_no: int, digest: bytes) -> bool:
-        """Return True if `tenure` may have this node's promise. Mutual exclusion rests on this."""
+        """Return True if this voter may back the given leader. VIP exclusivity rests on this."""
         mine = tenure.node == self._me
         if self.is_amnesiac or not self._agrees_on_members(tenure, digest):
             return False
@@ -178,7 +178,7 @@ class Voter:
         return digest == self._roster.digest
 
     def may_vote(self, vote: Vote, now: Instant) -> bool:
-        """Return True if this VOTE can be granted: `may_promise`, and only one vote per term."""
+        """Return True if the vote request can be granted: no rival lease, and one vote per term."""
         store, node = self._store, vote.tenure.node
         if self.is_sitting_out(now) or store.is_bad(now) or not self._is_own_list(vote.digest):
             return False
@@ -192,7 +192,7 @@ class Voter:
         return vote.term > store.term or (vote.term == store.term and free)
 
     def refusal_of(self, beacon: Beacon, now: Instant) -> str:
-        """Return the NACK reason for this BEACON, or "" if it can be granted."""
+        """Return why this heartbeat must be rejected, or "" if it can be acknowledged."""
         store = self._store
         if not self._agrees_on_members(beacon.tenure, beacon.digest):
             return "members"
@@ -208,7 +208,7 @@ class Voter:
         return ""
 
     def is_copy(self, tenure: Tenure, round_no: int) -> bool:
-        """Return True if this round was the last one granted, and its promise is still valid."""
+        """Return True if this request repeats the last one accepted, whose lease still holds."""
         held = self.promise
         return held is not None and held.tenure == tenure and held.round == round_no
 
@@ -219,9 +219,9 @@ class Voter:
         return own_ms if self.promise is None else max(own_ms, self.promise.ms)
 
     def give(self, tenure: Tenure, round_no: int, now: Instant, hard_ms: int = 0) -> None:
-        """Give the promise to `tenure`, or renew it for a newer round. The caller checks the rules.
+        """Promise to support only the given leader, or renew that. The caller checks the rules.
 
-        `hard_ms` is how long the holder may keep the VIPs; 0 for this node itself.
+        `hard_ms` is how long the leader may keep the VIPs; 0 for this node itself.
         """
         length_ms = self.length_ms(hard_ms)
         self.promise = Promise(tenure, round_no, now, length_ms)
@@ -231,12 +231,12 @@ class Voter:
     # --- releases
 
     def is_released(self, tenure: Tenure) -> bool:
-        """Return True if a RELEASE has permanently ended this tenure."""
+        """Return True if the leader or candidate has permanently given up this claim to lead."""
         known = self._released.get(tenure.node)
         return known is not None and known.get(tenure.inc, -1) >= tenure.no
 
     def release(self, release: Release, now: Instant) -> bool:
-        """Process a RELEASE. Return True if it ended this node's promise."""
+        """Record that a node has given up its lease. Return True if that frees this node's vote."""
         tenure = release.tenure
         is_first = not self.is_released(tenure)
         if is_first:

@@ -1,7 +1,7 @@
-"""Handles packets from the guardian.
+"""Handles packets from the privileged (guardian) process, which adds and removes the VIPs.
 
-Every packet shows that the guardian is running. If a reply is overdue, the guardian is presumed
-frozen and the tenure ends without RELEASE (docs/election.md, "The candidate and the leader").
+Every packet shows that the guardian is running. If a reply is overdue, it is presumed frozen: this
+node steps down and lets its lease expire (docs/election.md, "The candidate and the leader").
 """
 
 from typing import Final, assert_never
@@ -33,7 +33,7 @@ SILENT_TEXT: Final = "the guardian does not answer; is it stopped?"
 NOT_READY: Final = "NOT_READY"
 LEFT_OUT: Final = "VIP_LEFT_OUT"
 SELF_CHECK: Final = 0
-"""The `rid` of this node's own readiness check. Checks for a transfer start at 1."""
+"""The request ID of the periodic self-check. Readiness checks for a handover start at 1."""
 SELF_CHECK_GAP_NS: Final = 5 * SECOND
 
 Answer = (
@@ -97,7 +97,7 @@ class GuardianHandler:
     # --- standby: would an escalation succeed here?
 
     def tick(self, now: Instant) -> None:
-        """On a non-leader, ask the guardian every 5 s whether an escalation would succeed."""
+        """On a non-leader, ask the privileged process every 5 s whether it could add the VIPs."""
         parts = self._parts
         is_due = now.boot_ns - self._checked_ns >= SELF_CHECK_GAP_NS
         if not is_due or parts.leadership is not None or parts.roster.me.witness:
@@ -122,7 +122,6 @@ class GuardianHandler:
             self._end_escalation_alarms()
 
     def _end_escalation_alarms(self) -> None:
-        """Clear the escalation alarms, because an escalation has succeeded or would succeed."""
         self._parts.eligibility.guardian_error = ""
         for name in (NOT_READY, "LEDGER_FAILED", "VIP_FAILED"):
             self._parts.out.clear_alarm(name)

@@ -45,8 +45,8 @@ TRY_GAP_NS: Final = 1 * SECOND
 LATE_MAX_NS: Final = 60 * SECOND
 """How long a scheduled switchover is retried after it becomes due."""
 JUST_MOVED_NS: Final = 10 * SECOND
-"""A coordinator that escalated less than this long ago skips a scheduled switchover without a
-target: that very switchover may have made it the coordinator."""
+"""A coordinator that acquired the VIPs less than this long ago skips a scheduled switchover without
+a target: that very switchover may have made it the coordinator."""
 REPLICATION_WAIT_NS: Final = 1 * SECOND
 """How long the reply waits for all reachable nodes to confirm a command."""
 UNPLANNED: Final = "SWITCHOVER_FAILED"
@@ -72,7 +72,7 @@ class OperatorHandler:
         self._vote_removal = vote_removal
         self._members = members
         self._waiting: dict[int, int] = {}
-        """rid -> BOOTTIME until which this node waits for the coordinator's answer."""
+        """The BOOTTIME until which each forwarded request waits for the coordinator's answer."""
         self._replicating: list[_PendingReplication] = []
         self._due: tuple[MaintenanceEntry, int] | None = None
         """The scheduled switchover that is due, and the BOOTTIME until which it is retried."""
@@ -81,7 +81,7 @@ class OperatorHandler:
         """The earliest BOOTTIME for the next handover attempt."""
         self._last_target: str | None = None
         self._attempted_entry: tuple[int, str] | None = None
-        """Stamp and author of the entry that caused the last handover attempt."""
+        """The timestamp and author of the command that caused the last handover attempt."""
         self._wake_ns: int | None = None
         """The BOOTTIME at which a pending handover needs the next step, if any."""
         self._saved: tuple[MaintenanceEntry, ...] = ()
@@ -208,7 +208,7 @@ class OperatorHandler:
             self._parts.handover.answer(peer, request.rid, text, now, ok=False)
 
     def _accept(self, work: MaintenanceEntry, asker: str, rid: int, now: Instant) -> None:
-        """Validate a command and add it to the store, or reply with the reason for refusing it."""
+        """Validate a maintenance command and replicate it, or reply with why it is refused."""
         handover, maintenance = self._parts.handover, self._parts.maintenance
         before = maintenance.find(work.kind, work.node)
         if not has_ended(work):
@@ -314,7 +314,7 @@ class OperatorHandler:
         return text if able else f"{text}; then no node is left that could take over from {leader}"
 
     def work_loaded(self, event: MaintenanceLoaded, now: Instant) -> None:
-        """Restore the stored entries, without logging them a second time."""
+        """Restore the maintenance commands from disk, without logging them a second time."""
         for work in event.work:
             self._parts.maintenance.learn(work, now, is_from_disk=True)
         self._parts.maintenance.take_changes()

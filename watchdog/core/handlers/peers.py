@@ -1,7 +1,7 @@
 """Handles messages from peers.
 
-`receive` checks the sender and its incarnation once, for all messages. The term of a rejected
-message is never adopted, so a node that rejoins with a higher term does not disrupt the others
+Messages from an earlier run of a peer's process are dropped. The term of a rejected message is
+never adopted, so a node that rejoins with a higher term does not disrupt the others
 (docs/election.md, "The voter's rule").
 """
 
@@ -52,7 +52,7 @@ from watchdog.timing.instant import Instant
 SPLIT_BRAIN = "SPLIT_BRAIN"
 _WITH_TERM: Final = (Beacon, Vote, Nack, PreVoteReply)
 PLAUSIBLE_MAX: Final = 2**63
-"""A higher term or seq indicates a faulty peer. Incrementing it could overflow 64 bits."""
+"""A higher term or sequence number indicates a faulty peer, and could overflow 64 bits."""
 
 
 class PeerHandler:
@@ -73,11 +73,11 @@ class PeerHandler:
         self._operator_handler = operators
         self._ctx = parts.ctx
         self._waiting: dict[bool, tuple[str, Grant]] = {}
-        """The grants of a VOTE (True) and of a BEACON (False) that wait for a disk write. A
-        re-election requests both at the same time."""
+        """The replies to a vote request (True) and to a heartbeat (False) that wait for a disk
+        write. A re-election requests both at the same time."""
 
     def receive(self, peer: str, inc: bytes, message: Message, now: Instant) -> None:
-        """Process a message, unless it is from a previous incarnation of the peer."""
+        """Process a message, unless it is from an earlier run of the peer's process."""
         roster = self._ctx.roster
         if peer not in roster.peers:
             return  # in the configuration file, but not (yet) in the stored list of members
@@ -207,20 +207,20 @@ class PeerHandler:
         self._answer(peer, beacon, now, is_vote=False)
 
     def _answer(self, peer: str, ask: Vote | Beacon, now: Instant, *, is_vote: bool) -> None:
-        """Send a GRANT as soon as the term, vote and promise length it relies on are durable."""
+        """Acknowledge a vote request or heartbeat once term, vote and lease length are on disk."""
         inc, stored = self._ctx.inc, self._ctx.store.stored_list
         grant = Grant(ask.term, ask.tenure, ask.round, ask.sent, inc, is_vote, stored)
         self._waiting[is_vote] = peer, grant
         self.grant_if_durable(now)
 
     def grant_if_durable(self, now: Instant) -> None:
-        """Send the pending grants whose state is now durable, and discard the outdated ones."""
+        """Send the acknowledgements that waited for a disk write, and discard outdated ones."""
         for is_vote, (peer, grant) in tuple(self._waiting.items()):
             if not self._still_waits(peer, grant, now):
                 del self._waiting[is_vote]
 
     def _still_waits(self, peer: str, grant: Grant, now: Instant) -> bool:
-        """Send a grant if its state is durable. Return False if it was sent or is outdated."""
+        """Send an acknowledgement if its state is on disk. Return True if it must keep waiting."""
         store, voter = self._ctx.store, self._ctx.voter
         if not voter.is_copy(grant.tenure, grant.round):
             return False
@@ -286,7 +286,7 @@ class PeerHandler:
         return leadership.epoch if nack.reason == SPLIT_BRAIN else leadership.term
 
     def _rival_nacked(self, peer: str, nack: Nack, now: Instant) -> None:
-        """Handle a NACK from a second leader during a valid lease: notify it once, and resign."""
+        """Resign because a second leader has rejected a heartbeat, and notify that leader once."""
         self._ctx.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {nack.term}: both resign")
         if nack.reason != SPLIT_BRAIN:
             answer = Nack(nack.term + 1, leading=True, reason=SPLIT_BRAIN)
@@ -304,9 +304,9 @@ class PeerHandler:
             )
 
     def _rival_beaconed(self, peer: str, beacon: Beacon, now: Instant) -> None:
-        """Handle a BEACON from a second leader. Safety does not depend on this check.
+        """Handle a heartbeat from a second leader. Safety does not depend on this check.
 
-        A lower term may be a delayed beacon, and gets a NACK. An equal or higher term during a
+        A lower term may be a delayed heartbeat, and is rejected. An equal or higher term during a
         valid lease should be impossible: it raises an alarm, and both leaders resign.
         """
         parts, leadership, store = self._parts, self._parts.leadership, self._ctx.store

@@ -1,9 +1,9 @@
 """Decides whether this node may lead, and if not, why.
 
-Eligibility never changes a promise or a lease. It only decides which node campaigns and which one
-hands over. A node that lost its lease or was asked to resign ranks behind all others for a second.
-One that failed to escalate is ineligible for a doubling back-off. During a pause a failing check is
-only a veto: a node with passing checks is preferred, if there is one.
+Eligibility never changes a lease. It only decides which node campaigns and which one hands over. A
+node that lost its lease or was asked to resign ranks behind all others for a second. One that
+failed to acquire the VIPs is ineligible for a doubling back-off. While the cluster is paused, a
+node with a failing check may still lead if no node with passing checks can.
 """
 
 from typing import Final
@@ -36,15 +36,15 @@ class Eligibility:
         """Why another node should lead, if one can; "" if there is no reason."""
         self.vip_links = VipLinks()
         self.guardian_error = ""
-        """Why the guardian expects an escalation on this standby to fail; "" if it does not."""
+        """Why this standby would probably fail to add the VIPs; "" if no problem is known."""
         self.elsewhere: Reason | None = None
         """Why the VIP belongs on another node, although this one is healthy."""
         self.is_waiting = False
-        """The keeper will let this node lead once the coordinator has stopped its workloads."""
+        """The resource manager will let this node lead once the coordinator's workloads stop."""
         self.elsewhere_prepared: Reason | None = None
-        """Like `elsewhere`, but assuming that the coordinator has stopped its workloads."""
+        """Why the VIP would belong on another node even after the coordinator's workloads stop."""
         self.ready_epoch = 0
-        """The epoch for which all resource managers allow this node to escalate."""
+        """The election term for which all resource managers allow this node to add the VIPs."""
         self._healthy_since_ns = -HEALTHY_FOR_NS
         self._standdown_until_ns = 0
         self._penalty_until_ns = 0
@@ -64,7 +64,7 @@ class Eligibility:
         self._standdown_until_ns = now.boot_ns + self._ctx.timing.standdown_ns
 
     def start_penalty(self, now: Instant) -> None:
-        """Make this node ineligible after a failed escalation, with exponential back-off."""
+        """Make this node ineligible after a failed takeover, with exponential back-off."""
         if now.boot_ns - self._penalty_until_ns > PENALTY_RESET_NS:
             self._penalty_ns = PENALTY_MIN_NS
         self._penalty_until_ns = now.boot_ns + self._penalty_ns
@@ -75,11 +75,10 @@ class Eligibility:
         self._rival, self._rival_until_ns = rival, until_ns
 
     def is_standing_down(self, now: Instant) -> bool:
-        """Return True while this node ranks behind every other one."""
         return now.boot_ns < self._standdown_until_ns
 
     def ineligibility_reason(self, now: Instant, *, is_prepared: bool = False) -> Reason | None:
-        """Return why this node may not lead, or None. Does not check that the guardian is off.
+        """Return why this node may not lead, or None. Leftover VIPs are not checked for.
 
         With `is_prepared`, assume that the coordinator has stopped its workloads for a handover.
         """
@@ -130,7 +129,7 @@ class Eligibility:
 
     @property
     def _paused_veto(self) -> str:
-        """The health failure that a pause reduces to a veto; "" if there is none."""
+        """The health failure that is tolerated only because the cluster is paused; "" if none."""
         if not self.maintenance.is_paused:
             return ""
         if not self.is_healthy:
@@ -138,7 +137,7 @@ class Eligibility:
         return self.elsewhere.text if self.elsewhere else ""
 
     def is_ready_for(self, epoch: int) -> bool:
-        """Return True if the resource managers, if any, allow escalation in `epoch`."""
+        """Return True if the resource managers, if any, allow adding the VIPs in term `epoch`."""
         return self.ready_epoch == epoch or not self._ctx.settings.has_keeper
 
     @property
@@ -148,10 +147,10 @@ class Eligibility:
         return bool(is_worse or self._paused_veto)
 
     def effective_veto(self, now: Instant) -> str:
-        """Return this node's veto if a healthier eligible node exists, otherwise "".
+        """Return why this node should yield to a healthier eligible node; "" if none exists.
 
         Thus a gateway or switch that is down for all nodes disqualifies none of them. A VIP without
-        a usable interface outweighs any veto, and two such VIPs outweigh one.
+        a usable interface outweighs any other problem, and two such VIPs outweigh one.
         """
         roster = self._ctx.roster
         for name, peer in roster.peers.items():
@@ -161,7 +160,7 @@ class Eligibility:
         return ""
 
     def is_worse_than(self, hello: Hello) -> bool:
-        """Return True if the sender of `hello` has fewer unusable VIPs, or as many and no veto."""
+        """Return True if the peer that sent `hello` is healthier, counting unusable VIPs first."""
         return (hello.vips_down, hello.vetoed) < (self.vip_links.down, self.is_vetoed)
 
     @property
@@ -172,7 +171,7 @@ class Eligibility:
         return max(0, self._ctx.roster.me.priority - self.handicap)
 
     def is_fit(self, now: Instant) -> bool:
-        """Return True if this node may become or remain leader, whatever its guardian's state."""
+        """Return True if this node may become or remain leader, whether or not it holds VIPs."""
         return not self.ineligibility_reason(now)
 
     def is_eligible(self, now: Instant) -> bool:
@@ -187,7 +186,7 @@ class Eligibility:
         return is_off and not self.ineligibility_reason(now, is_prepared=True)
 
     def order(self, now: Instant) -> Order:
-        """Return this node's rank as a candidate, comparable with `Roster.order_of`."""
+        """Return this node's rank as a candidate; greater is better."""
         me = self._ctx.roster.me
         is_behind = self.is_standing_down(now) or self.is_vetoed
         return (-self.vip_links.down or not is_behind, self.priority, -me.order)

@@ -1,11 +1,11 @@
 """Reacts to this node's health by abandoning a candidacy or handing over leadership.
 
-Health decides which node *should* lead, never which one may: it ends no lease and no promise. An
-unhealthy coordinator asks the best other node to take over, and resigns if that node is not ready.
-If another node is merely healthier (a veto, a VIP interface that is down, a lowered priority), the
-coordinator stays until that node is ready. A service that runs only on the VIP holder (`when =
-"escalated"`) does not count against a standby. If it fails, the coordinator resigns and is
-ineligible for a doubling back-off. During a pause none of this moves the VIPs.
+Health decides which node *should* lead, never which one may: it cuts no lease short. An unhealthy
+coordinator asks the best other node to take over, and resigns if that node is not ready. If another
+node is merely healthier (it reaches the gateway, has a working VIP interface or a higher priority),
+the coordinator stays until that node is ready. A service that runs only on the VIP holder does not
+count against a standby. If it fails, the coordinator resigns and is ineligible for a doubling
+back-off. While the cluster is paused, none of this moves the VIPs.
 """
 
 from typing import Final
@@ -29,8 +29,8 @@ from watchdog.timing.instant import SECOND, Instant
 
 TARGETS_SILENT: Final = "TARGETS_SILENT"
 VETO_SETTLES_NS: Final = 3 * SECOND
-"""How long a veto must last before a coordinator hands over. Nodes that share a gateway notice its
-failure and its recovery at different times."""
+"""How long another node must be healthier before the coordinator hands over. Nodes that share a
+gateway notice its failure and its recovery at different times."""
 VIP_LINK_DOWN: Final = "VIP_LINK_DOWN"
 LINK_SETTLES_NS: Final = 2 * SECOND
 """How long a VIP interface must be down before a handover. The kernel reports a lost carrier up to
@@ -39,9 +39,9 @@ apart."""
 OFFER_GAP_NS: Final = 1 * SECOND
 """The minimum interval between two offers of leadership to a better node."""
 OFFER_GAP_MAX_NS: Final = 60 * SECOND
-"""The limit up to which that interval doubles while no other node is ready."""
+"""The longest interval between offers of leadership, which doubles while no node is ready."""
 LIFECHECK_START_NS: Final = 10 * SECOND
-"""Extra time for the first report of a lifecheck that a reload has started."""
+"""Extra time for the first report of a health-check process that a reload has started."""
 LOST: Final = "the lifecheck is gone ([lifecheck] on_loss)"
 
 
@@ -50,14 +50,14 @@ class LocalHealth:
         self._parts = parts
         self._sources = parts.sources
         self._lost: Instant | None = now if parts.ctx.settings.on_loss_release else None
-        """When the built-in lifecheck was lost; None if it is running or `on_loss` ignores it."""
+        """Since when the health-check process is missing; None if it runs or that is tolerated."""
         self._vetoed: Instant | None = None
         """Since when a healthier eligible node has existed continuously."""
         self._offer_ns = 0
         """The earliest BOOTTIME for the next offer of leadership."""
         self._offer_gap_ns = OFFER_GAP_NS
         self._penalised: int | None = None
-        """The number of the tenure that ended because its service died."""
+        """The number of the last leadership period that ended because a service died."""
 
     # --- reports of the sources
 
@@ -84,7 +84,7 @@ class LocalHealth:
         self._update_eligibility(now)
 
     def resource_reported(self, event: ResourceReported, now: Instant) -> None:
-        """Store a manager's report, and escalate if only its readiness was missing."""
+        """Store a resource manager's report, and acquire the VIPs if they waited only for it."""
         parts = self._parts
         parts.resources.reported(event, now)
         is_new = parts.resources.ready_epoch != parts.eligibility.ready_epoch
@@ -103,7 +103,7 @@ class LocalHealth:
             self._parts.out.put(Reannounce())  # the link may lead to another switch now
 
     def lost(self, event: LifecheckLost, now: Instant) -> None:
-        """Discard the verdicts of a lost health source. That alone moves no VIP."""
+        """Discard the results of a disconnected health reporter. That alone moves no VIP."""
         self._sources.forget(event.source)
         self._parts.preparation.lost(event.source)
         if event.source == LIFECHECK and self._parts.ctx.settings.on_loss_release:
@@ -111,7 +111,6 @@ class LocalHealth:
         self._update_eligibility(now)
 
     def restarted(self, peer: str, now: Instant) -> None:
-        """Discard operators' verdicts about a restarted peer, which concerned its old process."""
         self._sources.restarted(peer)
         self._update_eligibility(now)
 
@@ -120,7 +119,7 @@ class LocalHealth:
         self._update_eligibility(now)
 
     def reconfigured(self, now: Instant) -> None:
-        """Apply reloaded settings. A lifecheck that was already lost stays lost."""
+        """Apply reloaded settings. The timeout for a missing health-check process keeps running."""
         if not self._parts.ctx.settings.on_loss_release:
             self._lost = None
         elif self._lost is None and not self._sources.knows(LIFECHECK):
@@ -199,7 +198,7 @@ class LocalHealth:
         return Reason.of(ReasonCode.UNHEALTHY, fault) if fault else None
 
     def _veto_settled_ns(self) -> int | None:
-        """Return the BOOTTIME from which a vetoed coordinator hands over, if any."""
+        """Return the BOOTTIME from which the coordinator yields to a healthier node, if any."""
         if self._vetoed is None:
             return None
         is_link = self._parts.eligibility.vip_links.down > 0
@@ -227,7 +226,6 @@ class LocalHealth:
                 return
 
     def _reason_to_offer(self, name: str, now: Instant) -> Reason | None:
-        """Return why `name` should lead in place of this node; None if it should not."""
         eligibility, hello = self._parts.eligibility, self._parts.roster.peers[name].hello
         assert hello is not None, "a candidate has said HELLO"
         settled_ns = self._veto_settled_ns()

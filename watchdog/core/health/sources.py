@@ -1,9 +1,9 @@
-"""Stores the latest verdicts of each health source: lifechecks, managers and operators.
+"""Stores the latest reports of each health source: checks, resource managers and operators.
 
-A source can withdraw only its own verdicts, and they are discarded when it disconnects. A member
-counts as dead if any source reports it dead. A verdict about a service that runs only on the VIP
-holder carries an epoch, and does not count in another one. `local` and `verdicts` act on the result
-(docs/election.md, "Verdicts").
+A source can withdraw only its own reports, and they are discarded when it disconnects. A member
+counts as dead if any source reports it dead. A report about a service that runs only on the VIP
+holder counts only during the period of leadership in which it was made (docs/election.md,
+"Verdicts").
 """
 
 from collections.abc import Collection
@@ -22,16 +22,16 @@ from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 
 SOURCES_MAX: Final = 64
-"""More than the number of clients that the control socket accepts."""
+"""The limit on health reporters, which exceeds the control socket's limit on clients."""
 NOT_SEEN: Final = Reason(ReasonCode.ELSEWHERE, f"{legacy.NOT_HERE}nothing has been looked at yet")
 ALWAYS: Final = 0
-"""`LifecheckReported.epoch` of a verdict that counts wherever the VIP is."""
+"""The `epoch` of a health report that counts whether or not this node holds the VIPs."""
 
 
 @dataclass(slots=True)
 class _Source:
     dead: dict[str, tuple[str, int]] = field(default_factory=dict)
-    """The reason and epoch for each node that is reported dead."""
+    """For each node that is reported dead: the reason, and the leadership term it applies to."""
     handicap: int = 0
     veto: str = ""
 
@@ -44,7 +44,7 @@ class HealthSources:
         self._elsewhere: dict[str, Reason | None] = dict.fromkeys(deciding, NOT_SEEN)
 
     def reported(self, event: LifecheckReported) -> bool:
-        """Store a verdict. Return False if it changes nothing."""
+        """Store a report that a node is dead or alive. Return False if it changes nothing."""
         verdicts = self._source(event.source)
         if verdicts is None:
             return False
@@ -68,9 +68,9 @@ class HealthSources:
         return self._sources.setdefault(name, _Source())
 
     def forget(self, source: str) -> None:
-        """Discard the verdicts of a lost source. A loss must never move the VIPs.
+        """Discard the reports of a disconnected source, which must never move the VIPs.
 
-        So the service location that the lifecheck or a manager last reported stays valid.
+        So a built-in source's last report on where the service runs stays valid.
         """
         self._sources.pop(source, None)
         if source not in (LIFECHECK, KEEPER, RUNNER):
@@ -88,12 +88,11 @@ class HealthSources:
         self._elsewhere.pop(source, None)
 
     def restarted(self, subject: str) -> None:
-        """Discard operators' verdicts about a restarted node, which concerned its old process."""
         if (verdicts := self._sources.get(INFORM)) is not None:
             verdicts.dead.pop(subject, None)
 
     def removed(self, subject: str) -> None:
-        """Discard all verdicts about a removed member, because no source could withdraw them."""
+        """Discard all reports about a removed member, because no source could withdraw them."""
         for verdicts in self._sources.values():
             verdicts.dead.pop(subject, None)
 
@@ -106,7 +105,7 @@ class HealthSources:
         }
 
     def own_failure(self, epoch: int = ALWAYS) -> str:
-        """Return why a source reports this node dead, or "". Only verdicts of `epoch` count."""
+        """Return why a source reports this node dead, or "". Only reports for `epoch` count."""
         for verdicts in self._sources.values():
             reason, watched = verdicts.dead.get(self._me, ("", ALWAYS))
             if self._me in verdicts.dead and watched == epoch:
@@ -114,7 +113,6 @@ class HealthSources:
         return ""
 
     def called_dead(self) -> dict[str, dict[str, str]]:
-        """Return the reasons for all dead verdicts, by source and node, for `status`."""
         return {
             source: {subject: reason for subject, (reason, _) in verdicts.dead.items()}
             for source, verdicts in self._sources.items()
@@ -132,7 +130,6 @@ class HealthSources:
         return self.elsewhere_without("")
 
     def elsewhere_without(self, source: str) -> Reason | None:
-        """Return why the VIP belongs on another node, ignoring the report of `source`."""
         found = (why for name, why in self._elsewhere.items() if why and name != source)
         return next(found, None)
 
@@ -143,7 +140,7 @@ class HealthSources:
 
     @property
     def check_veto(self) -> str:
-        """Like `veto`, but excluding the service runner, which raises its own alarm."""
+        """Why a health check prefers another leader, or "". Managed services are ignored."""
         vetoes = (source.veto for name, source in self._sources.items() if name != RUNNER)
         return next(filter(None, vetoes), "")
 

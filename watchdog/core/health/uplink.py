@@ -1,7 +1,7 @@
 """Debounces the state of the interface and address that the cluster network uses.
 
-A loss shorter than `reach` is ignored: grants count as long as they arrive, and the lease decides.
-After a loss the uplink must stay up for max(promise, 0.5 s) before it counts, so that a flapping
+A loss shorter than the peer timeout is ignored: the lease decides whether it matters. After a loss
+the link must stay up for about one lease, and at least 0.5 s, before it counts, so that a flapping
 link does not make the node state flap.
 """
 
@@ -41,5 +41,5 @@ class Uplink:
             self.is_up = self._is_reported_up
 
     def next_ns(self) -> int | None:
-        """Return the BOOTTIME at which a change will be accepted; None if there is none."""
+        """Return the BOOTTIME at which a pending change of the link state counts, if any."""
         return self._due_ns()

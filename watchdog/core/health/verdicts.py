@@ -1,9 +1,9 @@
-"""Deposes a leader that the lifechecks of a quorum report dead.
+"""Deposes a leader that the health checks of a quorum report dead.
 
-A verdict never ends a promise. A voter may only *withhold* a grant, which is always safe. It does
-so while a quorum reports the leader dead and some eligible node is not reported dead, for at most
-two promise lengths per verdict. A second verdict within a minute of one that deposed a leader only
-raises an alarm, because a filtered lifecheck port must not cause repeated failovers.
+A report never cuts a lease short. A voter may only *stop renewing* it, which is always safe. It
+does so while a quorum reports the leader dead and some eligible node is not reported dead, for at
+most twice the time that a vote binds it. A second report within a minute of one that deposed a
+leader only raises an alarm, because a filtered health-check port must not cause repeated failovers.
 """
 
 from typing import Final
@@ -54,7 +54,7 @@ class PeerHealthPolicy:
         )
 
     def decide_to_withhold(self, leader: str, now: Instant) -> bool:
-        """Return True if the beacon of `leader` should not be granted, and record since when."""
+        """Return True if this voter should stop renewing the lease of `leader`, reported dead."""
         if self._eligibility.maintenance.is_paused or not self.is_called_dead(leader, now):
             self._ctx.out.clear_alarm(WANDERING)
             self._withholding = None
@@ -93,7 +93,7 @@ class PeerHealthPolicy:
         return self._ctx.roster.weights.has_quorum(fresh | (self.dead & {self._ctx.me}))
 
     def promise_ended(self, holder: str, now: Instant) -> None:
-        """Record whether the promise to `holder` ended because grants were withheld."""
+        """Record whether `holder` lost its lease because it was reported dead."""
         self._ctx.out.clear_alarm(WANDERING)
         is_withheld = self._withholding is not None and self._withholding[0] == holder
         if is_withheld or self._was_asked(holder, now):
@@ -101,6 +101,6 @@ class PeerHealthPolicy:
             self._deposed_ns = now.boot_ns
 
     def _was_asked(self, holder: str, now: Instant) -> bool:
-        """Return True if `holder` was recently asked to resign, even if the verdict is gone."""
+        """Return True if this node recently asked `holder` to resign for being reported dead."""
         valid_ns = REQUEST_VALID_NS + self._ctx.timing.promise_ns
         return self._asked == holder and now.boot_ns - self._asked_ns < valid_ns

@@ -1,9 +1,9 @@
 """Tracks hosts outside the cluster that answer for a VIP, so that they block no failover.
 
-The coordinator periodically probes for other hosts that answer for its VIPs, and lists them in
-HELLO. The other nodes report which of those MAC addresses are not their own. After a coordinator
-fails silently, its successor can therefore tell such a host from the old holder, which the probe
-must detect (docs/election.md, "A machine outside of the cluster that has the VIP").
+The coordinator periodically probes for other hosts that answer for its VIPs, and lists them for its
+peers. The peers report which of those MAC addresses are not their own. After a coordinator fails
+silently, its successor can therefore tell such a host from the old holder, which the probe must
+detect (docs/election.md, "A machine outside of the cluster that has the VIP").
 """
 
 from collections.abc import Collection
@@ -17,7 +17,7 @@ MAC_SIZE: Final = 6
 """A claim consists of the MAC address of the answering host, followed by the VIP."""
 CLAIMS_MAX: Final = 16
 KEPT_NS: Final = 600 * SECOND
-"""How long a coordinator's list of claims stays valid after its last HELLO."""
+"""How long a coordinator's list of conflicting hosts stays valid after it was last sent."""
 
 
 class VipConflicts:
@@ -27,13 +27,13 @@ class VipConflicts:
         """This host's MAC addresses; None while they are unknown."""
         self._holder = ""
         self._listed: frozenset[bytes] = frozenset()
-        """The claims that `_holder` received while it held the VIPs itself."""
+        """The (MAC, VIP) pairs that answered the last coordinator while it held the VIPs."""
         self._listed_ns = 0
         self._foreign_to: dict[str, tuple[bytes, ...]] = {}
         self.others: tuple[bytes, ...] = ()
-        """Claims of other hosts while this node holds the VIPs, for HELLO."""
+        """The (MAC, VIP) pairs of other hosts that answer while this node holds the VIPs."""
         self.foreign: tuple[bytes, ...] = ()
-        """The claims listed by the coordinator whose MAC address is not one of this host's."""
+        """The coordinator's conflicting (MAC, VIP) pairs whose MAC is not one of this host's."""
 
     def own_addresses_changed(self, macs: Collection[bytes]) -> None:
         self._own = frozenset(macs)
@@ -47,7 +47,7 @@ class VipConflicts:
             self._store_list(peer, frozenset(hello.claimants), now.boot_ns)
 
     def record(self, claims: Collection[bytes], now_ns: int) -> bool:
-        """Store the claims seen while holding the VIPs. Return True if one is from another host.
+        """Store who answers for the VIPs that this node holds. Return True if another host does.
 
         A second interface of this host in the same network also answers for the VIP.
         """

@@ -27,7 +27,7 @@ class VipLinks:
 
     @property
     def is_missing(self) -> bool:
-        """True if one of the interfaces does not exist: the guardian cannot add its VIP."""
+        """True if the interface of a VIP does not exist, so that the VIP cannot be added."""
         return self._accepted.is_missing
 
     @property

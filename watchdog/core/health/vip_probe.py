@@ -1,7 +1,7 @@
 """Checks whether another host still answers for a VIP before this node takes it.
 
-If the holder fell silent, the probe starts when the promise to it expires. It runs concurrently
-with the election, so it adds almost no delay. After a confirmed RELEASE the VIP is added
+If the holder fell silent, the probe starts when its lease expires. It runs concurrently with the
+election, so it adds almost no delay. If the holder confirmed removing the VIP, it is added
 immediately, and the probe only raises an alarm. The probe covers cases that no lease can prevent
 (docs/election.md, "What stays impossible").
 """
@@ -15,14 +15,14 @@ from watchdog.timing.instant import MS, SECOND, Instant
 
 LONG_PROBE_NS: Final = 1 * SECOND
 LONG_PROBES: Final = 2
-"""An elected node resigns after this many long probes were all answered."""
+"""A new leader resigns if another host answers this many one-second probes for a VIP."""
 CHECK_INTERVAL_NS: Final = 5 * SECOND
 """How often the VIP holder checks whether another host has the VIP too."""
 RECHECK_INTERVAL_NS: Final = 2 * SECOND
 """The check interval while a conflict alarm is active, to notice the end of the conflict."""
 CONFLICT: Final = "VIP_CONFLICT"
 CLAIMED: Final = "VIP_CLAIMED"
-"""Guardian alarm: another host announced the VIP, and the guardian re-announced it."""
+"""The alarm that another host announced the VIP, and that this node re-announced it."""
 
 
 class VipProbe:
@@ -30,7 +30,7 @@ class VipProbe:
         self._ctx = ctx
         self._vip_conflicts = claimants
         self._claims: tuple[bytes, ...] = ()
-        """The claims that answered the running probe."""
+        """The (MAC, VIP) pairs that answered the running probe."""
         self._may_override = False
         """The last coordinator held the VIPs although the same machines answered for them."""
         self._rid = 0
@@ -42,14 +42,14 @@ class VipProbe:
         self._due_ns = 0
 
     def holder_fell_silent(self, now: Instant) -> None:
-        """Start a probe when a promise expires, because the next leader will need the result."""
+        """Start a probe when the leader's lease expires; the next leader needs the result."""
         self._is_clear = False
         self._answered = 0
         if self._ctx.settings.has_vip and not self._ctx.roster.me.witness:
             self._start(self._ctx.timing.probe_ns, now)
 
     def holder_released(self) -> None:
-        """Record that the holder has removed its VIPs, so that escalation needs no probe."""
+        """Record that the holder has removed its VIPs, so that the next leader needs no probe."""
         self._is_clear = True
         self._answered = 0
 
@@ -64,11 +64,11 @@ class VipProbe:
         return False
 
     def is_answered(self) -> bool:
-        """Return True if another machine answered the latest probe before an escalation."""
+        """Return True if another host answered the latest probe sent before adding the VIPs."""
         return self._answered > 0 and not self._is_clear
 
     def is_lost(self) -> bool:
-        """Return True if another machine keeps answering: this node must not escalate."""
+        """Return True if another host keeps answering for a VIP, so this node must not add it."""
         is_overridden = self._ctx.settings.takeover or self._may_override
         return self._answered > LONG_PROBES and not is_overridden
 
@@ -88,7 +88,7 @@ class VipProbe:
             self.follow_up(now)
 
     def answered_by(self, rid: int, claims: tuple[bytes, ...]) -> None:
-        """Store the claims that a probe received. The probe's result arrives afterwards."""
+        """Store the (MAC, VIP) pairs that answered a probe. Its result arrives afterwards."""
         if rid == self._running:
             self._claims = claims
 
@@ -100,7 +100,7 @@ class VipProbe:
             self.follow_up(now)
 
     def finished(self, rid: int, *, answered: bool, detail: str, leads: bool = True) -> bool:
-        """Process a probe result. Return True if the escalation may be retried.
+        """Process a probe result. Return True if the leader may try again to add the VIPs.
 
         If this node does not lead, an answer comes from the legitimate holder and raises no alarm.
         """
@@ -138,7 +138,6 @@ class VipProbe:
         self._ctx.out.alarm(CONFLICT, text)
 
     def another_node_leads(self) -> None:
-        """Clear the VIP conflict alarms, because reporting them is now another leader's job."""
         self._ctx.out.clear_alarm(CONFLICT)
         self._ctx.out.clear_alarm(CLAIMED)
         self._answered = 0

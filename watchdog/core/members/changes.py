@@ -1,8 +1,8 @@
 """Online membership changes by joint consensus, driven by the coordinator.
 
 The coordinator issues the next member list only when a quorum of the current one has stored it and
-has promised this tenure. Two lists with different voters are separated by a joint list, which needs
-a quorum of both. So the quorums of any two lists that can be in use together share a voter. A new
+supports its lease. Two lists with different voters are separated by a joint list, which needs a
+quorum of both. So the quorums of any two lists that can be in use together share a voter. A new
 node is first added without a vote (docs/election.md, "Changes without a stop").
 """
 
@@ -44,7 +44,6 @@ class _PendingChange:
     until_ns: int
     is_begun: bool = False
     delay: str = NOT_STORED
-    """The error to report if the change times out."""
 
 
 class MemberChanges:
@@ -129,7 +128,7 @@ class MemberChanges:
     # --- the steps of a change
 
     def tick(self, now: Instant) -> None:
-        """Advance or time out a change. HELLO wakes the node often enough for the timeouts."""
+        """Advance or time out a membership change. Other periodic events make a timer needless."""
         if not (self._pending or self._forwarded or self._parts.roster.is_changing):
             self._cancel_unfinished(now)
             return
@@ -145,7 +144,7 @@ class MemberChanges:
             self._advance(leadership, now)
 
     def _cancel_unfinished(self, now: Instant) -> None:
-        """Confirm a stored list once the VIPs are up, so that no failover waits for the write.
+        """Reissue the member list in this term, after the VIPs are up so that no failover waits.
 
         Otherwise the unfinished change of a dead coordinator could take effect when it returns.
         """
@@ -177,7 +176,7 @@ class MemberChanges:
         return membership.number > 0 and membership.term >= leadership.epoch
 
     def _is_committed(self, stored_by: set[str]) -> bool:
-        """Return True if a quorum has stored the list, so that no earlier list can have one."""
+        """Return True if a quorum has stored the member list, which rules out all earlier lists."""
         return self._parts.roster.weights.has_quorum(stored_by)
 
     def _begin(self, order: _PendingChange, leadership: Leadership, now: Instant) -> None:
@@ -201,7 +200,7 @@ class MemberChanges:
         self._make(self._with_joining(request.seats), leadership, now)
 
     def _members_with_records(self, leadership: Leadership) -> set[str]:
-        """Return the members that have stored the records of all local resource managers.
+        """Return the members that have stored which server is primary and where services may run.
 
         They must be a quorum of the next voters. Otherwise that quorum could accept an outdated
         primary, or forget a node that has to be fenced.
@@ -216,7 +215,7 @@ class MemberChanges:
         return {parts.ctx.me, *(name for name in peers if resources.has_records(peers[name].hello))}
 
     def _give_votes(self, stored_by: set[str], leadership: Leadership, now: Instant) -> None:
-        """Promote the joining members that have stored the list and follow this node to voters."""
+        """Give a vote to each joining member that has stored the member list."""
         seats = self._parts.roster.membership.seats
         joined = tuple(s._replace(joining=s.joining and s.name not in stored_by) for s in seats)
         if joined != seats:

@@ -1,7 +1,7 @@
 """Adopts a newer member list, received from a peer or issued by this node.
 
-The list takes effect immediately, and is stored with the next record. This node's promise is
-unaffected, even if its holder is no longer a member (docs/election.md, "Changes without a stop").
+The list takes effect immediately, and is stored with the next state write. This node still honours
+the current lease, even if its holder was removed (docs/election.md, "Changes without a stop").
 """
 
 from typing import Final
@@ -54,7 +54,7 @@ class MemberLists:
             self._follow(theirs, now)
 
     def _was_missed(self, theirs: Membership) -> bool:
-        """Return True if the list being accepted results from an online change this node missed."""
+        """Return True if a peer's list shows that the configured change was already made."""
         stored, accepted = self._parts.store.durable, self._parts.roster.membership.seats
         if stored is not None and stored.membership is not None and theirs <= stored.membership:
             return False
@@ -77,7 +77,7 @@ class MemberLists:
             self.use(theirs, now)
 
     def _has_left_out_since(self, theirs: Membership) -> bool:
-        """Return True if this node missed `theirs`, and later ran `quorumdog form --without`."""
+        """Return True if `quorumdog form --without` ran here after the missed list `theirs`."""
         roster = self._parts.roster
         if roster.membership.is_stored or not roster.left_out or not theirs.number:
             return False

@@ -1,7 +1,7 @@
 """The member list, with addresses and a version stamp that orders all lists.
 
 A cluster starts with the members in its configuration files. From the first `quorumdog node`
-command on, the list is stored in the state record and sent in HELLO, and every node adopts the
+command on, the list is stored in the state record and sent to peers, and every node adopts the
 newest one it sees. `changes` issues new lists (docs/election.md, "Changes without a stop").
 """
 
@@ -16,7 +16,7 @@ FILE_OUTDATED: Final = "FILE_OUTDATED"
 
 
 class MemberRole(Enum):
-    """The role of a node in a member list. Only a MEMBER may lead."""
+    """The role of a node in a member list. Only a full member may lead."""
 
     MEMBER = "member"
     JOINING = "joining"
@@ -55,23 +55,23 @@ class Membership(NamedTuple):
     """A versioned member list. The greater of two lists is the newer one."""
 
     era: int
-    """Incremented when `accept` or `form --without` replaces a stored list."""
+    """Counts how often an operator has forcibly replaced the list, without a coordinator."""
     term: int
     """The term of the coordinator that made or confirmed the list, or of `form --without`."""
     number: int
-    """Counts the lists that coordinators have made in this era."""
+    """Counts the lists that coordinators have issued since the last forced replacement."""
     seats: Seats
     before: Seats = ()
     """The old list during a change of voters. A quorum of both lists is then needed."""
 
     @property
     def is_stored(self) -> bool:
-        """False for the configured list, of which the state record has only names and weights."""
+        """True if the whole list is kept on disk, rather than taken from the configuration file."""
         return bool(self.era or self.number)
 
     @property
     def present(self) -> Seats:
-        """The members to communicate with. A joint list opens no new connections."""
+        """The members to communicate with: during a change of voters, those of the old list."""
         return self.before or self.seats
 
     def standing_of(self, own: MemberEntry) -> MemberRole:

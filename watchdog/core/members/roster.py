@@ -1,9 +1,9 @@
 """Tracks the members: whether they are reachable, and whether they could lead.
 
-The roster stores each peer's last HELLO and the arrival time of its last message. Incarnations are
-unordered: a node's current one is that of its latest HELLO over TLS. One that was replaced or
-announced its exit never becomes current again (docs/election.md, "Terms"). Only `current_inc`
-matters for safety: a grant or promise of a dead process never counts.
+The roster stores each peer's last status message (HELLO) and when it was last heard. Each run of a
+peer's process has a random ID (incarnation); the current one is that of its latest HELLO over TLS.
+One that was replaced or announced its exit never becomes current again (docs/election.md, "Terms").
+Only `current_inc` matters for safety: a vote or acknowledgement of a dead process never counts.
 """
 
 from collections import OrderedDict
@@ -18,12 +18,10 @@ from watchdog.quorum import Weights
 from watchdog.timing.instant import Instant
 
 INCARNATIONS_MAX: Final = 16
-"""How many dead incarnations of each node are remembered."""
+"""How many ended runs of each node's process are remembered."""
 
 
 class LostReason(Enum):
-    """Why a peer counts as unreachable."""
-
     NEVER_SEEN = "never seen"
     SILENT = "silent"
     CLOSED = "connection closed"
@@ -55,25 +53,25 @@ class PeerState:
         self.inc: bytes | None = None
         self.hello: Hello | None = None
         self.old_hello: Hello | None = None
-        """The last HELLO before the connection closed; that process may still send datagrams."""
+        """The peer's last status before its connection closed; it may still send datagrams."""
         self.heard_ns: int | None = None
         """BOOTTIME of the peer's last authenticated message."""
         self.reach_ns = 0
         """How long the peer may be silent before it counts as unreachable."""
         self.sent_ns = 0
-        """BOOTTIME at which the last BEACON or GRANT was sent to the peer."""
+        """BOOTTIME at which the peer was last sent a heartbeat or an acknowledgement."""
         self.is_linked = False
         self.is_ranked = False
-        """False from the end of the peer's tenure to its next HELLO: no election waits for it."""
+        """Whether elections wait for this peer: not from its resignation to its next status."""
         self.remembered_seq = 0
-        """The highest durable `seq` that the peer's current incarnation has reported."""
+        """The highest version of its stored state that the peer's current process has reported."""
         self.earlier_seq = 0
-        """The highest `seq` of its earlier incarnations. A restored old state has a lower one."""
+        """The highest state version of the peer's earlier runs, to detect a restored backup."""
         self.gone: OrderedDict[bytes, None] = OrderedDict()
         self.refused: LostReason | None = None
 
     def retire(self, inc: bytes) -> None:
-        """Prevent this incarnation from becoming current (again)."""
+        """Mark the run `inc` of the peer's process as ended, so that it is never trusted again."""
         self.old_hello = None
         self.gone[inc] = None
         while len(self.gone) > INCARNATIONS_MAX:
@@ -83,7 +81,7 @@ class PeerState:
 Order = tuple[int, int, int]
 """A candidate's rank: (health, priority, negated position in the list). Greater is better.
 
-Health is 1 normally, and 0 for a node that has just resigned or is vetoed. If VIP interfaces are
+Health is 1 normally, and 0 for a node that has just resigned or is degraded. If VIP interfaces are
 down on the node, it is minus the number of affected VIPs.
 """
 
@@ -99,7 +97,7 @@ class Roster:
         self.counts_successors = False
         """Peers that wait only for this leader to stop its workloads count as candidates."""
         self.priorities = {member.name: member.priority for member in settings.members}
-        """The configured priorities. Members that are not configured here send theirs in HELLO."""
+        """The configured priority of each member. Members not configured here report their own."""
         self.me = next(m for m in settings.members if m.name == settings.name)
         self.peers: dict[str, PeerState] = {}
         self.membership, self.digest = settings.first_list()
@@ -142,7 +140,7 @@ class Roster:
         return Weights(dict(votes_of(membership.before)), weights) if membership.before else weights
 
     def is_trusted(self, name: str, hello: Hello) -> bool:
-        """Return True if the HELLO is from a live process of this cluster."""
+        """Return True if the status message is from a live process of this cluster."""
         is_ours = hello.cluster_id == self._settings.cluster_id and hello.proto == PROTOCOL
         return is_ours and hello.inc not in self.peers[name].gone
 
@@ -155,7 +153,7 @@ class Roster:
         ]
 
     def current_inc(self, name: str) -> bytes | None:
-        """Return the peer's incarnation whose promises and tenures count, if it sent a HELLO."""
+        """Return the ID of the current run of the peer's process; None if it is unknown."""
         peer = self.peers.get(name)
         return peer.inc if peer else None
 
@@ -163,7 +161,7 @@ class Roster:
         self.peers[name].is_linked = True
 
     def link_closed(self, name: str, inc: bytes) -> bool:
-        """Record a closed connection. Return False if it belonged to an earlier incarnation."""
+        """Record a closed connection. Return False if it was to an earlier process of the peer."""
         peer = self.peers[name]
         if peer.inc not in (None, inc):
             return False
@@ -174,7 +172,7 @@ class Roster:
         return True
 
     def hello_received(self, name: str, hello: Hello, now: Instant) -> bool:
-        """Store a HELLO. Return False if its process is dead, or its cluster or list differs."""
+        """Store a peer's status. Return False for a dead process, or another cluster or list."""
         peer = self.peers[name]
         if hello.inc in peer.gone:
             return False
@@ -217,14 +215,14 @@ class Roster:
         return bool(self.membership.number and hello.address) and is_older
 
     def _same_hello(self, peer: PeerState, now: Instant) -> bool:
-        """Handle an unchanged HELLO: mark the peer as alive, and as a candidate again."""
+        """Handle an unchanged status message: mark the peer as alive, and as a candidate again."""
         peer.is_linked = peer.is_ranked = True
         peer.refused = None
         self._record_alive(peer, now.boot_ns)
         return True
 
     def message_arrived(self, name: str, now: Instant) -> None:
-        """Mark a peer as alive after an authenticated message from its current incarnation."""
+        """Mark a peer as alive after an authenticated message from its current process."""
         peer = self.peers[name]
         if peer.hello is None and peer.old_hello is not None:
             peer.hello, peer.old_hello = peer.old_hello, None  # unranked until its next HELLO
@@ -238,7 +236,7 @@ class Roster:
         peer.heard_ns = boot_ns
 
     def forget_hellos(self) -> None:
-        """Forget all HELLOs after a network outage, but not which incarnations are dead."""
+        """Forget the peers' status after a network outage, but not which processes have ended."""
         self._weighed_until_ns = 0
         for peer in self.peers.values():
             peer.hello = peer.heard_ns = peer.old_hello = None
@@ -306,7 +304,7 @@ class Roster:
         return "" if peer.hello.quorum_connected else "does not hear a quorum"
 
     def order_of(self, name: str) -> Order:
-        """Return a peer's rank as a candidate, from its latest HELLO."""
+        """Return a peer's rank as a candidate, from its latest status; greater is better."""
         peer = self.peers[name]
         hello = peer.hello
         if hello is None:
@@ -315,23 +313,21 @@ class Roster:
         return (-hello.vips_down or standing, hello.priority, -peer.member.order)
 
     def better_than(self, order: Order, now: Instant) -> list[str]:
-        """Return the candidates that are preferred to `order`, the best first."""
+        """Return the peers that could lead and rank higher than `order`, the best first."""
         names = [n for n in self.peers if self.is_candidate(n, now) and self.order_of(n) > order]
         return sorted(names, key=self.order_of, reverse=True)
 
     def best(self, now: Instant) -> str | None:
-        """Return the preferred candidate among the peers; None if there is none."""
         names = [n for n in self.peers if self.is_candidate(n, now)]
         return max(names, key=self.order_of, default=None)
 
     def is_covered(self, now: Instant) -> bool:
-        """Return True if a quorum gives promises long enough for this node's hard deadline."""
+        """Return True if a quorum would honour a lease as long as this node needs."""
         if now.boot_ns >= self._weighed_until_ns:
             self._weigh(now.boot_ns)
         return self._is_covered
 
     def lost_reason(self, name: str, now: Instant) -> LostReason | None:
-        """Return why a peer counts as unreachable, or None if it is reachable."""
         peer = self.peers[name]
         if self.is_reachable(name, now):
             return None

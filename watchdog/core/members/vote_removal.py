@@ -2,7 +2,7 @@
 
 An operator runs `quorumdog form --without` on one survivor and is responsible for it, because no
 node can tell a dead host from a partitioned one. The survivor stores the member list with weight 0
-for the lost nodes and exits; its next process uses that list, and names them in HELLO. So a node
+for the lost nodes and exits; its next process uses that list, and tells its peers. So a node
 that still has the old list (a second survivor, or a lost node that returns) adopts the new list
 before it votes (docs/election.md, section 9).
 """
@@ -41,7 +41,7 @@ class VoteRemoval:
         self._digest: bytes | None = None
         """The digest of the list that is being stored for the next process."""
         self._agreed: set[str] = set()
-        """The peers whose own HELLO reports that they have no vote."""
+        """The peers that have themselves confirmed that they have no vote."""
         self._rid: int | None = None
         self._exit_ns: int | None = None
 
@@ -55,7 +55,7 @@ class VoteRemoval:
     # --- the operator's command
 
     def leave_out(self, rid: int, names: Collection[str], now: Instant) -> str:
-        """Remove the votes of `names` and reply to `rid` when done, or return why not."""
+        """Start removing the votes of `names`. Return why that is refused, or "" if it is not."""
         objection = self._objection_to(names, now)
         if not objection:
             parts = self._parts
@@ -141,7 +141,7 @@ class VoteRemoval:
     def check_for_rival(self, peer: str, asked: Vote | Beacon, now: Instant) -> None:
         """Resign if a node whose vote was removed campaigns or leads under the old member list.
 
-        Two nodes could then hold the VIPs, so this one stays ineligible for as long as a promise to
+        Two nodes could then hold the VIPs, so this one stays ineligible for as long as a lease of
         that node would last.
         """
         parts = self._parts
@@ -190,7 +190,7 @@ class VoteRemoval:
             parts.exit(1, "the members have changed: restarting with the new member list")
 
     def next_ns(self) -> int | None:
-        """Return the BOOTTIME at which to exit, if any. A leader first ends its tenure."""
+        """Return the BOOTTIME at which to exit and restart, if any. A leader resigns first."""
         return None if self._parts.leadership is not None else self._exit_ns
 
 
