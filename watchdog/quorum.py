@@ -11,22 +11,19 @@ from enum import Enum
 
 
 class VoteResult(Enum):
-    """The outcome of an election, given the votes counted so far."""
-
     WON = "won"
     LOST = "lost"
     PENDING = "pending"
 
 
 class Weights:
-    """The configured weight of every voter."""
-
     def __init__(
         self, weights: Mapping[str, int], coming: "Weights | None" = None, total: int | None = None
     ) -> None:
-        """`coming`: the next voters during a change; `total`, `need` and `sum` ignore them.
+        """Store the weights. During a membership change, a quorum of `coming` is needed too.
 
-        `total`: the weight of all voters, if `weights` has only some of them.
+        `total` is the weight of all voters, if `weights` has only some of them. `self.total`,
+        `need` and `sum` ignore `coming`.
         """
         self._coming = coming
         self._weights = dict(weights)
@@ -49,14 +46,13 @@ class Weights:
         return self._coming is None or self._coming.has_quorum(names)
 
     def meets_every_quorum(self, names: Collection[str]) -> bool:
-        """Return True if the voters other than `names` are not a quorum of either list."""
+        """Return True if every possible quorum includes at least one of `names`."""
         if 2 * self.sum(names) < self.total:
             return False
         return self._coming is None or self._coming.meets_every_quorum(names)
 
     @property
     def need(self) -> int:
-        """The smallest weight that is a quorum."""
         return self.total // 2 + 1
 
     def tally(self, granted: Collection[str], refused: Collection[str]) -> VoteResult:

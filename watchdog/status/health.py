@@ -1,4 +1,4 @@
-"""The health criteria that `quorumdog status` and the web page must agree on. Pure."""
+"""The health criteria that `quorumdog status` and the web page must agree on."""
 
 from typing import Final
 
@@ -6,7 +6,6 @@ from watchdog.status import services
 from watchdog.status.reply import CheckStatus, NodeStatus, StatusReply
 
 SETTLED: Final = ("STANDBY", "COORDINATOR")
-"""The states of a node in normal operation."""
 
 
 def is_removed(body: StatusReply) -> bool:

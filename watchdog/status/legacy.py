@@ -23,15 +23,15 @@ FELL_SILENT: Final = "fell silent"
 IS_LOST: Final = " is lost: "
 NODE_DIED: Final = "its node process died"
 LEAVES_CLUSTER: Final = " leaves the cluster"
-"""Follows the node's name in the reason of a switchover that `quorumdog node` requests."""
+"""The text after the node's name in the reason of a switchover that precedes its removal."""
 WOKE_LATE: Final = "; it woke "
-"""Separates a reason from the scheduling delay that may explain it."""
+"""The separator between a reason's text and the scheduling delay that may explain it."""
 GUARDIAN_DEAD: Final = "the guardian is dead"
-"""The field `why` of the log event `sentinel_acted`."""
+"""The reason that is logged when the backup (sentinel) process has removed the VIPs."""
 PROMOTE: Final = "promote the server"
-"""The field `order` of the log event `order_done`."""
+"""The text by which older versions recognize a PostgreSQL promotion in the event history."""
 HAS_ALARMS: Final = " has alarms: "
-"""Follows the peer's name in a warning of a status reply."""
+"""The text after the peer's name in a status warning about that peer's alarms."""
 
 _PREFIXES: Final = {
     POSTGRESQL: ReasonCode.POSTGRESQL,
@@ -89,7 +89,7 @@ def is_member_removal(text: str, node: str) -> bool:
 
 
 def is_promotion(action: str, text: str) -> bool:
-    """Return whether an `order_done` event with these fields reports a PostgreSQL promotion."""
+    """Return whether a logged action of the PostgreSQL manager was a promotion."""
     return action == "promote" or text == PROMOTE
 
 

@@ -46,7 +46,7 @@ def normalize(body: Mapping[str, object]) -> StatusReply:
 
 
 def parse(body: Mapping[str, Any]) -> StatusReply:
-    """Normalize `body` and shorten quoted texts. Raise StatusError if a required field is bad."""
+    """Validate a status reply. Raise StatusError if a field that decides health is invalid."""
     if body.get("schema") != SCHEMA:
         raise StatusError(f"its status has schema {str(body.get('schema'))[:TEXT_SIZE_MAX]}, not 1")
     status = normalize(body)

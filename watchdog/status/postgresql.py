@@ -1,8 +1,8 @@
-"""Encodes and decodes the problems that would prevent a PostgreSQL failover. Pure.
+"""Encodes and decodes the problems that would prevent a PostgreSQL failover.
 
-The keeper (the PostgreSQL manager) publishes them in the JSON object at the end of its payload.
-Every node process reads the payloads itself, so a witness or a node whose keeper is down reports
-the same problems. The sender may run another version, so malformed values count as missing.
+The PostgreSQL manager publishes them as JSON at the end of the state that it sends to its peers.
+Every node process reads that state itself, so a witness or a node whose manager is down reports the
+same problems. The sender may run another version, so malformed values count as missing.
 """
 
 import json
@@ -13,12 +13,12 @@ from typing import Any, Final, NamedTuple
 from watchdog.status.reply import StatusReply
 
 KEY: Final = "problems"
-"""The JSON key of the problems, in a keeper's payload and in its report to the node process."""
+"""The JSON key under which the PostgreSQL manager reports its problems."""
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
 ROWS_MAX: Final = 256
 NO_RECORD: Final = "0"
-"""The format version of a payload that has problems but no primary record. Keepers ignore it."""
+"""The format version of published state that only lists problems, and names no primary."""
 _code: Final = re.compile(r"[a-z][a-z0-9_]{0,62}")
 _password: Final = re.compile(
     r"(password\s*=\s*)(?:'(?:[^'\\]|\\.)*'?)?(?:\\.|\S)*|(://[^:/@\s]*:)\S*(?=@)", re.IGNORECASE
@@ -38,7 +38,7 @@ class NodeProblem(NamedTuple):
 
 
 def encode(problems: Iterable[NodeProblem]) -> list[dict[str, str]]:
-    """Return as many problems as fit into a keeper's payload, with passwords masked."""
+    """Return as many problems as fit into a message to the peers, with passwords masked."""
     rows = [
         {key: _shortened(_password.sub(r"\1\2***", text)) for key, text in one._asdict().items()}
         for one in problems
@@ -63,7 +63,7 @@ def in_note(note: str) -> list[NodeProblem]:
 
 
 def replace_in_note(note: str, problems: Iterable[NodeProblem]) -> str:
-    """Replace the problems in a keeper's payload, leaving the failover data unchanged."""
+    """Replace the problems in a PostgreSQL manager's published state, and keep the rest."""
     head, values = _split(note)
     values["published"][KEY] = encode(problems)
     return f"{head.rstrip() or NO_RECORD} {json.dumps(values)}"

@@ -12,8 +12,6 @@ SCHEMA: Final = 1
 
 
 class QuorumStatus(TypedDict):
-    """The reachable and the required vote weight."""
-
     have: int
     need: int
     ok: bool
@@ -65,7 +63,7 @@ class CheckStatus(TypedDict):
 
 
 class HeartbeatStatus(TypedDict):
-    """The connectivity to one peer, in both directions."""
+    """The health-check heartbeat statistics for one peer, in both directions."""
 
     node: str
     verdict: str
@@ -110,8 +108,6 @@ class ServiceInstance(TypedDict):
 
 
 class StopRequest(TypedDict):
-    """The operator command that keeps a service stopped."""
-
     by: str
     reason: str
 

@@ -43,7 +43,7 @@ FETCH: Final = "run `quorumdog key save` on a working node, and copy the key fil
 
 
 class ParsedKey(NamedTuple):
-    """An authkey file's key, or its `error`. `notice` is a non-fatal warning, such as GUESSABLE."""
+    """The key in an authkey file, or why it is unusable. `notice` is a non-fatal warning."""
 
     key: bytes
     error: str = ""
@@ -51,7 +51,7 @@ class ParsedKey(NamedTuple):
 
 
 def read(content: bytes) -> ParsedKey:
-    """Parse an authkey file. Errors and warnings complete the sentence "the authkey FILE ..."."""
+    """Parse an authkey file. An error or warning is a phrase to print after the file's name."""
     if not SIZE_MIN <= len(content) <= SIZE_MAX:
         size = f"{len(content)} bytes" if len(content) <= SIZE_MAX else f"over {SIZE_MAX} bytes"
         return ParsedKey(b"", f"has {size}; it needs {SIZE_MIN} to {SIZE_MAX}")

@@ -24,7 +24,7 @@ STRING_SIZE_MAX: Final = 1024
 """Maximum string size in bytes: 256 characters of up to four bytes each."""
 
 HELLOS_MAX: Final = 128
-"""Number of peers whose last HELLO is cached; a node sends the same HELLO for hours."""
+"""Number of peers whose last status message is cached; it stays the same for hours."""
 
 ENVELOPE_SIZE: Final = 4
 _BY_NUMBER: Final = {layout.number: layout for layout in LAYOUTS}
@@ -40,7 +40,7 @@ _INTEGER_SIZES: Final = {0xCC: 2, 0xCD: 3, 0xCE: 5, 0xCF: 9}
 
 
 class Packed(NamedTuple):
-    """An encoded message without its `seq`, which differs for each receiver."""
+    """An encoded message without its sequence number, which differs for each receiver."""
 
     head: bytes
     body: bytes
@@ -100,7 +100,7 @@ def decode(payload: bytes, peer: str) -> Message:
 
 
 def decode_numbered(payload: bytes, peer: str) -> tuple[int, Message]:
-    """Like `decode`, but also return the `seq` that identifies duplicates of the message."""
+    """Decode a message, and return it after the sequence number that identifies duplicates."""
     if payload.startswith(_HELLO_HEAD) and len(payload) <= SHORT_SIZE:
         return _decode_hello(payload, peer)
     return _decode(payload, peer)

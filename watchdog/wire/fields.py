@@ -31,7 +31,7 @@ ADDRESS_SIZE_MAX: Final = 39
 U16_MAX: Final = 65_535
 BY_SIZE_MAX: Final = 64
 REASON_SIZE_MAX: Final = 200
-"""Maximum length of a maintenance reason, chosen so that a HELLO fits in one frame."""
+"""Maximum length of a maintenance reason, so that a peer status message fits in one frame."""
 
 _is_name: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}").fullmatch
 
@@ -166,7 +166,7 @@ def read_seats(value: object) -> Seats:
 
 
 def read_membership(value: object) -> Membership:
-    """Validate a membership. Its counters are bounded so that incrementing cannot overflow."""
+    """Validate a versioned member list, whose counters must be too low to overflow."""
     if isinstance(value, tuple) and len(value) == len(Membership._fields):
         era, term, number = (read_u64(part) for part in value[:3])
         read = Membership(era, term, number, read_seats(value[3]), read_seats(value[4]))

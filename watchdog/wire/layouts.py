@@ -38,7 +38,6 @@ from watchdog.wire.fields import (
 from watchdog.wire.maintenance import COMMANDS
 
 REQUIRED: Final = object()
-"""Placeholder default of a field that must be present."""
 
 
 @dataclass(frozen=True, slots=True)

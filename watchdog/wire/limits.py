@@ -8,7 +8,7 @@ limits their array lengths. Token sizes are from the msgpack specification.
 from typing import Final
 
 SHORT_SIZE: Final = 1024
-"""Payloads up to this size, which includes all ordinary messages, skip `check_limits`."""
+"""Payloads up to this size, which includes all ordinary messages, need no check of limits."""
 ELEMENTS_MAX: Final = 1024
 DEPTH_MAX: Final = 8
 

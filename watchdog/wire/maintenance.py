@@ -1,4 +1,4 @@
-"""Encodes the store of operator commands, for a slot of its file and for HELLO.
+"""Encodes the replicated operator commands, for their file and for the peer status message.
 
 The encoding is the msgpack array [version, wall clock in ms, [entry, ...]], compressed with zlib.
 The wall clock covers the time in which this node was down: entries age by as much as it advanced,
@@ -26,7 +26,7 @@ from watchdog.wire.limits import check_limits
 
 VERSION: Final = 1
 SIZE_MAX: Final = 3_900
-"""Bytes that fit into a slot beside its header, the node name and the checksum."""
+"""The space in bytes for the commands in one copy of their file, excluding header and checksum."""
 UNCOMPRESSED_SIZE_MAX: Final = 32 * 1024
 TEXT_SIZES: Final = (256, 64, 16, 0)
 """Texts are truncated to each of these lengths in turn until the entries fit."""
@@ -42,7 +42,6 @@ def pack_commands(entries: Entries, wall_ms: int) -> bytes:
 
 
 def unpack_commands(packed: bytes, wall_ms: int) -> Entries:
-    """Decode the result of `pack_commands`, or raise MaintenanceRecordError."""
     try:
         plain = zlib.decompressobj().decompress(packed, UNCOMPRESSED_SIZE_MAX)
     except zlib.error as error:
@@ -110,4 +109,4 @@ def _read_pieces(value: object) -> Entries:
 
 
 COMMANDS: Final = FieldKind("commands", _read_pieces, write=_write_pieces)
-"""Entries in HELLO, compressed because plain arrays would exceed older decoders' limits."""
+"""The field type of operator commands, compressed to stay within older decoders' limits."""

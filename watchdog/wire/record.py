@@ -1,6 +1,6 @@
-"""Encodes a node's durable election state (`HardState`) as the payload of a slot file.
+"""Encodes a node's durable election state (term, vote and members) for its state file.
 
-The slot's checksum has already been verified, so a record is either decoded completely or rejected
+The file's checksum has already been verified, so a record is either decoded completely or rejected
 with a reason; no value is guessed. The payload is the msgpack array [version, seq, term, voted_for,
 max_promise_ms, digest, members, old_members]. `members` is [name, weight, name, weight, ...],
 compact enough for nine typical members to fit in one sector. Version 2 stores the full membership
@@ -27,7 +27,7 @@ VERSION: Final = 1
 VERSION_WITH_LIST: Final = 2
 
 MEMBERS_MAX: Final = 128
-"""Maximum number of members decoded. How many fit in a slot depends on their names."""
+"""Maximum number of members decoded. How many fit in the state file depends on their names."""
 
 _ARRAY_SIZE: Final = 8
 
@@ -55,7 +55,6 @@ def pack_record(record: HardState) -> bytes:
 
 
 def unpack_record(packed: bytes) -> HardState:
-    """Decode what `pack_record` wrote; anything else raises RecordError."""
     try:
         array = msgpack.unpackb(
             packed, use_list=False, max_array_len=2 * MEMBERS_MAX, max_map_len=0

@@ -1,6 +1,6 @@
-"""Key derivation from the authkey, and encryption of exit releases.
+"""Key derivation from the authkey, and encryption of a dead process's lease release.
 
-An exit release ("will" in the protocol) is a RELEASE message for a whole incarnation, that is, one
+An exit release ("will" in the protocol) gives up the leases of a whole incarnation, that is, one
 run of the node process. The node process encrypts it at start-up. The guardian, which has no
 cryptography library, sends it after that process has exited and teardown is complete. A replay is
 harmless because it can only name a dead incarnation, so the nonce is random and no replay window is
@@ -30,10 +30,10 @@ TAG_SIZE: Final = 16
 WILL_SIZE_MAX: Final = 256
 WILL_VERSION: Final = 1
 WILL_REASON: Final = "its node process died"
-"""Part of the format: receivers compare the whole message, so it also has no `reason_code`."""
+"""The reason text in a dead process's lease release. Receivers require this exact wording."""
 
 _HEAD: Final = struct.Struct(f">BB{INC_SIZE}s")
-"""Header of an exit release: version, key ID, incarnation. The nonce follows."""
+"""Header of a dead process's lease release: version, key ID, process run ID."""
 UNKNOWN: Final = "unknown sender"
 """The peer name used in errors about a datagram that could not be authenticated."""
 
@@ -61,7 +61,7 @@ def derive(
 def seal_exit_release(
     authkey: bytes, cluster_id: bytes, node: str, inc: bytes, nonce: bytes, key_id: int = 0
 ) -> bytes:
-    """Return the encrypted exit release for incarnation `inc` of `node`.
+    """Encrypt the message that gives up the lease of process run `inc` after it has exited.
 
     `nonce` must be NONCE_SIZE fresh random bytes. The result has at most WILL_SIZE_MAX bytes.
     """
@@ -72,7 +72,7 @@ def seal_exit_release(
 
 
 def open_exit_release(authkey: bytes, cluster_id: bytes, datagram: bytes) -> tuple[str, bytes]:
-    """Decrypt an exit release and return (node, incarnation). Raises ProtocolError if invalid."""
+    """Decrypt a dead process's lease release into (node, run ID), or raise ProtocolError."""
     if not _HEAD.size + NONCE_SIZE + TAG_SIZE < len(datagram) <= WILL_SIZE_MAX:
         raise ProtocolError(UNKNOWN, f"invalid size for an exit release: {len(datagram)} bytes")
     version, key_id, inc = _HEAD.unpack_from(datagram)
@@ -93,7 +93,7 @@ def open_exit_release(authkey: bytes, cluster_id: bytes, datagram: bytes) -> tup
 
 
 def will(node: str, inc: bytes) -> Release:
-    """Return the RELEASE announcing that an incarnation has exited and its teardown is complete."""
+    """Return the message that announces that process run `inc` has exited and holds no VIPs."""
     gone = Tenure(node, inc, GONE_NO)
     return Release(gone, term=0, successor=None, gone=True, was_on=True, reason=WILL_REASON)
 

@@ -18,7 +18,7 @@ from watchdog.wire.errors import ProtocolError
 from watchdog.wire.seal import KEY_SIZE, TAG_SIZE, UNKNOWN, derive
 
 VERSION: Final = 0x81
-"""First byte of a session datagram. An exit release starts with a byte below 0x80."""
+"""First byte of a session datagram. The only other type of datagram starts below 0x80."""
 KEY_ID: Final = 0
 SESSION_TAG_SIZE: Final = 8
 NUMBER_MAX: Final = 2**64 - 1
@@ -52,7 +52,7 @@ class DatagramSession:
     def __init__(
         self, authkey: bytes, cluster_id: bytes, ours: bytes, theirs: bytes, key_id: int = KEY_ID
     ) -> None:
-        """`ours` and `theirs` are the incarnation IDs of the two node processes."""
+        """Derive the session keys from the random run IDs of this process and of the peer's."""
         assert len(ours) == len(theirs) == INC_SIZE
         out = _material(authkey, cluster_id, ours + theirs, key_id)
         into = _material(authkey, cluster_id, theirs + ours, key_id)
@@ -85,7 +85,7 @@ class DatagramSession:
 
 
 def is_round(datagram: bytes) -> bool:
-    """Return whether the first byte marks a session datagram rather than an exit release."""
+    """Return whether the first byte marks an election datagram, not a dead process's notice."""
     return datagram[:1] == b"\x81"
 
 

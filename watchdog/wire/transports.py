@@ -66,7 +66,6 @@ class ReplayWindow:
         return age < self._size and not (self._bits >> age) & 1
 
     def add(self, number: int) -> None:
-        """Record `number` as received; `is_new` must have accepted it."""
         age = self.newest - number
         if age >= 0:
             self._bits |= 1 << age
@@ -111,7 +110,7 @@ class TransportSelector:
     )
 
     def __init__(self, reach_ns: int, sent: int = 0) -> None:
-        """`sent` is the last datagram number used for an earlier process of this peer."""
+        """Start tracking a peer process. Datagram numbers continue after `sent`."""
         self._reach_ns = reach_ns
         self._window = ReplayWindow()
         self._seq = 0
@@ -126,12 +125,11 @@ class TransportSelector:
         self.copies = 0
         """Number of messages dropped as duplicates of a copy from the other transport."""
         self.last_round: Transport | None = None
-        """The transport over which the last BEACON or GRANT arrived."""
+        """The transport over which the last heartbeat or acknowledgement arrived."""
 
     # --- sending
 
     def next_seq(self) -> int:
-        """Allocate the `seq` of the next message, shared by its UDP and TCP copies."""
         self._seq += 1
         return self._seq
 
