@@ -6,7 +6,7 @@ that reason is then looked up. Unrelated events and missing information are list
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.history.entry import HistoryEntry
@@ -18,6 +18,7 @@ from watchdog.history.moves import (
     NodeEvent,
     NodeHistory,
     find,
+    is_vips_up,
     reason_of,
     tenure,
 )
@@ -407,28 +408,14 @@ def _then(context: _MoveContext) -> tuple[str, ...]:
     won = next((e for e in _winner_entries(context) if e.event == "elected"), None)
     votes = won.text("votes").replace(",", " and ") if won else ""
     texts.append(f"{move.winner} was elected{f' with the votes of {votes}' if votes else ''}")
-    promotions = (
-        e
-        for e in _winner_entries(context)
-        if e.event == "order_done" and legacy.is_promotion(e.text("action"), e.text("order"))
-    )
-    if promoted := next(promotions, None):
-        why = f", because {promoted.text('why')}" if promoted.text("why") else ""
-        texts.append(f"PostgreSQL on {move.winner} was promoted{why}")
-        lost = promoted.integer("lost")
-        if not promoted.text("lost"):
-            texts.append("the loss is unknown")
-        else:
-            texts.append(f"{'at least ' if lost else ''}{lost} bytes were lost")
-    texts += [
-        f"{move.winner} fenced {e.text('target')}"
-        for e in _winner_entries(context)
-        if e.event == "fenced"
-    ]
-    up = _vips_up(context)
+    steps = sorted(_takeover_steps(context), key=lambda step: step[0])
+    texts += [text for _, text in steps]
     hook = next((e for e in _winner_entries(context) if e.event == "hook_exited"), None)
-    if up is not None:
+    if _vips_up(context) is not None:
         texts.append(f"{move.winner} took the VIPs")
+    elif target := _pending_fence(context, steps[-1][0] if steps else 0):
+        remedy = f"if it is powered off: `quorumdog service fenced {target}`"
+        texts.append(f"{move.winner} is waiting until {target} is fenced ({remedy})")
     elif context.winner.entries:
         texts.append(f"{move.winner} did not take the VIPs")
     if hook is not None and hook.text("hook") == "escalation":
@@ -436,6 +423,38 @@ def _then(context: _MoveContext) -> tuple[str, ...]:
             f"its escalation hook ended after {_seconds(hook.integer('ms'))}: {hook.text('why')}"
         )
     return (*texts, *_services(context))
+
+
+def _takeover_steps(context: _MoveContext) -> Iterator[tuple[int, str]]:
+    """Yield the time and description of each fencing, and of the promotion of PostgreSQL."""
+    move, entries = context.move, _winner_entries(context)
+    for history in context.histories:
+        for entry in history.entries:
+            if entry.event == "service_ordered" and entry.text("action") == "fenced":
+                after_ms = history.at_ms(entry) - move.at_ms
+                if after_ms >= 0 and (move.delay_ms is None or after_ms <= move.delay_ms):
+                    text = f"{entry.text('by')} confirmed that {entry.text('service')} is fenced"
+                    yield history.at_ms(entry), text
+    for entry in entries:
+        if entry.event == "fenced":
+            yield context.winner.at_ms(entry), f"{move.winner} fenced {entry.text('target')}"
+    orders = (entry for entry in entries if entry.event == "order_done")
+    promotions = (e for e in orders if legacy.is_promotion(e.text("action"), e.text("order")))
+    if promoted := next(promotions, None):
+        at_ms, lost = context.winner.at_ms(promoted), promoted.integer("lost")
+        why = f", because {promoted.text('why')}" if promoted.text("why") else ""
+        yield at_ms, f"PostgreSQL on {move.winner} was promoted{why}"
+        loss = f"{'at least ' if lost else ''}{lost} bytes were lost"
+        yield at_ms, loss if promoted.text("lost") else "the loss is unknown"
+
+
+def _pending_fence(context: _MoveContext, since_ms: int) -> str:
+    """Return the node that the winner has been trying to fence since `since_ms`, or ""."""
+    entries = _winner_entries(context)
+    if context.move.delay_ms is not None or entries[-1:] != context.winner.entries[-1:]:
+        return ""  # it has taken the VIPs, or has resigned
+    attempts = (e for e in reversed(entries) if e.event == "fencing")
+    return next((e.text("target") for e in attempts if context.winner.at_ms(e) > since_ms), "")
 
 
 def _services(context: _MoveContext) -> tuple[str, ...]:
@@ -477,12 +496,7 @@ def _winner_entries(context: _MoveContext) -> tuple[HistoryEntry, ...]:
 
 
 def _vips_up(context: _MoveContext) -> HistoryEntry | None:
-    """Return the entry for the VIPs coming up.
-
-    The guardian's is preferred, because with services the node process logs the event earlier.
-    """
-    result = [e for e in _winner_entries(context) if e.event == "escalated"]
-    return next((e for e in result if e.part == "guardian"), result[0] if result else None)
+    return next(filter(is_vips_up, _winner_entries(context)), None)
 
 
 def _teardown(context: _MoveContext) -> HistoryEntry | None:

@@ -123,6 +123,7 @@ _TEMPLATES: Final = {
     "check_down": "the check {check} went down: {reason}",
     "check_elsewhere": "the check {check} found the service elsewhere: {reason}",
     "service_failed": "the service {service} failed: {why}",
+    "service_killed": "the service {service} was killed: {why}",
     "vip_claimed": "another machine announced a VIP: {why}",
     "stop_requested": "the daemon received SIGTERM",
     "clock_jumped": "the machine was suspended or paused",

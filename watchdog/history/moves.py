@@ -42,6 +42,8 @@ class Move(NamedTuple):
     """Why the former coordinator stepped down, as the other nodes saw it."""
     tried: tuple[tuple[int, str], ...] = ()
     """The (term, winner) of intermediate elections whose winner never took the VIPs."""
+    delay_ms: int | None = 0
+    """The time from the election until the VIPs were up; None if they never were, 0 if unknown."""
 
 
 class NodeEvent(NamedTuple):
@@ -57,8 +59,7 @@ class NodeEvent(NamedTuple):
 
 class _Election(NamedTuple):
     at_ms: int
-    has_vips: bool
-    """Whether the winner took the VIPs; assumed if its history is unavailable."""
+    delay_ms: int | None
     formers: Counter[str]
     reasons: Counter[Reason]
 
@@ -68,46 +69,52 @@ def reason_of(entry: HistoryEntry, field: str = "reason") -> Reason:
     return legacy.reason(entry.text("reason_code"), entry.text(field))
 
 
+def is_vips_up(entry: HistoryEntry) -> bool:
+    """Return whether the entry records that the VIPs were added.
+
+    The node process logs the same event, but also while the service runner holds the VIPs back.
+    """
+    return entry.event == ESCALATED and entry.part == "guardian"
+
+
 def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
     """Return all moves by term, merging into the next one any whose winner never took the VIPs."""
     elections: dict[tuple[int, str], _Election] = {}
     for history in histories:
-        for entry, has_vips in _won(history):
+        for entry, delay_ms in _won(history):
             key = entry.integer("term"), history.name
-            elections[key] = _Election(history.at_ms(entry), has_vips, Counter(), Counter())
+            elections[key] = _Election(history.at_ms(entry), delay_ms, Counter(), Counter())
     for history in histories:
         for entry in history.entries:
             if entry.event == CHANGED:
                 _add_observation(elections, history, entry)
     moves: list[Move] = []
-    had_vips = True
-    for (term, winner), (at_ms, has_vips, formers, reasons) in sorted(elections.items()):
+    for (term, winner), (at_ms, delay_ms, formers, reasons) in sorted(elections.items()):
         seen = max(formers, key=lambda name: formers[name], default="")
         former = seen or (moves[-1].winner if moves else "")
         reason = max(reasons, key=lambda one: reasons[one], default=NO_REASON)
-        if moves and not had_vips:
+        if moves and moves[-1].delay_ms is None:
             failed = moves.pop()
             tried = (*failed.tried, (failed.term, failed.winner))
-            moves.append(Move(term, failed.former, winner, at_ms, failed.reason, tried))
+            moves.append(Move(term, failed.former, winner, at_ms, failed.reason, tried, delay_ms))
         else:
-            moves.append(Move(term, former, winner, at_ms, reason))
-        had_vips = has_vips
+            moves.append(Move(term, former, winner, at_ms, reason, (), delay_ms))
     return tuple(moves)
 
 
-def _won(history: NodeHistory) -> Iterator[tuple[HistoryEntry, bool]]:
-    """Yield each election that the node won, and whether it then took the VIPs."""
+def _won(history: NodeHistory) -> Iterator[tuple[HistoryEntry, int | None]]:
+    """Yield each election that the node won, with its `Move.delay_ms`."""
     won: HistoryEntry | None = None
-    has_vips = False
+    delay_ms: int | None = None
     for entry in history.entries:
         if entry.event == WON:
             if won is not None:
-                yield won, has_vips
-            won, has_vips = entry, False
-        elif entry.event == ESCALATED:
-            has_vips = True
+                yield won, delay_ms
+            won, delay_ms = entry, None
+        elif won is not None and delay_ms is None and is_vips_up(entry):
+            delay_ms = max(0, entry.at_ms - won.at_ms)
     if won is not None:
-        yield won, has_vips
+        yield won, delay_ms
 
 
 def _add_observation(
@@ -119,7 +126,7 @@ def _add_observation(
     if known:
         election = elections[max(known)]
     elif former:
-        election = _Election(history.at_ms(entry), True, Counter(), Counter())
+        election = _Election(history.at_ms(entry), 0, Counter(), Counter())
         elections[term, winner] = election
     else:
         return  # the node has just started and found an existing coordinator

@@ -86,9 +86,13 @@ def near(histories: list[NodeHistory], move: Move) -> list[NodeHistory]:
     for history in histories:
         entries = history.entries
         start = bisect_left(entries, move.at_ms, key=history.at_ms)
-        end = bisect_left(entries, move.at_ms + MARGIN_MS, lo=start, key=history.at_ms)
+        end = bisect_left(entries, _end_ms(move), lo=start, key=history.at_ms)
         found.append(history._replace(entries=entries[max(0, start - NEAR) : end]))
     return found
+
+
+def _end_ms(move: Move) -> int:
+    return move.at_ms + (move.delay_ms or 0) + MARGIN_MS
 
 
 def _index(
@@ -122,7 +126,7 @@ def _with_context(move: Move | None, index: "PageCache") -> Steps[MoveDetails]:
         if node.error:
             pages.keep(node)
             continue
-        until_ms = move.at_ms + node.ahead_ms + MARGIN_MS
+        until_ms = _end_ms(move) + node.ahead_ms
         pages.add((yield {"node": node.name, "until_ms": until_ms}))
         while fields := pages.older(move.at_ms - BEFORE_MS, node.name):
             pages.add((yield fields[0]))

@@ -339,7 +339,7 @@ def _move(found: Explanation, view: Overview) -> Iterator[Inside]:
     route = f"{move.former} to {move.winner}" if move.former else f"to {move.winner}"
     if move.former == move.winner:
         route = f"away from {move.winner} and back to it"
-    away = None
+    away = element("small", "the VIPs are not up yet") if move.delay_ms is None else None
     if found.away_ms is not None:
         away = element("small", f"no node had the VIPs for {found.away_ms / 1000:.2f} s")
     more = [

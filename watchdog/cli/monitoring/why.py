@@ -59,7 +59,10 @@ def lines(found: Explanation) -> Iterator[str]:
     where = f"from {move.former} to {move.winner}" if move.former else f"to {move.winner}"
     if move.former == move.winner:
         where = f"away from {move.winner} and back to it"
-    yield f"{moment(move.at_ms)}: the VIPs moved {where}"
+    if move.delay_ms is None:
+        yield f"{moment(move.at_ms)}: {move.winner} was elected, but has not taken the VIPs"
+    else:
+        yield f"{moment(move.at_ms)}: the VIPs moved {where}"
     yield f"  first:    {found.cause or 'not known'}"
     yield f"  then:     {'; '.join(found.then)}"
     yield f"  away:     {_away(found)}"
@@ -72,6 +75,8 @@ def lines(found: Explanation) -> Iterator[str]:
 
 
 def _away(found: Explanation) -> str:
+    if found.move.delay_ms is None:
+        return "not over yet"
     allowed = f"{found.allowed_ms / 1000:.2f} s"
     limit = f"after a silent failure it is {allowed} at most" if found.allowed_ms else ""
     if found.away_ms is None:

@@ -3,8 +3,10 @@
 import pytest
 
 from tests.unit.watchdog.history.nodes import Cluster
+from watchdog.cli.monitoring.why import lines
 from watchdog.history.causes import Explanation, explain
 from watchdog.history.moves import find
+from watchdog.history.reading import near
 
 
 def why(cluster: Cluster, **faults: str) -> Explanation:
@@ -424,3 +426,72 @@ def test_a_service_that_failed_too_often() -> None:
     found = why(cluster)
     assert found.cause == "on a, the service app failed 4 times"
     assert found.then[-1] == "b started the service app in 0.25 s"
+
+
+def held_back() -> Cluster:
+    """Return a cluster in which b is elected, and its service runner has not asked for the VIPs."""
+    cluster = Cluster()
+    cluster.resign("a", 5, "stop", "b")
+    cluster.elect("b", 6, "a", "stop")
+    del cluster.b.entries[-2]  # the guardian's `escalated`
+    return cluster
+
+
+def test_vips_that_the_service_runner_holds_back_have_not_moved() -> None:
+    found = why(held_back())
+    assert (found.then[-1], found.away_ms) == ("b did not take the VIPs", None)
+    text = "\n".join(lines(found))
+    assert "b was elected, but has not taken the VIPs" in text
+    assert "moved" not in text
+    assert "at most" not in text
+
+
+def test_pending_fencing_is_named_with_its_remedy() -> None:
+    cluster = held_back()
+    cluster.b.say("fencing", part="runner", target="a")
+    cluster.b.say("fence_failed", part="runner", target="a", why="exit code 1")
+    waiting = "b is waiting until a is fenced (if it is powered off: `quorumdog service fenced a`)"
+    assert why(cluster).then[-1] == waiting
+    cluster.b.say("resigns", term="6", reason="stop")
+    assert why(cluster).then[-1] == "b did not take the VIPs"
+
+
+def test_a_coordinator_that_could_not_fence_is_a_part_of_the_next_move() -> None:
+    cluster = held_back()
+    cluster.resign("b", 6, "stop", "c")
+    cluster.elect("c", 7, "b", "stop")
+    move = why(cluster).move
+    assert (move.former, move.winner, move.tried) == ("a", "c", ((6, "b"),))
+
+
+def test_fencing_is_listed_before_the_promotion_that_waited_for_it() -> None:
+    cluster = held_back()
+    cluster.b.say("fencing", part="runner", target="a")
+    cluster.b.say("fenced", part="runner", target="a")
+    cluster.b.say("order_done", part="keeper", action="promote", lost=0)
+    assert why(cluster).then[2:] == (
+        "b fenced a",
+        "PostgreSQL on b was promoted",
+        "0 bytes were lost",
+        "b did not take the VIPs",
+    )
+
+
+def test_a_late_confirmation_on_another_node_ends_the_outage() -> None:
+    cluster = held_back()
+    cluster.b.say("fencing", part="runner", target="a")
+    cluster.clock.wait(300_000)
+    cluster.c.say("service_ordered", part="runner", action="fenced", service="a", by="root")
+    cluster.b.say("escalated", part="guardian", why="epoch 6")
+    move = find(cluster.histories())[-1]
+    found = explain(move, near(cluster.histories(), move))
+    assert found.then[2:] == ("root confirmed that a is fenced", "b took the VIPs")
+    assert found.away_ms > 300_000
+
+
+def test_a_service_that_was_killed_during_the_handover_is_mentioned() -> None:
+    cluster = Cluster()
+    cluster.a.say("service_killed", part="runner", service="pool", why="stop: timed out after 15s")
+    cluster.resign("a", 5, "stop", "b")
+    cluster.elect("b", 6, "a", "stop")
+    assert why(cluster).besides == ("on a, the service pool was killed: stop: timed out after 15s",)
