@@ -79,7 +79,9 @@ class ResourceRegistry:
             self._inbox.put_local(ServiceCommandsReported(commands))
         started, alarms = body.get("started"), body.get("alarms")
         if isinstance(started, int) and isinstance(alarms, dict):
-            self.services = body.get("services") if self._node.services else None
+            services = body.get("services")
+            is_waiting = isinstance(services, dict) and services.get("waiting")
+            self.services = services if self._node.services or is_waiting else None
             texts = tuple((str(name), str(text)) for name, text in alarms.items())
             self._inbox.put_local(ServicesReported(started, body.get("is_steady") is True, texts))
 

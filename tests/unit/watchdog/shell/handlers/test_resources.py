@@ -1,0 +1,32 @@
+"""The part of `status` that the service runner provides."""
+
+from types import SimpleNamespace
+
+from tests.unit.watchdog.web.samples import body
+from watchdog.cli.monitoring.status import render
+from watchdog.shell.handlers.resources import ResourceRegistry
+from watchdog.status.parse import normalize
+
+
+def reported(waiting):
+    """Return `services` of a node with PostgreSQL and `fence`, but without a service."""
+    node = SimpleNamespace(postgresql=object(), has_runner=True, services=())
+    registry = ResourceRegistry(node, SimpleNamespace(put_local=lambda _: None))
+    services = {"waiting": waiting, "list": []}
+    registry.status_received(registry.runner, {"started": 0, "alarms": {}, "services": services})
+    return registry.services
+
+
+def test_a_node_without_services_shows_that_the_coordinator_waits_for_fencing() -> None:
+    services = reported(
+        "waiting until alpha is fenced, because its stop is unconfirmed; "
+        "if you are sure that it is powered off: quorumdog service fenced alpha"
+    )
+    status = {**body(), "services": services, "coordinator_ready": False, "hook_runs_s": 13.9}
+    text = " ".join(render(normalize(status)).split())
+    assert "quorumdog service fenced alpha" in text
+    assert "escalation hook" not in text
+
+
+def test_a_node_without_services_reports_none_while_nothing_is_pending() -> None:
+    assert reported("") is None
