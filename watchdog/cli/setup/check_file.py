@@ -278,8 +278,6 @@ def _measured(report: ConfigReport) -> None:
     report.warn([OptionProblem(("cluster", "timing"), what)] if what else [])
     warnings = (text for code, text in coded_warnings(body) if code == "postgresql")
     report.warn(OptionProblem(("postgresql",), text) for text in warnings)
-    advice = body["postgresql"]["advice"] if body["postgresql"] else []
-    report.warn(OptionProblem(("postgresql",), text) for text in advice)
     report.warn(
         OptionProblem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
         for one in postgresql.in_status(body)

@@ -158,6 +158,8 @@ def _after(
         first = services.get(other)
         if other not in names:
             hint = did_you_mean(other, names) or f"the services are: {', '.join(names)}"
+            if other == "postgresql":
+                hint = "remove it: with [postgresql], services always start after PostgreSQL"
             yield OptionProblem(
                 path, f"`service.{name}.after` names the unknown service `{other}`", "", hint
             )

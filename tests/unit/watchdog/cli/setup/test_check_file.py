@@ -225,3 +225,19 @@ def test_what_the_running_keeper_warns_of_is_a_warning(
     assert two in " ".join(output.split())
     assert "a standby of a" not in output
     assert "another one" not in output
+
+
+def test_advice_for_postgresql_is_printed_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    facts = {"role": "standby", "advice": ["raise max_connections"]}
+    body = {"nodes": [], "warnings": ["PostgreSQL: raise max_connections"], "postgresql": facts}
+    monkeypatch.setattr(check_file, "call", lambda *_, **__: body)
+    assert " ".join(check(configured(tmp_path))[1].split()).count("raise max_connections") == 1
+
+
+def test_after_postgresql_is_explained(tmp_path: Path) -> None:
+    service = '[service.pool]\nagent = "systemd:pgbouncer.service"\nafter = ["postgresql"]\n'
+    code, output = check(configured(tmp_path, service))
+    assert code == 2
+    assert "services always start after PostgreSQL" in " ".join(output.split())
