@@ -1,6 +1,6 @@
 """Runs blocking work (disk, user database, kernel) in a thread, off the event loop.
 
-The thread uses the guardian's scheduling class, for the same reason as `ledger.LedgerWriter`.
+The thread uses the guardian's scheduling class, so that it is not preempted while holding the GIL.
 """
 
 import _thread
@@ -23,7 +23,7 @@ class BackgroundJobs:
         loop.watch(self._ended, self._on_ended)
 
     def run(self, work: Callable[[], str], done: Callable[[str], None]) -> None:
-        """Start `work`, which returns an error message or "". The loop passes that to `done`."""
+        """Run `work` in a thread, then pass its result (an error message or "") to `done`."""
         assert self._done is None, "two background jobs"
         self._done, self._why = done, "a background job of the guardian has failed; see the log"
         try:

@@ -1,6 +1,6 @@
-"""Sends the exit release: the RELEASE datagram that a node process prepared for its own death.
+"""Sends the datagram, prepared by a node process before its death, that gives up its lease.
 
-It is not acknowledged. Loss is covered by repetition, and by the expiry of the voters' promises.
+The datagram is repeated but not acknowledged. If all copies are lost, peers wait for lease expiry.
 """
 
 import contextlib

@@ -1,4 +1,4 @@
-"""The process that writes this node's history, so that no other process waits for the disk.
+"""The process that writes this node's event history, so that no other process waits for disk.
 
 It is forked from the guardian before any thread exists, which saves the start-up time and memory of
 another interpreter. It restarts the writer if that is killed. It exits when all other processes of
@@ -24,7 +24,7 @@ from watchdog.timing import clock
 
 NAME: Final = "qd-history"
 OOM_SCORE: Final = 0
-"""Resets the guardian's protection from the OOM killer, which this process does not need."""
+"""OOM score that drops the guardian's OOM killer protection, which this process does not need."""
 AGAIN_S: Final = 1.0
 INTERRUPTED: Final = "history_interrupted"
 EXIT_FAILURE: Final = 1

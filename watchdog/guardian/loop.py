@@ -22,7 +22,7 @@ CALLS_MAX: Final = 1024
 TIMER_EARLY_NS: Final = 50 * MS
 """The timer is not reprogrammed if it would fire less than this much early."""
 CALL_LATE_NS: Final = MS
-"""Margin by which `WakeupTimer` fires after a deadline, so that it has certainly passed."""
+"""Margin by which a wake-up follows its deadline, so that the deadline has certainly passed."""
 
 Callback = Callable[[], None]
 

@@ -1,4 +1,4 @@
-"""Executes the actions of `Deadline` on this host, and feeds the results back as inputs."""
+"""Executes the lease state machine's actions on this host, and feeds the results back to it."""
 
 import os
 import signal
@@ -59,7 +59,7 @@ PROBES: Final = 2
 
 
 class StartupState(NamedTuple):
-    """Resources created during start-up: child commands, descriptors and backstops."""
+    """Resources created at start-up: child commands, descriptors, backup process and VIP filter."""
 
     command: tuple[str, ...]
     handles: InheritedDescriptors
@@ -70,12 +70,12 @@ class StartupState(NamedTuple):
     sentinel: Sentinel | None = None
     gate: Gate | None = None
     reserved: tuple[socket.socket, ...] = ()
-    """One reservation socket per VIP (`locks.reserve_vips`)."""
+    """One socket per VIP, which keeps other daemons on this host from using that VIP."""
     history: HistoryProcess | None = None
 
 
 class Machine:
-    """Executes the guardian's actions on the host. `feed` queues an input for `Deadline`."""
+    """Executes the lease state machine's actions on the host. `feed` returns the results to it."""
 
     def __init__(
         self,
@@ -126,17 +126,17 @@ class Machine:
 
     @property
     def needs_subreaper(self) -> bool:
-        """True if the guardian must adopt orphans of hooks or helpers, for lack of cgroups."""
+        """True if the guardian must adopt its children's orphans, because cgroups are missing."""
         needs = policy_of(self._plan).has_hooks and not self._hooks.has_cgroup
         return needs or self._helpers.needs_subreaper
 
     @property
     def has_gate(self) -> bool:
-        """True if the kernel gate exists. A reload that adds the first VIP may create it."""
+        """True if the nftables VIP filter exists. A reload adding the first VIP may create it."""
         return self._protected.gate is not None
 
     def clean(self, *, had_vips: bool) -> None:
-        """Remove a previous guardian's VIPs, processes and, if it `had_vips`, its gate (G8).
+        """Remove a previous guardian's VIPs, processes and, if it `had_vips`, nftables rules.
 
         No process is started here, so `node.lock` is not needed yet.
         """
@@ -342,7 +342,7 @@ class Machine:
     # --- reloads
 
     def apply_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
-        """Apply the VIPs and hooks of a new plan (G13), or only validate them if `is_dry`.
+        """Apply the VIPs and hooks of a reloaded configuration; only validate them if `is_dry`.
 
         `done` is called once, possibly synchronously, with "" or the reason for a refusal.
         """
@@ -373,7 +373,7 @@ class Machine:
         self._watch_changes()
 
     def propagate_plan(self, plan: Plan, sealed: SealedPlan) -> None:
-        """Run the helpers that `plan` needs, and pass `sealed` to all future children."""
+        """Start and stop children to match `plan`, and give its memfds `sealed` to future ones."""
         handles = self._prepared.handles._replace(plan=sealed)
         self._startup = self._prepared._replace(handles=handles)
         if self._prepared.history:

@@ -1,7 +1,7 @@
-"""The guardian's main program: start-up, locking, clean-up and the event loop.
+"""The main program of the privileged guardian process: start-up, locking and the event loop.
 
-`rules.deadline` makes all decisions and `machine` executes them. This module defines the start-up
-order (docs/election.md, G8) and the input queue between the two.
+The state machine in `rules.deadline` makes all decisions and `machine` executes them. This module
+defines the start-up order (docs/election.md, G8) and the input queue between the two.
 """
 
 import contextlib
@@ -81,7 +81,7 @@ class Guardian:
         return self.machine.exit
 
     def _pump(self) -> None:
-        """Process all queued inputs, adding TimerFired or TimerLate if a timer has expired."""
+        """Pass queued inputs and expired timers to the state machine, and execute its actions."""
         assert self._deadline, "pumping before the start"
         due = self._deadline.next_deadline
         if not self._inputs and due is not None:
@@ -244,7 +244,7 @@ def _fork_sentinel(
 def _write_run_record(
     plan: Plan, mark: int, sentinel_process: sentinel.Sentinel | None, log: GuardianLog
 ) -> None:
-    """Write the run record, which the next guardian needs to kill our orphaned processes."""
+    """Store this guardian's pid and process tag, so that the next one can kill our orphans."""
     try:
         pid = sentinel_process.pid if sentinel_process else 0
         run_record.write(plan.node.run_dir, plan.node.data_dir, mark, pid)
@@ -338,7 +338,7 @@ def _turn(guardian: Guardian, deadline: Deadline, prepared: StartupState, log: G
 
 
 def _key_memory(path: str) -> int:
-    """Return a sealed memfd with the authkey, whose file the node process may not open."""
+    """Return a sealed memfd with the cluster key, as the node process cannot read the key file."""
     key = b""
     if path:
         try:

@@ -75,7 +75,7 @@ def boost_session(scheduling: str) -> None:
 
 
 def apply_to_starting_node(pid: int, scheduling: str) -> bool:
-    """Give a starting node process moderate priority; return True if `apply_to_node` must follow.
+    """Give a starting node process moderate priority. Return True if real time must be set later.
 
     Its imports take about 0.4 s of CPU time, which at real-time priority would stall the user's
     service even on a multi-core host. The process holds no lease yet.
@@ -90,7 +90,7 @@ def apply_to_starting_node(pid: int, scheduling: str) -> bool:
 
 
 def apply_to_node(pid: int, scheduling: str) -> str:
-    """Apply the class to the node process, below the guardian's priority. Return an error or ""."""
+    """Set the node process's scheduling class, below the guardian's. Return an error or ""."""
     try:
         if scheduling == "rt":
             _make_real_time(pid)

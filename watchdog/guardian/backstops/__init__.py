@@ -1,1 +1,1 @@
-"""Backstops that remove the VIPs if the guardian fails: sentinel, watchdog and self-fence."""
+"""Safeguards that remove the VIPs if the guardian fails: a backup process and machine resets."""

@@ -47,7 +47,7 @@ class HardwareWatchdog:
         return self._fd >= 0
 
     def pet(self) -> str:
-        """Restart the timeout. The first call arms the device."""
+        """Restart the watchdog's timeout. The first call arms the device."""
         problem = "" if self.is_armed else self._arm()
         if problem:
             return problem
@@ -177,7 +177,7 @@ def _wrong_timeout(wanted_s: int, found_s: int) -> str:
 
 
 def _disarm(fd: int) -> str:
-    """Write the magic character and always close the device. Return an error message, or ""."""
+    """Disarm the watchdog by writing `V`, and always close `fd`. Return an error message or ""."""
     try:
         os.write(fd, MAGIC)
     except OSError as error:

@@ -1,4 +1,4 @@
-"""Self-fencing: resets this machine if teardown misses its deadline, when so configured.
+"""Self-fencing: resets this machine, if so configured, when it cannot release the VIPs in time.
 
 Nothing is cleaned up or synced first, because whatever is still running is the danger. See the
 kernel's Documentation/admin-guide/sysrq (`b`: reboot without sync or unmount). The trigger file
@@ -16,7 +16,7 @@ trigger_path: str = TRIGGER
 
 
 def fence(how: str, trigger: str = "") -> str:
-    """Reset this machine, or return an error message. For `watchdog`, do nothing: it will fire."""
+    """Reset this machine by sysrq, or let the `watchdog` expire. Return an error message or ""."""
     assert how in {"watchdog", "sysrq"}, how
     if how == "watchdog":
         return ""

@@ -1,4 +1,4 @@
-"""Starts the sentinel process and controls it through shared memory.
+"""Starts the backup (sentinel) process and controls it through shared memory.
 
 If the guardian dies, or is stalled when its lease expires, the sentinel removes the VIPs and kills
 the hooks, the PostgreSQL primary and the services. `sentinel_loop` is the code of that process. It
@@ -50,9 +50,9 @@ def start(
     mark: int,
     entries: socket.socket | None = None,
 ) -> "Sentinel":
-    """Fork the sentinel and wait until it is ready. Raises SentinelError.
+    """Fork the backup (sentinel) process and wait until it is ready. Raises SentinelError.
 
-    `mark` identifies this guardian's processes (see `marks`); `entries` is the history socket.
+    `mark` is the number that tags this guardian's descendants; `entries` is the event log socket.
     """
     page = SharedPage()
     wake = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
@@ -100,7 +100,7 @@ def _wait_until_ready(readable: int) -> str:
 
 
 class Sentinel:
-    """The guardian's handle on the sentinel process. Only `end` blocks."""
+    """The guardian's handle on its backup (sentinel) process. Only the method `end` blocks."""
 
     def __init__(self, pid: int, page: SharedPage, wake: int) -> None:
         self.pid = pid
@@ -112,7 +112,10 @@ class Sentinel:
         self._last = (Instant(0, 0), 0)
 
     def watch(self, s: Instant, hard_ns: int) -> None:
-        """Make the sentinel enforce a lease renewed at `s`. Call before escalating or renewing."""
+        """Make the backup process enforce a lease that expires `hard_ns` after the time `s`.
+
+        Call this before acquiring the VIPs and before each lease renewal.
+        """
         self._last = (s, hard_ns)
         self._page.write_watched(WatchedClaim(is_on=True, s=s, hard_ns=hard_ns))
         if not self._watched:
@@ -120,24 +123,24 @@ class Sentinel:
             os.eventfd_write(self._wake, 1)
 
     def unwatch(self) -> None:
-        """Cancel the sentinel's deadline, because teardown is confirmed."""
+        """Cancel the backup process's deadline, as VIPs and resources are confirmed released."""
         s, hard_ns = self._last
         self._watched = False
         self._page.write_watched(WatchedClaim(is_on=False, s=s, hard_ns=hard_ns))
 
     def node_started(self, pid: int) -> None:
-        """Record child `pid`, which has not been reaped, as the node process."""
+        """Tell the backup process that the unreaped child `pid` is the node process."""
         found = processes.stat_of(pid)
         self._node = NodeRecord(pid, found.start if found else 0, b"")
         self._page.write_node(self._node)
 
     def node_gone(self) -> None:
-        """Record that the node process was reaped. Its exit release stays until the next starts."""
+        """Clear the node process's pid, but keep its prepared message that gives up the lease."""
         self._node = self._node._replace(pid=0, start=0)
         self._page.write_node(self._node)
 
     def arm_exit_release(self, exit_release: ArmExitRelease) -> None:
-        """Store the exit release that the sentinel sends after cleaning up for a dead guardian."""
+        """Store the message by which the backup process gives up a dead guardian's lease."""
         self._node = self._node._replace(exit_release=pack(exit_release))
         self._page.write_node(self._node)
 
@@ -148,12 +151,12 @@ class Sentinel:
             os.eventfd_write(self._wake, 1)
 
     def assign(self, targets: CleanupTargets) -> None:
-        """Replace the clean-up targets. The sentinel rereads them before it acts."""
+        """Replace the VIPs and hooks that the backup process cleans up if the guardian fails."""
         self._page.write_targets(targets)
         os.eventfd_write(self._wake, 1)
 
     def end(self) -> None:
-        """Kill and reap the sentinel, even if it is stopped. Call only after teardown."""
+        """Kill and reap the backup process, even if stopped. The VIPs must be released first."""
         with contextlib.suppress(OSError):  # the process has already exited
             signal.pidfd_send_signal(self.pidfd, signal.SIGKILL)
         processes.has_exited(self.pidfd, END_WITHIN_MS)

@@ -1,10 +1,10 @@
-"""The sentinel process, which tears the node down if the guardian fails to.
+"""The backup (sentinel) process, which releases VIPs and resources if the guardian fails to.
 
-It acts in two cases (docs/election.md, G10): the guardian has died, or teardown is not confirmed at
-`hard` - slack. Until VIPs, hooks, primary and services are confirmed gone, it makes no call that
-another program could block. If the guardian is dead, it then sends the exit release, deletes the
-gate's tables and exits, so that the next guardian can start. A guardian that was only stalled
-detects the expired lease by its own timer.
+It acts if the guardian has died, or if the release is unconfirmed shortly before the lease expires
+(docs/election.md, G10). Until VIPs, hooks, primary and services are confirmed gone, it makes no
+call that another program could block. If the guardian is dead, it then tells the peers that the
+lease is given up, deletes the nftables VIP filter and exits, so that the next guardian can start. A
+guardian that was only stalled detects the expired lease by its own timer.
 """
 
 import contextlib
@@ -59,7 +59,7 @@ EXIT_FAILURE: Final = 1
 
 
 class SentinelContext(NamedTuple):
-    """The state that the sentinel inherits from the guardian through fork."""
+    """The state that the backup (sentinel) process inherits from the guardian through fork."""
 
     plan: Plan
     tag: str
@@ -74,7 +74,7 @@ class SentinelContext(NamedTuple):
 
 
 def run_sentinel(context: SentinelContext) -> Never:
-    """Run the sentinel in the forked child. Never returns, so no guardian code runs there."""
+    """Run the backup process in the forked child. Never returns, so no guardian code runs there."""
     try:
         os.close(context.guardian_lock)
         problem = _separate(context)
@@ -121,10 +121,10 @@ def _run_child(context: SentinelContext, log: GuardianLog, problem: str) -> int:
 
 
 def may_send_exit_release(watched: WatchedClaim, now: Instant, *, has_de_escalation: bool) -> bool:
-    """Return True if voters may be released from their promises. Requires a finished teardown.
+    """Return True if peers may be told that the lease is given up. The VIPs must be gone.
 
-    The sentinel cannot run the de-escalation hook, which may have to stop something on another
-    host. If such a hook is configured, no exit release is sent before `hard`.
+    The backup process cannot run the de-escalation hook, which may have to stop something on
+    another host. If such a hook is configured, the result is False until the lease expires.
     """
     if not has_de_escalation or not watched.hard_ns:
         return True
@@ -132,7 +132,7 @@ def may_send_exit_release(watched: WatchedClaim, now: Instant, *, has_de_escalat
 
 
 class SentinelLoop:
-    """The sentinel's event loop. `guardian` is a pidfd of the guardian."""
+    """The event loop of the backup (sentinel) process. `guardian` is a pidfd of the guardian."""
 
     def __init__(self, context: SentinelContext, guardian: int, log: GuardianLog) -> None:
         self._plan = context.plan
@@ -152,7 +152,7 @@ class SentinelLoop:
         has_services = policy_of(context.plan).has_services
         self._services = ServiceGroups(PREFIX + context.tag) if has_services else None
         self._is_off = False
-        """True once everything that the shared page lists as active is confirmed gone."""
+        """True once all VIPs and processes that the guardian registered are confirmed gone."""
         self._next_log_line: Due | None = None
         self._poll = select.poll()
         for fd in (guardian, context.wake, self._timer.fd):
@@ -204,7 +204,7 @@ class SentinelLoop:
             self._log.alarm("sentinel_acted", why="the guardian did not de-escalate in time")
 
     def _read(self) -> None:
-        """Reload the shared page. On failure keep the last state, whose deadline is earlier."""
+        """Reread the guardian's shared memory. On failure keep the previous, earlier deadline."""
         self._watched = self._page.read_watched() or self._watched
         self._node = self._page.read_node() or self._node
         targets = self._page.read_targets()

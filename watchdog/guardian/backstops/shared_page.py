@@ -1,7 +1,7 @@
-"""The shared memory through which the guardian controls the sentinel.
+"""The shared memory through which the guardian controls its backup (sentinel) process.
 
-It holds the lease deadline, the node process and its exit release, the PostgreSQL server to kill,
-and the VIPs after a reload.
+The memory holds the lease deadline, the node process's pid and its message that gives up the lease,
+the PostgreSQL server to kill, and the VIPs after a reload.
 
 The guardian may be killed or stopped in the middle of a write. Each record therefore has two slots
 that are written alternately, and a slot is valid only if its sequence number, size and CRC match.
@@ -31,20 +31,20 @@ WATCHED_SIZE: Final = _WATCHED.size
 NODE_SIZE: Final = _NODE.size + PACKET_SIZE_MAX
 SERVER_SIZE: Final = 1024
 TARGETS_SIZE: Final = 16384
-"""Large enough for the VIPs of the old and the new plan during a reload."""
+"""Bytes reserved for the VIP list, enough for both the old and the new VIPs during a reload."""
 
 
 class WatchedClaim(NamedTuple):
-    """The lease that the sentinel enforces while `is_on`. `s` is when its renewal was sent."""
+    """The lease that the backup process enforces while `is_on`. `s` is its last renewal's time."""
 
     is_on: bool
     s: Instant
     hard_ns: int
-    """0 if this guardian has never escalated."""
+    """Time from `s` until the VIPs must be released; 0 if this guardian has never held them."""
 
 
 class NodeRecord(NamedTuple):
-    """The identity of the node process, and the most recent exit release packet."""
+    """The node process's pid and start time, and its prepared message that gives up the lease."""
 
     pid: int
     """0 if no node process is running."""
@@ -53,12 +53,12 @@ class NodeRecord(NamedTuple):
 
 
 class CleanupTargets(NamedTuple):
-    """What the sentinel must remove after a reload has changed the start-up plan."""
+    """What the backup process must clean up after a reload has changed the VIPs or hooks."""
 
     vips: tuple[VipPlan, ...]
     has_hooks: bool
     had_vips: bool
-    """True if a gate and a stored VIP list may exist, even if `vips` is now empty."""
+    """True if nftables rules and a stored VIP list may exist, even if `vips` is now empty."""
     log_json: bool
 
 
@@ -67,7 +67,7 @@ NOBODY: Final = NodeRecord(0, 0, b"")
 
 
 class SharedRecord:
-    """A two-slot record in shared memory, with one writer and one reader process."""
+    """A shared-memory record that alternates between two copies, for one writer and one reader."""
 
     def __init__(self, memory: memoryview, size_max: int) -> None:
         assert len(memory) == record_size(size_max), "memory of another size"
@@ -86,7 +86,7 @@ class SharedRecord:
         slot[: _HEAD.size] = _HEAD.pack(self._number, len(payload), _sum(self._number, payload))
 
     def read(self) -> bytes | None:
-        """Return the newest complete payload, or None."""
+        """Return the newest completely written value, or None if there is none."""
         for _ in range(READS_MAX):
             found = [whole for slot in self._slots if (whole := self._whole(slot))]
             if found:
@@ -111,7 +111,7 @@ def _sum(number: int, payload: bytes) -> int:
 
 
 class SharedPage:
-    """Anonymous shared memory for guardian and sentinel. Create it before the fork."""
+    """Memory shared by the guardian and its backup process. Create it before the fork."""
 
     def __init__(self) -> None:
         watched_size = record_size(WATCHED_SIZE)
@@ -131,7 +131,7 @@ class SharedPage:
         self._watched.write(_WATCHED.pack(watched.is_on, *watched.s, watched.hard_ns))
 
     def read_watched(self) -> WatchedClaim | None:
-        """Return the watched lease, or None if no consistent value could be read."""
+        """Return the lease to enforce, or None if no consistent value could be read."""
         payload = self._watched.read()
         if payload is None:
             return None
@@ -153,7 +153,7 @@ class SharedPage:
         self._server.write(server.encode())
 
     def read_server(self) -> str | None:
-        """Return the server's identity, or None if no consistent value could be read."""
+        """Return the PostgreSQL server to kill, or None if no consistent value could be read."""
         payload = self._server.read()
         return None if payload is None else payload.decode()
 
@@ -161,7 +161,7 @@ class SharedPage:
         self._targets.write(json.dumps(targets).encode())
 
     def read_targets(self) -> CleanupTargets | None:
-        """Return the clean-up targets, or None if they are unchanged or could not be read."""
+        """Return the VIPs and hooks to clean up; None if unreadable or no reload has set them."""
         payload = self._targets.read()
         if not payload:
             return None

@@ -1,1 +1,1 @@
-"""Runs hooks and the restart actions of checks."""
+"""Runs the configured hooks and the restart commands of health checks."""

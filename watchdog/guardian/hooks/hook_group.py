@@ -1,4 +1,4 @@
-"""Groups the processes started by hooks, a helper or restart actions, to kill them together.
+"""Groups the processes started by hooks or other child programs, to kill them together.
 
 The group is a cgroup v2 where possible; that needs no controller and contains double-forking
 daemons. Otherwise it consists of the guardian's descendants, and the guardian becomes a subreaper
@@ -111,7 +111,7 @@ class HookGroup:
                     processes.kill(int(pid), found.start)
 
     def watch(self, watch: Watch, changed: Callable[[], None]) -> None:
-        """Call `changed` whenever the cgroup becomes empty or populated."""
+        """Register with the event loop to call `changed` when the cgroup empties or fills."""
         if not self.path:
             return  # SIGCHLD reports exits instead, because the guardian adopts orphans
 

@@ -44,7 +44,7 @@ DRAIN_SIZE: Final = 1 << 20
 DRAIN_GAP_NS: Final = 10 * MS
 LINE_MAX: Final = 1000
 LAST_READS: Final = OUTPUT_MAX // CHUNK + 1
-"""Reads in `finish`: enough for OUTPUT_MAX, and bounded in case a process keeps writing."""
+"""Maximum reads of a finished hook's output, in case a leftover process keeps writing."""
 SPLICE_F_NONBLOCK: Final = 2
 
 
@@ -209,7 +209,7 @@ class HookStarter:
         self._outputs: set[HookOutput] = set()
 
     def follow(self, plan: Plan, account: users.Account | None) -> None:
-        """Switch to a new plan. `account` is the result of `user_of(plan)`."""
+        """Switch to a reloaded configuration. `account` runs the hooks; None keeps our user."""
         self._plan, self._account = plan, account
 
     def problem(self, argv: tuple[str, ...]) -> str:
@@ -228,7 +228,7 @@ class HookStarter:
     def begin(
         self, argv: tuple[str, ...], data: HookData, group: HookGroup, oom_score: int = 0
     ) -> StartedHook:
-        """Like `start`, but also return the output reader, so that the caller can close it."""
+        """Start a hook. Return its pid and a closable reader of its output. Raises OSError."""
         why = self.problem(argv)
         if why:
             raise OSError(why)

@@ -17,7 +17,7 @@ from watchdog.timing.instant import MS
 
 
 class HookRepeater:
-    """Reruns the escalation hook, one run at a time, while `is_settled()` is true."""
+    """Reruns the escalation hook, one run at a time, while this node holds the VIPs."""
 
     def __init__(
         self,
@@ -43,7 +43,7 @@ class HookRepeater:
             self._next = None
 
     def run(self, action: RepeatHook) -> None:
-        """Run the hook now, or after the current run. HookRepeated follows."""
+        """Rerun the hook now, or after the current run. The result is reported as HookRepeated."""
         if self._pid:
             self._next = action
             return

@@ -1,9 +1,9 @@
-"""Runs the restart action of a check at the request of lifecheck.
+"""Runs the restart command of a failed check at the request of the health-check process.
 
-Lifecheck sends only the check's name; command, timeout and rate limit come from the guardian's own
-plan. The action of an `always` check may start a service that outlives the lease, so it has its own
-cgroup. The action of an `escalated` check runs in the hooks' group, and only while this node holds
-the VIPs and its escalation hook has succeeded (docs/hooks.md).
+The request has only the check's name; command, timeout and rate limit come from the guardian's own
+configuration. With `when = "always"`, the command may start a service that outlives the lease, so
+it has its own cgroup. With `when = "escalated"`, it is killed with the hooks, and runs only while
+this node holds the VIPs and its escalation hook has succeeded (docs/hooks.md).
 """
 
 from collections.abc import Callable
@@ -34,7 +34,7 @@ class _Running(NamedTuple):
 
 
 class RestartRunner:
-    """Runs restart actions. Those of `escalated` checks start only while `is_settled()`."""
+    """Runs checks' restart commands; for coordinator-only checks, only while the VIPs are held."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class RestartRunner:
         self.apply_plan(plan)
 
     def apply_plan(self, plan: Plan) -> None:
-        """Switch to the restart actions of `plan`. Earlier restarts still count towards limits."""
+        """Switch to reloaded restart commands. Earlier restarts still count towards limits."""
         checks = plan.node.lifecheck.checks
         self._checks = {check.name: check for check in checks if check.on_fail.kind == "restart"}
         for name, check in self._checks.items():
@@ -102,7 +102,7 @@ class RestartRunner:
             answer(RestartEnded(wanted.ticket, ok=False, detail=problem))
 
     def drop_pending_replies(self) -> None:
-        """Drop pending replies, because lifecheck has exited. Running actions continue."""
+        """Drop replies to the health-check process, which has exited. Commands keep running."""
         self._answer = None
         self._running = {name: r._replace(ticket=0) for name, r in self._running.items()}
 

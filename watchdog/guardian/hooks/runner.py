@@ -1,9 +1,9 @@
-"""Runs the hooks, and "guests": other programs that must be killed at teardown.
+"""Runs the hooks, and "guests": other programs that are killed when the VIPs are released.
 
-`Deadline` decides when a hook is started and killed. A hook has finished when its main process
-exits. Processes that it leaves behind stay in its group and keep its output pipe, except those of
-the state_change hook, which are killed. No guest runs concurrently with the de-escalation hook.
-docs/hooks.md describes the guarantees.
+The lease state machine decides when a hook is started and killed. A hook has finished when its main
+process exits. Processes that it leaves behind stay in its group and keep its output pipe, except
+those of the state_change hook, which are killed. No guest runs concurrently with the de-escalation
+hook. docs/hooks.md describes the guarantees.
 """
 
 import contextlib
@@ -100,7 +100,7 @@ class HookRunner:
         return ""
 
     def start(self, action: StartHook) -> None:
-        """Start a hook. HookExited follows, immediately if the hook cannot be started."""
+        """Start a hook. Its exit, or its failure to start, is reported as HookExited."""
         if self._guests and action.kind is HookKind.DE_ESCALATION:
             self._waiting_action = action
             for pid in self._guests:
@@ -120,7 +120,7 @@ class HookRunner:
         self._reaper.expect(pid, lambda code: self._on_exited(action.kind, code))
 
     def kill(self, ticket: int) -> None:
-        """SIGKILL all hook processes. HooksKilled follows when they have exited."""
+        """SIGKILL all hook processes. Their exit is reported with the request ID `ticket`."""
         self._kill_ticket, self._waiting_action = ticket, None
         # The main process may not have joined the cgroup yet. Its pid is still valid, because the
         # child has not been reaped.
@@ -143,7 +143,7 @@ class HookRunner:
         self._kill_notify()
 
     def poll(self) -> None:
-        """Send HooksKilled if a requested kill is complete. Call on SIGCHLD and cgroup events."""
+        """Report if all killed hook processes have exited. Call on SIGCHLD and cgroup events."""
         if self._kill_ticket is None or self._running or self._guests:
             return
         if self._group.is_empty if self._group.path else self._is_rest_killed():
@@ -270,7 +270,7 @@ class HookRunner:
 
 
 def kill_session(pid: int) -> None:
-    """SIGKILL child `pid` and the process group that it leads. It must not be reaped yet."""
+    """SIGKILL child `pid`, which must not have been reaped, and the process group that it leads."""
     # It has not called setsid yet, so it has no children.
     with contextlib.suppress(ProcessLookupError):
         os.killpg(pid, signal.SIGKILL)

@@ -1,1 +1,1 @@
-"""The guardian's network operations: addresses, announcements and the kernel gate."""
+"""The guardian's network operations: addresses, announcements and the nftables VIP filter."""

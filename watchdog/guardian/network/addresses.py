@@ -85,7 +85,7 @@ class AddressRank(NamedTuple):
 
 
 class AddressDump(NamedTuple):
-    """The result of one address dump. `is_torn` means that it may be incomplete."""
+    """The result of one netlink address dump. `is_torn` is True if the list may be incomplete."""
 
     addresses: list[Address]
     is_torn: bool
@@ -196,7 +196,6 @@ class AddressSocket:
         return False
 
     def remove(self, address: Address) -> None:
-        """Remove an address. Raises OSError."""
         self._change(RTM_DELADDR, 0, address_body(address))
 
     def promote_secondaries(self, interface: int) -> None:

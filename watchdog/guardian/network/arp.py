@@ -32,14 +32,14 @@ _ARP_SENDER: Final = 28
 
 
 class VipClaim(NamedTuple):
-    """The machine with hardware address `mac` announces the address `packed` as its own."""
+    """An ARP or NDP announcement that the machine with `mac` has the binary IP address `packed`."""
 
     mac: bytes
     packed: bytes
 
 
 def key_of(claim: VipClaim) -> bytes:
-    """Pack a claim's hardware and IP address into 22 bytes, with IPv4 mapped into IPv6."""
+    """Pack an announcement's MAC and IP address into 22 bytes, with IPv4 mapped into IPv6."""
     is_v4 = len(claim.packed) == 4
     return claim.mac + (_V4_MAPPED + claim.packed if is_v4 else claim.packed)
 
@@ -65,7 +65,7 @@ def probe(mac: bytes, packed: bytes) -> bytes:
 
 
 def parse_claim(frame: bytes) -> VipClaim | None:
-    """Return the address claim in a frame that passed `claim_filter`, or None."""
+    """Return the MAC and IP address that a filtered ARP or NDP frame announces, or None."""
     if len(frame) < _ETHERNET.size:
         return None
     kind = _ETHERNET.unpack_from(frame)[2]
@@ -116,7 +116,7 @@ _Instruction = tuple[int, int, int, int]
 
 
 def claim_filter(addresses: list[bytes]) -> bytes:
-    """Build a classic BPF program that passes only frames that claim one of `addresses`.
+    """Build a classic BPF program that passes only ARP or NDP announcements of `addresses`.
 
     All addresses must be of one family. Each test jumps at most to the end of its own block, so the
     range of a jump does not limit the number of addresses.

@@ -44,9 +44,9 @@ class InterfaceState(NamedTuple):
 
 
 class AddressMonitor:
-    """Calls `removed()` if a VIP may be gone, and `changed(how, was_down)` for InterfaceChanged.
+    """Calls `removed()` if a VIP may be gone, and `changed(how, was_down)` if its link changes.
 
-    Raises OSError if netlink is unavailable; only the periodic check then detects changes.
+    The constructor raises OSError without netlink; only the periodic check then detects changes.
     """
 
     def __init__(

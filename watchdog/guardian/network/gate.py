@@ -1,8 +1,9 @@
-"""The kernel gate: nftables rules that pass VIP traffic only while a lease element exists.
+"""The nftables VIP filter (gate), which passes VIP traffic only while the lease is valid.
 
-All nftables calls run in a thread, because other programs' transactions may delay them. Each ticket
-and arm request gets exactly one reply, in order, signalled through `fd`. A lease element is never
-added without the ticket of its round (docs/election.md, "The kernel gate").
+The lease is an expiring set element. Adding it consumes a ticket: another expiring element, added
+before the heartbeat was sent, so a stalled process cannot renew late (docs/election.md, "The kernel
+gate"). All nftables calls run in a thread, because other programs' transactions may delay them.
+Each request to add a ticket or the lease gets exactly one reply, in order, signalled through `fd`.
 """
 
 import _thread
@@ -41,7 +42,7 @@ UNAVAILABLE: Final = "{why}; a frozen machine may answer beyond its lease"
 def attempt(
     vips: tuple[VipPlan, ...], tag: str, scheduling_class: str
 ) -> "tuple[Gate | None, str]":
-    """Create a closed gate. Return (gate, ""), or (None, reason) if this host cannot have one."""
+    """Create the nftables VIP filter, initially blocking. Return (filter, "") or (None, reason)."""
     why = trial(vips, tag)
     if why:
         return None, why
@@ -54,8 +55,8 @@ def attempt(
 def trial(vips: tuple[VipPlan, ...], tag: str) -> str:
     """Self-test nftables support with temporary tables. Return an error message, or "".
 
-    It creates all chains on the loopback interface, adds a ticket and a lease, and renews the lease
-    with a pre-added ticket. Reusing that ticket must then fail.
+    The test creates all chains on the loopback interface, and adds and renews a lease element.
+    Reusing the single-use entry that permitted the renewal must then fail.
     """
     kinds = sorted({vip.family for vip in vips})
     harmless = tuple(VipPlan(f"v{kind}", *_TRIAL_VIPS[kind], kind, "lo") for kind in kinds)
@@ -76,7 +77,7 @@ def trial(vips: tuple[VipPlan, ...], tag: str) -> str:
 
 
 def clear(tag: str) -> str:
-    """Delete the gate tables left by a previous guardian with this tag. Return an error or ""."""
+    """Delete the nftables tables left by a previous guardian with `tag`. Return an error or ""."""
     kernel = NftSocket()
     name = ruleset.table_name(tag)
     try:
@@ -92,9 +93,9 @@ def clear(tag: str) -> str:
 
 
 class Gate:
-    """The kernel gate and its worker thread. `fd` is readable when replies are waiting.
+    """The nftables VIP filter and its worker thread. `fd` is readable when replies are waiting.
 
-    The gate starts closed. Only the constructor, which may raise OSError, and `end` block.
+    The filter initially blocks VIP traffic. Only `end` and the constructor (raises OSError) block.
     """
 
     def __init__(self, vips: tuple[VipPlan, ...], tag: str, scheduling_class: str) -> None:
@@ -105,7 +106,7 @@ class Gate:
         self._backlog = GateJobQueue()
         self._lock = _thread.allocate_lock()
         self._answers: deque[act.Input | str] = deque()
-        """Replies from the thread. A string is the result of `change`."""
+        """Replies from the worker thread. A string is the result of replacing the VIP list."""
         self._changed: deque[Callable[[str], None]] = deque()
         self._running = _thread.allocate_lock()
         self._running.acquire()
@@ -117,25 +118,25 @@ class Gate:
         _thread.start_new_thread(self._serve, ())
 
     def open_ticket(self, no: int, round_no: int, timeout_ns: int) -> None:
-        """Add the gate ticket of a round. TicketOpened follows."""
+        """Queue the addition of the expiring nftables entry that permits one lease renewal."""
         self._ask(act.OpenTicket(no, round_no, timeout_ns))
 
     def arm(
         self, no: int, round_no: int, timeout_ns: int, ahead: int = 0, ahead_ns: int = 0
     ) -> None:
-        """Open the gate, consuming the ticket of a round. GateArmed follows."""
+        """Queue a lease renewal in nftables, consuming the entry that permits this renewal."""
         self._ask(act.ArmGate(no, round_no, timeout_ns, ahead, ahead_ns))
 
     def close_lease(self) -> None:
-        """Close the gate and delete all tickets, ahead of all queued jobs."""
+        """Block VIP traffic and revoke all permitted lease renewals, ahead of all queued jobs."""
         self._ask(act.CloseGate())
 
     def check(self) -> None:
-        """Verify the gate's tables. GateChecked follows only if they were missing or changed."""
+        """Queue a check of the nftables tables. Only missing or changed tables are reported."""
         self._ask(act.CheckMachine())
 
     def change(self, vips: tuple[VipPlan, ...], done: Callable[[str], None]) -> None:
-        """Replace the gate's VIPs without closing it. `done` later receives an error or ""."""
+        """Replace the filtered VIPs, keeping the lease. `done` later receives an error or ""."""
         assert not self._changed, "two changes at once"
         self._changed.append(done)
         self._ask(UpdateTables(vips))
@@ -152,7 +153,7 @@ class Gate:
                 feed(answer)
 
     def end(self) -> None:
-        """Delete the gate's tables. On timeout they remain, and close when their lease expires."""
+        """Delete the nftables tables. On timeout they remain, and block VIPs at lease expiry."""
         if self._is_ended:
             return
         self._ask(DeleteTables())

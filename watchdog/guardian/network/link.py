@@ -1,4 +1,4 @@
-"""Announces and probes the VIPs on one interface, and receives other hosts' claims to them.
+"""Announces and probes the VIPs on one interface, and detects other hosts that announce them.
 
 There is one AF_PACKET socket per interface and family. It stays open, because closing it waits for
 an RCU grace period. The hardware address is reread before each frame, because that of a bond or
@@ -63,14 +63,14 @@ class PacketSocket:
             self._addresses = addresses
 
     def announce(self) -> None:
-        """Announce the addresses. Raises OSError."""
+        """Send gratuitous ARP or neighbour advertisements for the VIPs. Raises OSError."""
         mac = self._current_mac()
         for packed in self._addresses * BURST:
             for frame in arp.announcements(mac, packed):
                 self._socket.send(frame)
 
     def probe(self) -> None:
-        """Ask which host has the addresses. Raises OSError."""
+        """Ask by ARP or NDP which host has the VIPs. Raises OSError."""
         mac = self._current_mac()
         for packed in self._addresses:
             self._socket.send(arp.probe(mac, packed))
@@ -115,7 +115,6 @@ def hardware_address(any_socket: socket.socket, interface: str) -> bytes:
 
 
 def attach_filter(packet: socket.socket, program: bytes) -> None:
-    """Attach a classic BPF program to a socket. Raises OSError."""
     steps = ctypes.create_string_buffer(program)
     packet.setsockopt(
         socket.SOL_SOCKET,

@@ -47,7 +47,7 @@ def tickle(vips: tuple[VipPlan, ...], records: bytes) -> None:
 
 
 def abort(vips: tuple[VipPlan, ...], records: bytes) -> None:
-    """Abort the local sockets of the listed connections. Call only without the VIPs."""
+    """Abort the local sockets of the listed connections. Call only after releasing the VIPs."""
     for vip, connections in _by_vip(vips, records):
         with contextlib.suppress(OSError):
             interface = socket.if_nametoindex(vip.interface)

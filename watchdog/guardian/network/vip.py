@@ -65,12 +65,12 @@ class VipSet:
         self._links: dict[tuple[str, int], PacketSocket] = {}
         self._netlink = AddressSocket() if vips else None
         self._put_link_locals: set[Address] = set()
-        """Link-local VIPs that were added, by interface index, since the name may change."""
+        """The link-local VIPs that were added, with interface indexes because names may change."""
         self._retired: list[PacketSocket] = []
 
     @staticmethod
     def unwatched(vips: tuple[VipPlan, ...]) -> "VipSet":
-        """Return a set without an event loop, for callers that only list or remove addresses."""
+        """Return a VipSet without an event loop, for callers that only list or remove VIPs."""
         return VipSet(vips, lambda *_: None, lambda _: None, lambda *_: None)
 
     def set_vips(self, vips: tuple[VipPlan, ...]) -> None:
@@ -88,7 +88,7 @@ class VipSet:
             self._retired.append(self._links.pop(key))
 
     def switch(self, vips: tuple[VipPlan, ...], lifetime_s: int) -> VipsSwitched:
-        """Execute SwitchVips, leaving unchanged VIPs untouched.
+        """Add and remove addresses to match `vips`, leaving unchanged VIPs untouched.
 
         After a failure an old VIP may be missing; the next refresh restores it.
         """
@@ -133,7 +133,7 @@ class VipSet:
             self._vips = whole
 
     def close_retired(self) -> str:
-        """Close the sockets that `set_vips` has retired. Blocks, so run it as a background job."""
+        """Close the packet sockets of removed VIPs. This blocks, so run it as a background job."""
         while self._retired:
             self._retired.pop().close()
         return ""
@@ -285,7 +285,7 @@ class VipSet:
         return self._each_link(lambda link: link.announce())
 
     def probe(self) -> str:
-        """Ask which hosts have the VIPs; answers go to `claimed`. Return an error, or ""."""
+        """Ask by ARP or NDP who has the VIPs; answers arrive later. Return an error, or ""."""
         return self._each_link(lambda link: link.probe())
 
     @property
@@ -344,7 +344,7 @@ class VipSet:
         return "; ".join(errors)
 
     def _use_socket(self, vip: VipPlan, act: Callable[[PacketSocket], None]) -> None:
-        """Call `act` on the VIP's socket; on error reopen it, as the interface may be new."""
+        """Call `act` on the VIP's socket. On error, retry with a new socket for the interface."""
         try:
             act(self._link(vip))
         except OSError:

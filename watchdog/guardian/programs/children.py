@@ -1,9 +1,9 @@
 """Starts the node process with its descriptors, user and scheduling class.
 
-The child gets only two environment variables and these descriptors: socketpair, plan, key,
-node.lock, plan feed and two history sockets. The guardian monitors it through a pidfd. The kernel
-kills it when the guardian dies: the child sets PR_SET_PDEATHSIG itself, because changing the user
-clears it, and then verifies that its parent is still alive.
+The child gets only two environment variables and these descriptors: socketpair, configuration, key,
+node.lock, reload socket and two history sockets. The guardian monitors it through a pidfd. The
+kernel kills it when the guardian dies: the child sets PR_SET_PDEATHSIG itself, because changing the
+user clears it, and then verifies that its parent is still alive.
 """
 
 import fcntl
@@ -44,7 +44,7 @@ class InheritedDescriptors(NamedTuple):
     questions: int
     history: int
     feed: int | None = None
-    """Socket for reloaded plans; each process gets a new one."""
+    """Socket that delivers reloaded configurations; each process gets a new one."""
 
 
 class NodeProcess:
@@ -153,10 +153,10 @@ def spawn(
     is_leader: bool = True,
     feed: int | None = None,
 ) -> int:
-    """Spawn a process and return its pid. Raises OSError.
+    """Spawn a process, in a new session if `is_leader`, and return its pid. Raises OSError.
 
-    Above stderr it gets exactly the descriptors in `inherited` (its number -> ours), plus `feed`,
-    which is also named in its arguments. For `is_leader`, see `spawning.spawn`.
+    Above stderr the child gets exactly the descriptors in `inherited` (its number -> ours), plus
+    the reload socket `feed`, which is also named in its arguments.
     """
     if feed is not None:
         argv, inherited = [*argv, FEED_OPTION, str(FEED_FD)], {**inherited, FEED_FD: feed}
@@ -187,9 +187,9 @@ def account_for(user: str) -> tuple[users.Account | None, str]:
 
 
 def keeper_account(data: str, run_dir: str) -> users.Account | None:
-    """Return the keeper's account, the owner of the PostgreSQL data; None keeps the guardian's.
+    """Return the owner of `data`, who runs the PostgreSQL manager; None keeps the current user.
 
-    The run directory's group is added, so that the keeper can open the control socket.
+    The run directory's group is added, so that the manager can open the control socket.
     """
     if os.geteuid() != 0 or not users.setpriv():
         return None

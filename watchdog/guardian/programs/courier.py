@@ -1,4 +1,4 @@
-"""A guardian of release 0.2.0 that is still running after an upgrade starts this module."""
+"""Alias of `reload.worker`, for a 0.2.0 guardian that is still running after a package upgrade."""
 
 import runpy
 

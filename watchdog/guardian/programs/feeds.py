@@ -1,7 +1,7 @@
-"""The guardian's ends of the sockets over which children receive reloaded plans.
+"""The guardian's ends of the sockets over which children receive reloaded configurations.
 
 Each child process gets its own socket (`watchdog.plan.feed`). If a child sends an invalid packet,
-its socket is closed, and it counts as not having applied the next plan.
+its socket is closed, and it counts as not having applied the next configuration.
 """
 
 import contextlib
@@ -21,13 +21,13 @@ class PlanFeeds:
         self._is_used = is_used
         self.ends: dict[str, socket.socket] = {}
         self.taken: dict[str, int] = {}
-        """The latest plan number that each child has acknowledged."""
+        """The latest configuration version that each child has acknowledged."""
         self.on_taken: Callable[[], None] = lambda: None
         self.on_request: Callable[[int, int], None] = lambda _kind, _uid: None
 
     @contextlib.contextmanager
     def opened(self, name: str) -> Iterator[int | None]:
-        """Create a plan socket and yield the child's end for spawning it. Raises OSError."""
+        """Create a reload socket for child `name`, and yield the child's end. Raises OSError."""
         if not self._is_used:
             yield None
             return

@@ -1,9 +1,9 @@
-"""Starts, restarts and stops the helper processes: lifecheck, web, keeper and service runner.
+"""Supervises the helper processes: health checks, web, PostgreSQL manager and service manager.
 
 No lease deadline depends on a helper. Helpers use the normal scheduling class, and all except the
-service runner are unprivileged. Their descendants are killed with them. Lifecheck may request
-restart actions; keeper and runner may send the requests of `keeper_handler`. A helper that violates
-the protocol is killed and restarted after a delay.
+service manager are unprivileged. Their descendants are killed with them. The health-check process
+may request restart commands, and the two managers privileged operations. A helper that violates the
+protocol is killed and restarted after a delay.
 """
 
 import contextlib
@@ -52,7 +52,7 @@ LIFECHECK: Final = "lifecheck"
 WEB: Final = "web"
 KEEPER: Final = "keeper"
 RUNNER: Final = "runner"
-"""The service runner. It runs as the guardian's user."""
+"""The child process that manages the configured services. It runs as the guardian's user."""
 COMMANDS: Final[Mapping[str, Sequence[str]]] = {
     LIFECHECK: (sys.executable, "-I", "-m", "lifecheck"),
     WEB: (sys.executable, "-I", "-m", "watchdog.web"),
@@ -66,7 +66,7 @@ GUARD_FD: Final = 4
 HISTORY_FD: Final = 5
 MEMORY_FD: Final = 6
 KEEPER_STATE: Final = "guardian.keeper"
-"""File in the data directory where the keeper records which node was primary last."""
+"""File in the data directory where the PostgreSQL manager records which node was primary last."""
 RUNNER_STATE: Final = "guardian.services"
 START_FAILED: Final = 127
 PACKETS_MAX: Final = 100
@@ -200,9 +200,9 @@ class Helper:
         return self._exec(parts, handles, feed)
 
     def _spawn_keeper(self, setup: HelperSetup, link: int, feed: int | None) -> int:
-        """Spawn the keeper or the service runner, passing its state file as a descriptor.
+        """Spawn the PostgreSQL or service manager, passing its state file as a descriptor.
 
-        The keeper runs as the owner of the PostgreSQL data, who cannot open the guardian's files.
+        The PostgreSQL manager runs as the database's owner, who cannot open the guardian's files.
         """
         if self.name == RUNNER:
             command = OUTSIDE if is_under_systemd() else setup.commands[RUNNER]
@@ -352,7 +352,7 @@ class Helpers:
         return any(helper.owns(pid) for helper in self._helpers)
 
     def clean(self) -> None:
-        """SIGKILL the processes in all helper cgroups, at start-up or after a guardian bug."""
+        """SIGKILL all processes of the helper programs, at start-up or after a guardian bug."""
         for helper in self._helpers:
             helper.clean()
 
@@ -360,7 +360,7 @@ class Helpers:
         self._setup = setup
 
     def apply_plan(self, names: tuple[str, ...], plan: SealedPlan) -> None:
-        """Run exactly the helpers in `names`. Helpers that start from now on receive `plan`."""
+        """Run exactly the child programs in `names`. Those started from now on receive `plan`."""
         assert self._setup, "a reload before the start"
         self._setup = self._setup._replace(plan=plan)
         if self._is_stopping:
@@ -378,15 +378,15 @@ class Helpers:
                 helper.kill_for(why)
 
     def allow(self) -> None:
-        """Start the helpers, now that the node process is up."""
+        """Start the other child processes, now that the node process is up."""
         for helper in self._helpers:
             helper.supervisor.allow(clock.now())
         self._wakeups.arm()
 
     def stop(self, *, spares_keeper: bool = False) -> None:
-        """Ask the helpers to exit, without waiting.
+        """Ask the helper processes to exit, without waiting.
 
-        `spares_keeper` leaves keeper and service runner running to stop their workloads first.
+        `spares_keeper` lets the PostgreSQL and service managers run on, to stop their workloads.
         """
         self._is_stopping = True
         for helper in self._helpers:
@@ -396,7 +396,7 @@ class Helpers:
         self._wakeups.arm()
 
     def close(self) -> None:
-        """Stop all helpers and wait up to CLOSE_NS. The node process has already exited."""
+        """Stop all helper processes, killing any left after 1.5 s. The node process has exited."""
         self.stop()
         until = Due(clock.now(), CLOSE_NS)
         for _ in range(CLOSE_POLLS_MAX):

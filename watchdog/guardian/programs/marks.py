@@ -1,4 +1,4 @@
-"""Tags all descendants of this guardian with a mark, so that the next guardian can find them.
+"""Tags this guardian's descendants with a number (mark), so that its successor can find them.
 
 Without a cgroup, only the parent chain shows what a hook has started, and the guardian's death
 breaks that chain. So the mark is a random number stored in RLIMIT_LOCKS, which has had no effect
@@ -21,7 +21,7 @@ _SIZE_MAX: Final = 4096
 
 
 def set_new() -> int:
-    """Give this process and its future children a new random mark. Return it, or 0 on failure."""
+    """Tag this process and its future children with a random number. Return it, or 0 on failure."""
     _, hard = resource.getrlimit(RLIMIT_LOCKS)
     ceiling = CEILING if hard == resource.RLIM_INFINITY else min(hard, CEILING)
     if ceiling <= FLOOR:
@@ -39,7 +39,7 @@ def own() -> int:
 
 
 def mark_in(limits: bytes) -> int:
-    """Return the mark in the text of /proc/PID/limits, or 0."""
+    """Return the process tag (hard RLIMIT_LOCKS) in the text of /proc/PID/limits, or 0."""
     for line in limits.splitlines():
         if line.startswith(_LINE):
             hard = line[len(_LINE) :].split()[1:2]

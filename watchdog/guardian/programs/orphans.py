@@ -1,8 +1,8 @@
 """Finds and kills a guardian's hook processes from outside its process tree.
 
-Used by the sentinel and the next guardian. The hooks' cgroup is killed if it exists. Processes
-outside it (just spawned, or no cgroup is available) are found by their inherited mark (`marks`). A
-process counts as gone only when the kernel reports its exit.
+The backup (sentinel) process and the next guardian use this module. The hooks' cgroup is killed if
+it exists. Processes outside it (just spawned, or no cgroup is available) are found by a tag that
+they inherit in RLIMIT_LOCKS. A process counts as gone only when the kernel reports its exit.
 """
 
 import os
@@ -20,12 +20,12 @@ from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
 RESCAN_NS: Final = SECOND
-"""Minimum interval between /proc scans once all marked processes were found dead."""
+"""Minimum interval between /proc scans once all hook processes were found dead."""
 HELPERS_MAX: Final = 8
 
 
 class OrphanKiller:
-    """Kills the hook processes of the guardian with pid `guardian` and process mark `mark`."""
+    """Kills the hook processes of the guardian process whose descendants are tagged with `mark`."""
 
     def __init__(self, plan: Plan, tag: str, mark: int, guardian: int) -> None:
         self._has_hooks = policy_of(plan).has_hooks
@@ -37,7 +37,7 @@ class OrphanKiller:
         self._rescan: Due | None = None
 
     def expect_hooks(self) -> None:
-        """Enable killing, because a reload has added hooks."""
+        """Start looking for hook processes to kill, because a reload has added hooks."""
         if not self._has_hooks:
             self._has_hooks = True
             self._group.use()
@@ -73,7 +73,7 @@ class OrphanKiller:
         ]
 
     def _is_lease_independent(self, pid: int) -> bool:
-        """Return True if `pid` belongs to a helper or to a lease-independent restart action."""
+        """Return True if `pid` may outlive the lease: a daemon child or a restarted service."""
         helpers = range(processes.HELPER_OOM_SCORE, processes.HELPER_OOM_SCORE + HELPERS_MAX)
         score = processes.oom_score_of(pid)
         if score == processes.KEPT_OOM_SCORE or score in helpers:
@@ -83,9 +83,9 @@ class OrphanKiller:
 
 
 def kill_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
-    """SIGKILL the orphans of a dead guardian and its sentinel, and return their pids.
+    """SIGKILL the processes that a dead guardian tagged with `mark`, and return their pids.
 
-    Restart actions that outlive the lease are spared, as are services, which are killed through
+    Restart commands that outlive the lease are spared, as are services, which are killed through
     their cgroups. Nothing is killed if the caller itself descends from that guardian, in which case
     `inherited` equals `mark`.
     """
@@ -99,7 +99,7 @@ def kill_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
 
 
 def _kill_marked(pid: int, mark: int) -> bool:
-    """SIGKILL `pid` if it has `mark`. Return False if it has not, or has already exited."""
+    """SIGKILL `pid` if it is tagged with `mark`. Return False if it is untagged or has exited."""
     try:
         fd = os.pidfd_open(pid)
     except OSError:

@@ -1,8 +1,8 @@
-"""Opens privileged sockets and perf events, then execs lifecheck: `... -- ARGV`.
+"""Opens privileged sockets and perf events, then execs the health-check process.
 
 This is a separate process because tracing and netlink calls may block, which the guardian cannot
-afford. It has the guardian's privileges and reads only the plan. If something cannot be opened,
-that is logged and lifecheck runs without it: it detects exits later, or cannot ping.
+afford. It has the guardian's privileges and reads only the validated configuration. If something
+cannot be opened, that is logged, and the health checks detect exits later or cannot ping.
 """
 
 import contextlib
@@ -27,7 +27,7 @@ CN_IDX_PROC: Final = 1
 """Index of the process connector, which is also its multicast group."""
 PROC_CN_MCAST_LISTEN: Final = 1
 PROC_EVENTS: Final = 0x2 | 0x200 | 0x40000000
-"""Events: exec, comm, coredump."""
+"""The process connector events to subscribe to: exec, comm and coredump."""
 NLMSG_DONE: Final = 3
 SO_RCVBUFFORCE: Final = 33
 QUEUE_SIZE: Final = 4 << 20
@@ -49,7 +49,7 @@ CPUS_MAX: Final = 1024
 
 
 def main(argv: list[str]) -> int:
-    """Open the descriptors and exec `argv`. Returns only on error."""
+    """Open the privileged descriptors for the health checks and exec `argv`. Returns on error."""
     node = parse_plan(os.pread(PLAN_FD, PLAN_SIZE_MAX, 0)).node
     log = GuardianLog(sys.stderr.fileno(), is_json=node.log_json, node=node.name)
     parts = [*_without_key(argv), *_arguments(node.lifecheck, log)]
@@ -61,7 +61,7 @@ def main(argv: list[str]) -> int:
 
 
 def _without_key(argv: list[str]) -> list[str]:
-    """Close and remove the authkey argument that a guardian of an older release passes."""
+    """Return `argv` without the `--key-fd N` of older guardians, and close that descriptor."""
     if KEY_OPTION not in argv:
         return argv
     place = argv.index(KEY_OPTION)
@@ -70,7 +70,7 @@ def _without_key(argv: list[str]) -> list[str]:
 
 
 def open_all(lifecheck: LifecheckPlan, log: GuardianLog) -> list[tuple[str, list[int]]]:
-    """Open the descriptors that the checks need, grouped by lifecheck's command-line option."""
+    """Open the descriptors that the health checks need, grouped by command-line option."""
     kinds = {probe.kind for check in lifecheck.checks for probe in check.probes}
     wanted = set(lifecheck.accelerators) if "process" in kinds else set[str]()
     opened: list[tuple[str, list[int]]] = []
@@ -104,7 +104,6 @@ def _try(what: str, opening: Callable[[], list[int]], log: GuardianLog) -> list[
 
 
 def open_icmp(family: socket.AddressFamily) -> int:
-    """Open a raw socket for ICMP echo. Raises OSError."""
     is_6 = family == socket.AF_INET6
     protocol = socket.IPPROTO_ICMPV6 if is_6 else socket.IPPROTO_ICMP
     flags = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK

@@ -24,7 +24,7 @@ OUR_SIGNALS: Final = (signal.SIGPIPE, signal.SIGTERM, signal.SIGINT, *IGNORED)
 KEPT_OOM_SCORE: Final = 11
 """OOM score that tags the long-lived processes of restart actions. It is inherited across exec."""
 HELPER_OOM_SCORE: Final = 21
-"""OOM score that tags the first helper and its descendants. Each further helper adds 1."""
+"""OOM score that tags the first helper process and its descendants. Each further one adds 1."""
 
 
 def read_text(path: str) -> str:
@@ -41,7 +41,7 @@ def boot_id() -> str:
 
 
 def stat_of(pid: int) -> procfs.ProcStat | None:
-    """Like `procfs.stat`, but safe at real-time priority (see `scheduling.lowest_priority`)."""
+    """Read /proc/PID/stat at lowered real-time priority, to avoid a livelock on a dying process."""
     with scheduling.lowest_priority():
         return procfs.stat(pid)
 
@@ -118,9 +118,8 @@ def has_exited(pidfd: int, wait_ms: int = 0) -> bool:
 def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
     """Return {pid: start time} of our descendants, except the subtrees of spared children.
 
-    Only processes that the guardian started may be killed. A child without its mark was started
-    before the guardian was exec'd, for example by a container's entry script, or is a foreign
-    orphan.
+    Only processes that the guardian started may be killed, so children without its inherited tag
+    are skipped: a container's entry script started them, for example, or they are foreign orphans.
     """
     ours = marks.own()
     families: dict[int, list[int]] = {}
@@ -144,7 +143,7 @@ def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
 
 
 def oom_score_of(pid: int) -> int | None:
-    """Return the OOM score that tags `pid`. Unlike its environment, this never blocks to read."""
+    """Return the oom_score_adj of `pid`, or None. It is a process tag that never blocks to read."""
     try:
         with scheduling.lowest_priority(), open(f"/proc/{pid}/oom_score_adj") as file:
             return int(file.read())

@@ -1,8 +1,8 @@
-"""The run record, by which the next guardian recognizes the orphans of a dead one.
+"""The run record: a file by which the next guardian recognizes the orphans of a dead one.
 
 No process is killed because of its pid or path alone. The record's file name is derived from the
 data directory, and its reader holds that directory's lock. The record is ignored while its writer
-is alive. Only processes with the record's random mark are killed (`marks`).
+is alive. Only processes that inherited the record's random tag (`mark`) are killed.
 """
 
 import contextlib
@@ -13,12 +13,12 @@ from watchdog.guardian.programs import marks, processes
 from watchdog.guardian.storage.directories import tag_of
 
 LEGACY: Final = "sentinel"
-"""Name of the run record in release 0.1.0: the sentinel's pid and start time, and the mark."""
+"""Name of the file in which release 0.1.0 records its backup process and its process tag."""
 SIZE_MAX: Final = 4096
 
 
 class RunRecord(NamedTuple):
-    """A guardian's process mark, with pid and start time of guardian and sentinel (0 if none)."""
+    """A guardian's process tag, and pid and start time of it and its backup process (0 if none)."""
 
     mark: int
     guardian: int
@@ -32,7 +32,7 @@ def file_of(run_dir: str, data_dir: str) -> str:
 
 
 def write(run_dir: str, data_dir: str, mark: int, sentinel: int) -> None:
-    """Write this guardian's run record. `sentinel` is a pid, or 0. Raises OSError."""
+    """Record this guardian's process tag, pid and backup process pid (or 0). Raises OSError."""
     numbers = [mark]
     for pid in (os.getpid(), sentinel):
         found = processes.stat_of(pid) if pid else None
@@ -48,7 +48,7 @@ def write(run_dir: str, data_dir: str, mark: int, sentinel: int) -> None:
 
 
 def read(run_dir: str, data_dir: str) -> RunRecord | None:
-    """Return the run record of a dead guardian, or None. The caller must hold `guardian.lock`."""
+    """Return a dead guardian's process tag and pids, or None. The caller holds `guardian.lock`."""
     numbers = _numbers(file_of(run_dir, data_dir), len(RunRecord._fields))
     if not numbers:
         return _read_legacy(run_dir)
@@ -79,7 +79,7 @@ def _read_legacy(run_dir: str) -> RunRecord | None:
 
 
 def _numbers(path: str, count: int) -> list[int]:
-    """Return the numbers in a run record, or [] if the file is invalid or untrusted."""
+    """Return the `count` integers in the file `path`, or [] if it is invalid or untrusted."""
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
     try:
         fd = os.open(path, flags)

@@ -27,8 +27,8 @@ def spawn(
 ) -> int:
     """Spawn a process with the dup2 `moves` (ours, its number). Return its pid or raise OSError.
 
-    The child leads a new session. Unless `is_leader`, it gets only a new process group, so that
-    `scheduling.boost_session` also applies to it.
+    The child leads a new session. Unless `is_leader`, it gets only a new process group, and so
+    shares the raised CPU weight of the guardian's session (autogroup).
     """
     actions = [(os.POSIX_SPAWN_DUP2, fd, target) for fd, target in moves]
     with _our_class_is_inherited() as is_inherited:

@@ -35,7 +35,6 @@ def owner_of(place: str, also_in: str) -> Account | None:
 
 
 def find(name: str) -> Account | None:
-    """Look up a user by name. Return None if it does not exist."""
     try:
         entry = pwd.getpwnam(name)
     except KeyError:

@@ -1,10 +1,10 @@
-"""Coordinates a reload: obtains the new plan and distributes it to the node's processes.
+"""Coordinates a reload: obtains the new configuration and distributes it to the node's processes.
 
 The guardian never reads the configuration file itself; a reader process does
 (`watchdog.cli.daemon.reload_reader`), asynchronously. Until the new VIPs and hooks are applied, any
-error leaves everything unchanged. Each child then receives the plan on its feed socket, and a
-helper that does not acknowledge it is restarted. One reload runs at a time. Requests that arrive
-meanwhile share the next one, because the file may have changed since it was read.
+error leaves everything unchanged. Each child then receives the configuration on its reload socket,
+and a helper process that does not acknowledge it is restarted. One reload runs at a time. Requests
+that arrive meanwhile share the next one, because the file may have changed since it was read.
 """
 
 import json
@@ -34,24 +34,24 @@ WORKER: Final = (sys.executable, "-I", "-m", "watchdog.guardian.reload.worker")
 PLAN_FD, NEXT_FD, REPORT_FD = 3, 4, 5
 READ_S: Final = 18
 DELIVER_S: Final = 10
-"""READ_S + DELIVER_S is shorter than the reply timeout of the control socket."""
+"""Time for children to acknowledge a reload. With READ_S, it fits the control socket's timeout."""
 REFUSED: Final = 1
 LOGGED_MAX: Final = 1000
 """Maximum length of a logged list, in characters."""
 
 
 class ReloadTarget(Protocol):
-    """The part of `Machine` that a reload acts on."""
+    """The operations by which a reload changes this host's VIPs, hooks and child processes."""
 
     @property
     def has_gate(self) -> bool:
-        """True if there is a kernel gate."""
+        """True if the nftables filter that blocks VIP traffic without a lease exists."""
 
     def apply_plan(self, plan: Plan, *, is_dry: bool, done: Callable[[str], None]) -> None:
         """Apply the VIPs and hooks of `plan`. `done` receives "" or the reason for a refusal."""
 
     def propagate_plan(self, plan: Plan, sealed: SealedPlan) -> None:
-        """Run the helpers that `plan` needs, and pass `sealed` to all future children."""
+        """Start and stop children to match `plan`, and give its memfds `sealed` to future ones."""
 
     def replace_helper(self, name: str, why: str) -> None:
         """Kill the named helper process so that it is restarted."""
@@ -95,7 +95,7 @@ class ReloadCoordinator:
         feeds.on_request = self._on_request
 
     def begin(self, sealed: SealedPlan) -> None:
-        """Store the start-up plan. It is closed when a reload replaces it."""
+        """Store the memfds of the start-up configuration. A reload replaces and closes them."""
         self._sealed = sealed
 
     def request(self, by: str, *, is_dry: bool = False) -> None:
@@ -202,7 +202,7 @@ class ReloadCoordinator:
         self._limit(run, DELIVER_S)
 
     def _behind(self) -> list[str]:
-        """Return the children that have not acknowledged the current plan."""
+        """Return the children that have not acknowledged the current configuration."""
         names = (NODE, *helpers_of(self._plan))
         return [name for name in names if self._feeds.taken.get(name) != self._plan.node.number]
 

@@ -33,11 +33,11 @@ class PlanChangeContext(NamedTuple):
     log: GuardianLog
     feed: Callable[[act.Input], None]
     take: Callable[[Plan, Account | None], None]
-    """Passes the new plan and its hook user to all other components."""
+    """Passes the new configuration and the account that runs its hooks to all other components."""
 
 
 class PlanChange:
-    """One change from plan `old` to `new`. `done` receives "" or the reason for a refusal."""
+    """One reload of the VIPs and hooks. `done` receives "" or the reason for a refusal."""
 
     def __init__(self, old: Plan, new: Plan, context: PlanChangeContext, done: Done) -> None:
         self.is_over = False

@@ -1,7 +1,7 @@
-"""Keeps the backstops' VIP lists current: reservations, stored list, sentinel and kernel gate.
+"""Updates the VIP lists of the reservation sockets, crash file, backup process and nftables.
 
-Each must include every VIP that may be on an interface. `rules.plan_transition` decides when the
-lists grow and shrink. Blocking work runs as a background job or in the gate's thread.
+Each list must include every VIP that may be on an interface. `rules.plan_transition` decides when
+the lists grow and shrink. Blocking work runs as a background job or in the nftables thread.
 """
 
 import socket
@@ -23,7 +23,7 @@ Done = Callable[[str], None]
 
 
 class ProtectedVips:
-    """The set of VIPs that the backstops cover. Call `begin` before any other method."""
+    """The VIPs that are blocked and cleaned up if the guardian fails. Call `begin` first."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class ProtectedVips:
         )
         self._is_gate_tried = bool(plan.held_vips) or plan.node.gate == "none"
         self._is_complete = True
-        """False if a failed update may have left a backstop with different VIPs."""
+        """False if a failed update may have left the safeguards with different VIP lists."""
         self._sentinel: Sentinel | None = None
         self._reserved: dict[str, socket.socket] = {}
 
@@ -54,7 +54,7 @@ class ProtectedVips:
         created: gate.Gate | None,
         reserved: tuple[socket.socket, ...],
     ) -> None:
-        """Adopt the backstops created at start-up. `reserved` has one socket per VIP, in order."""
+        """Take over the backup process, nftables filter and per-VIP reservation sockets."""
         self._sentinel = sentinel
         self._reserved = dict(zip(map(locks.name_of, self._targets.vips), reserved, strict=True))
         if created:
@@ -72,7 +72,7 @@ class ProtectedVips:
         )
 
     def change(self, vips: tuple[VipPlan, ...], done: Done) -> None:
-        """Cover exactly `vips`; all others must be gone. `done` receives an error message or ""."""
+        """Safeguard exactly `vips`; other VIPs must be gone. `done` receives an error or ""."""
         if vips == self._targets.vips and self._is_complete:
             done("")
             return
@@ -93,7 +93,7 @@ class ProtectedVips:
         self._jobs.run(lambda: stored_vips.write(self._node.data_dir, vips), on_stored)
 
     def end(self) -> None:
-        """Delete the gate, the stored list and the reservations. Call at exit, after teardown."""
+        """Delete the nftables filter, VIP file and reservations. The VIPs must be released."""
         if self.gate:
             self._loop.forget(self.gate.fd)
             self.gate.end()

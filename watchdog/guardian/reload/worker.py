@@ -1,8 +1,8 @@
 """The reload worker: a short-lived process for privileged steps that may block.
 
-It changes the control socket's group to that of the new plan (descriptor 3). With `--reload-fd`,
-which is lifecheck's feed socket, it opens the descriptors that the new checks need and sends them
-to lifecheck with the plan.
+The worker gives the control socket the group from the new configuration (descriptor 3). With
+`--reload-fd`, a socket to the health-check process, it opens the descriptors that the new checks
+need and sends them there with the configuration.
 """
 
 import contextlib

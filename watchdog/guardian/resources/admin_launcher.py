@@ -1,9 +1,9 @@
-"""Launches the privileged PostgreSQL admin program on behalf of the keeper.
+"""Launches the privileged PostgreSQL admin program on behalf of the PostgreSQL manager process.
 
-The keeper chooses only one of four commands and a node name. All other arguments come from the plan
-or the node process. Under systemd the program runs in its own unit, because the guardian's unit
-cannot write to the server's files. Only one instance runs at a time. It enforces its own timeouts
-and is never killed here.
+The manager chooses only one of four commands and a node name. All other arguments come from the
+configuration or the node process. Under systemd the program runs in its own unit, because the
+guardian's unit cannot write to the server's files. Only one instance runs at a time. It enforces
+its own timeouts and is never killed here.
 """
 
 import os
@@ -25,7 +25,7 @@ from watchdog.timing.instant import SECOND
 
 ADMIN_COMMANDS: Final = ("adopt", "start", "resume", "rejoin")
 RELEASE: Final = "release"
-"""Admin command that reverts all changes to the host. The keeper cannot request it."""
+"""Admin command that reverts all changes to the host. The PostgreSQL manager cannot request it."""
 COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.resources.postgresql.admin")
 STATE: Final = "guardian.server"
 """File in the data directory that lists the changes made to this host for PostgreSQL."""
@@ -35,7 +35,7 @@ SYSTEMD: Final = "/run/systemd/system"
 SYSTEMD_RUN: Final = ("/usr/bin/systemd-run", "--quiet", "--collect", "--service-type=oneshot")
 """Without D-Bus, systemd-run waits only for the start, which for a oneshot unit is its exit."""
 DURING_SHUTDOWN: Final = ("--property=DefaultDependencies=no", "--property=Before=shutdown.target")
-"""Lets the final `adopt` write `standby.signal` while systemd already refuses ordinary units."""
+"""Unit options that let `standby.signal` be written while systemd is shutting the host down."""
 CLOSE_NS: Final = SECOND
 CLOSE_POLLS_MAX: Final = 1000
 CLOSE_PAUSE_S: Final = 0.005
@@ -79,11 +79,11 @@ class AdminLauncher:
         self._answer = lambda ended: answer(ended._replace(ticket=wanted.ticket))
 
     def drop_pending_replies(self) -> None:
-        """Drop the pending reply, because the keeper has exited. The command keeps running."""
+        """Drop the reply to the PostgreSQL manager, which has exited. The command runs on."""
         self._answer = None
 
     def close(self) -> None:
-        """Run `adopt`, waiting up to CLOSE_NS, so that the server can restart only as a standby."""
+        """Make PostgreSQL restart only as a standby, waiting up to a second for that change."""
         if not self._is_used or self._is_busy():
             return
         self._start("adopt", "")

@@ -48,7 +48,7 @@ class ServerIdentity(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The identity serialized for `read`; empty if a path is too long or not printable."""
+        """The identity as one line of text; empty if a path is too long or not printable."""
         text = SEPARATOR.join(map(str, self))
         is_clean = text.replace(SEPARATOR, " ").isprintable()
         is_whole = text.count(SEPARATOR) == len(self) - 1

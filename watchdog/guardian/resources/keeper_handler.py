@@ -1,4 +1,4 @@
-"""Answers each request of the keeper and the service runner once, without blocking."""
+"""Answers each request of the PostgreSQL and service manager processes once, without blocking."""
 
 from collections.abc import Callable
 from typing import assert_never
@@ -16,7 +16,7 @@ from watchdog.guardian.resources.admin_launcher import AdminLauncher, Answer
 
 
 class KeeperHandler:
-    """Dispatches keeper and runner requests. `register_server` returns an error message or ""."""
+    """Dispatches resource managers' requests. `register_server` returns an error message or ""."""
 
     def __init__(self, register_server: Callable[[ServerFound], str], work: AdminLauncher) -> None:
         self._register_server = register_server
@@ -27,7 +27,7 @@ class KeeperHandler:
         self.is_server_bound: Callable[[int], bool] = lambda _: False
 
     def take(self, data: bytes, answer: Answer) -> None:
-        """Handle a request of the keeper. Raises PacketError."""
+        """Handle a request of the PostgreSQL manager process. Raises PacketError."""
         request = unpack_from_keeper(data)
         match request:
             case ServerFound():
@@ -45,7 +45,7 @@ class KeeperHandler:
                 assert_never(request)
 
     def handle_runner(self, data: bytes, answer: Answer) -> None:
-        """Handle VipsWanted, the only request of the service runner. Raises PacketError."""
+        """Handle the service manager's report that the VIPs may be added. Raises PacketError."""
         request = unpack_from_keeper(data)
         if not isinstance(request, VipsWanted):
             raise PacketError(f"the service runner may not send {type(request).__name__}")
@@ -53,5 +53,5 @@ class KeeperHandler:
         answer(RequestEnded(request.ticket, ok=True, detail=""))
 
     def drop_pending_replies(self) -> None:
-        """Drop pending replies when the keeper exits; its successor reuses request numbers."""
+        """Drop replies to an exited PostgreSQL manager, as its successor reuses request IDs."""
         self._work.drop_pending_replies()

@@ -1,4 +1,4 @@
-"""The cgroup tree of the services, and the killing of exclusive ones.
+"""The services' cgroup tree, used to kill coordinator-only (exclusive) services at lease expiry.
 
 Guardian, sentinel, the next guardian and the service runner share only this in-memory tree
 (docs/services-internals.md):
@@ -31,7 +31,7 @@ NEEDED: Final = (
 PERMIT: Final = "permit-"
 HELD: Final = "held-"
 SLASH: Final = "|"
-"""Replaces `/` in the PATH of `also/NAME/PATH`. Unit names cannot contain it."""
+"""Replaces `/` when a cgroup path is stored as a directory name. Unit names cannot contain it."""
 UNIT_QUIET_NS: Final = 50 * MS
 """How long a unit's cgroup must stay empty to count as stopped, not just between commands."""
 
@@ -69,7 +69,7 @@ def _is_mountable() -> bool:
 
 
 class ServiceGroups:
-    """A node's service cgroups, under `name` (PREFIX and the node's tag). No method blocks."""
+    """The cgroups of a node's services, below the top-level cgroup `name`. No method blocks."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -87,7 +87,7 @@ class ServiceGroups:
             make(f"{self.root}/{kind}{epoch}")
 
     def end(self) -> str:
-        """Revoke the permit and SIGKILL all exclusive services. Return what remains, or ""."""
+        """Forbid starts and SIGKILL all coordinator-only services. Return what remains, or ""."""
         for permit in _below(self.root, PERMIT):
             remove(permit)
         for held in _below(self.root, HELD):
@@ -108,7 +108,7 @@ class ServiceGroups:
         return ""
 
     def owed(self) -> list[str]:
-        """Return the services that their agent must stop before teardown is complete."""
+        """Return the services that killing cannot stop, and that await their agent's `stop`."""
         return [os.path.basename(path)[1:] for path in _below(f"{self.root}/owed")]
 
     def tidy(self) -> None:
@@ -134,22 +134,22 @@ class ServiceGroups:
         return os.path.isdir(f"{self.root}/{PERMIT}{epoch}")
 
     def held(self, name: str, epoch: int) -> str:
-        """Return the cgroup path of an exclusive service, which is killed at teardown."""
+        """Return a coordinator-only service's cgroup path, which is killed when the lease ends."""
         return f"{self.root}/{HELD}{epoch}/{_entry(name)}"
 
     def hold(self, name: str, epoch: int) -> str:
-        """Create and return an exclusive service's cgroup. Raises OSError without a lease."""
+        """Create and return a coordinator-only service's cgroup. Raises OSError without lease."""
         path = self.held(name, epoch)
         with contextlib.suppress(FileExistsError):
             os.mkdir(path, 0o755)
         return path
 
     def start_pattern(self, name: str) -> str:
-        """Return a glob that matches while the service's unit may start: active or under test."""
+        """Return a path glob that matches only while systemd may start the service's unit."""
         return f"{self.root}/{HELD}*/[_+]{name}"
 
     def trial_marks(self, name: str) -> list[str]:
-        """Return the directories that let `service test` start the unit; none without a lease."""
+        """Return the marker paths that let `service test` start the unit; [] without a lease."""
         return [f"{held}/+{name}" for held in _below(self.root, HELD)]
 
     def kept(self, name: str) -> str:
@@ -163,7 +163,7 @@ class ServiceGroups:
         return f"{self.root}/stopping/{_entry(name)}"
 
     def epoch_of(self, name: str) -> int:
-        """Return the epoch in which the service is active on this node, or 0."""
+        """Return the leadership epoch in which the service was started on this node, or 0."""
         epochs = (int(path.rpartition("-")[2]) for path in _below(self.root, HELD))
         return next((epoch for epoch in epochs if os.path.isdir(self.held(name, epoch))), 0)
 
@@ -178,11 +178,11 @@ class ServiceGroups:
         return [self.held(name, self.epoch_of(name)), self.kept(name), self.stopping(name), *others]
 
     def owe(self, name: str) -> None:
-        """Make teardown wait for the agent to stop the service, until `release`. Raises OSError."""
+        """Record that giving up the lease must wait for the agent's `stop`. Raises OSError."""
         make(f"{self.root}/owed/{_entry(name)}")
 
     def waive(self, name: str) -> None:
-        """Record that killing the service is enough, so teardown need not wait for its agent."""
+        """Record that killing the service is enough, so its agent's `stop` is not awaited."""
         remove(f"{self.root}/owed/{_entry(name)}")
 
     def release(self, name: str) -> None:
@@ -193,7 +193,7 @@ class ServiceGroups:
 
 
 def make(path: str) -> None:
-    """Create a cgroup and its parents, readable so services see their limits. Raises OSError."""
+    """Create a cgroup and its parents, readable so that services see limits. Raises OSError."""
     if not os.path.isdir(path):
         make(os.path.dirname(path))
         with contextlib.suppress(FileExistsError):

@@ -1,8 +1,8 @@
 """Kills the PostgreSQL primary and the services when the lease expires.
 
-The keeper registers the server in advance, because it may be dead or hung by then. Services are
-killed without help from the service runner, except those that only their agent can stop (`owed` in
-`service_groups`).
+The PostgreSQL manager process registers the server in advance, because the manager may be dead or
+hung by then. Services are killed without help from their manager, except those that only their
+resource agent can stop.
 """
 
 from collections.abc import Callable
@@ -30,13 +30,13 @@ POLL_NS: Final = 2 * MS
 
 
 class PostgresTerminator:
-    """Kills the registered PostgreSQL server. `feed` queues an input for `Deadline`."""
+    """Kills the registered PostgreSQL server. `feed` reports results to the lease state machine."""
 
     def __init__(self, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None]) -> None:
         self.owner = 0
-        """The uid whose servers the keeper may register; 0 for any."""
+        """The uid whose servers the PostgreSQL manager may register; 0 for any."""
         self.store: Callable[[str], None] = lambda _: None
-        """Passes the server's identity to the sentinel."""
+        """Passes the server's identity to the backup (sentinel) process."""
         self._loop = loop
         self._log = log
         self._feed = feed
@@ -49,7 +49,7 @@ class PostgresTerminator:
         return bool(self._killing)
 
     def name(self, found: ServerFound) -> str:
-        """Register the server that the keeper found. Return why it cannot be killed, or ""."""
+        """Register a primary to kill at lease expiry. Return why that is impossible, or ""."""
         text = ""
         if found.is_primary:
             try:
@@ -67,7 +67,7 @@ class PostgresTerminator:
         return ""
 
     def end(self, text: str) -> None:
-        """Kill a server, which may be one stored by a previous guardian. ServerKilled follows."""
+        """Kill the server with the serialized identity `text`, and report when it has exited."""
         if text != self._killing:
             self._killing = text
             self._killers.setdefault(text, ProcessKiller.of(text))
@@ -100,7 +100,7 @@ class PostgresTerminator:
 
 
 class ServiceTerminator:
-    """Creates and revokes the services' permit. `feed` queues an input for `Deadline`."""
+    """Lets services start under a lease, and kills them when it ends. `feed` receives results."""
 
     def __init__(
         self, plan: Plan, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None], tag: str
@@ -119,7 +119,7 @@ class ServiceTerminator:
         return self._groups is not None and not self._names.isdisjoint(self._groups.owed())
 
     def permit(self, epoch: int) -> None:
-        """Allow services to start in `epoch`. A failure makes the node de-escalate."""
+        """Allow services to start in `epoch`. A failure makes the node give up its lease."""
         assert self._groups, "a permit without services"
         try:
             self._groups.permit(epoch)
@@ -127,7 +127,7 @@ class ServiceTerminator:
             self._feed(VipsAdded(ok=False, why=f"no cgroup for the services: {error}"))
 
     def end(self) -> None:
-        """Kill all exclusive services, also a previous guardian's. Retried until ServicesKilled."""
+        """Kill coordinator-only services, also a previous guardian's, retrying until all exit."""
         groups = self._groups = self._groups or ServiceGroups(self._tree)
         had_killed = groups.has_killed
         self.is_killing = bool(groups.end())

@@ -1,1 +1,1 @@
-"""The guardian's decisions about escalation and teardown. Pure: no clock, file or system call."""
+"""The guardian's decisions on acquiring and releasing VIPs, without clock, file or system call."""

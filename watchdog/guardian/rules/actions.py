@@ -1,4 +1,4 @@
-"""The inputs and actions of the guardian's `Deadline` state machine, as plain data.
+"""The inputs and actions of the guardian's lease state machine (`Deadline`), as plain data.
 
 An input is a fact, named in the past tense. An action is a command, named in the imperative.
 `guardian.machine`, or a simulated machine in tests, executes the actions in order and must follow
@@ -15,7 +15,7 @@ from watchdog.timing.instant import Instant
 
 
 class HookKind(Enum):
-    """The hooks that `Deadline` starts and kills. The state_change hook is not among them."""
+    """The hooks that run when the VIPs are acquired (escalation) and released (de-escalation)."""
 
     ESCALATION = "escalation"
     DE_ESCALATION = "de_escalation"
@@ -27,7 +27,7 @@ class LedgerRecord(NamedTuple):
     last_epoch: int
     dirty: bool
     server: str = ""
-    """The PostgreSQL server that must be killed (`ServerIdentity.text`); empty if none."""
+    """The serialized identity of the PostgreSQL server that must be killed; empty if none."""
     has_services: bool = False
     """True if services may be running and must be killed."""
 
@@ -40,11 +40,11 @@ class GuardianStarted(NamedTuple):
 
 
 class TimerFired(NamedTuple):
-    """The timer for `next_deadline` fired. It may be early or late."""
+    """The wake-up timer that the state machine requested has fired, possibly early or late."""
 
 
 class TimerLate(NamedTuple):
-    """Like TimerFired, after a scheduling delay of `late_ms`, with `stolen_ms` of CPU steal."""
+    """The wake-up timer fired `late_ms` late, with `stolen_ms` of CPU steal in that time."""
 
     late_ms: int
     stolen_ms: int
@@ -55,7 +55,7 @@ class FromNode(NamedTuple):
 
 
 class NodeStarted(NamedTuple):
-    """Reply to StartNode: the process exists. If spawning fails, only NodeExited is sent."""
+    """The node process has been spawned. If spawning fails, only NodeExited is sent."""
 
 
 class NodeClosed(NamedTuple):
@@ -71,14 +71,14 @@ class NodeExited(NamedTuple):
 
 
 class LedgerSaved(NamedTuple):
-    """Reply to SaveLedger. `why` is the error message if the write failed."""
+    """The write of the guardian's state file has finished. `why` is the error if it failed."""
 
     ok: bool
     why: str
 
 
 class VipsAdded(NamedTuple):
-    """Reply to AddVips and RefreshVips. A failed AddVips is rolled back; `why` is the error."""
+    """The result of adding or refreshing the VIPs. A failed addition is rolled back."""
 
     ok: bool
     why: str
@@ -91,7 +91,7 @@ class VipsAdded(NamedTuple):
 
 
 class VipsRemoved(NamedTuple):
-    """Reply to RemoveVips. `ok` means that the VIPs were verified absent from all interfaces."""
+    """The result of removing the VIPs. `ok` means that they are verified absent everywhere."""
 
     ok: bool
     why: str
@@ -113,47 +113,47 @@ class HookRepeated(NamedTuple):
 
 
 class HooksKilled(NamedTuple):
-    """Reply to the KillHooks with the same `ticket`: no hook process is alive."""
+    """No hook process is alive after the kill request with the ID `ticket`."""
 
     ticket: int
 
 
 class ServerRegistered(NamedTuple):
-    """The keeper has registered the primary to kill at teardown; empty for a standby."""
+    """The PostgreSQL manager has named the primary to kill at lease expiry; "" for a standby."""
 
     server: str
 
 
 class PromotionAnnounced(NamedTuple):
-    """The keeper will promote the registered server in `epoch`. The VIPs wait for VipsAllowed."""
+    """The PostgreSQL manager will promote the server in `epoch`, so the VIPs must wait for that."""
 
     epoch: int
 
 
 class VipsAllowed(NamedTuple):
-    """The keeper has finished the promotion of this epoch and releases its hold on the VIPs."""
+    """The PostgreSQL manager has finished the promotion in `epoch`, so the VIPs need not wait."""
 
     epoch: int
 
 
 class ServicesReady(NamedTuple):
-    """The service runner has done the work that precedes the VIPs, and releases its hold."""
+    """The fencing and service starts that must precede the VIPs in `epoch` are complete."""
 
     epoch: int
 
 
 class ServicesKilled(NamedTuple):
-    """Reply to KillServices: no service process is alive, and no stop by an agent is pending."""
+    """No coordinator-only service process is alive, and no resource agent's `stop` is pending."""
 
 
 class ServerKilled(NamedTuple):
-    """Reply to KillServer: no process of the server is alive."""
+    """No process of the killed PostgreSQL server is alive."""
 
     server: str
 
 
 class HooksChecked(NamedTuple):
-    """Reply to CheckHooks: whether the hooks can be run and the VIPs added."""
+    """The result of checking whether the hooks can be run and the VIPs added."""
 
     rid: int
     ok: bool
@@ -161,7 +161,7 @@ class HooksChecked(NamedTuple):
 
 
 class VipsProbed(NamedTuple):
-    """Reply to ProbeVips. `claims` has the hardware address and VIP of each host that answered."""
+    """The result of an ARP or NDP probe. `claims` has the MAC and VIP of each answering host."""
 
     rid: int
     answered: bool
@@ -170,7 +170,7 @@ class VipsProbed(NamedTuple):
 
 
 class TicketOpened(NamedTuple):
-    """Reply to OpenTicket, in request order. `ok` means that the kernel has the gate ticket."""
+    """The result of adding the nftables entry that permits one lease renewal, in request order."""
 
     no: int
     round: int
@@ -179,7 +179,7 @@ class TicketOpened(NamedTuple):
 
 
 class GateArmed(NamedTuple):
-    """Reply to ArmGate. If not `ok`, the ticket had expired; an open gate keeps its old timeout."""
+    """The result of renewing the lease in nftables. On failure, the previous timeout remains."""
 
     no: int
     round: int
@@ -188,14 +188,14 @@ class GateArmed(NamedTuple):
 
 
 class GateChecked(NamedTuple):
-    """The gate's tables were missing. `ok` means that they were recreated, closed."""
+    """The nftables VIP filter was missing or changed. If `ok`, it was recreated, blocking VIPs."""
 
     ok: bool
     why: str
 
 
 class MachineChecked(NamedTuple):
-    """Reply to CheckMachine: how many VIPs are present on this host, and how many are missing."""
+    """The result of a periodic check: how many VIPs are present on this host, and how many not."""
 
     present: int
     absent: int
@@ -232,38 +232,38 @@ class StopRequested(NamedTuple):
 
 
 class PlanChangeRequested(NamedTuple):
-    """A reload wants a new plan; one at a time. `added` and `removed` describe the VIP changes."""
+    """A reload has new VIPs or hooks. `added` and `removed` describe the VIP changes as text."""
 
     policy: Policy
     added: str = ""
     removed: str = ""
     takeover: bool = False
-    """Add a VIP even if another host answers for it."""
+    """True if a VIP is added even when another host answers for it."""
 
 
 class VipsProtected(NamedTuple):
-    """Reply to ProtectVips. `why` is the error, if any. The first VIP may create the gate."""
+    """The safeguards now cover a reload's new VIPs, unless `why` has an error."""
 
     why: str
     has_gate: bool
 
 
 class AddedVipsProbed(NamedTuple):
-    """Reply to ProbeAddedVips. `why` describes an address conflict; empty if no host answered."""
+    """The result of probing for a reload's new VIPs. `why` describes a conflict; empty if none."""
 
     why: str
 
 
 class VipsSwitched(NamedTuple):
-    """Reply to SwitchVips. If `why` has an error, the old VIPs remain in effect."""
+    """The result of switching to a reload's VIPs. If `why` has an error, the old VIPs remain."""
 
     why: str
     is_stuck: bool = False
-    """True if the rollback could not remove an added VIP. RemoveVips then includes that VIP."""
+    """True if the rollback could not remove an added VIP. Later removals include that VIP."""
 
 
 class VipsUnprotected(NamedTuple):
-    """Reply to UnprotectVips: the backstops cover only the VIPs of the current plan."""
+    """The backup process and the nftables filter now cover only the currently configured VIPs."""
 
 
 ChangeAnswer = VipsProtected | AddedVipsProbed | VipsSwitched | VipsUnprotected
@@ -315,13 +315,13 @@ class SendToNode(NamedTuple):
 
 
 class SaveLedger(NamedTuple):
-    """Write the ledger to disk without blocking the loop. At most one write is in progress."""
+    """Write the guardian's state file without blocking the loop, one write at a time."""
 
     ledger: LedgerRecord
 
 
 class OpenTicket(NamedTuple):
-    """Add a round's ticket to the kernel. Within `timeout_ns` it can open the gate once."""
+    """Add an nftables entry that permits lease renewal `round` once, within `timeout_ns`."""
 
     no: int
     round: int
@@ -329,9 +329,9 @@ class OpenTicket(NamedTuple):
 
 
 class ArmGate(NamedTuple):
-    """Open the gate to VIP traffic for `timeout_ns`, consuming the round's ticket.
+    """Let nftables pass VIP traffic for `timeout_ns`, consuming the entry permitting `round`.
 
-    If `ahead` is not 0, the same transaction adds that later round's ticket for `ahead_ns`.
+    If `ahead` is not 0, the same transaction permits that later lease renewal for `ahead_ns`.
     """
 
     no: int
@@ -342,7 +342,7 @@ class ArmGate(NamedTuple):
 
 
 class CloseGate(NamedTuple):
-    """Block VIP traffic and delete all gate tickets. On failure, the gate times out by itself."""
+    """Block VIP traffic and revoke all permitted renewals. On failure, nftables times them out."""
 
 
 class CheckMachine(NamedTuple):
@@ -350,14 +350,14 @@ class CheckMachine(NamedTuple):
 
 
 class WatchClaim(NamedTuple):
-    """Have the sentinel tear the node down shortly before `s` + `hard_ns`, unless renewed."""
+    """Have the backup process release VIPs and resources just before `s` + `hard_ns`."""
 
     s: Instant
     hard_ns: int
 
 
 class UnwatchClaim(NamedTuple):
-    """Cancel the sentinel's deadline, because teardown is confirmed."""
+    """Cancel the backup process's deadline, because VIPs and resources are confirmed released."""
 
 
 class PetWatchdog(NamedTuple):
@@ -365,11 +365,11 @@ class PetWatchdog(NamedTuple):
 
 
 class CloseWatchdog(NamedTuple):
-    """Disarm the hardware watchdog, because teardown is confirmed."""
+    """Disarm the hardware watchdog, because VIPs and resources are confirmed released."""
 
 
 class Fence(NamedTuple):
-    """Reset this machine after a failed teardown: by `watchdog` expiry, or now by `sysrq`."""
+    """Reset this machine, which failed to release its resources: by `watchdog` or by `sysrq`."""
 
     how: str
 
@@ -393,7 +393,7 @@ class Announce(NamedTuple):
 
 
 class StartHook(NamedTuple):
-    """Start a hook. The timeout `bound_ns` is passed to the hook, but enforced by `Deadline`."""
+    """Start a hook. The hook is told its timeout `bound_ns`, which the state machine enforces."""
 
     kind: HookKind
     epoch: int
@@ -416,13 +416,13 @@ class KillHooks(NamedTuple):
 
 
 class PermitServices(NamedTuple):
-    """Let the service runner start services in this epoch, until KillServices."""
+    """Let the service manager process start services in `epoch`, until they are killed."""
 
     epoch: int
 
 
 class KillServices(NamedTuple):
-    """Revoke the permit and SIGKILL all exclusive services. Idempotent."""
+    """Forbid service starts and SIGKILL all coordinator-only services. Idempotent."""
 
 
 class KillServer(NamedTuple):
@@ -452,7 +452,7 @@ class RunNotify(NamedTuple):
 
 
 class SendExitRelease(NamedTuple):
-    """Send every peer one copy of the RELEASE that a dead node process prepared in advance."""
+    """Send every peer one copy of a dead node process's prepared message giving up the lease."""
 
     exit_release: ArmExitRelease
 
@@ -468,7 +468,7 @@ class KillNode(NamedTuple):
 
 
 class TerminateNode(NamedTuple):
-    """SIGTERM the node process, which then steps down, sends RELEASE and exits."""
+    """SIGTERM the node process, which then steps down, gives up its lease and exits."""
 
 
 class WriteLog(NamedTuple):
@@ -489,32 +489,32 @@ class ExitGuardian(NamedTuple):
 
 
 class ProtectVips(NamedTuple):
-    """Extend all backstops (sentinel, gate, stored list) to the VIPs of the new plan."""
+    """Add a reload's new VIPs to the backup process, the nftables filter and the stored list."""
 
 
 class ProbeAddedVips(NamedTuple):
-    """Probe the network for other hosts that hold a VIP added by the new plan."""
+    """Probe the network for other hosts that hold a VIP that a reload adds."""
 
 
 class SwitchVips(NamedTuple):
-    """Add the new plan's VIPs and remove the obsolete ones, all or nothing.
+    """Add a reload's new VIPs and remove the obsolete ones, all or nothing.
 
-    `lifetime_s` is as in AddVips. It is 0 if this node holds no VIPs, and then none is added.
+    `lifetime_s` is the addresses' kernel lifetime. It is 0 on a standby, where no VIP is added.
     """
 
     lifetime_s: int
 
 
 class ApplyPlan(NamedTuple):
-    """Switch to the new plan, including its hooks."""
+    """Switch to the reloaded configuration, including its hooks."""
 
 
 class UnprotectVips(NamedTuple):
-    """Restrict the backstops to the current plan's VIPs; all others are confirmed gone."""
+    """Drop unconfigured VIPs, now confirmed gone, from the backup process and nftables filter."""
 
 
 class ReplyToPlanChange(NamedTuple):
-    """Reply to PlanChangeRequested. `why` is the reason for a refusal; empty on success."""
+    """Report the result of a reload's VIP and hook changes. `why` explains a refusal, or is ""."""
 
     why: str
 

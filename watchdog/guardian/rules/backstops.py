@@ -1,7 +1,7 @@
-"""Controls the backstops for a stalled guardian: sentinel, hardware watchdog and self-fence.
+"""Controls the safeguards for a stalled guardian: backup process, hardware watchdog, self-fence.
 
-They are armed before the first action of a claim and again at each lease renewal. They are disarmed
-only when teardown is confirmed (docs/election.md, I5, G6 and G10). Pure.
+They are armed before any VIP or resource is activated, and again at each lease renewal. They are
+disarmed only when everything is confirmed released (docs/election.md, I5, G6 and G10).
 """
 
 from watchdog.guardian.rules import actions as act
@@ -15,11 +15,11 @@ class Backstops:
         self._lost = ""
 
     def lose(self, what: str) -> None:
-        """Record the failure of a backstop, described by `what`. All later claims are refused."""
+        """Record that a safeguard has failed, so that the VIPs are never acquired again."""
         self._lost = what
 
     def problem(self, claim: Claim, now: Instant) -> str:
-        """Return why the backstops cannot protect `claim` now, or ""."""
+        """Return why the backup process or watchdog cannot enforce the lease `claim`, or ""."""
         if self._lost:
             return self._lost
         if self._policy.watchdog_ns and self._is_past_petting(claim, now):
@@ -39,7 +39,7 @@ class Backstops:
         return elapsed_hi(now, claim.s) + self._policy.watchdog_ns > claim.hard_ns
 
     def disarm(self, *, is_hook_failed: bool = False) -> list[act.Action]:
-        """Disarm the backstops after teardown is confirmed locally."""
+        """Disarm the backup process and watchdog once local VIPs and resources are released."""
         actions: list[act.Action] = []
         if self._policy.has_sentinel:
             actions.append(act.UnwatchClaim())

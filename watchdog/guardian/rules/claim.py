@@ -1,9 +1,9 @@
-"""The state machine for escalating, renewing the lease, and de-escalating.
+"""The state machine for acquiring the VIPs, renewing their lease, and releasing them (teardown).
 
-A claim is a tenure's request to hold the VIPs. There is at most one, and it is validated on
-arrival. While it waits for the disk, the gate or the addresses, `expire` cancels it at the end of
-its lease, before any reply is processed. Only rounds that were opened here before they were sent
-can renew it (docs/election.md, 6: G1, G2, G5, G9). Pure.
+A claim is the leader's request to hold the VIPs. There is at most one, validated on arrival. While
+it waits for the disk, nftables or the addresses, `expire` cancels it at the end of its lease,
+before any reply is processed. Only heartbeats that were registered here before they were sent can
+renew the lease (docs/election.md, 6: G1, G2, G5, G9).
 """
 
 from dataclasses import replace
@@ -32,11 +32,11 @@ from watchdog.timing.instant import Instant, elapsed_lo, has_jumped
 from watchdog.timing.lag import LagAccumulator
 
 BY_TIME: Final = ("lease_ended", "gate_shut")
-"""The teardown reasons that a scheduling delay of the guardian can cause."""
+"""The reasons for releasing the VIPs that a scheduling delay of the guardian can cause."""
 
 
 class ClaimPhase(Enum):
-    """The guardian's progress in escalating or de-escalating.
+    """The guardian's progress in acquiring or releasing the VIPs.
 
     OFF -> SAVING -> ARMING -> ADDING -> ON -> GOING_OFF -> OFF. A claim that is refused in SAVING
     or ARMING returns directly to OFF, because nothing is active yet. From ADDING onwards, a VIP may
@@ -45,19 +45,19 @@ class ClaimPhase(Enum):
 
     OFF = "off"
     SAVING = "saving"
-    """The claim waits for its epoch to be durable."""
+    """The new leadership epoch is being written to disk, before any VIP is added."""
     ARMING = "arming"
-    """The claim waits for the kernel gate to open."""
+    """The nftables filter is being opened to VIP traffic, before any VIP is added."""
     ADDING = "adding"
-    """The VIPs are being added, or wait for a `VipHold`."""
+    """The VIPs are being added, or wait for services to start or PostgreSQL to be promoted."""
     ON = "on"
     GOING_OFF = "going off"
     OFF_FAILED = "off failed"
-    """Teardown has missed its deadline and is retried indefinitely."""
+    """The release of VIPs and resources has missed its deadline and is retried indefinitely."""
 
 
 class VipHold(Enum):
-    """A resource manager for which the VIPs wait in ADDING."""
+    """A resource manager that must finish its work before the VIPs are added."""
 
     SERVICES = "service runner"
     PROMOTION = "keeper"
@@ -70,7 +70,7 @@ TEARING_DOWN: Final = (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
 
 
 class ClaimState:
-    """The current claim and everything active under it. Methods append their actions to `out`."""
+    """The lease on the VIPs and all that is active under it. Methods append actions to `out`."""
 
     def __init__(self, policy: Policy, ledger: act.LedgerRecord, now: Instant) -> None:
         self.phase = ClaimPhase.OFF
@@ -95,14 +95,14 @@ class ClaimState:
         self._no_release_before: Due | None = None
         self._reconciler = VipReconciler(policy, now)
         self._holds: set[VipHold] = set()
-        """The VIPs are added when the last of these is released (G14, G15). Empty unless ADDING."""
+        """The resource managers that must still finish before the VIPs are added; usually empty."""
         self._promotion_epoch = 0
         self._server = ""
-        """The primary that the keeper registered last; empty for a standby or if none is known."""
+        """The PostgreSQL primary that was registered last; empty for a standby or if unknown."""
 
     @property
     def is_exit_release_allowed(self) -> bool:
-        """True if an exit release may be sent. A failed de-escalation delays that to `hard`."""
+        """False from a failed de-escalation hook until lease expiry, so that peers must wait."""
         return not self._no_release_before or self._no_release_before.is_past(self._now)
 
     @property
@@ -112,13 +112,13 @@ class ClaimState:
 
     @property
     def _is_lease_extended(self) -> bool:
-        """True once the lease is being renewed: with services, maybe minutes before the VIPs."""
+        """True once the lease is being renewed, which with services may long precede the VIPs."""
         is_early = self.phase is ClaimPhase.ADDING and self.policy.has_services
         return is_early or self.phase is ClaimPhase.ON
 
     @property
     def hard(self) -> Due | None:
-        """The time after which the node process is restarted even if teardown is unconfirmed."""
+        """The deadline for finishing the current release of the VIPs; None if none is running."""
         return self._teardown.hard if self._teardown else None
 
     @property
@@ -133,7 +133,7 @@ class ClaimState:
     # --- time
 
     def expire(self, now: Instant) -> None:
-        """Before each input, de-escalate if the lease or gate expired or the host was suspended."""
+        """Release the VIPs if the lease expired or the host was suspended. Precedes each input."""
         jumped = has_jumped(now, self._now)
         self._now = now
         if jumped:
@@ -178,7 +178,7 @@ class ClaimState:
     # --- commands
 
     def extend(self, packet: Extend) -> bool:
-        """Renew the lease until `packet.s` + soft. Return False if the request is refused."""
+        """Renew the lease from the heartbeat's send time `packet.s`. Return False if refused."""
         claim = self._claim
         if not claim or (packet.no, packet.epoch) != (claim.no, claim.epoch):
             return False
@@ -196,7 +196,7 @@ class ClaimState:
         return True
 
     def escalate(self, packet: Escalate) -> None:
-        """Validate a claim and begin to escalate. Reply with Off if it is refused."""
+        """Validate the request to acquire the VIPs and begin to do so, or reply with a refusal."""
         if self.phase in TEARING_DOWN:
             return  # Off is sent after the teardown, with this command's number
         if self.phase in (ClaimPhase.ARMING, *ACTIVE):
@@ -218,7 +218,7 @@ class ClaimState:
             self._activate()
 
     def deescalate(self, why: str) -> None:
-        """De-escalate now. If that is already done or has failed, repeat the reply."""
+        """Release the VIPs now. If that is already done or has failed, repeat the reply."""
         match self.phase:
             case ClaimPhase.OFF:
                 self.out.append(act.SendToNode(Off(self.n)))
@@ -229,7 +229,7 @@ class ClaimState:
                 self.relinquish(why, is_asked=True)
 
     def _problem(self, claim: Claim) -> str:
-        """Return why the claim must be refused now (G1), or ""."""
+        """Return why a request to acquire the VIPs or renew the lease must be refused, or ""."""
         return (
             claim.problem(self._now, self.policy)
             or self.gating.rounds.problem(claim.no, claim.round, claim.s)
@@ -251,18 +251,18 @@ class ClaimState:
 
     @property
     def lifetime_s(self) -> int:
-        """Kernel lifetime for a VIP that is added now; 0 without a claim."""
+        """Kernel lifetime in seconds for a VIP that is added now; 0 without a lease."""
         return self._claim.lifetime_s if self._claim else 0
 
     def follow(self, policy: Policy) -> None:
-        """Switch to a policy with the same lease times. A running teardown keeps the old one."""
+        """Switch to settings with equal lease times. A VIP release in progress is unaffected."""
         self.policy = policy
         self.gating.follow(policy)
         self._reconciler.follow(policy, self._now)
         self._is_hook_stale &= policy.has_escalation
 
     def on_vips_changed(self, how: str, *, is_any_added: bool) -> None:
-        """Run the hooks after a reload changed the held VIPs; an added VIP counts as restored."""
+        """Run the hooks after a reload changed the held VIPs, and announce any added VIP."""
         if self.phase is not ClaimPhase.ON:
             return
         if is_any_added:
@@ -274,7 +274,7 @@ class ClaimState:
     # --- the database server
 
     def on_server_registered(self, server: str) -> None:
-        """Record the server that the keeper registered, possibly a new one after a restart."""
+        """Record the PostgreSQL primary to kill at lease expiry; a restart may replace it."""
         self._server = server
         if self._is_lease_extended:
             self._store_server()
@@ -283,14 +283,14 @@ class ClaimState:
             self.out += self._teardown.on_server_registered(server)
 
     def on_promotion_announced(self, epoch: int) -> None:
-        """Withhold the VIPs of `epoch` until the keeper has promoted PostgreSQL (G15)."""
+        """Withhold the VIPs of `epoch` until PostgreSQL has been promoted."""
         self._promotion_epoch = epoch
         # With services, the promotion is announced while the VIPs already wait for the runner.
         if self._holds and epoch == self.epochs.last:
             self._holds.add(VipHold.PROMOTION)
 
     def is_server_bound(self, epoch: int) -> bool:
-        """Return True if guardian, backstops and the next guardian would all kill the server."""
+        """Return True if PostgreSQL would be killed at lease expiry, even if the guardian died."""
         durable = self.epochs.durable
         is_stored = durable is not None and durable.server == self._server != ""
         return is_stored and self.phase in ACTIVE and epoch == self.epochs.last
@@ -306,7 +306,7 @@ class ClaimState:
             self._teardown.are_services_left = False
 
     def _store_server(self) -> None:
-        """Save the current server to the ledger, so that the next guardian can kill it."""
+        """Write the PostgreSQL server's identity to disk, so the next guardian can kill it."""
         self.epochs.server = self._server
         self.out += self.epochs.save()
 
@@ -316,13 +316,13 @@ class ClaimState:
         self.out += self.gating.on_ticket_opened(answer, self._now, self._claim)
 
     def on_gate_recreated(self) -> None:
-        """Reopen the gate after its tables were recreated; until then it blocks VIP traffic."""
+        """Restore the lease in recreated nftables tables, which block VIP traffic until then."""
         self.gating.on_recreated()
         if self._claim and self.policy.has_gate and self.phase in ACTIVE:
             self.out += self.gating.arm_again(self._claim)
 
     def on_gate_armed(self, no: int, number: int, *, ok: bool, why: str) -> None:
-        """Handle the reply to ArmGate. If the ticket had expired, retry with a new one."""
+        """Handle the result of renewing the lease in nftables. Retry a failed renewal once."""
         self.gating.on_answered(self._now, ok=ok)
         claim = self._claim
         if not claim or self.phase is ClaimPhase.SAVING or no != claim.no:
@@ -430,7 +430,7 @@ class ClaimState:
             self._is_on()
 
     def on_vips_added(self, added: act.VipsAdded) -> None:
-        """Handle the reply to AddVips or RefreshVips: finish escalating, or tear down on error."""
+        """Handle the result of adding or refreshing the VIPs. An error releases them all."""
         if self.phase not in ACTIVE:
             return
         if not added.ok:
@@ -505,7 +505,7 @@ class ClaimState:
     # --- teardown
 
     def relinquish(self, why: str, *, is_asked: bool = False) -> None:
-        """Begin teardown, or refuse a claim that has not activated anything yet.
+        """Begin to release VIPs and resources, or cancel acquiring them if nothing is active yet.
 
         `is_asked` means that the node process requested it, so the reply carries no reason.
         """

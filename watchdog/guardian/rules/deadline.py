@@ -1,9 +1,9 @@
 """The guardian's top-level state machine, which enforces the lease on the node process.
 
-`Deadline.step(now, input)` returns the actions to execute, in order. `machine`, or the simulator,
-executes them and feeds the results back as inputs. Main rule: teardown begins at `s` + soft, where
-`s` is the send time of the tenure's latest granted round. Peers are told that the node process has
-died only after teardown is confirmed (docs/election.md, 6: G1-G7, G9).
+`Deadline.step(now, input)` returns the actions to execute, in order; their results come back as
+inputs. Main rule: the release of VIPs and resources begins `soft_ns` after the latest heartbeat
+that a quorum acknowledged was sent. Peers are told that the node process has died only after that
+release is confirmed (docs/election.md, 6: G1-G7, G9).
 """
 
 from typing import Final, assert_never
@@ -42,11 +42,11 @@ from watchdog.timing.instant import Instant
 
 ASKED_MAX: Final = 16
 EXIT_AGAIN: Final = 1
-"""Exit code that makes the service manager restart the daemon."""
+"""Exit code that makes systemd, or another supervisor, restart the daemon."""
 
 
 class Deadline:
-    """The state machine of one guardian process, starting from the stored `ledger`.
+    """The state machine that enforces the lease on the VIPs, starting from the stored `ledger`.
 
     The first input is GuardianStarted. The caller must send TimerFired by `next_deadline`.
     """
@@ -88,7 +88,7 @@ class Deadline:
         return self._claims.is_settled
 
     def is_server_bound(self, epoch: int) -> bool:
-        """Return True if the registered server is killed when the lease of `epoch` expires."""
+        """Return True if PostgreSQL is sure to be killed when the lease of `epoch` expires."""
         return self._claims.is_server_bound(epoch)
 
     def step(self, now: Instant, event: act.Input) -> tuple[act.Action, ...]:
@@ -239,7 +239,7 @@ class Deadline:
         self._claims.gating.forget()
 
     def _on_gate_checked(self, *, ok: bool, why: str) -> None:
-        """Handle the deletion of the gate by another program. `ok` means that it was recreated."""
+        """Handle missing or changed nftables VIP rules. `ok` means that they were recreated."""
         if ok:
             self._out.append(act.RaiseAlarm("gate_was_gone", why))
             self._claims.on_gate_recreated()

@@ -31,7 +31,7 @@ def wake_ns(now: Instant, dues: list[Due]) -> int | None:
 
 
 def wake_for_next_ns(now: Instant, dues: list[Due]) -> int | None:
-    """Like `wake_ns`, but skip past deadlines, which now wait for an event and not a timer."""
+    """Return the CLOCK_BOOTTIME wake-up time for the earliest future deadline, or None."""
     lefts = [left for due in dues if (left := due.left_ns(now)) > 0]
     return _wake_ns(now, min(lefts)) if lefts else None
 

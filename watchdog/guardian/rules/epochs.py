@@ -1,7 +1,7 @@
-"""Tracks the last claimed epoch and keeps the on-disk ledger in step with it.
+"""Tracks the last leadership epoch, and keeps the guardian's state file in step with it.
 
-Nothing is activated before its epoch is durable, so a later guardian on this host refuses older
-tenures. At most one write is in progress. After a failed write, nothing counts as durable. Pure.
+Nothing is activated before its epoch is on disk, so a later guardian on this host refuses older
+epochs. At most one write is in progress. After a failed write, nothing counts as durable.
 """
 
 from watchdog.guardian.rules import actions as act
@@ -11,18 +11,18 @@ class Epochs:
     def __init__(self, ledger: act.LedgerRecord) -> None:
         self.last = ledger.last_epoch
         self.last_no: int | None = None
-        """Number of the tenure that claimed `last`; None if a previous node process did."""
+        """The leadership period that used the last epoch; None if an earlier node process did."""
         self.is_dirty = ledger.dirty
         """True if the de-escalation hook still has to run."""
         self.server = ledger.server
-        """The PostgreSQL server that teardown still has to kill; empty if none."""
+        """The PostgreSQL server that must be killed when the lease ends; empty if none."""
         self.has_services = ledger.has_services
         self.durable: act.LedgerRecord | None = ledger
         """The record that is on disk; None after a failed write."""
         self.saving: act.LedgerRecord | None = None
 
     def problem(self, epoch: int, no: int) -> str:
-        """Return why tenure number `no` may not claim `epoch`, or ""."""
+        """Return why leadership period `no` may not acquire the VIPs in `epoch`, or ""."""
         if epoch < self.last:
             return f"epoch {epoch} is below the last one, {self.last}"
         if epoch == self.last and no != self.last_no:
@@ -42,7 +42,7 @@ class Epochs:
         return self.saving is None and self.durable == self._wanted
 
     def save(self) -> list[act.Action]:
-        """Return a SaveLedger action, unless the state is durable or a write is in progress."""
+        """Return an action that writes the state file, unless it is current or being written."""
         if self.saving is not None or self.durable == self._wanted:
             return []
         self.saving = self._wanted

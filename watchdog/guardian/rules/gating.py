@@ -1,10 +1,11 @@
-"""Tracks which rounds can renew the lease, and until when the kernel gate is open.
+"""Tracks which heartbeats can renew the lease, and until when nftables passes VIP traffic.
 
-A round is opened when the kernel has acknowledged a ticket for it, and is sent only after that. The
-ticket can arm the gate for the duration `ticket` after the opening. So the gate closes by `s` +
-`ticket` + `soft`, however long this process stalls (docs/election.md, I6). The transaction that
-arms the gate also pre-adds the next round's ticket (`ahead`), which lives longer by `lead`. To keep
-the bound, its round may use it only once it is at least `lead` old. Pure.
+Each lease renewal (round) needs a ticket: an expiring nftables entry that permits one opening of
+the VIP filter (gate). The heartbeat is sent, at time `s`, only after the kernel has acknowledged
+the ticket, which is valid for `ticket_ns`. So the filter closes by `s` + `ticket_ns` + `soft_ns`,
+however long this process stalls (docs/election.md, I6). The transaction that opens the filter also
+pre-adds the next round's ticket (`ahead`), which lives longer by `lead_ns`. To keep the bound, its
+round may use it only once it is at least `lead_ns` old.
 """
 
 from collections import deque
@@ -21,10 +22,10 @@ ROUNDS_MAX: Final = 64
 
 
 class Rounds:
-    """The opening times of the latest ROUNDS_MAX lease renewal rounds.
+    """The times at which the node process registered its most recent lease renewals.
 
-    Grants renew a claim only if their round was opened here before its send time `s`. The kernel
-    has had the round's gate ticket since the opening, so it expires by `s` + `ticket`.
+    A heartbeat renews the lease only if it was registered before it was sent. The nftables entry
+    that permits the renewal exists from then on, so it expires within `ticket_ns` of the sending.
     """
 
     def __init__(self) -> None:
@@ -37,7 +38,7 @@ class Rounds:
             del self._opened[next(iter(self._opened))]
 
     def problem(self, no: int, number: int, s: Instant) -> str:
-        """Return why a lease cannot start at `s`, the claimed send time of a round, or ""."""
+        """Return why renewal `number`, whose heartbeat was sent at `s`, is invalid, or ""."""
         opened = self._opened.get((no, number))
         if opened is None:
             return "round was not opened"
@@ -53,37 +54,37 @@ class Rounds:
 
 
 class PreopenedTicket(NamedTuple):
-    """A gate ticket that was added before the node process opened its round."""
+    """An nftables entry that permits the next lease renewal, added before that renewal starts."""
 
     no: int
     round: int
     arm: int
-    """Sequence number of the ArmGate action that adds the ticket."""
+    """Sequence number of the nftables transaction that adds this entry."""
     since: Instant | None = None
-    """When the kernel acknowledged the ticket; None until then."""
+    """When the kernel acknowledged the entry; None until then."""
 
 
 class LeaseRetry(NamedTuple):
-    """A second attempt to open the gate, with a ticket that was added after the grants."""
+    """A second attempt to renew the lease in nftables, made after the voters have acknowledged."""
 
     no: int
     round: int
     until: Due
-    """When the claim expires, and therefore the gate must close."""
+    """When the lease ends, and therefore nftables must block VIP traffic again."""
 
 
 class GateState:
-    """The guardian's view of the kernel gate. Without a gate, rounds open immediately."""
+    """The guardian's view of the nftables VIP filter. Without a filter, renewals never wait."""
 
     def __init__(self, policy: Policy) -> None:
         self.rounds = Rounds()
         self._policy = policy
         self._asked: deque[bool] = deque()
-        """For each unacknowledged ticket, whether its round may still renew the lease."""
+        """For each pending request to permit a renewal, whether that renewal is still valid."""
         self._last = (0, 0)
-        """The (tenure, round) that the node process opened last."""
+        """The (leadership period, renewal number) that the node process registered last."""
         self._arms = self._answers = 0
-        """Counts of ArmGate actions and of their replies, which arrive in the same order."""
+        """Counts of lease updates sent to nftables and of their replies, which arrive in order."""
         self._ahead: PreopenedTicket | None = None
         self._again: LeaseRetry | None = None
         self._open_until: Due | None = None
@@ -93,13 +94,13 @@ class GateState:
         return [self._open_until] if self._open_until else []
 
     def follow(self, policy: Policy) -> None:
-        """Switch policy. If that adds a gate, `arm_again` gets a ticket for the current round."""
+        """Switch to reloaded settings. If they add the VIP filter, a retry later opens it."""
         self._policy = policy
 
     # --- rounds
 
     def open_round(self, no: int, number: int, now: Instant) -> list[act.Action]:
-        """Open a round now if it has a usable ticket, otherwise once the kernel has one."""
+        """Let a lease renewal start as soon as nftables has the entry that permits it."""
         ahead, self._ahead = self._ahead, None
         self._last = no, number
         if self._policy.has_gate and not (ahead and self._opens(ahead, now)):
@@ -108,7 +109,7 @@ class GateState:
         return [act.SendToNode(RoundOpened(no, number))]
 
     def _opens(self, ahead: PreopenedTicket, now: Instant) -> bool:
-        """Return True if a pre-added ticket is for this round, and neither too new nor too old."""
+        """Return True if the pre-added entry permits this renewal, and its age is within range."""
         if ahead[:2] != self._last or ahead.since is None:
             return False
         lead_ns, ticket_ns = self._policy.lead_ns, self._policy.ticket_ns
@@ -125,7 +126,7 @@ class GateState:
     def on_ticket_opened(
         self, answer: act.TicketOpened, now: Instant, claim: Claim | None
     ) -> list[act.Action]:
-        """Open the round. If the kernel refused its ticket, it is sent but cannot arm the gate."""
+        """Let the heartbeat be sent. If nftables refused its entry, it cannot renew the lease."""
         assert self._asked, "a reply for a ticket that was not requested"
         counts = self._asked.popleft() and answer.ok
         if self._again and self._again[:2] == (answer.no, answer.round):
@@ -139,7 +140,7 @@ class GateState:
         return [opened]
 
     def forget(self) -> None:
-        """Invalidate all earlier rounds and ticket requests."""
+        """Invalidate all registered lease renewals, including those that wait for nftables."""
         self.rounds.forget()
         self._asked = deque([False] * len(self._asked))
         self._ahead = self._again = None
@@ -158,9 +159,9 @@ class GateState:
         return act.ArmGate(claim.no, claim.round, timeout_ns, claim.round + 1, ahead_ns)
 
     def arm_again(self, claim: Claim) -> list[act.Action]:
-        """Request a new ticket, once per round, to reopen the gate for the rest of the lease.
+        """Retry, once per renewal, to let nftables pass VIP traffic for the rest of the lease.
 
-        The usual bound holds: the gate closes at most `ticket` after the claim expires.
+        The usual bound holds: traffic is blocked at most `ticket_ns` after the lease ends.
         """
         if self._again and self._again[:2] == (claim.no, claim.round):
             return []
@@ -168,13 +169,13 @@ class GateState:
         return self._ask_for_ticket(claim.no, claim.round)
 
     def on_answered(self, now: Instant, *, ok: bool) -> None:
-        """Count a reply to ArmGate. On success, the next round's ticket also exists."""
+        """Count a reply to an nftables lease update. Success also permits the next renewal."""
         self._answers += 1
         if self._ahead and self._ahead.arm == self._answers:
             self._ahead = self._ahead._replace(since=now) if ok else None
 
     def armed(self, no: int, number: int, now: Instant, soft_ns: int) -> None:
-        """Record that the gate was opened for `soft_ns`, shortly before `now`."""
+        """Record that nftables passes VIP traffic for `soft_ns`, from shortly before `now`."""
         is_again = self._again and self._again[:2] == (no, number)
         self._open_until = self._again.until if self._again and is_again else Due(now, soft_ns)
 

@@ -1,8 +1,8 @@
-"""Decides when a helper process is started, restarted and stopped.
+"""Decides when a child other than the node process (a helper) is started, restarted and stopped.
 
 No lease deadline depends on a helper. It is started once the node process is up, and survives
-restarts of that process. After a crash it is restarted with exponential backoff, or after
-REFUSED_NS if it rejected its configuration. If it ignores SIGTERM, SIGKILL follows. Pure.
+restarts of that process. After a crash it is restarted with exponential backoff, or after a minute
+if it rejected its configuration. If it ignores SIGTERM, SIGKILL follows.
 """
 
 from enum import Enum
@@ -50,7 +50,7 @@ class HelperSupervisor:
             self._start_at = Due(now, 0)
 
     def renew(self, now: Instant) -> None:
-        """Start the helper without backoff, even if it was stopped, because a new plan needs it."""
+        """Start the process without backoff, even if it was stopped, because a reload needs it."""
         self._is_stopping, self._failures = False, 0
         if not self.is_alive:
             self._start_at = Due(now, 0)

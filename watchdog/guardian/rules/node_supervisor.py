@@ -1,8 +1,8 @@
 """Decides when the node process is started, killed and restarted, and when the daemon exits.
 
-The exit release is a RELEASE for all tenures of one node process. It is sent only after that
-process has exited and teardown is confirmed (docs/election.md, G7). The next process starts at that
-moment, or at `hard` if teardown cannot be confirmed; it then stays in LOADING until it is. Pure.
+Each node process prepares a message that gives up its leases (exit release). It is sent only after
+the process has exited and VIPs and resources are confirmed released (docs/election.md, G7). The
+next process starts then, or at lease expiry, and stays in LOADING until that confirmation.
 """
 
 from collections import deque
@@ -26,7 +26,7 @@ EXIT_REFUSED: Final = 2
 
 
 class NodeSupervisor:
-    """The state of the single node process, and the unsent exit releases of earlier ones."""
+    """The state of the node process, and the unsent messages that give up earlier ones' leases."""
 
     def __init__(self, policy: Policy, now: Instant) -> None:
         self.is_alive = False
@@ -87,7 +87,7 @@ class NodeSupervisor:
         self.is_ignored, self.is_up = True, False
 
     def on_exited(self, now: Instant, code: int) -> None:
-        """Queue the exit release until teardown is confirmed, and schedule a restart."""
+        """Schedule a restart, and queue the dead process's message that gives up its lease."""
         was_steady = self.is_alive and Due(self._started_at, STEADY_NS).is_past(now)
         self.is_alive = self.is_up = self._is_starting = False
         if self._exit_release:
@@ -114,7 +114,7 @@ class NodeSupervisor:
         self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
 
     def on_off(self, now: Instant, *, is_exit_release_allowed: bool) -> list[act.Action]:
-        """After teardown, schedule the pending exit releases, or drop them if the hook failed."""
+        """Schedule the messages that give up the lease, or drop them if de-escalation failed."""
         if self._releases_pending and not is_exit_release_allowed:
             self._releases_pending.clear()
             return [
@@ -132,7 +132,7 @@ class NodeSupervisor:
     def poll(
         self, now: Instant, *, is_off: bool, hard: Due | None, is_saving: bool
     ) -> list[act.Action]:
-        """Return the due actions. After `hard`, restart the node process even without teardown."""
+        """Return the due actions. A restart waits for the VIPs' release, at most until `hard`."""
         actions: list[act.Action] = []
         while self._releases_due and self._releases_due[0][0].is_past(now):
             actions.append(act.SendExitRelease(self._releases_due.popleft()[1]))

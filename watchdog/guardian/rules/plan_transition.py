@@ -1,9 +1,9 @@
-"""The sequence by which a running guardian switches to a plan with other VIPs or hooks.
+"""The sequence by which a running guardian switches to reloaded VIPs or hooks.
 
-First the backstops are extended to both old and new VIPs. Then the addresses are switched in one
-action, never during an escalation or a teardown. Only then do the backstops release the removed
-VIPs. A refused change also runs that last step, so it leaves nothing behind. Lease handling never
-waits for any of this (docs/election.md, G13). Pure.
+First the safeguards (backup process, nftables filter) are extended to both old and new VIPs. Then
+the addresses are switched in one action, never while they are being acquired or released. Only then
+do the safeguards drop the removed VIPs. A refused change also runs that last step, so it leaves
+nothing behind. Lease handling never waits for any of this (docs/election.md, G13).
 """
 
 from dataclasses import replace
@@ -16,11 +16,11 @@ from watchdog.guardian.rules.due import Due
 from watchdog.timing.instant import SECOND, Instant
 
 LIMIT_NS: Final = 10 * SECOND
-"""Timeout after which a plan change is answered, even if the disk or the kernel still hangs."""
+"""Timeout after which a reload is answered, even if the disk or the kernel still hangs."""
 
 
 class PlanTransitionStep(Enum):
-    """The steps of a plan change. Each value tells the operator what that step waits for."""
+    """The steps of reloading VIPs and hooks. Each value tells the operator what is awaited."""
 
     COVERING = "the data directory, the user database or nf_tables"
     WAITING = "this node to finish acquiring or releasing the VIPs"
@@ -32,7 +32,7 @@ class PlanTransitionStep(Enum):
 
 
 class PlanTransition:
-    """The state of one plan change. Its actions are appended to `ClaimState.out`."""
+    """The state of one reload of the VIPs and hooks. Its actions are appended to `claims.out`."""
 
     def __init__(self, asked: act.PlanChangeRequested, claims: ClaimState, now: Instant) -> None:
         self._asked = asked
@@ -43,7 +43,7 @@ class PlanTransition:
         self._refusal = ""
         self._has_gate = False
         self._is_armed = False
-        """True if the gate was armed since its tables changed. A new table is closed until then."""
+        """True once the lease was renewed in the changed nftables tables; new ones block first."""
         self._must_probe = bool(asked.added) and not asked.takeover
         self._out.append(act.ProtectVips())
 

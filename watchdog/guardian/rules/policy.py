@@ -1,7 +1,7 @@
-"""The guardian's settings (`Policy`), and a tenure's request to hold the VIPs (`Claim`).
+"""The guardian's settings (`Policy`), and the leader's request to hold the VIPs (`Claim`).
 
-The lease times `soft` and `hard` come from the guardian's own plan, because the node process is not
-trusted with them. Pure data.
+The deadlines to begin and finish releasing the VIPs come from the guardian's own configuration,
+because the node process is not trusted with them.
 """
 
 from dataclasses import dataclass
@@ -20,11 +20,11 @@ class Policy:
     """The guardian's settings. Durations are in nanoseconds."""
 
     soft_ns: int
-    """Time from sending a lease renewal round until teardown begins."""
+    """Time from sending an acknowledged heartbeat until the release of the VIPs begins."""
     hard_ns: int
-    """Time from sending a lease renewal round until teardown must be complete."""
+    """Time from sending an acknowledged heartbeat until VIPs and resources must be released."""
     drop_ns: int
-    """Time reserved at the end of teardown for removing the VIPs."""
+    """Time reserved for removing the VIPs, after the de-escalation hook has run."""
     slack_ns: int
     """Time reserved for scheduling delays of the guardian."""
     deesc_ns: int
@@ -35,35 +35,35 @@ class Policy:
     has_de_escalation: bool
     is_hook_first: bool = False
     has_escalated_restarts: bool = False
-    """True if lifecheck has restart actions that must be killed at teardown."""
+    """True if a health check has a restart command that must be killed when the lease ends."""
     has_server: bool = False
-    """True if a PostgreSQL primary must be killed at teardown."""
+    """True if a PostgreSQL primary must be killed when the lease ends."""
     has_services: bool = False
-    """True if the service runner gets a permit for each tenure, and the VIPs wait for it."""
+    """True if services or fencing may start only under a lease, and the VIPs wait for them."""
     has_gate: bool = False
     ticket_ns: int = 0
-    """How long a round's ticket remains valid for opening the kernel gate."""
+    """Lifetime of the nftables entry that permits one lease renewal."""
     lead_ns: int = 0
-    """Minimum age of a pre-added gate ticket before its round may use it; 0 disables pre-adding."""
+    """Minimum age of a pre-added nftables entry before it permits a renewal; 0: no pre-adding."""
     has_sentinel: bool = False
     watchdog_ns: int = 0
     """Timeout of the hardware watchdog; 0 if there is none."""
     self_fence: str = "off"
-    """How the machine is reset if teardown fails: `watchdog`, `sysrq` or `off`."""
+    """How the machine is reset if it cannot release its resources: `watchdog`, `sysrq` or `off`."""
     stop_timeout_ns: int = STOP_NS
     """How long the node process may take to stop before it is killed."""
     had_hooks: bool = False
-    """True if an earlier plan had hooks, whose processes may still be running."""
+    """True if hooks were configured before a reload, so their processes may still be running."""
 
     @property
     def has_hooks(self) -> bool:
-        """True if teardown must kill hook processes before it is confirmed."""
+        """True if hook processes must be killed before the lease can be given up."""
         has_hook = self.has_escalation or self.has_de_escalation
         return has_hook or self.has_escalated_restarts or self.had_hooks
 
 
 def policy_of(plan: Plan) -> Policy:
-    """Derive the policy from a plan. `main` fills in `has_gate` and `has_sentinel`."""
+    """Derive the settings from `plan`. The caller must set `has_gate` and `has_sentinel`."""
     node, timing, hooks = plan.node, plan.timing, plan.hooks
     return Policy(
         soft_ns=timing.soft_ns,
@@ -91,9 +91,9 @@ def policy_of(plan: Plan) -> Policy:
 
 
 def needs_restart(old: Plan, new: Plan) -> str:
-    """Return why a reload cannot change the plan from `old` to `new`, or "".
+    """Return why a reload cannot change the configuration from `old` to `new`, or "".
 
-    The lease times are fixed, because the voters' promises are based on the current `hard`.
+    The lease times are fixed, because voters have promised to wait for the current lease duration.
     """
     was, now = policy_of(old), policy_of(new)
     if was.has_services != now.has_services:  # the sentinel was forked with the old value
@@ -115,7 +115,7 @@ def _lease_times(of: Policy) -> tuple[int, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A tenure's request to hold the VIPs. Only `s` and `round` change, at each renewal."""
+    """The leader's request to hold the VIPs. Each renewal updates `round` and its send time `s`."""
 
     n: int
     no: int
@@ -130,7 +130,7 @@ class Claim:
         return Due(self.s, self.soft_ns)
 
     def problem(self, now: Instant, policy: Policy) -> str:
-        """Return why the claim's timing is unacceptable now, or ""."""
+        """Return why the lease's start time or duration is unacceptable now, or ""."""
         if elapsed_lo(now, self.s) < 0:
             return "the lease starts in the future"
         if elapsed_hi(now, self.s) >= self.soft_ns:
@@ -142,5 +142,5 @@ class Claim:
 
     @property
     def lifetime_s(self) -> int:
-        """Kernel lifetime of the VIPs in seconds; always longer than `hard`."""
+        """Kernel lifetime of the VIPs in seconds; always longer than the lease."""
         return -(-self.hard_ns // SECOND) + 1

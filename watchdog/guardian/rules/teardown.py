@@ -1,4 +1,4 @@
-"""The order and the time limits of teardown at the end of a tenure.
+"""The order and time limits of teardown: releasing VIPs and resources when leadership ends.
 
 The VIPs are removed (after the hook, with `hook-first`), the de-escalation hook runs within its
 timeout, and all remaining hook processes are killed. The PostgreSQL primary and the services are
@@ -28,7 +28,7 @@ class TeardownStep(Enum):
 
 
 class Teardown:
-    """One teardown, for a lease last renewed at `s`. `epoch` and `why` are passed to the hook."""
+    """One release of VIPs and resources, for a lease last renewed at `s`. The hook gets `why`."""
 
     def __init__(
         self,
@@ -73,9 +73,10 @@ class Teardown:
         return self.why == AT_START
 
     def has_failed(self, now: Instant) -> bool:
-        """Return True if failure must be reported now: at `hard` - slack, after 100 ms at least.
+        """Return True if an unfinished release must be reported now, just before lease expiry.
 
-        The 100 ms are for a stalled guardian, which is already late when it begins the teardown.
+        At least 100 ms must have passed, because a stalled guardian begins the release already
+        late.
         """
         is_late = self.off_by.is_past(now) and self._report_from.is_past(now)
         return is_late and not self.has_reported_failure

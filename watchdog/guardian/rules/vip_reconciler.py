@@ -22,7 +22,7 @@ CONFLICT_GAP_NS: Final = 30 * SECOND
 REFRESH_GAP_NS: Final = SECOND
 CHECK_GAP_NS: Final = SECOND
 CHECK_BY_NS: Final = CHECK_GAP_NS * 10 // 9
-"""Timers fire at 0.9 of the remaining time (due.py); this makes one wake-up per check suffice."""
+"""Timer setting for the next check. Timers fire at 0.9 of it, so one wake-up per check suffices."""
 
 
 class VipReconciler:
@@ -88,7 +88,7 @@ class VipReconciler:
         return [act.RaiseAlarm("vip_left_out", which) if which else over]
 
     def poll(self, now: Instant, *, is_steady: bool) -> list[act.Action]:
-        """Return the due actions. Interfaces are checked only in phase OFF or ON (`is_steady`)."""
+        """Return the due announcements and, unless VIPs are changing hands, interface checks."""
         actions: list[act.Action] = []
         if self._announce and self._announce.is_past(now):
             actions += self._announce_now(now)
@@ -119,7 +119,7 @@ class VipReconciler:
         return [act.RefreshVips(lifetime_s)]
 
     def on_claimed(self, now: Instant, detail: str, epoch: int) -> list[act.Action]:
-        """Defend a VIP that another host claims by announcing it, at most five times a second."""
+        """Announce a VIP again because another host announced it, at most five times a second."""
         if self._next_answer and not self._next_answer.is_past(now):
             return []
         self._next_answer = Due(now, CLAIMED_GAP_NS)

@@ -29,7 +29,7 @@ class DirectoryError(Exception):
 
 
 def tag_of(data_dir: str) -> str:
-    """Return the tag for this guardian's nftables tables, unique in the network namespace."""
+    """Return the name suffix of this guardian's nftables tables, unique per network namespace."""
     return _digest(os.path.realpath(data_dir))
 
 
@@ -100,7 +100,7 @@ def take_over(node: NodePlan, account: Account | None) -> None:
 
 
 def take_back(node: NodePlan, account: Account | None) -> None:
-    """Like `take_over`, and also chown the control socket. Raises DirectoryError or OSError."""
+    """Chown the directories and control socket to `account`. Raises DirectoryError or OSError."""
     take_over(node, account)
     directory, found = os.stat(node.run_dir), os.lstat(node.ipc.path)
     if stat.S_ISSOCK(found.st_mode) and found.st_nlink == 1:

@@ -1,4 +1,4 @@
-"""The guardian's ledger file: the last epoch, and whether the de-escalation hook is pending.
+"""The guardian's state file (ledger): the last epoch, and whether the de-escalation hook is due.
 
 A second file lists what must be killed, one line each: the identity of the PostgreSQL server, and
 the name of the services' cgroup tree. It is valid only until the next boot, so it is not synced.
@@ -34,13 +34,13 @@ class LedgerError(Exception):
 
 
 class LedgerFile:
-    """Reads and writes the ledger. Call `load` first, then `save` from one thread at a time."""
+    """Reads and writes the guardian's state file. Call `load` first; `save` is not thread-safe."""
 
     def __init__(self, data_dir: str, cluster_id: bytes, node: str) -> None:
         self.path = os.path.join(data_dir, FILE)
         self._server_path = os.path.join(data_dir, SERVER)
         self._server: str | None = None
-        """The content of the file of kill targets; None if unknown."""
+        """The stored list of the server and services to kill after a crash; None if unknown."""
         self._node = node
         self._file = SlotFile(lambda: open_own(self.path), cluster_id, node)
 
@@ -90,7 +90,7 @@ class LedgerFile:
 
 
 class LedgerWriter:
-    """Writes the ledger in a thread, because the event loop must not wait for the disk.
+    """Writes the guardian's state file in a thread, as the event loop must not wait for disk.
 
     `fd` becomes readable when a write has finished. One write is in progress at a time. The thread
     uses the guardian's scheduling class; otherwise it could be preempted while holding the GIL.
@@ -154,7 +154,7 @@ def read_own(path: str, size_max: int) -> str:
 
 
 def write_server(path: str, server: str) -> None:
-    """Overwrite the list of kill targets. Raises OSError."""
+    """Overwrite the file that names the PostgreSQL server and services to kill. Raises OSError."""
     fd = open_own(path)
     try:
         os.pwrite(fd, server.encode().ljust(SERVER_SIZE, b"\0"), 0)

@@ -1,10 +1,10 @@
 """Locks that allow one guardian per data directory and run directory, and one node process.
 
 An flock lasts as long as its open file. So `guardian.lock` is held while the guardian lives, and
-`node.lock` while the node process or the sentinel lives, since both inherit it. If only `node.lock`
-is held, a dead guardian has left processes behind. They are identified by its recorded mark, never
-by pid or path alone, and killed. Its sentinel is still cleaning up, and is killed only if it takes
-too long.
+`node.lock` while the node process or the backup (sentinel) process lives, since both inherit it. If
+only `node.lock` is held, a dead guardian has left processes behind. They are identified by its
+recorded process tag, never by pid or path alone, and killed. Its backup process is still cleaning
+up, and is killed only if it takes too long.
 """
 
 import contextlib
@@ -27,7 +27,7 @@ RUN_LOCK: Final = "guardian.run.lock"
 WAIT_S: Final = 0.01
 WAITS_MAX: Final = 500
 SENTINEL_WAITS: Final = 100
-"""Polls before the old sentinel is killed. This guardian has already removed the VIPs."""
+"""Polls before a dead guardian's backup process is killed. The VIPs are already removed by then."""
 OWNER_SIZE_MAX: Final = 4096
 DRAINED_MAX: Final = 16
 """Maximum number of connections dropped per call. The listen backlog holds 128."""
@@ -174,8 +174,8 @@ def _owner_of(name: str) -> int | None:
 def take_node_lock(data_dir: str, run_dir: str, inherited: int = 0) -> tuple[int, list[int]]:
     """Take `node.lock`. Return its descriptor and the pids of the orphans that were killed.
 
-    `inherited` is the mark that this process started with. Raises LockedError if the lock is still
-    held after WAIT_S * WAITS_MAX.
+    `inherited` is the process tag that this process started with. Raises LockedError if the lock is
+    still held after 5 s.
     """
     path = os.path.join(data_dir, NODE_LOCK)
     fd = _open(path, "data_dir")

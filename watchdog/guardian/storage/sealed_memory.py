@@ -1,8 +1,7 @@
-"""Read-only memfds that pass the plan and the key to less privileged processes.
+"""Read-only memfds that pass the configuration and the cluster key to less privileged processes.
 
 Without the seals, one process could modify the data that the next one reads. Only the service
-runner and the reload reader, which run as root, get the plan with the passwords of services and
-the fence agent.
+manager and the reload reader, which run as root, get the passwords of services and fence agent.
 """
 
 import fcntl
@@ -25,7 +24,7 @@ def sealed(name: str, data: bytes) -> int:
 
 
 class SealedPlan(NamedTuple):
-    """Memfds of the complete and the redacted plan; identical if there is nothing to redact."""
+    """Memfds of the configuration with and without passwords; identical if it has no parameters."""
 
     whole: int
     public: int
@@ -36,7 +35,7 @@ class SealedPlan(NamedTuple):
 
 
 def seal(document: bytes) -> SealedPlan:
-    """Seal the JSON document of a plan. Raises OSError."""
+    """Copy the JSON configuration into sealed memfds, with and without secrets. Raises OSError."""
     plan = json.loads(document)
     whole = sealed("plan", document)
     if not plan.get("services") and not plan.get("fence"):

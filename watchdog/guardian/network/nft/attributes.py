@@ -56,7 +56,7 @@ def parse(data: bytes) -> list[tuple[int, bytes]]:
 
 
 def only(found: Iterable[tuple[int, bytes]], kind: int) -> bytes:
-    """Return the value of the attribute of type `kind`. Raises ValueError unless there is one."""
+    """Return the value of the attribute of type `kind`. Raises ValueError unless it occurs once."""
     values = [value for at, value in found if at == kind]
     if len(values) != 1:
         raise ValueError(f"{len(values)} attributes of kind {kind}, not one")
@@ -71,7 +71,6 @@ def number(value: bytes) -> int:
 
 
 def name(value: bytes) -> str:
-    """Decode a NUL-terminated string. Raises ValueError."""
     if value[-1:] != b"\0":
         raise ValueError("a text without an end")
     return value[:-1].decode("ascii")

@@ -1,8 +1,8 @@
-"""The bounded priority queue of jobs for the gate's thread.
+"""The bounded priority queue of jobs for the thread that updates the nftables VIP filter.
 
-The order is: delete, close, arm, tickets, update, check. A newer arm request replaces a queued one.
-Closing refuses all queued arm and ticket requests, so that none can reopen the gate afterwards.
-Pure; the caller holds the lock.
+The order is: delete the tables, block traffic, renew the lease, permit a renewal, update the VIPs,
+check. A newer renewal replaces a queued one. Blocking refuses all queued renewals and permits, so
+that none can unblock the VIPs afterwards. The caller holds the lock.
 """
 
 from collections import deque
@@ -16,7 +16,7 @@ REFUSED_MAX: Final = 1024
 
 
 class DeleteTables(NamedTuple):
-    """Delete the gate's tables and stop its thread."""
+    """A job that deletes the nftables tables of the VIP filter and stops the worker thread."""
 
 
 class UpdateTables(NamedTuple):
@@ -28,7 +28,7 @@ Refused = tuple[act.OpenTicket | act.ArmGate, str]
 
 
 class GateJobQueue:
-    """The job queue of the gate's thread. `refused` collects dropped jobs with their reasons."""
+    """The job queue of the nftables thread. `refused` collects dropped jobs with their reasons."""
 
     def __init__(self) -> None:
         self.refused: deque[Refused] = deque(maxlen=REFUSED_MAX)

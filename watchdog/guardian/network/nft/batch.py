@@ -99,7 +99,7 @@ def outcome(data: bytes) -> list[tuple[int, int]]:
 
 
 def answers(data: bytes, seq: int) -> tuple[list[NftReply], bool]:
-    """Parse the replies to query `seq`. Also return True if they are complete.
+    """Return the parsed replies to query `seq`, and whether the last reply has arrived.
 
     Raises OSError with the kernel's errno, or ValueError for an unexpected message.
     """

@@ -1,4 +1,4 @@
-"""Encodes the expressions of the gate's rules (linux/netfilter/nf_tables.h). Pure."""
+"""Encodes the nftables expressions of the VIP filter's rules (linux/netfilter/nf_tables.h)."""
 
 import struct
 from typing import Final
@@ -48,7 +48,7 @@ def is_to_this_machine() -> bytes:
 
 
 def unless_in(name: str) -> bytes:
-    """Match all packets while the set `name` does not contain ZERO.
+    """Match all packets while the nftables set `name` lacks the key 0, which marks a lease.
 
     The key is the packet mark with all bits cleared: a constant that `nft` can list and reload.
     """

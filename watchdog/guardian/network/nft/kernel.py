@@ -53,7 +53,7 @@ class NftSocket:
             raise OSError(errno.EBADMSG, f"nf_tables: {len(outcomes)} acknowledgements, not one")
 
     def do(self, requests: list[NftRequest]) -> None:
-        """Send `requests` as one transaction. Raises like `transact`."""
+        """Send `requests` as one transaction. Raises NftRefusedError or another OSError."""
         self.transact(batch.batch(requests), len(requests))
 
     def ask(self, request: NftRequest) -> list[NftReply]:

@@ -1,8 +1,9 @@
-"""Prebuilt nftables transactions that add gate tickets and leases; only numbers are patched in.
+"""Prebuilt nftables transactions that renew the VIP filter's lease; only numbers are patched in.
 
-The ticket is deleted last, so if only that message fails, the ticket had expired. A lease is added,
-deleted and added again, because adding an existing element may keep its old timeout.
-docs/election.md explains when the kernel reads its clock.
+A ticket is the expiring set element that permits one renewal. It is deleted last, so if only that
+message fails, the ticket had expired. A lease is added, deleted and added again, because adding an
+existing element may keep its old timeout. docs/election.md explains when the kernel reads its
+clock.
 """
 
 import struct
@@ -23,16 +24,16 @@ from watchdog.guardian.network.nft.expressions import ELEMENT, ZERO, value
 from watchdog.guardian.network.nft.ruleset import LEASE, TICKET, TICKETS
 
 TIMEOUT_MIN_MS: Final = 10
-"""A smaller timeout may round to 0 jiffies, which means no timeout."""
+"""The shortest element timeout. A smaller one may round to 0 jiffies, which means no timeout."""
 TIMEOUT_MAX_MS: Final = 600_000
 NO_MAX: Final = 1 << 64
 
 _MARK: Final = bytes.fromhex("a5c3d2e1f0968778")
-"""Placeholder for a ticket key in a template, located by searching for these bytes."""
+"""Placeholder bytes that mark where a lease renewal's set key is patched into a transaction."""
 _MARK_TIME: Final = int.from_bytes(bytes.fromhex("5ac33c2d1e0f6987"), "big")
 _AHEAD: Final = bytes.fromhex("b7d4e3f201a97889")
 _AHEAD_TIME: Final = int.from_bytes(bytes.fromhex("6bd44d3e2f107a98"), "big")
-"""Placeholders for the pre-added ticket of the next round."""
+"""Placeholders for the key and timeout of the element that permits the next lease renewal."""
 _WORDS: Final = 0xFFFFFFFF
 
 
@@ -51,7 +52,7 @@ class BatchTemplate:
     def fill(
         self, no: int, round_no: int, timeout_ms: int, ahead: int = 0, ahead_ms: int = 0
     ) -> bytearray:
-        """Patch in a round and the pre-added ticket. The result is valid until the next call."""
+        """Patch in the keys and timeouts of a lease renewal. The next call reuses the buffer."""
         self._put(self._own, ticket_key(no, round_no), timeout_ms)
         if ahead:
             self._put(self._ahead, ticket_key(no, ahead), ahead_ms)
@@ -66,7 +67,7 @@ class BatchTemplate:
 
 
 def ticket_key(no: int, round_no: int) -> bytes:
-    """Return the set key of a round's ticket: the low 32 bits of tenure and round number."""
+    """Return the set key for lease renewal `round_no` of leadership period `no` (32 bits each)."""
     return TICKET.pack(no & _WORDS, round_no & _WORDS)
 
 
@@ -78,9 +79,9 @@ def opening(table: str) -> list[NftRequest]:
 
 
 def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> list[NftRequest]:
-    """Return the requests that add the lease to all tables and finally delete the ticket.
+    """Return requests that add the lease element, then delete the element that permitted this.
 
-    With `is_ahead`, they also add a later round's ticket, unless it exists.
+    With `is_ahead`, they also add the element that permits the next renewal, unless it exists.
     """
     requests = []
     if is_ahead:

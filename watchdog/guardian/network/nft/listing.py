@@ -1,4 +1,4 @@
-"""Lists the gate's tables, to detect changes made by other programs.
+"""Lists the nftables tables of the VIP filter, to detect changes made by other programs.
 
 The kernel gives every created or replaced object a new handle and never reuses one. So the same
 handles in the same order, on the same netfilter hooks, mean the same rules.

@@ -1,9 +1,9 @@
-"""The gate's ruleset, which drops VIP traffic while there is no lease element.
+"""The nftables rules that drop VIP traffic unless an expiring set element shows a valid lease.
 
-It drops packets that would be delivered to a VIP on *this* host, or that leave with a VIP as their
-source. Traffic to and from a VIP on another host passes, so a standby can be a client
-(docs/operations.md). Tables are always created closed, in the same transaction that deletes the old
-ones. When the VIPs change, only the rules are replaced, so lease and tickets survive.
+The rules drop packets that would be delivered to a VIP on *this* host, or that leave with a VIP as
+their source. Traffic to and from a VIP on another host passes, so a standby can be a client
+(docs/operations.md). Tables are always created without a lease, in the same transaction that
+deletes the old ones. When the VIPs change, only the rules are replaced, so set elements survive.
 """
 
 import socket
@@ -66,7 +66,7 @@ _CHAINS: Final = {
 
 
 class GateSetup(NamedTuple):
-    """The name, VIPs and interfaces of the gate's tables. Missing interfaces get no chain."""
+    """The table name, VIPs and interfaces of the VIP filter. Missing interfaces get no chain."""
 
     table: str
     vips: tuple[VipPlan, ...]
@@ -74,7 +74,7 @@ class GateSetup(NamedTuple):
 
     @property
     def families(self) -> tuple[int, ...]:
-        """The nftables families that need a table. The first one holds the tickets."""
+        """The nftables families that need a table. The first also stores permitted renewals."""
         has_v4 = any(vip.family == 4 for vip in self.vips)
         return (INET, ARP, NETDEV) if has_v4 else (INET, NETDEV)
 
@@ -92,7 +92,7 @@ def removal(table: str, families: Iterable[int]) -> list[NftRequest]:
 
 
 def creation(setup: GateSetup) -> list[NftRequest]:
-    """Return the requests that create all tables, closed, replacing any of the same name."""
+    """Return requests that create or replace all tables, which initially block VIP traffic."""
     requests = []
     for family in setup.families:
         table = _table(setup.table, family)
@@ -102,7 +102,7 @@ def creation(setup: GateSetup) -> list[NftRequest]:
 
 
 def replacement(old: GateSetup, new: GateSetup) -> list[NftRequest]:
-    """Return the requests that replace the rules of `old` by `new`. An added table is closed."""
+    """Return requests that replace the rules of `old` by `new`. An added table has no lease yet."""
     table = text(1, new.table)
     kept = [family for family in old.families if family in new.families]
     requests = removal(old.table, [family for family in old.families if family not in kept])

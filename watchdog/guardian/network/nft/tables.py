@@ -1,7 +1,7 @@
-"""Creates, opens, closes, verifies and deletes the gate's tables in the kernel.
+"""Creates, updates, verifies and deletes the nftables tables that block VIPs without a lease.
 
-Only one thread may use them. New tables are closed. Tables that another program has changed are
-recreated, not repaired. An empty `why` means success.
+Only one thread may use the tables. New tables block VIP traffic. Tables that another program has
+changed are recreated, not repaired. An empty error message (`why`) means success.
 """
 
 import contextlib
@@ -16,14 +16,14 @@ from watchdog.guardian.network.nft.kernel import NftRefusedError, NftSocket
 from watchdog.plan.model import VipPlan
 
 FAILED_CHECKS_MAX: Final = 5
-"""Number of consecutive failed checks after which the gate counts as lost."""
+"""Number of consecutive failed checks after which the VIP filter counts as unusable."""
 _GENERATIONS: Final = 1 << 32
 
 
 class GateResult(NamedTuple):
-    """The result of a gate operation. `remade` is the reason if the tables were recreated.
+    """The result of changing the nftables VIP filter. `remade` says why tables were recreated.
 
-    Not every error sets `is_lost`: a lease that could not be deleted expires by itself.
+    `is_lost` means that the filter is unusable. A lease that could not be deleted merely expires.
     """
 
     why: str
@@ -32,7 +32,7 @@ class GateResult(NamedTuple):
 
 
 class GateTables:
-    """All nftables tables of one gate. Nothing exists in the kernel before `make`."""
+    """The nftables tables of one VIP filter. Nothing exists in the kernel until `make` is run."""
 
     def __init__(self, table: str, vips: tuple[VipPlan, ...], kernel: NftSocket) -> None:
         self._table = table
@@ -43,7 +43,7 @@ class GateTables:
         self._created: tuple[listing.NftObject, ...] = ()
         self._generation = 0
         self._commits = 0
-        """Our transactions since the ruleset's generation was read. Each increments it."""
+        """How many transactions we have committed since reading the ruleset's generation number."""
         self._is_counted = False
         """False after a possible no-op transaction, which does not increment the generation."""
         self._is_proven = False
@@ -58,7 +58,7 @@ class GateTables:
         self._closing = leasing.BatchTemplate(leasing.closing(table, self._families))
 
     def make(self) -> None:
-        """Create all tables, closed. Raises OSError, naming the object that the kernel rejected."""
+        """Create all tables, blocking the VIPs. Raises OSError, naming the rejected object."""
         self._interfaces = _present(self._vips)
         setup = ruleset.GateSetup(self._table, self._vips, tuple(self._interfaces))
         self._do(ruleset.creation(setup))
@@ -113,9 +113,10 @@ class GateTables:
     def arm(
         self, no: int, round_no: int, timeout_ms: int, ahead: int = 0, ahead_ms: int = 0
     ) -> GateResult:
-        """Add the lease and delete the round's ticket. Nothing changes if the ticket is missing.
+        """Pass VIP traffic for `timeout_ms`, consuming the entry that permits renewal `round_no`.
 
-        If `ahead` is not 0, the ticket of that later round is added as well.
+        Without that entry nothing changes. Unless `ahead` is 0, that later renewal is permitted
+        too.
         """
         how = self._renewing if ahead else self._arming
         how.fill(no, round_no, timeout_ms, ahead, ahead_ms)
@@ -135,7 +136,7 @@ class GateTables:
         return GateResult(self._prove())
 
     def close(self) -> GateResult:
-        """Delete the lease and all tickets in one transaction."""
+        """Block VIP traffic and revoke all permitted lease renewals, in one transaction."""
         self._is_proven = False
         self._is_counted = False  # a no-op transaction does not increment the generation
         try:
@@ -161,7 +162,6 @@ class GateTables:
         return self._remake(missing) if missing else GateResult("")
 
     def remove(self) -> None:
-        """Delete the tables that exist. Raises OSError."""
         remove(self._kernel, self._table)
 
     def _missing(self) -> str:
@@ -200,7 +200,7 @@ class GateTables:
         return GateResult("", remade)
 
     def _prove(self) -> str:
-        """Read back the first lease of an escalation, to verify that the kernel has it."""
+        """Read back the first lease element after acquiring the VIPs. Return an error, or ""."""
         if self._is_proven:
             return ""
         for family in self._families:
