@@ -1,4 +1,4 @@
-"""A resource manager's client for requesting privileged operations from the guardian.
+"""The client by which a resource manager asks the privileged guardian process for operations.
 
 Each request gets one reply. A closed socket needs no recovery: the manager dies with the guardian.
 """

@@ -1,8 +1,8 @@
-"""A helper's connection to the node's control socket: sends reports and receives requests.
+"""A child process's connection to the node's control socket, for reports and requests.
 
 `send` writes to the socket synchronously, so that a failure report is not delayed. The link never
-waits for the node process: if that stops reading or replying, the link reconnects. After each
-registration it resends the current report.
+waits for the node process: if that process stops reading or replying, the link reconnects. After
+each registration the link resends the current status report.
 """
 
 import asyncio
@@ -16,7 +16,6 @@ from watchdog.log.writer import LogWriter
 
 NAME: Final = "lifecheck"
 REGISTER_S: Final = 5.0
-"""Timeout for the reply to a registration."""
 BUSY_S: Final = 0.1
 """Delay before resending a report that the node process was too busy to accept."""
 UNANSWERED_MAX: Final = 64
@@ -30,10 +29,10 @@ class NodeLinkListener(Protocol):
     """Callbacks of a `NodeLink`. They run on the event loop and must not block."""
 
     def registered(self) -> None:
-        """Called after each successful registration; must send the current report."""
+        """Send the current status report; called after each registration with the node."""
 
     def repeat(self) -> None:
-        """Called when the current report must be sent again."""
+        """Send the current status report again; called periodically and after a busy reply."""
 
     def pushed(self, push: dict[str, object]) -> None:
         """Handle a message or request pushed by the node process."""
@@ -81,7 +80,7 @@ class NodeLink(asyncio.Protocol):
         self._woken.set()
 
     def send(self, body: dict[str, object]) -> bool:
-        """Write a native request immediately. Return False if the link is not registered."""
+        """Send a JSON request to the node process now. Return False if not yet registered."""
         if not self.is_registered:
             return False
         return self._request(NATIVE, body)

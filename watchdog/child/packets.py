@@ -1,10 +1,10 @@
-"""Packets between the guardian and its child processes: one struct each, over a socketpair.
+"""Packets between the privileged guardian process and its children, sent over socketpairs.
 
 The layouts are fixed, so the guardian needs no parser for data that originates on the network. A
-packet consists of a kind byte, a reserved zero byte (except for helpers), and the fields of one of
-the NamedTuples below, big-endian. Strings are truncated to their field and padded with NUL. `n` is
-the sequence number of commands that change what the guardian holds; replies carry the `n` of the
-last command that it has executed (docs/election.md, "The guardian").
+packet is a kind byte, a reserved zero byte (node process only), and the fields of one NamedTuple
+below, big-endian. Strings are truncated and padded with NUL. `no` numbers a period of leadership,
+and `round` a lease renewal in it. `n` numbers the commands that change what the guardian holds;
+replies carry the `n` of the last executed command (docs/election.md, "The guardian").
 """
 
 import struct
@@ -14,14 +14,14 @@ from typing import Final, NamedTuple, cast
 from watchdog.timing.instant import Instant
 
 VERSION: Final = 2
-"""Version of the guardian-node packets. It is in the plan, as a guardian outlives an upgrade."""
+"""Packet format version. The guardian passes it to children, which may be newer after upgrades."""
 WILL_SIZE_MAX: Final = 256
 WILL_ADDRESSES_MAX: Final = 127
 PACKET_SIZE_MAX: Final = 8192
 TEXT_SIZE: Final = 64
 REASON_SIZE: Final = 160
 CLAIM_SIZE: Final = 22
-"""Size of a VIP claim: a MAC address (6 bytes) and the VIP (16 bytes, IPv4-mapped if IPv4)."""
+"""Size of a VIP probe answer: MAC address (6 bytes) and VIP (16 bytes, IPv4-mapped if IPv4)."""
 CLAIMS_MAX: Final = 11
 RECORDS_SIZE_MAX: Final = 1024
 _INC_SIZE: Final = 16
@@ -35,20 +35,20 @@ class PacketError(ValueError):
 
 
 class NodeUp(NamedTuple):
-    """The first packet from a node process, carrying its 16-byte incarnation ID."""
+    """The first packet from a node process; `inc` is the 16-byte ID of this run of the process."""
 
     inc: bytes
 
 
 class OpenRound(NamedTuple):
-    """Asks the guardian to open lease renewal `round` of tenure `no`. The reply is RoundOpened."""
+    """Tells the guardian that lease renewal `round` of leadership period `no` is about to start."""
 
     no: int
     round: int
 
 
 class Extend(NamedTuple):
-    """Extends the guardian's lease deadline to `s` + soft, where `s` is when the round was sent."""
+    """Asks the guardian to renew the lease, counting from the heartbeat's send time `s`."""
 
     n: int
     no: int
@@ -68,14 +68,14 @@ class Escalate(NamedTuple):
 
 
 class Deescalate(NamedTuple):
-    """Asks the guardian to de-escalate immediately, releasing the VIPs."""
+    """Asks the guardian to release the VIPs and stop this node's resources immediately."""
 
     n: int
     why: str
 
 
 class ArmExitRelease(NamedTuple):
-    """The encrypted RELEASE that the guardian sends to `addresses` if the node process dies."""
+    """Gives the guardian an encrypted datagram that gives up the lease if the node process dies."""
 
     datagram: bytes
     addresses: tuple[tuple[str, int], ...]
@@ -89,7 +89,7 @@ class ProbeVip(NamedTuple):
 
 
 class CheckReady(NamedTuple):
-    """Asks the guardian whether an escalation would currently pass its preconditions."""
+    """Asks the guardian whether this node could add the VIPs and run its hooks now."""
 
     rid: int
 
@@ -110,13 +110,13 @@ class Notify(NamedTuple):
 
 
 class TickleConnections(NamedTuple):
-    """Asks the guardian to send tickle ACKs for these connections if this node holds the VIPs."""
+    """Asks the guardian, if it holds the VIPs, to send ACKs that reset stale TCP connections."""
 
     records: bytes
 
 
 class AbortConnections(NamedTuple):
-    """Asks the guardian to abort these connections' local sockets unless it holds the VIPs."""
+    """Asks the guardian, unless it holds the VIPs, to abort the listed local TCP sockets."""
 
     records: bytes
 
@@ -125,50 +125,50 @@ class AbortConnections(NamedTuple):
 
 
 class Welcome(NamedTuple):
-    """The first packet to a node process; `gate` and `watchdog` report which backstops exist."""
+    """The guardian's first packet; `gate` is True if nftables blocks the VIPs without a lease."""
 
     last_epoch: int
     off_clean: bool
-    """The guardian holds nothing, and no teardown is pending."""
+    """True if this node holds no VIPs or resources, and no release of them is pending."""
     gate: bool = False
     watchdog: bool = False
 
 
 class RoundOpened(NamedTuple):
-    """The reply to OpenRound. If the kernel gate is in use, it now has this round's ticket."""
+    """Tells the node process that the guardian is ready for the heartbeat of renewal `round`."""
 
     no: int
     round: int
 
 
 class ExtendRefused(NamedTuple):
-    """The guardian refused Extend `n`. An accepted Extend gets no reply of its own."""
+    """The guardian refused the lease renewal with command number `n`. Success gets no reply."""
 
     n: int
 
 
 class Escalated(NamedTuple):
-    """The guardian has added and announced the VIPs."""
+    """The guardian has added and announced the VIPs or, with services, permitted them to start."""
 
     n: int
 
 
 class Off(NamedTuple):
-    """Teardown is verified, or an Escalate was refused. `why` is set if the node did not ask."""
+    """The VIPs are released, or acquiring them was refused. `why` is set for an unasked release."""
 
     n: int
     why: str = ""
 
 
 class OffFailed(NamedTuple):
-    """Teardown was not confirmed by the hard deadline minus slack. The guardian keeps trying."""
+    """The VIPs and resources were not confirmed released in time. The guardian keeps trying."""
 
     n: int
     why: str
 
 
 class HookEnded(NamedTuple):
-    """The escalation hook started by Escalate `n` has exited."""
+    """The escalation hook, run after command number `n` acquired the VIPs, has exited."""
 
     n: int
     ok: bool
@@ -176,7 +176,7 @@ class HookEnded(NamedTuple):
 
 
 class ProbeFinished(NamedTuple):
-    """The result of ProbeVip: whether another machine answered for a VIP, and which one."""
+    """The result of an ARP or NDP probe: whether another machine answered for a VIP, and which."""
 
     rid: int
     answered: bool
@@ -184,9 +184,9 @@ class ProbeFinished(NamedTuple):
 
 
 class VipClaims(NamedTuple):
-    """The machines that answered VIP probe `rid`, CLAIM_SIZE bytes each; precedes ProbeFinished.
+    """The MAC address and VIP of each machine that answered probe `rid`; precedes ProbeFinished.
 
-    It is not sent if more than CLAIMS_MAX machines answered; the claimants then count as unknown.
+    The packet is omitted if more than CLAIMS_MAX machines answered; they then count as unknown.
     """
 
     rid: int
@@ -194,7 +194,7 @@ class VipClaims(NamedTuple):
 
 
 class ReadyChecked(NamedTuple):
-    """The reply to CheckReady: whether the guardian could escalate now, and if not, why."""
+    """The guardian's reply on whether this node could acquire the VIPs now, and if not, why."""
 
     rid: int
     ok: bool
@@ -212,7 +212,7 @@ class Warned(NamedTuple):
 
 
 class RestartWanted(NamedTuple):
-    """Asks the guardian to run a check's restart action. RestartEnded always follows."""
+    """Asks the guardian to run a health check's restart command. `ticket` is the request ID."""
 
     ticket: int
     check: str
@@ -222,7 +222,7 @@ class RestartWanted(NamedTuple):
 
 
 class RestartEnded(NamedTuple):
-    """The restart action of request `ticket` has finished or could not start; see `detail`."""
+    """The restart command with request ID `ticket` has exited or could not start."""
 
     ticket: int
     ok: bool
@@ -239,13 +239,13 @@ class ServerFound(NamedTuple):
     pid: int
     """The process ID of the postmaster."""
     is_primary: bool
-    """The server accepts writes, or is about to, so it must be killed on de-escalation."""
+    """True if the server accepts writes, or soon will, and so must be killed if the lease ends."""
     is_alone: bool
     """The server's cgroup contains no processes other than the server's own."""
 
 
 class ServerWanted(NamedTuple):
-    """Asks the guardian to run a privileged job on PostgreSQL. RequestEnded may take hours."""
+    """Asks the guardian to run a privileged PostgreSQL job. The reply may take hours."""
 
     ticket: int
     work: str
@@ -255,14 +255,14 @@ class ServerWanted(NamedTuple):
 
 
 class VipsWanted(NamedTuple):
-    """Lets the guardian add the VIPs in `epoch`: early services or promotion have completed."""
+    """Lets the guardian add the VIPs in `epoch`, as the services or the promotion are ready."""
 
     ticket: int
     epoch: int
 
 
 class PromotionWanted(NamedTuple):
-    """Asks the guardian to withhold the VIPs of `epoch` until VipsWanted.
+    """Asks the guardian to withhold the VIPs of `epoch` until PostgreSQL has been promoted.
 
     The reply is positive once the guardian would kill the registered server when the lease expires.
     """
@@ -285,7 +285,7 @@ class RequestEnded(NamedTuple):
 Command = Extend | Escalate | Deescalate
 """The commands that carry a sequence number `n`."""
 ConnectionBatch = TickleConnections | AbortConnections
-"""Sent only if the plan has `reset_connections`, because an older guardian rejects them."""
+"""Packets sent only if `reset_connections` is configured, as an older guardian rejects them."""
 ToGuardian = (
     NodeUp
     | OpenRound
@@ -368,7 +368,7 @@ w: exit release, b: connection records, a: addresses, c: VIP claims."""
 _DIRECTION: Final = 0b1110_0000
 _BY_NODE, _BY_LIFECHECK, _TO_NODE, _TO_LIFECHECK, _BY_KEEPER, _TO_KEEPER = 0, 32, 64, 96, 160, 224
 _OF_HELPER: Final = 32
-"""Bit set in the kind byte of all packets to and from helpers, which have no reserved byte."""
+"""Bit set in the kind byte unless the packet is to or from the node process."""
 
 
 class _Kind(NamedTuple):
@@ -412,12 +412,12 @@ def unpack_to_node(data: bytes) -> ToNode:
 
 
 def unpack_from_lifecheck(data: bytes) -> RestartWanted:
-    """Decode a packet from lifecheck to the guardian. Raises PacketError."""
+    """Decode a packet from the health-check process to the guardian. Raises PacketError."""
     return cast("RestartWanted", _unpack(data, _BY_LIFECHECK, "the guardian from lifecheck"))
 
 
 def unpack_to_lifecheck(data: bytes) -> RestartEnded:
-    """Decode a packet from the guardian to lifecheck. Raises PacketError."""
+    """Decode a packet from the guardian to the health-check process. Raises PacketError."""
     return cast("RestartEnded", _unpack(data, _TO_LIFECHECK, "lifecheck"))
 
 

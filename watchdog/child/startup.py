@@ -1,6 +1,6 @@
-"""Start-up steps for processes that the guardian spawns.
+"""Start-up steps for the child processes of the privileged guardian process.
 
-None may outlive the guardian: an orphaned node process could even remain coordinator.
+No child may outlive the guardian: an orphaned node process could even remain coordinator.
 """
 
 import ctypes
