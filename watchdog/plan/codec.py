@@ -1,4 +1,4 @@
-"""Decodes the JSON plan into dataclasses, guided by the annotations of their fields.
+"""Decodes the validated configuration (the plan) from JSON into annotated dataclasses.
 
 A field is read from the key of the same name, or from its `PlanKey`. Unknown keys are ignored, and
 a missing or null key gives the field's default, so that processes of different versions can share
@@ -22,7 +22,7 @@ LIVE: Final = "live"
 LOCAL: Final = "local"
 """Annotates an option that may differ between nodes, so the configuration digests omit it."""
 INLINE: Final = "inline"
-"""Annotates an option that 0.2.0 knows, so it is stored in its own table, not in `options`."""
+"""Annotates an option that version 0.2.0 reads from its own JSON table, not from `options`."""
 
 
 class PlanKey(NamedTuple):
@@ -36,7 +36,7 @@ class PlainOption(NamedTuple):
     """An option whose value goes unchanged from the configuration file to this field."""
 
     kind: str | range = ""
-    """A range of integers, or a key of `config.schema.KINDS`. Not needed for bool and Literal."""
+    """The allowed integer range, or a type name such as "duration". Unused for bool and Literal."""
     key: str = ""
     """The key in the configuration file; by default the field's name without `_ms`."""
 
@@ -66,7 +66,7 @@ def fields_of(cls: Any) -> Iterator[PlanField]:
 
 
 def encode(table: Any) -> dict[str, Any]:
-    """Return the JSON object for a flat dataclass, without the fields that go to `options`."""
+    """Return a flat dataclass as a JSON object, omitting the fields stored under `options`."""
     return {f.name: getattr(table, f.name) for f in fields_of(table) if not f.is_in_options}
 
 

@@ -1,8 +1,8 @@
-"""The plan feed: a socketpair over which the guardian sends a child each reloaded plan.
+"""The socketpair over which the guardian process sends a child each reloaded configuration.
 
-The guardian sends JSON objects. A new plan is attached as the first descriptor, a sealed memfd. The
-node process also receives the outcome of each reload. Children send only fixed-size packets: the
-number of the plan they use, and reload requests from the node process.
+The guardian sends JSON objects, with the configuration attached as the first descriptor, a sealed
+memfd. The node process also receives the outcome of each reload. Children send only fixed-size
+packets: the version of the configuration in use, and reload requests from the node process.
 """
 
 import contextlib
@@ -19,26 +19,26 @@ MESSAGE_SIZE_MAX: Final = 128 * 1024
 DESCRIPTORS_MAX: Final = 253
 """The most descriptors that Linux passes in one message (SCM_MAX_FD)."""
 PACKET: Final = struct.Struct(">BQ")
-"""A packet to the guardian: its kind (TAKEN, RELOAD or DRY_RUN) and a number."""
+"""A packet to the guardian: a kind byte, then a configuration version or the requester's uid."""
 TAKEN: Final = 1
-"""Packet kind: the child now uses the plan with this number."""
+"""Packet kind: the child now uses the configuration version given in the packet."""
 RELOAD: Final = 2
-"""Packet kind: the user with this uid requests a reload."""
+"""Packet kind: the user whose uid is in the packet requests a reload."""
 DRY_RUN: Final = 3
 
 
 class PlanUpdate(NamedTuple):
-    """A reloaded plan, with the descriptors and the key that the child cannot obtain itself."""
+    """A reloaded configuration, with descriptors and a key that the child cannot obtain itself."""
 
     plan: Plan
     opened: Mapping[str, list[int]]
-    """For lifecheck: privileged descriptors, keyed by the name of their command-line option."""
+    """Privileged descriptors for the health-check process, keyed by command-line option name."""
     ipc_key: str | None
     """The key of the control socket, so that the node process need not wait for a disk."""
 
 
 class Readers(Protocol):
-    """The part of an event loop that a feed needs."""
+    """The event loop methods that are needed to watch a socket for reloaded configurations."""
 
     def add_reader(self, fd: int, callback: Callable[[], None], /) -> None:
         """Call `callback` whenever `fd` is readable."""
@@ -59,7 +59,7 @@ def send(feed: socket.socket, message: Mapping[str, object], fds: Sequence[int] 
 
 
 class PlanFeed:
-    """The child's end of the plan feed. `number` identifies the plan it started with."""
+    """A child's socket for reloaded configurations. `number` is the version it started with."""
 
     def __init__(self, descriptor: int, number: int) -> None:
         os.set_inheritable(descriptor, False)
@@ -69,7 +69,7 @@ class PlanFeed:
         self.on_outcome: Callable[[dict[str, Any]], None] = lambda _: None
 
     def listen(self, loop: Readers, apply: Callable[[PlanUpdate], None]) -> None:
-        """Call `apply` with each new plan, and confirm it to the guardian afterwards."""
+        """Call `apply` with each reloaded configuration, then acknowledge it to the guardian."""
         loop.add_reader(self._socket.fileno(), lambda: self._receive(loop, apply))
         self.notify(TAKEN, self._number)
 
@@ -107,5 +107,5 @@ class PlanFeed:
 
 
 def feed_of(descriptor: int | None, plan: Plan) -> PlanFeed | None:
-    """Return the feed on `--reload-fd`; None if an older guardian did not pass one."""
+    """Wrap the socket that delivers reloaded configurations; None if the guardian passed none."""
     return None if descriptor is None else PlanFeed(descriptor, plan.node.number)

@@ -24,13 +24,13 @@ HANDOVER_MS: Final = 60_000
 """Time allowed for stopping the old primary and promoting the new one, after clients drained."""
 
 STORED_NOTICE: Final = "running with the stored membership, not the file's: "
-"""Prefix of the notice that `status` shows until the first `quorumdog node` command."""
+"""Prefix of the `status` notice that the stored member list overrides the configured one."""
 
 When = Literal["always", "escalated"]
 
 
 def timing_from_ms(numbers: Mapping[str, Any]) -> Timing:
-    """Convert the plan's `timing_ms` object, in which `retry` is a [minimum, maximum] pair."""
+    """Build a Timing from JSON values in milliseconds; `retry` is a [minimum, maximum] pair."""
     ms = dict(numbers)
     ms["retry_min"], ms["retry_max"] = ms.pop("retry")
     return Timing(**{f"{name}_ns": value * MS for name, value in ms.items()})
@@ -92,13 +92,13 @@ class HttpPlan:
 
 @dataclass(frozen=True, slots=True)
 class PostgresqlPlan:
-    """Settings for the keeper, the process that manages the local PostgreSQL server."""
+    """Settings for the process that manages the local PostgreSQL server."""
 
     TABLE: ClassVar = "postgresql"
     data: str
     """The server's data directory; empty on a witness, which has no server."""
     uid: int | None
-    """The owner of `data` at start-up, as whom the keeper runs; None if `data` was missing."""
+    """The owner of the data directory at start-up, who runs the manager; None if it was missing."""
     takes_over: bool = False
     """Whether this server may be promoted when the primary is lost."""
     rejoin: Annotated[Literal["copy", "rewind", "off"], PlainOption(), INLINE] = "copy"
@@ -108,9 +108,9 @@ class PostgresqlPlan:
     wal_keep_mib: Annotated[int, PlainOption(range(WAL_MAX_MIB + 1)), INLINE] = 1024
     """WAL that the server retains for the other nodes; 0 leaves its own setting unchanged."""
     lag_max_mib: int | None = None
-    """WAL that a failover may lose; None means any amount."""
+    """The most WAL that a failover may lose; None means any amount."""
     hosts: Annotated[Mapping[str, str] | None, PlainOption("hosts"), LOCAL] = None
-    """Host name or address of each member's server, overriding the derived one."""
+    """Host name or address of each member's server, if it is not derived from the member list."""
 
     @property
     def handover_ms(self) -> int:
@@ -120,7 +120,7 @@ class PostgresqlPlan:
 
 @dataclass(frozen=True, slots=True)
 class OnFail:
-    """The action taken while a check is DOWN. Each field after `kind` applies to one kind."""
+    """The action taken while a health check is DOWN. Each field after `kind` serves one kind."""
 
     kind: Literal["release", "elsewhere", "veto", "priority", "restart", "report"]
     by: int = 0
@@ -128,7 +128,7 @@ class OnFail:
     argv: tuple[str, ...] = ()
     """For `restart`: the command to run."""
     restarts: int = 0
-    """For `restart`: the limit within `within_ms`, after which the check acts like `release`."""
+    """For `restart`: the most restarts per `within_ms`; after that the node releases the VIPs."""
     within_ms: int = 0
     timeout_ms: int = 0
     """For `restart`: how long one run of the command may take."""
@@ -136,7 +136,7 @@ class OnFail:
 
 @dataclass(frozen=True, slots=True)
 class ProbePlan:
-    """One probe of a check. `options` holds the keys of its kind (docs/lifecheck.md)."""
+    """One probe of a health check. `options` holds the settings specific to the probe's `kind`."""
 
     kind: str
     every_ms: int
@@ -144,14 +144,14 @@ class ProbePlan:
     fails: int
     rises: int
     window_ms: int
-    """0: DOWN after `fails` consecutive failures; otherwise after `fails` within this time."""
+    """The probe is DOWN after `fails` failures within this time, or consecutive failures if 0."""
     start_delay_ms: int
     options: Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class CheckPlan:
-    """One check. It is DOWN as soon as one of its probes is."""
+    """One health check, which is DOWN as soon as one of its probes is DOWN."""
 
     name: str
     when: When
@@ -163,11 +163,11 @@ class CheckPlan:
 class LifecheckPlan:
     TABLE: ClassVar = "lifecheck"
     is_expected: Annotated[bool, PlanKey("node_process.lifecheck.expected")]
-    """Whether this node runs a lifecheck process."""
+    """Whether this node runs a health-check process."""
     method: Annotated[str, PlanKey("node_process.lifecheck.method")]
     on_loss: Annotated[str, PlanKey("node_process.lifecheck.on_loss")]
     deadtime_ms: Annotated[int, PlanKey("node_process.lifecheck.deadtime_ms")]
-    """`on_loss` applies after this long without a report."""
+    """How long the health-check process may stay silent before the `on_loss` action is taken."""
     follows: Annotated[bool, PlanKey("node_process.lifecheck.follows")] = False
     """Whether a check decides which node gets the VIPs (on_fail = "elsewhere")."""
     accelerators: Annotated[tuple[str, ...], PlanKey("lifecheck.accelerators")] = ()
@@ -212,7 +212,7 @@ class NodePlan:
     log_json: bool
     scheduling: str
     user: str = ""
-    """The user of the node process and the helpers; empty means the guardian's user."""
+    """The user that runs the unprivileged child processes; empty means the guardian's user."""
     authkey_file: str = ""
     authkey_fingerprint: Annotated[str, PlanKey("node_process.authkey_fingerprint")] = ""
     pki: PkiPlan | None
@@ -229,7 +229,7 @@ class NodePlan:
     stored_term: Annotated[int, PlanKey("node_process.stored_term")] = 0
     """The term in the state file when the daemon started."""
     stored_list: Annotated[tuple[int, ...], PlanKey("node_process.stored_list")] = ()
-    """Version (era, number) of the stored member list when the daemon started; () without one."""
+    """Version of the stored member list at daemon start, as (era, number); () without a list."""
     config_digests: Annotated[Digests, PlanKey("node_process.config_digests", _digests)]
     """A digest of each part of the configuration that must be equal on all nodes."""
     hook_marks: Annotated[Digests, PlanKey("node_process.hook_marks", _digests)] = ()
@@ -239,14 +239,14 @@ class NodePlan:
     http: HttpPlan | None
     lifecheck: Annotated[LifecheckPlan, PlanKey("")]
     gate: str
-    """`auto`: use the kernel gate if available; `nft`: do not start without it; `none`."""
+    """Whether nftables blocks VIP traffic without a lease: `auto`, `nft` (required) or `none`."""
     watchdog_device: Annotated[str, PlanKey("watchdog.device")]
     """The hardware watchdog; empty if none is configured."""
     watchdog_timeout_ms: Annotated[int, PlanKey("watchdog.timeout_ms")]
     self_fence: str
     """How the machine is reset when the VIPs cannot be removed: `watchdog`, `sysrq`, `off`."""
     packets: int = 1
-    """The guardian's `watchdog.child.packets.VERSION`."""
+    """The version of the packet format that the running guardian process uses with its children."""
     record: Annotated[str | None, PlanKey("node_process.record")]
     """The file to which the election's events and effects are recorded (`run --record`)."""
     notices: Annotated[tuple[str, ...], PlanKey("node_process.notices")] = ()
@@ -266,7 +266,7 @@ class NodePlan:
     number: Annotated[int, PlanKey("source.number")] = 0
     """The number of reloads since the daemon started."""
     reset_connections: bool = False
-    """Reset TCP connections after a VIP move. False by default, as older guardians cannot."""
+    """Whether to reset TCP connections after a VIP move. Older guardians cannot, hence False."""
 
     @property
     def peers(self) -> tuple[MemberPlan, ...]:
@@ -308,7 +308,7 @@ class Plan:
 
 
 def parse_plan(document: str | bytes) -> Plan:
-    """Decode the JSON plan. Raises ValueError if it has another schema version."""
+    """Decode the validated configuration from JSON. Raises ValueError for an unknown schema."""
     plan = json.loads(document)
     if plan["schema"] != SCHEMA:
         raise ValueError(f"plan schema {plan['schema']!r} is not {SCHEMA}: restart the service")

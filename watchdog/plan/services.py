@@ -1,4 +1,4 @@
-"""The plan of `[service.NAME]` and fencing. Parameters may be passwords: no `repr` has them."""
+"""Validated service and fencing settings. `repr` omits parameters, which may be passwords."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -8,7 +8,7 @@ from watchdog.plan.codec import INLINE, PlainOption
 
 AgentKind = Literal["ocf", "lsb", "systemd", "program"]
 Where = Literal["coordinator", "everywhere", "promoted"]
-"""`promoted`: the service runs on every node and is promoted on the coordinator."""
+"""Where a service runs. `promoted` means on every node, and promoted on the coordinator."""
 BEYOND_KILL: Final = {
     "a container": ("docker", "docker-compose", "lxc", "ManageVE", "podman", "rkt"),
     "a virtual machine": ("VirtualDomain", "vmware", "Xen"),
@@ -53,7 +53,7 @@ class ServicePlan:
     promote_timeout_ms: int = 60_000
     demote_timeout_ms: int = 60_000
     notify_timeout_ms: int = 0
-    """0 if the agent has no `notify` action."""
+    """Timeout of the agent's `notify` action; 0 if the agent has none."""
     monitors: tuple[MonitorPlan, ...] = (MonitorPlan(0, 10_000, 20_000),)
     """The recurring monitor actions: at least one, the lowest level first."""
     pid_file: str = ""
@@ -65,7 +65,7 @@ class ServicePlan:
 
     @property
     def beyond_kill(self) -> str:
-        """The kind of resource, such as "a container", if it survives a kill; otherwise ""."""
+        """The kind of resource, such as "a container", if it outlives its processes; else ""."""
         name = self.target.rpartition("/")[2] if self.kind == "ocf" else ""
         return next((what for what, agents in BEYOND_KILL.items() if name in agents), "")
 
