@@ -102,9 +102,8 @@ class Agent:
             try:
                 _provide_tools(Path(self.context.directory))
             except OSError as error:
-                return AgentResult(
-                    False, "failed", f"cannot create {error.filename}: {error.strerror}"
-                )
+                why = f"cannot create {error.filename}: {error.strerror}"
+                return AgentResult(False, "failed", why)
         exited = await self._run(call_for(self.service, self.context, action, monitor, promoted_on))
         result = result_of(self.service, action, exited)
         if action != "monitor":

@@ -25,11 +25,8 @@ async def fence(
     if not _is_plain(target) or (address and not _is_plain(address)):
         return AgentResult(False, "failed", "its name or its address is invalid")
     argv = tuple(word.replace("{node}", target).replace("{address}", address) for word in plan.argv)
-    params = {
-        "action": "off",
-        "nodename": target,
-        **plan.params.get(target, plan.params.get("", {})),
-    }
+    own_params = plan.params.get(target, plan.params.get("", {}))
+    params = {"action": "off", "nodename": target, **own_params}
     env = {
         **ENVIRONMENT,
         "QUORUMDOG_NODE": context.node,

@@ -96,9 +96,8 @@ def describe_exit(exited: CallExit, secrets: Iterable[str], meaning: str = "") -
     for part in sorted(parts, key=len, reverse=True):
         output = output.replace(part, HIDDEN)
     reasons = next(filter(None, (pattern.findall(output) for pattern in _REASONS)), None)
-    detail = _ASSIGNED_SECRET.sub(
-        rf"\1={HIDDEN}", reasons[-1] if reasons else messages.last_line(output)
-    )
+    line = reasons[-1] if reasons else messages.last_line(output)
+    detail = _ASSIGNED_SECRET.sub(rf"\1={HIDDEN}", line)
     end = exited.error or styles.interpret("exit", exited.code, "").detail
     end = f"{end} ({meaning})" if meaning else end
     return messages.clean(f"{end}: {detail}" if detail else end)

@@ -53,11 +53,8 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
     data = node.postgresql.data
     user = _owner_of(data)
     registration = PostmasterRegistration(guard, may_be_promoting=stored.promoted_in > 0)
-    monitor = (
-        ServerMonitor(data, user, registration if node.postgresql.takes_over else None)
-        if data
-        else None
-    )
+    bound_to = registration if node.postgresql.takes_over else None
+    monitor = ServerMonitor(data, user, bound_to) if data else None
     servers = ServerMembers(node.members)
     state = ClusterState()
     controller = takeover = None
@@ -76,12 +73,9 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         controller = ServerController(data, user, replication, registration, admin)
         lag_mib = node.postgresql.lag_max_mib
         lag_max = None if lag_mib is None else lag_mib << 20
+        drain_ms = node.postgresql.drain_ms
         takeover = Takeover(
-            node.name,
-            servers.addresses,
-            node.postgresql.drain_ms,
-            lag_max,
-            has_guardian_support=binds_promotions,
+            node.name, servers.addresses, drain_ms, lag_max, has_guardian_support=binds_promotions
         )
     validator = PrimaryValidator(node.name, stored, has_server=bool(data), takeover=takeover)
     log.info("keeper_started", data=data, line=describe_record(stored.line))

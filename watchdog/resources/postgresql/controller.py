@@ -7,7 +7,6 @@ from typing import Final
 
 from watchdog.resources.postgresql import postmaster, recovery, shutdown
 from watchdog.resources.postgresql.admin_requests import AdminRequests
-from watchdog.resources.postgresql.cancellation import while_wanted
 from watchdog.resources.postgresql.client.session import PgSession
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.postmaster import Postmaster
@@ -16,6 +15,7 @@ from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import actions, synchronous
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult
 from watchdog.resources.postgresql.rules.server import ServerState
+from watchdog.resources.postgresql.shutdown import while_wanted
 
 SQL_ACTION_S: Final = 10.0
 PROMOTE_S: Final = 25.0

@@ -25,9 +25,7 @@ def directory(data: Path) -> Path:
 def saved(data: Path) -> list[Path]:
     """Return the directories with a complete set of diverged WAL, oldest first."""
     try:
-        readmes = sorted(
-            directory(data).glob(f"*/{README}"), key=lambda readme: readme.stat().st_mtime
-        )
+        readmes = sorted(directory(data).glob(f"*/{README}"), key=lambda x: x.stat().st_mtime)
     except OSError:
         return []
     return [readme.parent for readme in readmes]

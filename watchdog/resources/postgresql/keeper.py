@@ -12,21 +12,9 @@ from typing import Any, Final, Protocol
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.resources.api import ClusterView, NodeChannel, ResourceReport
-from watchdog.resources.postgresql.client.protocol import PgProtocolError
-from watchdog.resources.postgresql.client.session import PgRefusedError
-from watchdog.resources.postgresql.rules.actions import (
-    Action,
-    AwaitLease,
-    Detach,
-    DetachResult,
-    Promote,
-    RegisterPromotion,
-    Rejoin,
-    RestartPrimary,
-    ShutDown,
-    StartStandby,
-    describe_action,
-)
+from watchdog.resources.postgresql.client.session import PG_ERRORS
+from watchdog.resources.postgresql.rules import actions
+from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
 from watchdog.resources.postgresql.rules.record import KeeperRecord, describe_record
 from watchdog.resources.postgresql.rules.server import ServerState
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
@@ -45,7 +33,12 @@ URGENT_INTERVAL_S: Final = 0.05
 RETRY_S: Final = 0.2
 """The delay before an action is repeated. It doubles with each failure."""
 RETRY_MAX_S: Final = 30.0
-LONG_ACTIONS: Final = (ShutDown, RestartPrimary, StartStandby, Rejoin)
+LONG_ACTIONS: Final = (
+    actions.ShutDown,
+    actions.RestartPrimary,
+    actions.StartStandby,
+    actions.Rejoin,
+)
 """Actions that may take long, or may need an operator after a failure."""
 LOG_REMEDY: Final = "it is retried; see the logs of quorumdog and PostgreSQL"
 ANSWER_S: Final = 2.0
@@ -237,7 +230,7 @@ class Keeper:
             repeat_at = loop.time() + pause_s
             loop.call_at(repeat_at, self._may_act.set)
             pause_s = min(2 * pause_s, RETRY_MAX_S)
-            if isinstance(action, Detach):
+            if isinstance(action, actions.Detach):
                 loop.call_later(ANSWER_S, self._wait_no_longer, action.epoch)
             self._on_change()
 
@@ -247,19 +240,19 @@ class Keeper:
 
         def is_wanted() -> bool:
             now = self._validator.cluster
-            return now.epoch == before.epoch and bool(
-                now.preparation or not isinstance(action, ShutDown)
-            )
+            is_cancelled = isinstance(action, actions.ShutDown) and not now.preparation
+            return now.epoch == before.epoch and not is_cancelled
 
         self._validator.begun(action)
         self._progress = (lambda: controller.progress) if isinstance(action, LONG_ACTIONS) else str
         try:
             result = await controller.execute(action, is_wanted)
-        except (OSError, PgRefusedError, PgProtocolError, ValueError) as error:
+        except PG_ERRORS as error:
             failure = str(error) or type(error).__name__
         self._progress = str
         self._log_outcome(action, failure)
-        if not isinstance(action, RegisterPromotion | AwaitLease):  # these do not change the server
+        # These two actions do not change the server.
+        if not isinstance(action, actions.RegisterPromotion | actions.AwaitLease):
             async with self._polling:
                 self._validator.on_poll(await controller.poll(), clock.now_ms())
         if failure:
@@ -269,17 +262,16 @@ class Keeper:
         return not failure
 
     def _log_outcome(self, action: Action, failure: str) -> None:
-        problem = ReadinessProblem(
-            "order_failed", f"cannot {describe_action(action)}: {failure}", LOG_REMEDY
-        )
+        order = describe_action(action)
+        problem = ReadinessProblem("order_failed", f"cannot {order}: {failure}", LOG_REMEDY)
         self._state.set_problems("orders", [problem] if failure else [])
         if failure:
-            self._log.warning("order_failed", order=describe_action(action), why=failure)
+            self._log.warning("order_failed", order=order, why=failure)
             return
         more = {}
-        if isinstance(action, Promote):
+        if isinstance(action, actions.Promote):
             more = {"why": action.why, "lost": action.lost, "action": "promote"}
-        self._log.info("order_done", order=describe_action(action), **more)
+        self._log.info("order_done", order=order, **more)
 
     async def _allow_vips(self, controller: Controller) -> None:
         while True:

@@ -121,9 +121,8 @@ class ServerMonitor:
             return ServerState(ServerRole.STARTING, "it is being stopped")
         found = await query_state(await self._connect(running), self._data)
         if self._registration is not None:
-            await self._registration.register(
-                running.pid, is_primary=found.role is ServerRole.PRIMARY
-            )
+            is_primary = found.role is ServerRole.PRIMARY
+            await self._registration.register(running.pid, is_primary=is_primary)
         return found._replace(why=self._refusal)
 
     async def _connect(self, running: Postmaster) -> PgSession:

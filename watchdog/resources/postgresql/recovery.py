@@ -55,9 +55,8 @@ async def final_position(session: PgSession, data: Path) -> ServerState:
         server = await query_state(session, data)
         if server.role is not ServerRole.STANDBY:
             raise ValueError("the server is not a standby")
-        is_held_up = (
-            server.replay not in (ReplayState.IDLE, ReplayState.RUNNING) or loop.time() > deadline
-        )
+        is_replaying = server.replay in (ReplayState.IDLE, ReplayState.RUNNING)
+        is_held_up = not is_replaying or loop.time() > deadline
         if not server.is_streaming and (server.is_end_known or is_held_up):
             return server
         await asyncio.sleep(POLL_S)

@@ -82,14 +82,11 @@ class Replication:
                         await session.ask(CREATE_SLOT.format(conninfo.literal(name), "true"))
                         created[node] = name
                 up = {node for node, info in self.peers.items() if info.is_up} - {self._followed}
-                listed = {
-                    *local.stored.awaited_slots,
-                    *slots.names_in(local.settings[slots.AWAITED]),
-                }
+                configured = slots.names_in(local.settings[slots.AWAITED])
+                listed = {*local.stored.awaited_slots, *configured}
                 awaited = tuple(sorted(listed & {*created.values()}))
-                self.publish(
-                    self.info._replace(free_slots=tuple(created.values()), awaited_slots=awaited)
-                )
+                free = tuple(created.values())
+                self.publish(self.info._replace(free_slots=free, awaited_slots=awaited))
                 wanted = local.storing(local.stored._replace(awaited_slots=awaited))
                 available = [name for node, name in created.items() if node in up]
                 await self.change(session, local, slots.awaiting(wanted, (), available))

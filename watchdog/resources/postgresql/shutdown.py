@@ -7,13 +7,12 @@ then is a fast shutdown requested, which completes when the standbys have receiv
 import asyncio
 import os
 import signal
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from watchdog.resources.postgresql import files, postmaster
-from watchdog.resources.postgresql.cancellation import while_wanted
 from watchdog.resources.postgresql.client.session import PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules.control import SHUT_DOWN, ControlData
@@ -42,6 +41,10 @@ STOP_S: Final = 300.0
 """Time limit of the whole stop."""
 IMMEDIATE_S: Final = 7.0
 """The postmaster itself kills children that have not exited after 5 s."""
+
+
+WANTED_POLL_S: Final = 0.02
+Result = TypeVar("Result")
 
 
 async def shut_down(
@@ -138,3 +141,30 @@ async def stop_immediately(data: Path) -> None:
                 os.kill(running.pid, signal.SIGCONT)
             await asyncio.sleep(POLL_S)
     raise TimeoutError("the postmaster does not exit after SIGKILL")
+
+
+async def while_wanted(work: Awaitable[Result], is_wanted: Callable[[], bool]) -> Result:
+    """Await `work`, or cancel it and raise InterruptedError once `is_wanted` is false.
+
+    What the server was already asked to do may still complete.
+    """
+    loop = asyncio.get_running_loop()
+    timer: asyncio.Handle
+
+    def check() -> None:
+        nonlocal timer
+        if is_wanted():
+            timer = loop.call_later(WANTED_POLL_S, check)
+        else:
+            limit.reschedule(0)
+
+    limit, timer = asyncio.timeout(None), loop.call_soon(check)
+    try:
+        async with limit:
+            return await work
+    except TimeoutError:
+        if limit.expired():
+            raise InterruptedError("the switchover or failover was cancelled") from None
+        raise
+    finally:
+        timer.cancel()

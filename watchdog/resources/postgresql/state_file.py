@@ -29,10 +29,7 @@ def _read(payload: bytes | None) -> KeeperRecord:
     if payload is None:
         return KeeperRecord()
     values: dict[str, Any] = json.loads(payload)
-    known = {
-        key: values[key] for key in KeeperRecord._fields if key in values
-    }  # an old file has fewer
+    known = {key: values[key] for key in KeeperRecord._fields if key in values}  # old files: fewer
     known["policy"] = policy_of(values.get("policy"))
-    return KeeperRecord(
-        **known | {"line": PrimaryRecord(*values["line"]) if values["line"] else None}
-    )
+    known["line"] = PrimaryRecord(*values["line"]) if values["line"] else None
+    return KeeperRecord(**known)

@@ -45,9 +45,8 @@ class ServiceRunner:
         data, problem = file.read()
         if problem:
             log.warning("services_not_stored", why=problem)
-        self._stored = (
-            payload.read(zlib.decompress(data).decode()) if data else None
-        ) or ServicesPayload()
+        stored = payload.read(zlib.decompress(data).decode()) if data else None
+        self._stored = stored or ServicesPayload()
         services = [ServiceState(plan, groups.epoch_of(plan.name)) for plan in node.services]
         for service in services:
             if service.plan.name in groups.owed() and not service.epoch:
@@ -172,9 +171,7 @@ class ServiceRunner:
             if state == "failed":
                 self._log.warning("service_not_following", service=name, why=why)
         elif service.state == "failed":
-            self._log.warning(
-                "service_failed", service=name, why=why, fail_count=service.fail_count
-            )
+            self._log_failure(service, why)
         elif service.state == "stop_failed":
             if before != "stop_failed":
                 self._log.error("service_stop_failed", service=name, why=why)
@@ -182,6 +179,10 @@ class ServiceRunner:
             self._log.warning("service_stray", service=name)
         else:
             self._log_success(job, name, now - began_ms)
+
+    def _log_failure(self, service: ServiceState, why: str) -> None:
+        name = service.plan.name
+        self._log.warning("service_failed", service=name, why=why, fail_count=service.fail_count)
 
     def _log_success(self, job: AgentJob, name: str, took_ms: int) -> None:
         if job.verb == "start":
@@ -197,19 +198,15 @@ class ServiceRunner:
         self._observe()
         if service.is_up and not service.is_changing:
             service.died(why, self._planner.now, is_paused=self._election.is_paused)
-            name = service.plan.name
-            self._log.warning(
-                "service_failed", service=name, why=why, fail_count=service.fail_count
-            )
+            self._log_failure(service, why)
         self._changed.set()
 
     async def _fence(self, target: tuple[str, int]) -> None:
         assert self._node.fence is not None, "fencing without a fence"
         name, _, address = target[0].partition("@")
         self._log.warning("fencing", target=name)
-        result = await fence(
-            self._node.fence, name, self._context._replace(addresses={name: address})
-        )
+        context = self._context._replace(addresses={name: address})
+        result = await fence(self._node.fence, name, context)
         if result.ok:
             self._log.warning("fenced", target=name, took_ms=result.took_ms)
         else:

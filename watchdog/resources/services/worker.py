@@ -156,9 +156,8 @@ class ServiceWorker:
         self._start_failed_harmlessly = False
         is_missing = self._is_missing()
         result = await action()
-        is_harmless = job.verb == "start" and (
-            is_missing or result.is_hard or not plan.shared_storage
-        )
+        cannot_have_storage = is_missing or result.is_hard or not plan.shared_storage
+        is_harmless = job.verb == "start" and cannot_have_storage
         await self._find_main_process(watches=False)
         if not result.ok:
             self._start_failed_harmlessly = is_harmless

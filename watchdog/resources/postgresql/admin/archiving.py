@@ -6,7 +6,7 @@ The gap would end every point-in-time recovery from an earlier base backup.
 
 import stat
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -16,7 +16,7 @@ from watchdog.resources.postgresql.admin import durable, evidence
 from watchdog.resources.postgresql.admin.commands import ExitStatusError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.local_wal import LocalWal
-from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin.owner import AdminError, ProgressCallback
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.rules import timelines
 from watchdog.resources.postgresql.rules.archive import expand_command
@@ -27,21 +27,15 @@ FILE_S: Final = 60.0
 """The time limit for one file. It is generous because a killed command may leave a partial file."""
 IS_STREAMING: Final = "SELECT true FROM pg_stat_wal_receiver WHERE status = 'streaming'"
 
-ProgressCallback = Callable[[str], None]
-
 
 def before_start(
-    instance: Installation,
-    source: SourceServer,
-    diverged_at: int | None,
-    on_progress: ProgressCallback,
+    instance: Installation, source: SourceServer, fork: int | None, on_progress: ProgressCallback
 ) -> None:
     """Archive the files that the server shares with the primary. Raises AdminError, OSError."""
     ready = files.unarchived_wal(instance.data)
     if ready and instance.setting("archive_mode") != "off":
-        _archive(
-            instance, ready & _shared_files(LocalWal(instance), source, diverged_at), on_progress
-        )
+        shared = _shared_files(LocalWal(instance), source, fork)
+        _archive(instance, ready & shared, on_progress)
 
 
 def while_streaming(instance: Installation, on_progress: ProgressCallback) -> None:
@@ -72,10 +66,8 @@ def _archive(instance: Installation, names: Collection[str], on_progress: Progre
                 instance.run("/bin/sh", "-c", f"umask {umask}; {call}", limit_s=FILE_S)
             except ExitStatusError:
                 # A good command refuses to overwrite a file that was archived just before a crash.
-                if (
-                    LocalWal(instance).archived(name)
-                    != (instance.data / "pg_wal" / name).read_bytes()
-                ):
+                archived = LocalWal(instance).archived(name)
+                if archived != (instance.data / "pg_wal" / name).read_bytes():
                     raise
             durable.rename(status / f"{name}.ready", status / f"{name}.done")
             del pending[0]

@@ -26,12 +26,11 @@ def read(file: Path) -> str:
 
 def write(file: Path, content: str | bytes, mode: int = 0) -> None:
     """Replace a file atomically. Without `mode`, its permissions are preserved."""
+    data = content.encode(errors="surrogateescape") if isinstance(content, str) else content
     new = file.with_name(f"{file.name}.quorumdog-tmp")
     new.unlink(missing_ok=True)
     with new.open("xb") as output:
-        output.write(
-            content.encode(errors="surrogateescape") if isinstance(content, str) else content
-        )
+        output.write(data)
     kept = file.stat().st_mode & 0o777 if file.exists() else file.parent.stat().st_mode & 0o640
     new.chmod(mode or kept)
     sync(new)

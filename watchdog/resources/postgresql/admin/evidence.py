@@ -34,9 +34,8 @@ def directory_for(instance: Installation, wal: LocalWal, position: int) -> Path:
 def save(instance: Installation, wal: LocalWal, position: int) -> None:
     """Copy the segments from `position` on. The oldest come first, as replay needs them."""
     present = {segment_number(name, wal.size) for name in wal.segments}
-    numbers = sorted(
-        n for n in present if n >= position // wal.size and wal.name_of(n) in wal.segments
-    )
+    first = position // wal.size
+    numbers = sorted(n for n in present if n >= first and wal.name_of(n) in wal.segments)
     total = len(numbers)
     while total and not wal.has_record_from(numbers[total - 1] * wal.size):
         total -= 1  # recycled for future use

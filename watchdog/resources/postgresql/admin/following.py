@@ -25,8 +25,8 @@ from watchdog.resources.postgresql.admin import (
 from watchdog.resources.postgresql.admin.diagnosis import RebuildCause
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.local_wal import LocalWal
-from watchdog.resources.postgresql.admin.owner import AdminError
-from watchdog.resources.postgresql.admin.rejoin import DataRebuild, ProgressCallback
+from watchdog.resources.postgresql.admin.owner import AdminError, ProgressCallback
+from watchdog.resources.postgresql.admin.rejoin import DataRebuild
 from watchdog.resources.postgresql.admin.source import ForeignClusterError, SourceServer
 from watchdog.resources.postgresql.admin.state import AdoptionFile
 from watchdog.resources.postgresql.files import BACKUP_LABEL
@@ -182,9 +182,8 @@ class StandbyStarter:
     def _follow(self, source: SourceServer, cause: RebuildCause | None) -> None:
         instance = self._instance
         if not self._state.changes.half_done:
-            archiving.before_start(
-                instance, source, cause.diverged_at if cause else None, self._on_progress
-            )
+            fork = cause.diverged_at if cause else None
+            archiving.before_start(instance, source, fork, self._on_progress)
         if cause is not None:
             standby.set_archive_suspended(instance.data, is_suspended=False)
             diagnosis.require_matching_archive(LocalWal(instance), source)
@@ -197,18 +196,14 @@ class StandbyStarter:
                 file = wal.directory / timelines.history_name(span.timeline)
                 durable.write(file, source.history_of(span.timeline))
         self._launch(max(source.timeline, wal.timeline))
-        if (
-            cause
-            and rejoin.has_leftovers(instance.data)
-            and starting.wait_until_up(instance, CONSISTENT_S)
-        ):
+        has_old_data = cause and rejoin.has_leftovers(instance.data)
+        if has_old_data and starting.wait_until_up(instance, CONSISTENT_S):
             rejoin.remove_leftovers(instance.data)
 
     def _point(self) -> None:
         present = connection.read_settings(self._instance)
-        standby.change(
-            self._instance, connection.standby_settings(present, self._primary, self._node)
-        )
+        wanted = connection.standby_settings(present, self._primary, self._node)
+        standby.change(self._instance, wanted)
 
     def _bypass_unresponsive_archive(self) -> None:
         """Suspend `restore_command` if it hangs, or is too slow for a promotion that may follow."""

@@ -58,9 +58,8 @@ class Installation(NamedTuple):
         limit_s: float = commands.LIMIT_S,
     ) -> str:
         """Return the output of a short program. Raises AdminError."""
-        return commands.run(
-            self.program(program), *args, popen_args=self.popen_args(extra), limit_s=limit_s
-        )
+        popen_args = self.popen_args(extra)
+        return commands.run(self.program(program), *args, popen_args=popen_args, limit_s=limit_s)
 
     def setting(self, name: str) -> str:
         """Return the value that the next start would use. Raises AdminError."""

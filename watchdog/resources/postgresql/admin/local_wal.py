@@ -35,9 +35,7 @@ class LocalWal:
         self.directory = instance.data / "pg_wal"
         self.control = files.control_of(instance.data)
         self.size = self.control.segment_size
-        self.segments = {
-            one.name for one in self.directory.iterdir() if _segment.fullmatch(one.name)
-        }
+        self.segments = set(filter(_segment.fullmatch, (x.name for x in self.directory.iterdir())))
         on_disk = map(self.lineage_of, {int(name[:8], 16) for name in self.segments})
         self.timeline = timelines.newest_reachable(self.control, on_disk)
         self.lineage = self.lineage_of(self.timeline)

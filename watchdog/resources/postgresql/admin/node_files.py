@@ -55,9 +55,8 @@ def _matches(path: Path, patterns: tuple[str, ...]) -> bool:
 
 
 def _entry_of(instance: Installation, setting: str) -> str:
-    return os.path.relpath(instance.data / instance.setting(setting), instance.data).partition("/")[
-        0
-    ]
+    path = os.path.relpath(instance.data / instance.setting(setting), instance.data)
+    return path.partition("/")[0]
 
 
 def backup_of(data: Path) -> Path:
@@ -68,10 +67,8 @@ def backup_of(data: Path) -> Path:
 def save(instance: Installation) -> None:
     """Back the files up, and leave them in a state that `pg_rewind` can overwrite."""
     instance.make_workspace()
-    backup, own = (
-        backup_of(instance.data),
-        [instance.data / name for name in sorted(names(instance))],
-    )
+    backup = backup_of(instance.data)
+    own = [instance.data / name for name in sorted(names(instance))]
     logs = instance.data / _entry_of(instance, "log_directory")
     # Logs can be large, and pg_rewind needs none of them: they are moved rather than copied.
     moved = logs if logs in own and not logs.is_mount() and not _has_configuration(logs) else None

@@ -5,12 +5,13 @@ So no link in the data directory can lead root to a file of another user.
 
 import os
 import pwd
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any, Final
 
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+ProgressCallback = Callable[[str], None]
 
 
 class AdminError(Exception):
@@ -37,13 +38,10 @@ class DataOwner:
 
     def popen_args(self, extra: Mapping[str, str]) -> dict[str, Any]:
         """Return the arguments with which `subprocess` runs a program as this user."""
-        popen_args: dict[str, Any] = {
-            "env": {"PATH": PATH, "HOME": self._home, **extra},
-            "umask": 0o077,
-        }
+        args: dict[str, Any] = {"env": {"PATH": PATH, "HOME": self._home, **extra}, "umask": 0o077}
         if self._is_other:
-            popen_args |= {"user": self.uid, "group": self.gid, "extra_groups": self._groups}
-        return popen_args
+            args |= {"user": self.uid, "group": self.gid, "extra_groups": self._groups}
+        return args
 
 
 def as_root() -> AbstractContextManager[None]:

@@ -5,7 +5,6 @@ no moment can the server be started as a primary, or on half-written data.
 """
 
 import os
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +22,7 @@ from watchdog.resources.postgresql.admin import (
 from watchdog.resources.postgresql.admin.diagnosis import RebuildCause
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.local_wal import LocalWal
-from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin.owner import AdminError, ProgressCallback
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.admin.state import AdoptionFile
 from watchdog.resources.postgresql.files import BACKUP_LABEL
@@ -43,8 +42,6 @@ NO_POSTMASTER: Final = {
 }
 """Each is fatal to a postmaster, and ignored in single-user mode."""
 CONFIG_OPTION_SINCE: Final = 15
-
-ProgressCallback = Callable[[str], None]
 
 
 def beside(data: Path, suffix: str) -> Path:
@@ -198,9 +195,8 @@ class DataRebuild:
         for name in (standby.SIGNAL, "recovery.signal"):  # single-user mode is for primaries
             (instance.data / name).unlink(missing_ok=True)
         args = ["--single", *instance.location_args, "-c", f"wal_keep_size={ALL_WAL}", "template1"]
-        commands.run_while_progressing(
-            instance.program("postgres"), *args, popen_args=instance.popen_args()
-        )
+        postgres = instance.program("postgres")
+        commands.run_while_progressing(postgres, *args, popen_args=instance.popen_args())
         if files.control_of(instance.data).checkpoint < wal.control.min_recovery:
             self._state.update(half_done=HALF_DONE)
             raise AdminError("its WAL ends before the data is consistent")

@@ -127,9 +127,8 @@ class SourceServer:
                 raise AdminError(f"the primary stopped responding, so {program} was killed")
 
         popen_args = self._instance.popen_args(self.login.environment)
-        commands.run_while_progressing(
-            self._instance.program(program), *args, popen_args=popen_args, watch=watch
-        )
+        path = self._instance.program(program)
+        commands.run_while_progressing(path, *args, popen_args=popen_args, watch=watch)
 
     def responds(self) -> bool:
         """Return True if the primary answers `pg_isready`, which needs no free connection slot."""

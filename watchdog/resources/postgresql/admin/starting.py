@@ -126,9 +126,8 @@ def _launch(instance: Installation, unit: str) -> AbstractContextManager[Running
     _leave_the_daemon()
     if instance.cluster:
         options = ["-o", shlex.join(instance.options)] if _has_manual_options(instance) else []
-        return commands.spawn(
-            ["pg_ctlcluster", *options, instance.version, instance.cluster, "start"]
-        )
+        argv = ["pg_ctlcluster", *options, instance.version, instance.cluster, "start"]
+        return commands.spawn(argv)
     args = ["-D", str(instance.data), "-s", "-w", "-l", str(instance.data / LOG)]
     args += ["-o", shlex.join(instance.location_args), "start"]
     popen_args = instance.owner.popen_args(instance.environment) | {"cwd": "/"}
@@ -151,9 +150,8 @@ def _wait_for_postmaster(instance: Installation, unit: str, launcher: RunningPro
         if is_over:
             raise AdminError(f"{_exited(instance)} ({commands.error_summary(launcher.errors)})")
         if time.monotonic() > end:
-            raise AdminError(
-                f"no postmaster appeared within {LAUNCH_S:g} s; see {_log_of(instance)}"
-            )
+            log = _log_of(instance)
+            raise AdminError(f"no postmaster appeared within {LAUNCH_S:g} s; see {log}")
         time.sleep(POLL_S)
 
 

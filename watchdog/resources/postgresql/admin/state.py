@@ -57,9 +57,8 @@ class AdoptionFile:
         """A separate file: it spans many sectors, and a torn write must not lose `half_done`."""
         self._fd = descriptor
         found = _load(descriptor)
-        self.changes = AdoptionRecord(
-            **{key: str(found.get(key, "")) for key in AdoptionRecord._fields}
-        )
+        values = {key: str(found.get(key, "")) for key in AdoptionRecord._fields}
+        self.changes = AdoptionRecord(**values)
 
     @classmethod
     def open(cls, path: str, wait_s: float = 0) -> Self:

@@ -29,6 +29,10 @@ class PgRefusedError(Exception):
         self.code = refusal.code
 
 
+PG_ERRORS: Final = (OSError, PgRefusedError, PgProtocolError, ValueError)
+"""Everything that a login, a query or the parsing of its result can raise."""
+
+
 class PgSession:
     """An authenticated connection, created by `log_in`. The caller sets all timeouts."""
 
@@ -54,9 +58,8 @@ class PgSession:
         session = cls(await _connected(server))
         with contextlib.ExitStack() as undo:
             undo.callback(session.close)
-            await session._send(
-                protocol.start_up(user, DATABASE, settings, replication=replication)
-            )
+            message = protocol.start_up(user, DATABASE, settings, replication=replication)
+            await session._send(message)
             await session._answer()
             undo.pop_all()
         return session

@@ -134,22 +134,18 @@ def choose(
     if latest and _must_lead(latest, record, end):
         return CandidateChoice(latest.node, "its promotion was interrupted")
     if not on_timeline:
-        return CandidateChoice(
-            None, f"waits for {record.node}: no other server has timeline {record.timeline}"
-        )
+        why = f"waits for {record.node}: no other server has timeline {record.timeline}"
+        return CandidateChoice(None, why)
     # A standby whose WAL ends on an older timeline has acknowledged nothing on this one. One whose
     # promotion was abandoned has acknowledged nothing since.
     abandoned = [answer for answer in promoted if _profile(answer).promoted_at <= end]
     behind = [a for a in ours if a.timeline < record.timeline and a.profile and not a.is_fork]
     if missing := _missing([*on_timeline, *behind, *abandoned], last, members):
-        names = ", ".join(missing)
-        return CandidateChoice(
-            None, f"waits for {names} or {record.node}: they may have confirmed commits"
-        )
+        why = f"waits for {', '.join(missing)} or {record.node}: they may have confirmed commits"
+        return CandidateChoice(None, why)
     if not last.is_synchronous and not any(answer.was_there for answer in on_timeline):
-        return CandidateChoice(
-            None, f"waits for {record.node}: after an outage of all nodes commits may be missing"
-        )
+        why = f"waits for {record.node}: after an outage of all nodes commits may be missing"
+        return CandidateChoice(None, why)
     on_timeline = _without_unreachable_wal(on_timeline, last)
     reached, end = max(last.position, end), max(answer.position for answer in on_timeline)
     lag = reached - end
@@ -228,9 +224,8 @@ def _missing(
     missing: set[str] = set()
     for need, names in last.standby_lists:
         resolved = tuple(node for name in names for node in resolve(name))
-        missing.update(
-            SynchronousStandbys(need, resolved).missing(nodes, last.record.node, members)
-        )
+        standbys = SynchronousStandbys(need, resolved)
+        missing.update(standbys.missing(nodes, last.record.node, members))
     return sorted(missing)
 
 

@@ -16,12 +16,8 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from watchdog.resources.api import ClusterView, HandoverProgress
-from watchdog.resources.postgresql.rules.actions import (
-    Action,
-    ReleaseServer,
-    RestartPrimary,
-    ShutDown,
-)
+from watchdog.resources.postgresql.rules import actions
+from watchdog.resources.postgresql.rules.actions import Action, ShutDown
 from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalPosition
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
@@ -167,9 +163,8 @@ class PrimaryHandover:
         if payload is None or payload.wal_position is None:
             return f"{wanted} has no standby that follows this node"
         verb = "received" if self._is_down else "replayed"
-        return (
-            self._refusal(wanted) or f"the standby of {wanted} has not {verb} all WAL of this node"
-        )
+        lacks_wal = f"the standby of {wanted} has not {verb} all WAL of this node"
+        return self._refusal(wanted) or lacks_wal
 
     # --- derived state
 
@@ -212,29 +207,26 @@ class PrimaryHandover:
         if not self._is_coordinator or self._is_acting:
             return None
         if self._is_down:
-            return None if cluster.preparation else RestartPrimary(cluster.epoch)
-        if (
-            not cluster.preparation
-            or self._result.failure
-            or self._server.role is not ServerRole.PRIMARY
-        ):
+            return None if cluster.preparation else actions.RestartPrimary(cluster.epoch)
+        is_primary = self._server.role is ServerRole.PRIMARY
+        if not cluster.preparation or self._result.failure or not is_primary:
             return None
         if cluster.must and self._is_last():
-            return None if self._result.done else ReleaseServer(cluster.epoch)
+            return None if self._result.done else actions.ReleaseServer(cluster.epoch)
         is_checked = bool(self._following()) and not self._is_asked_stale
         if is_checked or (cluster.must and (self._is_late or not self._may_answer)):
             return ShutDown(cluster.epoch, self._drain_ms)
         return None
 
     def begun(self, action: Action) -> None:
-        if isinstance(action, ShutDown | RestartPrimary):
+        if isinstance(action, ShutDown | actions.RestartPrimary):
             self._is_acting, self._stopped_in = True, action.epoch
 
     def ended(self, action: Action, failure: str = "") -> None:
         """Record the outcome of `action`. `failure` is empty on success."""
-        if isinstance(action, ReleaseServer) and not failure:
+        if isinstance(action, actions.ReleaseServer) and not failure:
             self._result = HandoverProgress(done=self._cluster.preparation)
-        if not isinstance(action, ShutDown | RestartPrimary):
+        if not isinstance(action, ShutDown | actions.RestartPrimary):
             return
         self._is_acting = False
         if isinstance(action, ShutDown):

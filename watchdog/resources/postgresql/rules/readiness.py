@@ -224,9 +224,8 @@ class ReadinessRules:
             yield ObservedProblem(node, SECOND_PRIMARY, RECONNECT_MS, UNAVAILABLE)
         elif role == "primary":
             yield from self._senders(facts)
-            yield from (
-                ObservedProblem(node, problem, BRIEF_MS) for problem in self._synchronous(facts)
-            )
+            for problem in self._synchronous(facts):
+                yield ObservedProblem(node, problem, BRIEF_MS)
 
     def advice(self, settings: ServerSettings) -> Iterator[str]:
         """Yield warnings about settings that are deliberate or not yet harmful."""
@@ -324,9 +323,8 @@ class ReadinessRules:
                 f"non-members ({', '.join(facts['outsiders'])}) match synchronous_standby_names "
                 "and can confirm a commit alone, so a failover can lose acknowledged commits"
             )
-            yield ReadinessProblem(
-                "synchronous_bypassed", cause, f"{remedy}, or rename these clients"
-            )
+            remedy += ", or rename these clients"
+            yield ReadinessProblem("synchronous_bypassed", cause, remedy)
         elif len(eligible) <= need and facts["synchronous_commit"] not in ("local", "off"):
             cause = (
                 f"synchronous_standby_names requires {need} and matches {len(eligible)} of the "

@@ -44,9 +44,7 @@ class KeeperRecord(NamedTuple):
 
 
 def describe_record(record: PrimaryRecord | None) -> str:
-    return (
-        "" if record is None else f"{record.node}, timeline {record.timeline}, epoch {record.epoch}"
-    )
+    return f"{record.node}, timeline {record.timeline}, epoch {record.epoch}" if record else ""
 
 
 def record_of(server: ServerState, node: str, epoch: int) -> PrimaryRecord | None:

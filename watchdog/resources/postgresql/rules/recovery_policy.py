@@ -68,9 +68,8 @@ class RecoveryPolicy:
             if server.role is ServerRole.PRIMARY:
                 return Rejoin(record.node) if self._rival_polls >= RIVAL_POLLS else None
             needs_start = server.role is ServerRole.ABSENT or is_stuck
-            if stored.fork and (
-                needs_start or (is_fork(server, stored) and not server.is_streaming)
-            ):
+            is_stranded = is_fork(server, stored) and not server.is_streaming
+            if stored.fork and (needs_start or is_stranded):
                 return Rejoin(record.node)
             return StartStandby(record.node) if needs_start else None
         if self._alone_ms is None:
@@ -81,10 +80,8 @@ class RecoveryPolicy:
     def _is_stuck(self, server: ServerState, now_ms: int, *, is_led: bool) -> bool:
         """True if the server has been waiting for WAL or its archive, or starting, for too long."""
         replayed, self._replayed = self._replayed, server.position - server.backlog
-        is_waiting = server.role is ServerRole.STANDBY and server.replay in (
-            ReplayState.IDLE,
-            ReplayState.RUNNING,
-        )
+        is_unhindered = server.replay in (ReplayState.IDLE, ReplayState.RUNNING)
+        is_waiting = server.role is ServerRole.STANDBY and is_unhindered
         if not is_led or server.is_streaming:
             self._stuck_ms, self._patience_ms = None, STUCK_MS
         elif server.replay is ReplayState.RUNNING and replayed != self._replayed:

@@ -10,12 +10,8 @@ suspended, and restored afterwards.
 from enum import IntEnum
 from typing import Final
 
-from watchdog.resources.postgresql.rules.actions import (
-    Action,
-    ResumeReplay,
-    SetApplyDelay,
-    TerminateQueries,
-)
+from watchdog.resources.postgresql.rules import actions
+from watchdog.resources.postgresql.rules.actions import Action
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
 
 NO_DELAY: Final = "0"
@@ -57,14 +53,14 @@ class ReplayControl:
             return None
         if urgency is Urgency.REQUIRED:
             if server.replay is ReplayState.PAUSED:
-                return ResumeReplay()
+                return actions.ResumeReplay()
             if server.replay is ReplayState.DELAYED and suspended and server.apply_delay:
-                return SetApplyDelay(NO_DELAY)
+                return actions.SetApplyDelay(NO_DELAY)
         elif suspended:
-            return SetApplyDelay(suspended)
+            return actions.SetApplyDelay(suspended)
         is_blocked = server.role is ServerRole.STANDBY and server.replay is ReplayState.BLOCKED
-        return TerminateQueries() if urgency and is_blocked else None
+        return actions.TerminateQueries() if urgency and is_blocked else None
 
     def ended(self, action: Action, *, is_done: bool) -> None:
-        if isinstance(action, SetApplyDelay):
+        if isinstance(action, actions.SetApplyDelay):
             self._is_restored = is_done and action.value != NO_DELAY

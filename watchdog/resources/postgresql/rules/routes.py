@@ -62,9 +62,8 @@ def pointed(local: LocalState, route: ServerRoute) -> LocalState:
     present["application_name"] = topology.effective_name(local.settings)
     if conninfo.read(wanted) == present:
         return local
-    return local.storing(local.stored.with_origin(local.conninfo)).after(
-        {"primary_conninfo": wanted}
-    )
+    stored = local.stored.with_origin(local.conninfo)
+    return local.storing(stored).after({"primary_conninfo": wanted})
 
 
 def following(

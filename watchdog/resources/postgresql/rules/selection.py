@@ -8,16 +8,8 @@ switchover skips this, because the successor has proved that it has all WAL.
 from collections.abc import Collection
 
 from watchdog.resources.api import NO_VIEW
-from watchdog.resources.postgresql.rules import synchronous
-from watchdog.resources.postgresql.rules.actions import (
-    Action,
-    Detach,
-    DetachResult,
-    Fetch,
-    Follow,
-    Rejoin,
-    StartStandby,
-)
+from watchdog.resources.postgresql.rules import actions, synchronous
+from watchdog.resources.postgresql.rules.actions import Action, Detach, DetachResult
 from watchdog.resources.postgresql.rules.choice import (
     Candidate,
     CandidateChoice,
@@ -60,23 +52,19 @@ class Selection:
     def update(self, view: KeeperView) -> None:
         self._view, record = view, view.stored.line
         self._last_asked = max(self._last_asked, self.asked)
-        if (
-            record is not None
-            and record.node == view.cluster.coordinator
-            and view.has_primary(record)
-        ):
+        if record and record.node == view.cluster.coordinator and view.has_primary(record):
             self.seen_leading = record
         if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._forget_position()
 
     def begun(self, action: Action) -> None:
         """Record that `action` has started. The server may receive WAL again even if it fails."""
-        if isinstance(action, Follow | StartStandby | Rejoin):
+        if isinstance(action, actions.Follow | actions.StartStandby | actions.Rejoin):
             self._forget_position()
             self._has_fetched = False
 
     def ended(self, action: Action, result: DetachResult | None) -> None:
-        if isinstance(action, Fetch):
+        if isinstance(action, actions.Fetch):
             self._forget_position()
             self._has_fetched = True
         elif isinstance(action, Detach) and result is not None:
@@ -116,22 +104,16 @@ class Selection:
         if cluster.coordinator is None:
             return self._open_question()
         payload = self._view.coordinator_payload
-        if (
-            payload is None
-            or payload.answered is None
-            or payload.answered.epoch <= payload.line.epoch
-        ):
+        if payload is None or payload.answered is None:
             return 0
-        return payload.answered.epoch
+        return payload.answered.epoch if payload.answered.epoch > payload.line.epoch else 0
 
     def _open_question(self) -> int:
         """Return the epoch of an unfinished selection whose coordinator has resigned, or 0."""
         view, record = self._view, self._view.last_record
         if record is None or view.has_primary(record):
             return 0
-        answered = (
-            payload.answered.epoch for payload in view.payloads.values() if payload.answered
-        )
+        answered = (peer.answered.epoch for peer in view.payloads.values() if peer.answered)
         epoch = max([self._last_asked, *answered])
         return epoch if epoch > record.epoch else 0
 
@@ -179,9 +161,8 @@ class Selection:
                 return DetachedState(epoch, None)
             wal_position = at.system, at.timeline, at.position
             was_there = record is not None and record == self.seen_leading
-        return DetachedState(
-            epoch, Candidate(view.node, *wal_position, view.is_fork, was_there, self.profile)
-        )
+        answer = Candidate(view.node, *wal_position, view.is_fork, was_there, self.profile)
+        return DetachedState(epoch, answer)
 
     @property
     def lag(self) -> int:
@@ -201,9 +182,7 @@ class Selection:
         view = self._view
         if synchronous.read(view.policy.names).need:
             return self.may_acknowledge
-        answers = (
-            payload.answered.answer for payload in view.payloads.values() if payload.answered
-        )
+        answers = (peer.answered.answer for peer in view.payloads.values() if peer.answered)
         return self.seen_leading == view.last_record or any(a and a.was_there for a in answers)
 
     # --- the result

@@ -68,9 +68,8 @@ class ServerState(NamedTuple):
     @property
     def has_caught_up(self) -> bool:
         """True if so little WAL is left to replay that a promotion would be quick."""
-        return self.is_end_known and (
-            self.backlog <= BACKLOG_SMALL or self.replay is ReplayState.IDLE
-        )
+        is_close = self.backlog <= BACKLOG_SMALL or self.replay is ReplayState.IDLE
+        return self.is_end_known and is_close
 
     def with_idle_carried_over(self, earlier: "ServerState") -> "ServerState":
         """Return this poll, with replay marked idle if it was idle before and has not advanced.

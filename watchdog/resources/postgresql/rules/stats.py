@@ -141,14 +141,11 @@ def _assign(
 def standby_name(settings: Mapping[str, str], node: str, *, is_standby: bool) -> str | None:
     """Return the server's `application_name` as a standby; None if it cannot be read."""
     try:
-        name = (
-            topology.effective_name(settings)
-            if is_standby
-            else topology.application_name(settings, node)
-        )
+        if is_standby:
+            return topology.effective_name(settings)[:NAME_SIZE_MAX]
+        return topology.application_name(settings, node)[:NAME_SIZE_MAX]
     except (KeyError, ValueError):
         return None
-    return name[:NAME_SIZE_MAX]
 
 
 def hard_needed(memory: int, limits: LeaseTimes) -> int:

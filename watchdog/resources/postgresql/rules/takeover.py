@@ -9,19 +9,8 @@ from collections.abc import Collection
 from typing import Final
 
 from watchdog.resources.api import NO_VIEW, HandoverProgress
-from watchdog.resources.postgresql.rules import synchronous
-from watchdog.resources.postgresql.rules.actions import (
-    Action,
-    Detach,
-    DetachResult,
-    Fetch,
-    Follow,
-    Promote,
-    Rejoin,
-    ReleaseServer,
-    StartStandby,
-    StopServer,
-)
+from watchdog.resources.postgresql.rules import actions, synchronous
+from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Follow, Promote
 from watchdog.resources.postgresql.rules.handover import PrimaryHandover
 from watchdog.resources.postgresql.rules.payload import WalPosition
 from watchdog.resources.postgresql.rules.promotion import Promotion
@@ -99,12 +88,8 @@ class Takeover:
         payload = None if record is None else view.payloads.get(record.node)
         if record is None or payload is None or payload.line != record:
             return
-        end = (
-            payload.wal_position
-            if payload.wal_position is not None and payload.wal_position.is_final
-            else None
-        )
-        if end is None:  # the node has resigned, or its server is running again
+        end = payload.wal_position
+        if end is None or not end.is_final:  # the node has resigned, or its server is running again
             self._complete = None if view.has_primary(record) else self._complete
             return
         has_all = view.is_standby_on(record) and view.server.position >= end.position
@@ -120,7 +105,7 @@ class Takeover:
         # While that primary runs, no standby is eligible, so no node would fence this one.
         is_unkilled = view.now_ms - (self._unkilled_ms or view.now_ms) >= UNKILLED_MS
         if self.promotion.is_abandoned or is_unkilled:
-            return StopServer()
+            return actions.StopServer()
         wanted = (
             self.handover.next_action(),
             self._recovery.next_action(server, stored, cluster, view.now_ms, is_led=view.is_led),
@@ -142,7 +127,7 @@ class Takeover:
         if choice is not None and choice.transfer is not None:
             source, receiver = choice.transfer
             can_stream = receiver == view.node and view.server.replay is ReplayState.IDLE
-            return Fetch(source.node, source.position) if can_stream else None
+            return actions.Fetch(source.node, source.position) if can_stream else None
         record = view.stored.line
         if asked or record is None or record.node != view.cluster.coordinator:
             return None
@@ -154,14 +139,14 @@ class Takeover:
         self.handover.begun(action)
         self.promotion.begun(action)
         self.selection.begun(action)
-        if isinstance(action, Follow | StartStandby | Rejoin):
+        if isinstance(action, Follow | actions.StartStandby | actions.Rejoin):
             self._followed = None
 
     def done(self, action: Action, result: DetachResult | None) -> None:
         self._ended(action, result, "")
         self._recovery.done(action)
-        self._is_released |= isinstance(action, ReleaseServer)
-        if isinstance(action, Detach):
+        self._is_released |= isinstance(action, actions.ReleaseServer)
+        if isinstance(action, actions.Detach):
             self._followed = None
         elif isinstance(action, Follow):
             self._followed = action
@@ -233,10 +218,9 @@ class Takeover:
     def preparation(self) -> HandoverProgress:
         """What the node process must know for planned switchovers."""
         view, record = self._view, self._view.stored.line
-        is_led_by_other = (
-            record is not None and record.node == view.cluster.coordinator != view.node
-        )
-        can_succeed = record is not None and is_led_by_other and view.is_standby_on(record)
+        can_succeed = False
+        if record is not None and record.node == view.cluster.coordinator != view.node:
+            can_succeed = view.is_standby_on(record)
         return self.handover.report._replace(heir=can_succeed)
 
     # --- the promotion

@@ -79,12 +79,8 @@ class PrimaryValidator:
         is_silent = server.role is ServerRole.STARTING
         self._silent_ms = (self._silent_ms or now_ms) if is_silent else None
         is_late = self._silent_ms is not None and now_ms - self._silent_ms >= START_MS
-        if (
-            server.is_known
-            or server.role is ServerRole.ABSENT
-            or is_late
-            or not self._server.is_known
-        ):
+        is_conclusive = server.is_known or server.role is ServerRole.ABSENT or is_late
+        if is_conclusive or not self._server.is_known:
             self._server = server
         self._rival_polls = self._rival_polls + 1 if self._is_rival() else 0
         self._update()
@@ -92,9 +88,7 @@ class PrimaryValidator:
     def on_cluster_view(self, cluster: ClusterView) -> None:
         self._was_paused |= self._cluster.paused and not cluster.paused
         self._cluster = cluster
-        read = (
-            (other.node, payload_format.read(other.note, other.node)) for other in cluster.others
-        )
+        read = ((peer.node, payload_format.read(peer.note, peer.node)) for peer in cluster.others)
         self._payloads = {node: payload for node, payload in read if payload is not None}
         self._update()
 
@@ -104,9 +98,8 @@ class PrimaryValidator:
         self._update()
 
     def _update(self) -> None:
-        self._progress.update(
-            self._server, self._stored.line, self._payloads.values(), self._now_ms
-        )
+        record = self._stored.line
+        self._progress.update(self._server, record, self._payloads.values(), self._now_ms)
         if self._takeover is not None:
             facts = self._stored, self._cluster, self._payloads, self._now_ms
             view = KeeperView(self._node, self._server, *facts, self._progress.reached)
@@ -130,9 +123,9 @@ class PrimaryValidator:
         return wanted if wanted != self._stored else None
 
     def next_action(self) -> Action | None:
-        action = (
-            None if self._takeover is None or self._is_rejoined else self._takeover.next_action()
-        )
+        if self._takeover is None or self._is_rejoined:
+            return None
+        action = self._takeover.next_action()
         # A write that is still in progress must not erase the fork of this promotion.
         return None if isinstance(action, Promote) and not self._saving.fork else action
 
@@ -200,24 +193,19 @@ class PrimaryValidator:
     def decide(self, published: Mapping[str, object] | None = None) -> ResourceReport:
         """Confirm the local primary if a quorum has stored it, and return the keeper's report."""
         reason, epoch, record = self._ineligibility_reason(), self._cluster.epoch, self._stored.line
-        if (
-            epoch
-            and not reason
-            and self._last_poll.role is ServerRole.PRIMARY
-            and self._is_agreed()
-        ):
+        is_primary = self._last_poll.role is ServerRole.PRIMARY
+        if epoch and not reason and is_primary and self._is_agreed():
             self._confirmed = self._own_record()
-        takeover = self._takeover
+        takeover, payload = self._takeover, payload_format.NO_RECORD
+        registered_in = takeover.promotion.registered_in if takeover else 0
+        if record is not None:
+            payload = payload_format.write(self._payload(record, published))
         return ResourceReport(
             ineligible=Reason(ReasonCode.POSTGRESQL, reason) if reason else None,
-            ready_epoch=max(
-                self.confirmed_epoch, takeover.promotion.registered_in if takeover else 0
-            ),
+            ready_epoch=max(self.confirmed_epoch, registered_in),
             completed_epoch=self.confirmed_epoch if self._is_confirmed else 0,
             handover=takeover.preparation if takeover else HandoverProgress(),
-            payload=payload_format.NO_RECORD
-            if record is None
-            else payload_format.write(self._payload(record, published)),
+            payload=payload,
             record="" if record is None else payload_format.header(record),
             warning=self._warning(),
         )
@@ -227,13 +215,12 @@ class PrimaryValidator:
     ) -> KeeperPayload:
         takeover = self._takeover
         selection = takeover.selection if takeover else None
+        is_asked = bool(selection and selection.detached_in)
         return KeeperPayload(
             record,
             answered=selection.answered if selection else None,
             wal_position=takeover.wal_position if takeover else None,
-            reached=self._progress.to_report(
-                self._server, is_asked=bool(selection and selection.detached_in)
-            ),
+            reached=self._progress.to_report(self._server, is_asked=is_asked),
             is_manual=self._has_server and takeover is None,
             published=published,
             profile=selection.profile if selection else None,
@@ -245,10 +232,8 @@ class PrimaryValidator:
     @property
     def _is_confirmed(self) -> bool:
         """True if the local server is the primary of this epoch, and a quorum has stored that."""
-        return (
-            self._confirmed is not None
-            and self._confirmed == self._own_record() == self._stored.line
-        )
+        confirmed = self._confirmed
+        return confirmed is not None and confirmed == self._own_record() == self._stored.line
 
     # --- the stored state
 
@@ -263,11 +248,8 @@ class PrimaryValidator:
             if payload and payload.is_confirmed and known and known.system == payload.line.system:
                 # It replaces a stored claim that never reached a quorum, whatever its timeline.
                 return newest(claim, known)
-            if (
-                payload
-                and not known
-                and not (payload.is_manual or payload.has_primary(payload.line))
-            ):
+            is_backed = payload and (payload.is_manual or payload.has_primary(payload.line))
+            if payload and not known and not is_backed:
                 return None  # a copied stale record would count toward the quorum in `selection`
         if claim is None or claim.node != cluster.coordinator or conflict(claim, known):
             return known
@@ -361,11 +343,8 @@ class PrimaryValidator:
         if not self._has_server:
             return "this node has no PostgreSQL"
         promotion = self._takeover.promotion if self._takeover else None
-        if (
-            promotion
-            and self._cluster != NO_VIEW
-            and (promotion.is_abandoned or promotion.has_failed)
-        ):
+        is_incomplete = promotion and (promotion.is_abandoned or promotion.has_failed)
+        if is_incomplete and self._cluster != NO_VIEW:
             return "PostgreSQL: its promotion did not complete"
         own = self._own_record()
         if own is None:

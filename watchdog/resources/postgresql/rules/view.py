@@ -51,12 +51,9 @@ class KeeperView(NamedTuple):
     def is_led(self) -> bool:
         """True if a quorum has stored the latest primary record and that primary accepts writes."""
         record = self.stored.line
-        payload = None if record is None else self.payloads.get(record.node)
-        if (
-            record is None
-            or payload is None
-            or not (payload.is_manual or payload.has_primary(record))
-        ):
+        if record is None or (payload := self.payloads.get(record.node)) is None:
+            return False
+        if not (payload.is_manual or payload.has_primary(record)):
             return False
         if payload.is_confirmed and payload.line == record:
             return True

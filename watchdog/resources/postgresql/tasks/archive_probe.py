@@ -10,8 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql import alter_system, postmaster
-from watchdog.resources.postgresql.client.protocol import PgProtocolError
-from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import archive
@@ -49,7 +48,7 @@ class ArchiveProbe:
         while True:
             await asyncio.sleep(POLL_S)
             # Other tasks report an unreachable server.
-            with contextlib.suppress(OSError, PgRefusedError, PgProtocolError, ValueError):
+            with contextlib.suppress(*PG_ERRORS):
                 server = postmaster.find(self._data)
                 is_due = server != probed or self._failures or loop.time() >= due
                 if server and not server.is_stopping and state.primary and is_due:

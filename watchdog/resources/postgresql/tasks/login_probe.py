@@ -13,9 +13,8 @@ from typing import Final
 
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.client import upstream
-from watchdog.resources.postgresql.client.protocol import PgProtocolError
 from watchdog.resources.postgresql.client.remote_login import MAY_REWIND, RemoteLogin
-from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo, routes, synchronous, topology
@@ -30,7 +29,6 @@ RETRY_S: Final = 2.0
 FAILURES_MIN: Final = 3
 """A failure is reported when this many probes in a row have seen it."""
 LOCAL_S: Final = 10.0
-ERRORS: Final = (OSError, PgRefusedError, PgProtocolError, ValueError)
 SOURCE: Final = "logins"
 REWIND: Final = "rewind_login_failed"
 
@@ -56,7 +54,7 @@ class LoginProbe:
         loop = asyncio.get_running_loop()
         while True:
             seen, pause_s = self._inputs(), RETRY_S
-            with contextlib.suppress(*ERRORS):  # other tasks report an unreachable local server
+            with contextlib.suppress(*PG_ERRORS):  # other tasks report an unreachable local server
                 await self.probe()
                 if all(count >= FAILURES_MIN for count in self._failures.values()):
                     pause_s = INTERVAL_S
@@ -138,7 +136,7 @@ class LoginProbe:
         not_copied = "synchronous_standby_names is not copied"
         try:
             verified = await self._finder.find(server, local, node)
-        except ERRORS as error:
+        except PG_ERRORS as error:
             if info or is_primary:  # an older keeper does not publish whether its server runs
                 cause = f"the replication login to {node} fails"
                 cause += f", so {not_copied}" if is_primary else ""
@@ -146,7 +144,7 @@ class LoginProbe:
             return
         try:
             await self._use(server, local, node, verified, direct)
-        except ERRORS as error:
+        except PG_ERRORS as error:
             effect = not_copied if is_primary else f"the route to {node} is not stored"
             found("settings_not_stored", f"{effect}: {error}", "see the server log")
         if self._rejoin != "off" and (failure := await _try_rewind(server, local, verified.route)):
@@ -187,9 +185,8 @@ class LoginProbe:
         local = local.storing(local.stored._replace(routes=known))
         if not is_upstream:
             return local
-        return routes.pointed(
-            local, topology.route_of(local.conninfo) if route == direct else route
-        )
+        target = topology.route_of(local.conninfo) if route == direct else route
+        return routes.pointed(local, target)
 
     def _report(self, findings: Mapping[tuple[str, str], ReadinessProblem]) -> None:
         self._failures = Counter({key: self._failures[key] + 1 for key in findings})

@@ -10,11 +10,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import binaries, diverged_wal, files, postmaster
 from watchdog.resources.postgresql.rules import readiness, requirements, stats
-from watchdog.resources.postgresql.rules.readiness import (
-    GraceFilter,
-    ObservedProblem,
-    ReadinessRules,
-)
+from watchdog.resources.postgresql.rules.readiness import ObservedProblem
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
 from watchdog.resources.postgresql.tasks.sampler import ServerSampler
@@ -46,8 +42,8 @@ class ReplicationStats:
         self._log = log
         self._sampler = ServerSampler(self._data, user)
         lag_max = None if plan.lag_max_mib is None else plan.lag_max_mib << 20
-        self._rules = ReadinessRules(node, members, state, lag_max)
-        self._grace = GraceFilter()
+        self._rules = readiness.ReadinessRules(node, members, state, lag_max)
+        self._grace = readiness.GraceFilter()
         self._since = stats.SynchronousSince()
         self._inspect_due_ms = 0
         self._installation: list[ReadinessProblem] = []
@@ -107,10 +103,7 @@ class ReplicationStats:
         findings = [
             *(ObservedProblem(self._node, problem) for problem in self._installation),
             *self._rules.findings(facts, self._sampler.settings, self._sampler.failure),
-            *(
-                ObservedProblem(self._node, problem, readiness.BRIEF_MS)
-                for problem in state.problems
-            ),
+            *(ObservedProblem(self._node, one, readiness.BRIEF_MS) for one in state.problems),
         ]
         lasting = self._grace.update(findings, now_ms, state.primary, is_paused=state.is_paused)
         rows = postgresql.encode(NodeProblem(one.node, *one.problem) for one in lasting)

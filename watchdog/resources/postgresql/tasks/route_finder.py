@@ -91,9 +91,8 @@ class RouteFinder:
 
         for hostaddr in await self._addresses(local, node, info, stored):
             known = self._hosts.get(node) or (stored.host if stored.hostaddr == hostaddr else "")
-            if not known and not any(
-                map(topology.is_host_name, local.stored.origin.host.split(","))
-            ):
+            origins = local.stored.origin.host.split(",")
+            if not known and not any(map(topology.is_host_name, origins)):
                 known = hostaddr
             if known and (found := await log_in(ServerRoute(known, hostaddr, port))):
                 return found

@@ -14,8 +14,7 @@ from typing import Final
 from watchdog.log.writer import LogWriter
 from watchdog.resources.postgresql import alter_system, files, postmaster
 from watchdog.resources.postgresql.admin_requests import AdminRequests
-from watchdog.resources.postgresql.client.protocol import PgProtocolError
-from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo
@@ -30,7 +29,6 @@ SETTINGS_S: Final = 5.0
 UNSETTLED_S: Final = 1.0
 """The time between passes while the server is starting or a standby is not streaming."""
 LIMIT_S: Final = 10.0
-ERRORS: Final = (OSError, PgRefusedError, PgProtocolError, ValueError)
 KEPT: Final = "SELECT setting FROM pg_settings WHERE name = 'wal_keep_size'"
 USER: Final = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming' LIMIT 1"
 
@@ -88,7 +86,7 @@ class SettingsReconciler:
                     await self._admin.run("adopt")
                     adopted = present
                 self._failures.pop("adopt", None)
-            except ERRORS as error:
+            except PG_ERRORS as error:
                 pause_s = RETRY_S
                 self._failed("adopt", error)
             await asyncio.sleep(pause_s)
@@ -124,7 +122,7 @@ class SettingsReconciler:
                         await self._inherit_login(session, local)
                     await self._slots.maintain(session)
             self._failures.pop("settings", None)
-        except ERRORS as error:
+        except PG_ERRORS as error:
             if session is None:
                 return  # the server is starting, or its refusal is reported already
             if "settings" in self._failures:
@@ -164,6 +162,5 @@ class SettingsReconciler:
         if not options and "user" not in present and (row := await session.ask(USER)):
             options = {"user": row[0] or ""}
         if present | options != present:
-            await alter_system.apply(
-                session, {"primary_conninfo": conninfo.write(present | options)}
-            )
+            wanted = conninfo.write(present | options)
+            await alter_system.apply(session, {"primary_conninfo": wanted})

@@ -106,9 +106,8 @@ class SlotMaintainer:
                 free.append(name)
             except PgRefusedError as error:
                 cause = f"cannot create replication slot {name}: {error}"
-                problems.append(
-                    ReadinessProblem("slot_missing", cause, "raise max_replication_slots")
-                )
+                remedy = "raise max_replication_slots"
+                problems.append(ReadinessProblem("slot_missing", cause, remedy))
         listed = slots.names_in(local.settings[slots.AWAITED])
         kept = [name for name in listed if name not in {*local.stored.retired_slots} - active]
         failover = [slot.name for slot in found if slot.is_failover and not slot.is_invalid]
@@ -121,12 +120,11 @@ class SlotMaintainer:
             for name in sorted({*kept} - active)
             if failover and self._duration_s(f"awaited {name}") >= slots.ABANDONED_S
         ]
-        info = self._replication.info._replace(
+        self._replication.info = self._replication.info._replace(
             free_slots=tuple(free),
             failover_slots=tuple(failover[:PUBLISHED_MAX]),
             awaited_slots=tuple(sorted({*kept, *local.stored.awaited_slots})),
         )
-        self._replication.info = info
         return slots.awaiting(local, kept, active)
 
     async def _on_standby(
@@ -136,10 +134,8 @@ class SlotMaintainer:
         found: Sequence[ReplicationSlot],
         primary: MemberInfo,
     ) -> LocalState:
-        replication = self._replication
-        replication.info = replication.info._replace(
-            free_slots=(), failover_slots=(), awaited_slots=()
-        )
+        info = self._replication.info._replace(free_slots=(), failover_slots=(), awaited_slots=())
+        self._replication.info = info
         for slot in found:
             if slots.obsolete_on_standby(local, slot, primary):
                 await session.ask(DROP_SLOT.format(literal(slot.name)))
@@ -159,11 +155,10 @@ class SlotMaintainer:
             is_copy = local.is_standby and slot.is_synced
             if slot.idle_s < slots.ABANDONED_S or is_copy or slots.is_member_slot(local, slot):
                 continue
+            is_large = slot.retained_mib > (limit_mib or DEFAULT_LIMIT_MIB)
             if local.is_standby and slot.holds_xmin and self._has_feedback and not slot.is_invalid:
                 harm = "holds back VACUUM on the primary"
-            elif (limit_mib or local.is_standby) and slot.retained_mib > (
-                limit_mib or DEFAULT_LIMIT_MIB
-            ):
+            elif (limit_mib or local.is_standby) and is_large:
                 harm = "retains more WAL than wal_keep_size"
             else:
                 continue

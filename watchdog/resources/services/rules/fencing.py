@@ -89,10 +89,9 @@ class Fencing:
         for peer in election.peers:
             for name, holder in peer.payload.holders.items() if peer.payload else ():
                 self._merge(name, holder)
+        is_idle = not election.epoch and not has_active and election.is_off
         for name, holder in self.holders.items():
-            has_stopped = (
-                name == self._me and not election.epoch and not has_active and election.is_off
-            )
+            has_stopped = name == self._me and is_idle
             if has_stopped or holder.epoch == election.released:
                 self._merge(name, StorageHolder(holder.epoch, is_over=True))
         if self._failed not in _unreleased(self.holders) or now >= self._banned_until_ms:

@@ -29,7 +29,7 @@ class OperatorCommands:
         self, me: str, services: Mapping[str, ServiceState], stored: Iterable[MaintenanceEntry]
     ) -> None:
         self._me = me
-        self._lives = services
+        self._services = services
         self.known: dict[Subject, MaintenanceEntry] = {
             subject_of(entry): entry for entry in stored if entry.node in services
         }
@@ -52,7 +52,7 @@ class OperatorCommands:
     def merge(self, entries: Iterable[MaintenanceEntry]) -> None:
         """Merge entries, and execute the restarts and resets that are new."""
         for entry in entries:
-            service = self._lives.get(entry.node or "") if entry.kind in SERVICE_KINDS else None
+            service = self._services.get(entry.node or "") if entry.kind in SERVICE_KINDS else None
             if service is None or not supersedes(entry, self.known.get(subject_of(entry))):
                 continue
             self.known[subject_of(entry)] = entry

@@ -45,12 +45,9 @@ class ServicePlanner:
         self.services = {service.plan.name: service for service in services}
         self.commands = OperatorCommands(me, self.services, entries_in(stored))
         everywhere = {service.plan.name for service in services if not service.is_exclusive}
+        holders = stored.holders
         self.fencing = Fencing(
-            self.machine,
-            stored.holders,
-            everywhere,
-            is_enabled=has_fence,
-            has_database=has_database,
+            self.machine, holders, everywhere, is_enabled=has_fence, has_database=has_database
         )
         self.election = ElectionState()
         self.now = 0
@@ -94,9 +91,8 @@ class ServicePlanner:
     def decide(self) -> None:
         services = self.services.values()
         silent = [name for name, since in self._silent_ms.items() if self.now - since >= SILENT_MS]
-        self.fencing.decide(
-            self.election, silent, self.now, has_active=any(x.is_active for x in services)
-        )
+        has_active = any(service.is_active for service in services)
+        self.fencing.decide(self.election, silent, self.now, has_active=has_active)
         for service in services:
             self._update_probe_request(service)
         stop_wait = self._stop_surplus()
@@ -162,9 +158,8 @@ class ServicePlanner:
     def _failure(self) -> str:
         if (service := self.banned) is None:
             return ""
-        return (
-            f"service {service.plan.name} failed (fail count {service.fail_count}): {service.why}"
-        )
+        name = service.plan.name
+        return f"service {name} failed (fail count {service.fail_count}): {service.why}"
 
     @property
     def _prerequisite(self) -> str:
@@ -236,15 +231,13 @@ class ServicePlanner:
         for name, service in self.services.items():
             if service.status in ("stopped", "unknown"):
                 continue
-            lost = [
-                x for x in self._needs(service) if x.plan.name in found or x.status == "stopped"
-            ]
+            needs = self._needs(service)
+            lost = [x for x in needs if x.plan.name in found or x.status == "stopped"]
             is_broken = service.state in ("failed", "stop_failed") and not service.is_unmanaged
             must_stop = is_broken or service.must_restart or self.commands.stop_of(name) is not None
             must_stop |= service.status == "stopping" or any(not x.is_exclusive for x in lost)
-            may_stay = (
-                self._is_coordinator and service.epoch and not lost and service.status != "demoting"
-            )
+            is_permitted = self._is_coordinator and service.epoch
+            may_stay = is_permitted and not lost and service.status != "demoting"
             if service.is_unmanaged and not service.epoch and not service.probe_request:
                 may_stay = True  # it was not promoted when it failed
             if must_stop or (service.is_active and not may_stay):
@@ -269,9 +262,8 @@ class ServicePlanner:
                 # Active dependencies must still stop, so that they can move.
                 needs -= {x.plan.name for x in self._needs(service) if x.is_active}
             in_use.update(needs)
-            is_due = (
-                self.now >= service.repeat_ms if is_stuck else not (waiting and service.is_active)
-            )
+            has_turn = not (waiting and service.is_active)
+            is_due = self.now >= service.repeat_ms if is_stuck else has_turn
             if is_due and name not in in_use and not service.is_changing:
                 service.is_unmanaged = False
                 self._begin(service, verb)
@@ -334,16 +326,14 @@ class ServicePlanner:
     def _schedule_local_job(self, service: ServiceState) -> None:
         """Schedule a job that needs no lease: a monitor, a notification or a clone's start."""
         due_ms, monitor = service.next_monitor
-        must_probe = (
-            service.probe_request not in ("", service.confirmed_probe) and not service.is_active
-        )
-        leader = self._promoted_on(service)
+        request, leader = service.probe_request, self._promoted_on(service)
+        must_probe = request not in ("", service.confirmed_probe) and not service.is_active
         if not leader:
             service.followed = ""
+        must_follow = leader not in ("", service.followed) and self.now >= service.repeat_ms
         if service.state == "unknown" or must_probe:
-            service.job = AgentJob(
-                "monitor", monitor=service.plan.monitors[0], probe_request=service.probe_request
-            )
+            lowest = service.plan.monitors[0]
+            service.job = AgentJob("monitor", monitor=lowest, probe_request=request)
         elif service.state == "stopped" and service.plan.where != "coordinator":
             is_ready = all(
                 other.is_complete and not other.must_restart and not self.is_disabled(other)
@@ -353,12 +343,8 @@ class ServicePlanner:
             due_ms = max(service.retry_ms, self._informed_ms or 0)
             if is_ready and self.now >= due_ms and not self.commands.stop_of(service.plan.name):
                 self._begin(service, "start")
-        elif (
-            service.state == "running"
-            and leader not in ("", service.followed)
-            and (self.now >= service.repeat_ms)
-        ):
+        elif service.state == "running" and must_follow:
             service.followed = leader
             service.job = AgentJob("follow", leader=service.followed)
         elif service.is_up and self.now >= due_ms:
-            service.job = AgentJob("monitor", monitor=monitor, probe_request=service.probe_request)
+            service.job = AgentJob("monitor", monitor=monitor, probe_request=request)
