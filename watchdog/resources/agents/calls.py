@@ -23,8 +23,6 @@ UNIT_PROPERTIES: Final = (
 
 
 class AgentContext(NamedTuple):
-    """What agents need to know about this node and the cluster."""
-
     node: str
     addresses: Mapping[str, str]
     """The addresses of all nodes that can run services, by name."""

@@ -50,8 +50,6 @@ class CallExit(NamedTuple):
 
 
 class AgentResult(NamedTuple):
-    """The outcome of an agent action, and the resulting state of the service."""
-
     ok: bool
     state: State
     text: str

@@ -83,7 +83,6 @@ async def rewrite(session: PgSession, edit: Callable[[str], str]) -> None:
 
 
 async def stored_values(session: PgSession) -> dict[str, str]:
-    """Return the settings in `postgresql.auto.conf`."""
     return settings.read(await _auto_conf(session))
 
 

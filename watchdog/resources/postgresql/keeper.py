@@ -69,8 +69,6 @@ class Controller(Protocol):
 
 
 class StatsSource(Protocol):
-    """Collects the statistics that `status` shows."""
-
     async def poll(self, now_ms: int) -> dict[str, Any]:
         """Return the current statistics."""
 

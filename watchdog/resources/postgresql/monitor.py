@@ -74,8 +74,6 @@ SIGNAL: Final = "standby.signal"
 
 
 class ServerMonitor:
-    """Polls the server of one data directory over a persistent connection."""
-
     def __init__(
         self, data: str, user: str, registration: PostmasterRegistration | None = None
     ) -> None:

@@ -97,8 +97,6 @@ class LastPrimary(NamedTuple):
 
 
 class CandidateChoice(NamedTuple):
-    """The server to promote, or the reason to wait."""
-
     node: str | None
     """The node whose server is promoted; None if none may be."""
     why: str

@@ -69,7 +69,6 @@ def _read_uri(uri: re.Match[str]) -> dict[str, str]:
 
 
 def write(options: dict[str, str]) -> str:
-    """Format options as a key=value connection string."""
     return " ".join(f"{name}='{_quoted(value)}'" for name, value in options.items())
 
 

@@ -28,8 +28,6 @@ NAMES_SIZE_MAX: Final = 1500
 
 
 class CommitPolicy(NamedTuple):
-    """The synchronous replication settings of a primary."""
-
     names: str = ""
     """`synchronous_standby_names`."""
     waits: bool = True

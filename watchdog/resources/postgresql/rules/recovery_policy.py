@@ -25,8 +25,6 @@ STUCK_MAX_MS: Final = 30_000
 
 
 class RecoveryPolicy:
-    """Decides when to start or rejoin the local server while this node is not the coordinator."""
-
     def __init__(self) -> None:
         self._alone_ms: int | None = None
         """Since when the cluster has had no confirmed primary."""

@@ -13,8 +13,6 @@ from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 
 
 class KeeperView(NamedTuple):
-    """The local server, the stored state, the cluster view and the reachable keepers' payloads."""
-
     node: str
     server: ServerState = ServerState(ServerRole.STARTING)
     """The last conclusive poll."""

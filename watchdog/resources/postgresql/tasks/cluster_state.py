@@ -20,8 +20,6 @@ class ReadinessProblem(NamedTuple):
 
 
 class ClusterState:
-    """State shared between the keeper's main loop and its background tasks."""
-
     def __init__(self) -> None:
         self.primary: str | None = None
         """The node whose running primary a quorum has confirmed; None during a failover."""
@@ -65,7 +63,6 @@ class ServerMembers:
         """Addresses by node name, in order of preference. The whole keeper shares this object."""
 
     def use(self, servers: Iterable[tuple[str, str]]) -> None:
-        """Replace the members with these (name, address) pairs."""
         self.addresses.clear()
         self.addresses.update(servers)
 

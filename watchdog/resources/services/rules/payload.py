@@ -14,8 +14,6 @@ is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fu
 
 
 class ServiceRow(NamedTuple):
-    """The state of one service on one node, as sent to the other runners."""
-
     state: str = "unknown"
     fail_count: int = 0
     starts: int = 0
