@@ -288,7 +288,7 @@ class Keeper:
             self._sleep_timeout = None
         self._report()
         self._state.primary, self._state.peers = self._validator.primary, self._validator.published
-        self._state.is_paused = self._validator.is_paused
+        self._state.is_paused = self._validator.cluster.paused
         self._may_save.set()
         self._may_act.set()
 

@@ -9,12 +9,7 @@ import socket
 from typing import Final, Self
 
 from watchdog.resources.postgresql.client import protocol
-from watchdog.resources.postgresql.client.protocol import (
-    PgErrorResponse,
-    PgMessage,
-    PgMessageSplitter,
-    PgProtocolError,
-)
+from watchdog.resources.postgresql.client.protocol import PgErrorResponse, PgProtocolError
 from watchdog.resources.postgresql.postmaster import ABSTRACT, Postmaster
 from watchdog.resources.postgresql.rules import session_settings
 
@@ -38,7 +33,7 @@ class PgSession:
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
-        self._splitter = PgMessageSplitter()
+        self._splitter = protocol.PgMessageSplitter()
 
     @classmethod
     async def log_in(cls, server: Postmaster, user: str, *, replication: bool = False) -> Self:
@@ -90,17 +85,15 @@ class PgSession:
                 if refused is not None:
                     raise PgRefusedError(refused)
                 raise ConnectionResetError("the server has closed the connection")
-            for message in self._splitter.feed(data):
-                match message:
-                    case PgMessage(protocol.ROW, body):
+            for kind, body in self._splitter.feed(data):
+                match kind:
+                    case protocol.ROW:
                         first = first or protocol.row(body)
-                    case PgMessage(protocol.ERROR, body):
+                    case protocol.ERROR:
                         refused = protocol.error_response(body)
-                    case PgMessage(protocol.AUTHENTICATION, body) if (
-                        body != protocol.AUTHENTICATION_OK
-                    ):
+                    case protocol.AUTHENTICATION if body != protocol.AUTHENTICATION_OK:
                         raise PgRefusedError(PgErrorResponse("28P01", "it asks for a password"))
-                    case PgMessage(protocol.READY, _):
+                    case protocol.READY:
                         if refused is not None:
                             raise PgRefusedError(refused)
                         return first

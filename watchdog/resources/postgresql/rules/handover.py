@@ -197,10 +197,8 @@ class PrimaryHandover:
     @property
     def report(self) -> HandoverProgress:
         """The state of the switchover, for the node process."""
-        is_needed = self._is_coordinator and (
-            self._server.role is ServerRole.PRIMARY or self.is_excused
-        )
-        return self._result._replace(needed=is_needed)
+        has_primary = self._server.role is ServerRole.PRIMARY or self.is_excused
+        return self._result._replace(needed=self._is_coordinator and has_primary)
 
     def next_action(self) -> Action | None:
         cluster = self._cluster

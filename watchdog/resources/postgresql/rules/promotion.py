@@ -39,7 +39,7 @@ class Promotion:
         self._has_guardian_support = has_guardian_support
         self._is_initialized = False
         self._epoch = 0
-        self._chosen: Promote | None = None
+        self.chosen: Promote | None = None
         """The promotion in progress. Later answers of other standbys no longer change it."""
         self._steps_done: set[type] = set()
         self._failed_in = 0
@@ -57,12 +57,8 @@ class Promotion:
         if server.role is ServerRole.ABSENT or is_confirmed:
             self.requested_in = 0
         if server.role is ServerRole.ABSENT or is_confirmed or epoch != self._epoch:
-            self._chosen, self._steps_done = None, set()
+            self.chosen, self._steps_done = None, set()
         self._epoch, self._now_ms = epoch, now_ms
-
-    @property
-    def chosen(self) -> Promote | None:
-        return self._chosen
 
     @property
     def has_failed(self) -> bool:
@@ -81,7 +77,7 @@ class Promotion:
 
     def next_step(self, promote: Promote) -> Action | None:
         """Return the next action of `promote`. Its new timeline must be stored already."""
-        self._chosen = promote
+        self.chosen = promote
         steps: list[Action] = [RegisterPromotion(promote.epoch), AwaitLease(promote.epoch)]
         steps = [*steps, promote] if self._has_guardian_support else [promote]
         return next((step for step in steps if type(step) not in self._steps_done), None)
@@ -98,6 +94,6 @@ class Promotion:
                 self._failed_ms = self._now_ms
                 self._failed_in = epoch if self.requested_in else self._failed_in
             case RegisterPromotion(epoch) | AwaitLease(epoch) | Promote(epoch) if is_done:
-                if self._chosen is not None and epoch == self._epoch:
+                if self.chosen is not None and epoch == self._epoch:
                     self._steps_done.add(type(action))
                     self.registered_in = epoch if self._has_guardian_support else 0

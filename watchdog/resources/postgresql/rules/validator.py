@@ -61,7 +61,7 @@ class PrimaryValidator:
         """Consecutive polls that showed a local primary while another node was coordinator."""
         self._was_paused = False
         """A pause has ended since the last poll, so the server may have been started meanwhile."""
-        self._cluster = ClusterView()
+        self.cluster = ClusterView()
         self._payloads: dict[str, KeeperPayload] = {}
         """The payloads of the other reachable keepers."""
         self._confirmed: PrimaryRecord | None = None
@@ -86,8 +86,8 @@ class PrimaryValidator:
         self._update()
 
     def on_cluster_view(self, cluster: ClusterView) -> None:
-        self._was_paused |= self._cluster.paused and not cluster.paused
-        self._cluster = cluster
+        self._was_paused |= self.cluster.paused and not cluster.paused
+        self.cluster = cluster
         read = ((peer.node, payload_format.read(peer.note, peer.node)) for peer in cluster.others)
         self._payloads = {node: payload for node, payload in read if payload is not None}
         self._update()
@@ -101,7 +101,7 @@ class PrimaryValidator:
         record = self._stored.line
         self._progress.update(self._server, record, self._payloads.values(), self._now_ms)
         if self._takeover is not None:
-            facts = self._stored, self._cluster, self._payloads, self._now_ms
+            facts = self._stored, self.cluster, self._payloads, self._now_ms
             view = KeeperView(self._node, self._server, *facts, self._progress.reached)
             self._takeover.update(view, self._last_poll)
 
@@ -151,18 +151,9 @@ class PrimaryValidator:
         return is_asked or self._was_paused
 
     @property
-    def cluster(self) -> ClusterView:
-        return self._cluster
-
-    @property
-    def is_paused(self) -> bool:
-        """True if an operator may stop or restart the server without consequences."""
-        return self._cluster.paused
-
-    @property
     def primary(self) -> str | None:
         """The coordinator, once it has claimed its primary; None during a failover."""
-        record, cluster = self._stored.line, self._cluster
+        record, cluster = self._stored.line, self.cluster
         if record is None or record.node != cluster.coordinator:
             return None
         if cluster.epoch:
@@ -192,7 +183,7 @@ class PrimaryValidator:
 
     def decide(self, published: Mapping[str, object] | None = None) -> ResourceReport:
         """Confirm the local primary if a quorum has stored it, and return the keeper's report."""
-        reason, epoch, record = self._ineligibility_reason(), self._cluster.epoch, self._stored.line
+        reason, epoch, record = self._ineligibility_reason(), self.cluster.epoch, self._stored.line
         is_primary = self._last_poll.role is ServerRole.PRIMARY
         if epoch and not reason and is_primary and self._is_agreed():
             self._confirmed = self._own_record()
@@ -239,7 +230,7 @@ class PrimaryValidator:
 
     def _record_to_store(self) -> PrimaryRecord | None:
         """Return the coordinator's claim if it is acceptable, otherwise the stored record."""
-        cluster, known = self._cluster, self._stored.line
+        cluster, known = self.cluster, self._stored.line
         if cluster.epoch:
             claim = None if self._ineligibility_reason() else self._own_record()
         else:
@@ -278,7 +269,7 @@ class PrimaryValidator:
 
     def _promoted_in(self, fork: int) -> int:
         if fork and self._takeover is not None and self._takeover.next_timeline:
-            return self._cluster.epoch
+            return self.cluster.epoch
         return self._stored.promoted_in if fork else 0
 
     def _promoted_at(self, fork: int) -> int:
@@ -331,20 +322,20 @@ class PrimaryValidator:
         return known.member_in
 
     def _is_rival(self) -> bool:
-        own, is_led = self._own_record(), self._cluster.coordinator not in (None, self._node)
+        own, is_led = self._own_record(), self.cluster.coordinator not in (None, self._node)
         return own is not None and is_led and not is_same(own, self._stored.line)
 
     # --- eligibility
 
     def _own_record(self) -> PrimaryRecord | None:
-        return record_of(self._server, self._node, self._cluster.epoch)
+        return record_of(self._server, self._node, self.cluster.epoch)
 
     def _ineligibility_reason(self) -> str:
         if not self._has_server:
             return "this node has no PostgreSQL"
         promotion = self._takeover.promotion if self._takeover else None
         is_incomplete = promotion and (promotion.is_abandoned or promotion.has_failed)
-        if is_incomplete and self._cluster != NO_VIEW:
+        if is_incomplete and self.cluster != NO_VIEW:
             return "PostgreSQL: its promotion did not complete"
         own = self._own_record()
         if own is None:
@@ -362,7 +353,7 @@ class PrimaryValidator:
     @property
     def _is_excused(self) -> bool:
         """True if the coordinator's server may be down, because of a pause or a switchover."""
-        cluster, record = self._cluster, self._stored.line
+        cluster, record = self.cluster, self._stored.line
         leads = record is not None and 0 < cluster.epoch == record.epoch
         is_paused = cluster.paused or self._was_paused
         if is_paused and leads and self._server.role is not ServerRole.STANDBY:
@@ -385,12 +376,12 @@ class PrimaryValidator:
         agreeing = {node for node, payload in self._payloads.items() if payload.line == own}
         if own == self._stored.line:
             agreeing.add(self._node)
-        return self._cluster.has_quorum(agreeing, self._node)
+        return self.cluster.has_quorum(agreeing, self._node)
 
     def _warning(self) -> str:
-        if self._cluster.paused and self._is_excused and self._server.role is ServerRole.ABSENT:
+        if self.cluster.paused and self._is_excused and self._server.role is ServerRole.ABSENT:
             return f"PostgreSQL: {self._server.why}; nothing moves during the pause"
-        if self._rival_polls >= FORK_POLLS and is_rival(self._server, self._stored, self._cluster):
+        if self._rival_polls >= FORK_POLLS and is_rival(self._server, self._stored, self.cluster):
             assert self._stored.line is not None, "a second primary without a primary record"
             if not is_outdated(self._server, self._stored):
                 node, leader = self._node, self._stored.line.node

@@ -144,13 +144,11 @@ def read(text: str) -> ServicesPayload | None:
         found = json.loads(text[text.index("{") :])
         if not all(map(is_machine, found["holders"])):
             return None
+        holders = found["holders"].items()
         return ServicesPayload(
             {name: ServiceRow(*_typed(ServiceRow(), row)) for name, row in found["rows"].items()},
             {name: _command(row) for name, row in found["orders"].items()},
-            {
-                name: StorageHolder(*_typed(StorageHolder(), row))
-                for name, row in found["holders"].items()
-            },
+            {name: StorageHolder(*_typed(StorageHolder(), row)) for name, row in holders},
             *_typed((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
             *_typed(("", False), [found["machine"], found.get("is_stuck", False)]),
         )

@@ -184,7 +184,7 @@ def test_the_end_of_a_pause_waits_for_the_next_poll() -> None:
     cluster.change("a", role=ServerRole.ABSENT, is_shut_down=True)
     cluster.settle()
     validator = cluster.nodes["a"].validator
-    validator.on_cluster_view(validator._cluster._replace(paused=False))
+    validator.on_cluster_view(validator.cluster._replace(paused=False))
     assert validator.decide().ineligible_text == ""
     assert validator.is_urgent
     validator.on_poll(ServerState(ServerRole.ABSENT, "it does not run"), 1)
