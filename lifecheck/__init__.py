@@ -1,4 +1,4 @@
-"""The lifecheck process, which runs this node's health checks and reports to the node process.
+"""The health-check process, which tests this node's services and reports to the node process.
 
 `processes` and `probes` test services. `detector` turns the outcomes of one probe into a verdict,
 `check` combines the probes of a check, and `summary` combines all checks into one report. `runner`

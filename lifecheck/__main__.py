@@ -1,8 +1,8 @@
-"""Entry point of the lifecheck process (`python -I -m lifecheck`), started by the guardian.
+"""Entry point of the health-check process, which the privileged (guardian) process starts.
 
-It inherits file descriptors for the plan, a socketpair to the guardian, and resources that it lacks
-the privileges to open (ICMP sockets, process event sources). Every exit is logged. Exit codes: 0
-stopped on request, 2 unusable plan, 1 any other error.
+It inherits descriptors for the validated configuration, a socketpair to the guardian, and what it
+lacks the privileges to open (ICMP sockets, process event sources). Every exit is logged. Exit
+codes: 0 stopped on request, 2 unusable configuration, 1 any other error.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ OPTIONAL: Final = ("icmp-fd", "icmp6-fd", "connector-fd", "perf-fds", "history-f
 
 
 class LifecheckPlanError(Exception):
-    """The plan is invalid or from another version, so a restart would not help."""
+    """The configuration is invalid or from another version, so a restart would not help."""
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -99,7 +99,7 @@ async def _run(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> Non
 
 
 def read_options(arguments: Sequence[str]) -> dict[str, list[int]]:
-    """Parse `--name 3` and `--name 3,4` into descriptor lists. argparse would cost 0.5 MB."""
+    """Parse `--name 3,4` arguments into file descriptor lists; argparse would cost 0.5 MB."""
     found: dict[str, list[int]] = {name: [] for name in (*NEEDED, *OPTIONAL)}
     for name, value in zip(arguments[::2], arguments[1::2], strict=False):
         key = name.removeprefix("--")

@@ -1,9 +1,9 @@
 """The state of one check: its verdict, and its effect on the node while it is DOWN. No I/O.
 
 A check is DOWN as soon as one probe is DOWN, and UP when all probes are UP. A check with
-when=escalated counts only on the coordinator, in the epoch for which it was armed, because its
-service is not expected to run on a standby. `reason` is the probe output at the last verdict
-change. It is kept until the next change, so that it explains why the VIP moved.
+when=escalated counts only while this node holds the VIPs, because its service is not expected to
+run on a standby; each such period has a number, the epoch. `reason` is the probe output at the last
+verdict change. It is kept until the next change, so that it explains why the VIP moved.
 """
 
 import operator
@@ -19,11 +19,11 @@ REASON_MAX: Final = 200
 
 
 class CheckRestarts:
-    """The restart history and restart limit of one check.
+    """Counts and limits the restarts of the service that one health check monitors.
 
     At most `limit` restarts run within `within_ms`. If another is needed, the check gives up and
-    acts like on_fail = "release" until it is UP, re-armed or reset. Expiry of the window does not
-    undo that: after `limit` failed restarts the VIP must not move back.
+    reports the node as failed until the check is UP, re-enabled or reset. Expiry of the window does
+    not undo that: after `limit` failed restarts the VIP must not move back.
     """
 
     def __init__(self, limit: int, within_ms: int) -> None:
@@ -36,11 +36,11 @@ class CheckRestarts:
 
     @property
     def count(self) -> int:
-        """Number of restarts in the window; old ones are removed by `is_due`."""
+        """The number of recent restarts, including expired ones that have not been pruned yet."""
         return len(self.budget.spent)
 
     def change(self, limit: int, within_ms: int) -> None:
-        """Set new limits. Earlier restarts still count, and a check that gave up stays that way."""
+        """Set a new restart limit. Earlier restarts, and a decision to give up, still stand."""
         if not limit or not self.budget.limit:
             self.has_given_up = limit == 0
         self.budget.limit, self.budget.window = limit, within_ms
@@ -57,7 +57,7 @@ class CheckRestarts:
         self.budget.spend(now_ms)
 
     def ended(self, ticket: int, *, ok: bool, detail: str) -> bool:
-        """Record the result of a restart. Return False if `ticket` is not the one in progress."""
+        """Record a restart's result. Return False if `ticket` is not the pending request ID."""
         if ticket != self.ticket:
             return False
         self.ticket = None
@@ -81,7 +81,7 @@ class CheckImpact(NamedTuple):
     is_dead: bool = False
     is_unknown: bool = False
     elsewhere: str | None = None
-    """Why an on_fail = "elsewhere" check makes this node ineligible; "" if UP, None if unknown."""
+    """Why the check bars this node from the VIPs; "" if it allows them, None if undecided."""
     is_veto: bool = False
     handicap: int = 0
     epoch: int = 0
@@ -97,20 +97,20 @@ def identity_of(plan: ProbePlan) -> tuple[str, Mapping[str, object]]:
 
 
 class CheckOverrides:
-    """The runtime overrides that `check set` has applied to a check."""
+    """The temporary settings that an operator has applied with `quorumdog check set`."""
 
     def __init__(self) -> None:
         self.settings: dict[str, str] = {}
         """The settings as the operator typed them; the latest value of a key wins."""
         self.probes: list[ProbePlan] = []
-        """The probes with overrides applied, before timeouts are clamped to `every`."""
+        """The probes with overrides applied, before timeouts are capped at the probe interval."""
         self.is_muted = False
         """True after on_fail=report: a failure is logged but has no effect on the node."""
         self.until_ms: int | None = None
         """When the overrides expire, or None if they do not."""
 
     def __str__(self) -> str:
-        """Format the overrides, for example `fails=100 every=1s`; empty if there are none."""
+        """Format the overrides as `fails=100 every=1s`; return "" if there are none."""
         settings = self.settings | shortened(self.probes)
         return " ".join(f"{key}={value}" for key, value in settings.items())
 
@@ -136,18 +136,18 @@ class CheckState:
 
     @property
     def is_armed(self) -> bool:
-        """True if the check currently applies to this node (always, or only while escalated)."""
+        """True if the check applies now: some checks apply only while the node has the VIPs."""
         return self.plan.when == "always" or self.epoch > 0
 
     @property
     def is_counting(self) -> bool:
-        """True if probe outcomes are evaluated: the check is armed and no restart is running."""
+        """True if probe results count: the check applies now and no restart is running."""
         return self.is_armed and self.restarts.ticket is None
 
     def arm(self, now_ms: int, epoch: int) -> bool:
-        """Arm a when=escalated check for `epoch`, or disarm it with 0. Return False if unchanged.
+        """Enable or disable a check that applies only while this node holds the VIPs.
 
-        The result of a restart that is still running will be ignored.
+        `epoch` is 0 to disable. Return True on a change, which discards a running restart's result.
         """
         if self.plan.when == "always" or self.epoch == epoch:
             return False
@@ -171,16 +171,16 @@ class CheckState:
         return wants and is_down and self.restarts.is_due(now_ms)
 
     def restart_ended(self, now_ms: int, ticket: int, *, ok: bool, detail: str) -> bool:
-        """Record a restart's result and reset the verdict to UNKNOWN; False for a stale ticket."""
+        """Record a restart's result and set the verdict UNKNOWN; False for a stale request ID."""
         if not self.restarts.ended(ticket, ok=ok, detail=detail):
             return False
         self._start_over(now_ms)
         return True
 
     def set(self, now_ms: int, settings: Mapping[str, str]) -> None:
-        """Apply `check set` overrides atomically. Raises SettingError if any is invalid.
+        """Apply the overrides of `quorumdog check set`, or none if one raises SettingError.
 
-        Without a new `for`, the expiry set by an earlier `for` remains in effect.
+        Without a new `for=DURATION`, an earlier expiry time remains in effect.
         """
         overrides = self.overrides
         wanted = read(overrides.probes or self.probes, settings)
@@ -208,11 +208,11 @@ class CheckState:
             detector.change(thresholds_of(probe))
 
     def apply_plan(self, now_ms: int, plan: CheckPlan, epoch: int) -> None:
-        """Switch to the check's plan from a configuration reload, dropping `check set` overrides.
+        """Switch the check to its reloaded configuration, dropping the operator's overrides.
 
-        A probe that tests the same thing as before keeps its detector, with verdict and counters.
-        New probes that replace a DOWN probe stay DOWN until their first success. `epoch` is as for
-        `arm`.
+        A probe that tests the same thing as before keeps its verdict and counters. New probes that
+        replace a DOWN probe stay DOWN until their first success. `epoch` numbers the period in
+        which this node holds the VIPs, and is 0 outside one.
         """
         was_armed = self.is_armed
         left = dict(zip(self.detectors, map(identity_of, self.probes), strict=True))
@@ -278,7 +278,7 @@ class CheckState:
 
     @property
     def is_overdue(self) -> bool:
-        """True if the check would be DOWN without its `check set` overrides."""
+        """True if only the operator's temporary overrides keep the check from being DOWN."""
         pairs = zip(self.detectors, self.plan.probes, strict=True)
         return self.is_counting and any(found.has_failed(probe.fails) for found, probe in pairs)
 
@@ -291,7 +291,7 @@ class CheckState:
         return f"{reason}{self._restart_text()}"[:REASON_MAX]
 
     def text(self) -> str:
-        """Return the check's name, reason and restart state: `postgres: no process ...`."""
+        """Format the check's name, reason and restart state, as in `postgres: no process ...`."""
         return f"{self.plan.name}: {self.reason}{self._restart_text()}"[:REASON_MAX]
 
     def _restart_text(self) -> str:
@@ -339,7 +339,7 @@ class CheckState:
 def reconcile(
     checks: Sequence[CheckState], plans: Sequence[CheckPlan], now_ms: int, epoch: int
 ) -> list[CheckState]:
-    """Return the check states for a reloaded plan; kept and renamed checks retain their state."""
+    """Return the checks after a configuration reload; kept and renamed ones retain their state."""
     names = {plan.name for plan in plans}
     by_name = {check.plan.name: check for check in checks}
     dropped = [check for check in checks if check.plan.name not in names]

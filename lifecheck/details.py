@@ -22,7 +22,7 @@ def details(
     accelerators: Sequence[str],
     now_ms: int,
 ) -> dict[str, object]:
-    """Return the reply to the node's `details` request, shortened to fit in one frame."""
+    """Return the state of all checks for `quorumdog status`, shortened to fit one IPC message."""
     rows = [row(check, now_ms) for check in checks]
     others: dict[str, object] = {"accelerators": [*accelerators]}
     for shorten in (_as_is, _shortened, _without_probes):

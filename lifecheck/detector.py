@@ -21,7 +21,7 @@ class CheckVerdict(Enum):
     DOWN = "down"
     UNKNOWN = "unknown"
     DISARMED = "disarmed"
-    """Checks only: a when=escalated check on a node that is not escalated."""
+    """The check is inactive: it applies only while this node holds the VIPs."""
 
 
 class Thresholds(NamedTuple):
@@ -32,7 +32,7 @@ class Thresholds(NamedTuple):
     window_ms: int
     """Failures within this period are added up; 0 means that they must be consecutive."""
     start_delay_ms: int
-    """Failures are ignored for this long after start-up, arming or a restart action."""
+    """Failures are ignored for this long after the check becomes active or its service restarts."""
 
 
 class Detector:
@@ -51,7 +51,7 @@ class Detector:
         self._absent_until_ms: int | None = None
 
     def start_over(self, now_ms: int) -> None:
-        """Reset the verdict to UNKNOWN and restart the start delay; keep `runs` and `failures`."""
+        """Reset the verdict to UNKNOWN and begin a new start-up grace period; keep the totals."""
         self.verdict = CheckVerdict.UNKNOWN
         self.last_ms = None
         self._counts_from_ms = now_ms + self.thresholds.start_delay_ms
@@ -72,7 +72,7 @@ class Detector:
         self._passed = 0
 
     def stay_down(self, detail: str) -> None:
-        """Start as DOWN, replacing a probe that was DOWN. The first outcome sets the verdict."""
+        """Mark a new probe DOWN until its first result, because the one it replaces was DOWN."""
         self.verdict, self.detail, self._is_next_final = CheckVerdict.DOWN, detail, True
 
     def record(self, now_ms: int, *, ok: bool, detail: str) -> bool:
@@ -110,7 +110,7 @@ class Detector:
         return f"failing, {len(self._failed_at_ms)} of {self.thresholds.fails}"
 
     def _describe_flapping(self, now_ms: int) -> str:
-        """Describe the recent failures within the window of a probe that is still UP."""
+        """Describe the recent failures of a probe that is still UP; return "" if it has none."""
         since_ms = now_ms - self.thresholds.window_ms
         count = sum(at_ms >= since_ms for at_ms in self._failed_at_ms)
         if not count or not self.thresholds.window_ms or self.verdict is not CheckVerdict.UP:
@@ -129,7 +129,7 @@ class Detector:
         return self.verdict is (CheckVerdict.UP if self._was_ok else CheckVerdict.DOWN)
 
     def pause_ms(self, every_ms: int) -> int:
-        """Return the interval between the start of the last run and the start of the next."""
+        """Return the time between two probe starts, shortened while a failure is unconfirmed."""
         is_unconfirmed = not self._was_ok and not self.is_settled
         return min(every_ms, REPEAT_MS) if is_unconfirmed else every_ms
 

@@ -1,4 +1,4 @@
-"""Interfaces and factories of the runner's I/O components, which tests replace with fakes."""
+"""Interfaces and factories for the probes and the process monitor, so tests can use fakes."""
 
 import socket
 from collections.abc import Callable, Sequence
@@ -15,22 +15,22 @@ from watchdog.plan.model import ProbePlan
 
 
 class ProcessWatcher(Protocol):
-    """Watches the processes matching several rules; calls back with a changed rule's index."""
+    """Monitors running processes, and calls back when those that match a rule have changed."""
 
     def counts(self, rule_index: int) -> ProcessCounts | None:
         """Return the current process counts of a rule, or None before the first scan."""
 
     def rescan(self, rule_index: int) -> None:
-        """Rescan now, and call back afterwards even if nothing has changed."""
+        """Scan all processes now, and call back for the rule even if nothing has changed."""
 
     def set_interval(self, rule_index: int, every_ms: int) -> None:
         """Set the interval at which to poll for new processes matching a rule."""
 
     def accelerators(self) -> list[str]:
-        """Return the names of the kernel event sources (accelerators) in use."""
+        """Return the names of the optional mechanisms in use that detect process exits sooner."""
 
     async def run(self) -> None:
-        """Watch until cancelled."""
+        """Monitor the processes until cancelled."""
 
 
 MakeWatch = Callable[
@@ -46,7 +46,7 @@ class ProbeFactories:
 
 @dataclass(frozen=True, slots=True)
 class InheritedSockets:
-    """Sockets and descriptors that the guardian has opened for lifecheck."""
+    """Descriptors that the privileged (guardian) process opened for the health-check process."""
 
     guard: socket.socket
     ping_sockets: PingSockets

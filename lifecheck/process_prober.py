@@ -1,8 +1,8 @@
-"""The process probe, which turns the counts of the process watch into outcomes for its check.
+"""Probe `process`: turns the number of matching processes into results for a health check.
 
-It is event-driven: when the watch calls back, the outcome is evaluated in the same call. A timer is
-set only if the result depends on time: missing processes that may return (`absent_for`), or a
-verdict that needs more than one outcome (`fails`, `rises`, `start_delay`).
+The probe is event-driven: a changed count is evaluated within the process monitor's callback. A
+timer is set only if the result depends on time: missing processes that may return (`absent_for`),
+or a verdict that needs more than one outcome (`fails`, `rises`, `start_delay`).
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from watchdog.timing import clock
 
 
 class ProcessCounts(Protocol):
-    """The counts of the processes that match one rule, as provided by the process watch."""
+    """The numbers of existing and exiting processes that match one process check."""
 
     @property
     def alive(self) -> int:
@@ -50,7 +50,7 @@ class ProcessProber:
     def evaluate(self) -> None:
         """Evaluate the current process counts and record the outcome.
 
-        Does nothing while the check is disarmed or restarting, or before the watch's first scan.
+        Does nothing while the check is inactive or restarting, or before the first scan of /proc.
         """
         self.hold()
         if not self._check.is_counting or (counts := self.counts()) is None:

@@ -1,8 +1,7 @@
-"""Asks the guardian to run restart actions, for which lifecheck lacks the privileges.
+"""Asks the privileged (guardian) process to restart a service whose health check has failed.
 
-Each request and each reply is one packet on a socketpair. Without a reply, the action counts as
-failed after its timeout plus ANSWER_MARGIN_S. EOF means that the guardian has exited, and lifecheck
-then exits too.
+Each request and each reply is one packet on a socketpair. Without a reply, the restart counts as
+failed 10 s after its timeout. EOF means that the guardian has exited; this process then exits too.
 """
 
 import asyncio
@@ -20,14 +19,14 @@ from watchdog.child.packets import (
 )
 
 ANSWER_MARGIN_S: Final = 10.0
-"""Extra time for the reply, because the guardian may first have to kill the action's processes."""
+"""Extra wait for a restart's result, as a timed-out restart command must first be killed."""
 BURST: Final = 64
 
 Ended = Callable[[RestartEnded], None]
 
 
 class GuardianGoneError(Exception):
-    """The guardian has closed its end of the socketpair, or has sent an invalid packet."""
+    """The privileged (guardian) process has closed the socketpair or sent an invalid packet."""
 
 
 class RestartClient:
@@ -40,7 +39,7 @@ class RestartClient:
         self._waiting: dict[int, asyncio.TimerHandle] = {}
 
     async def run(self) -> None:
-        """Receive packets until cancelled. Raises GuardianGoneError."""
+        """Receive restart results until cancelled. Raises GuardianGoneError on EOF or bad data."""
         loop = asyncio.get_running_loop()
         self._gone = loop.create_future()
         loop.add_reader(self._connection, self._receive)
@@ -52,7 +51,7 @@ class RestartClient:
                 timer.cancel()
 
     def restart(self, check: str, timeout_ms: int) -> int:
-        """Request the restart action of `check`; return the ticket that its result will carry."""
+        """Ask the privileged process to restart the service of `check`; return the request ID."""
         self._ticket += 1
         ticket = self._ticket
         loop = asyncio.get_running_loop()

@@ -1,4 +1,4 @@
-"""Wires lifecheck together: probe outcomes update checks, which update the report to the node.
+"""The main loop of the health checks: probe results update checks and the node's health report.
 
 The path from a detected process exit to the control socket is one chain of synchronous calls: watch
 -> ProcessProber.evaluate -> _record_outcome -> _report -> NodeLink.send. Logging happens
@@ -31,7 +31,7 @@ from watchdog.plan.model import LifecheckPlan, Plan
 from watchdog.timing import clock
 
 REPEATS: Final = 3
-"""Number of times a report is sent per validity period, so that one may be lost or late."""
+"""How often the health report is sent before it would expire, so that one may be lost or late."""
 
 
 class StopError(Exception):
@@ -39,10 +39,10 @@ class StopError(Exception):
 
 
 class Prober(Protocol):
-    """The source of one probe's outcomes: a `ProbeSchedule` or a `ProcessProber`."""
+    """The driver of one probe, which runs it either periodically or on process events."""
 
     def hold(self) -> None:
-        """Suspend the probe until it is woken."""
+        """Suspend the probe."""
 
 
 class CheckRunner:
@@ -74,7 +74,7 @@ class CheckRunner:
         self._tasks: dict[ProcessWatcher | ProbeSchedule, asyncio.Task[None]] = {}
         self._watch: ProcessWatcher | None = None
         self._watching: object = None
-        """The rules and accelerators for which the current process watch was created."""
+        """The process rules and event sources with which the current process monitor was built."""
         self._make_probers({})
         self._make_watch(inherited.accelerators)
 
@@ -101,14 +101,14 @@ class CheckRunner:
     # --- messages of the node process (node_link)
 
     def registered(self) -> None:
-        """Send the report after registering, since the node process may have restarted."""
+        """Resend the health report after connecting, as the daemon may have restarted."""
         self.repeat()
 
     def repeat(self) -> None:
         self._report(is_repeat=True)
 
     def pushed(self, push: dict[str, object]) -> None:
-        """Handle a message from the node process; unknown ones are logged and ignored."""
+        """Handle a message from the daemon; an unknown one is logged and ignored."""
         match push:
             case {"event": "armed", "epoch": int(epoch)}:
                 self._arm(epoch)
@@ -289,7 +289,7 @@ class CheckRunner:
     # --- reloads
 
     def _apply_plan(self, group: asyncio.TaskGroup, delivery: PlanUpdate) -> None:
-        """Switch to a reloaded plan, without interrupting probes that are unchanged."""
+        """Switch to a reloaded configuration, without interrupting unchanged probes."""
         node, opened = delivery.plan.node, delivery.opened
         self._log.use_json(is_json=node.log_json)
         self._valid_ms = _valid_ms(node.lifecheck)
@@ -352,7 +352,7 @@ class CheckRunner:
         self._schedules[check.plan.name, index] = schedule
 
     def _make_watch(self, accelerators: Accelerators) -> None:
-        """Create the process watch, unless the current one has the same rules."""
+        """Create the process monitor, unless its rules and event sources are unchanged."""
         probes = [self._find(name).probes[index] for name, index in self._rules]
         wanted = [probe.options for probe in probes], accelerators.wanted
         if wanted == self._watching:
@@ -394,7 +394,7 @@ def _stop(stopped: asyncio.Future[None]) -> None:
 def _crash(
     stopped: asyncio.Future[None], _: asyncio.AbstractEventLoop, context: dict[str, object]
 ) -> None:
-    """Treat an exception in a callback as a crash: a partly working lifecheck is dangerous."""
+    """Exit on an exception in an asyncio callback: partly working health checks are dangerous."""
     error = context.get("exception")
     if not stopped.done():
         stopped.set_exception(

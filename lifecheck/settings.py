@@ -31,14 +31,14 @@ _key: Final = re.compile(r"(?:([1-9]\d?)\.)?([a-z]+)").fullmatch
 
 
 class SettingError(ValueError):
-    """An invalid `check set` setting; the message names it and the valid values."""
+    """An argument of `quorumdog check set` is invalid; the message lists the valid values."""
 
 
 class SettingsChange(NamedTuple):
     probes: list[ProbePlan]
-    """The probes with the settings applied; `shortened` has not clamped their timeouts yet."""
+    """The probes with the settings applied, before timeouts are capped at the probe interval."""
     is_muted: bool
-    """True if `on_fail=report` was given."""
+    """True if failures are only to be logged (`on_fail=report`)."""
     for_ms: int | None
     """The time after which all overrides expire, or None if not given."""
 
@@ -59,7 +59,7 @@ def read(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> SettingsCh
 
 
 def apply(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> list[ProbePlan]:
-    """Return a copy of `probes` with the probe-level `settings` applied. Raises SettingError."""
+    """Return a copy of `probes` with new timings and thresholds. Raises SettingError."""
     if not settings:
         raise SettingError("nothing to set; write for example every=1s timeout=500ms")
     changed = list(probes)
@@ -82,7 +82,7 @@ def apply(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> list[Prob
 
 
 def shortened(probes: Sequence[ProbePlan]) -> dict[str, str]:
-    """Return the extra settings that clamp each probe's timeout to its `every`."""
+    """Return the settings that cap each probe's timeout at the interval between its runs."""
     found = {
         f"{number}.timeout": _format_ms(probe.every_ms)
         for number, probe in enumerate(probes, 1)

@@ -1,8 +1,8 @@
 """Combines all checks into one health report for this node. No I/O.
 
 If several checks are DOWN, the first configured one supplies the reason. A check that always
-applies takes precedence over one that applies only in an epoch, because its verdict remains valid
-after the node steps down.
+applies takes precedence over one that applies only while this node holds the VIPs, because the
+former's verdict remains valid after the node steps down.
 """
 
 from collections.abc import Sequence
@@ -43,7 +43,7 @@ def node_health(checks: Sequence[CheckState]) -> HealthSummary:
 
 
 def _elsewhere(impacts: Sequence[tuple[CheckState, CheckImpact]]) -> str | None:
-    """Combine the on_fail = "elsewhere" checks: a reason if any is DOWN, "" if all UP, or None."""
+    """Return why checks place the VIPs on another node; "" if none does, None if undecided."""
     deciding = [pair for pair in impacts if pair[0].plan.on_fail.kind == "elsewhere"]
     if absent := [check for check, impact in deciding if impact.elsewhere]:
         return _texts(absent)
@@ -61,10 +61,10 @@ def _texts(checks: Sequence[CheckState]) -> str:
 
 
 def valid_ms(on_loss_ms: int) -> int:
-    """Return how long a report remains valid in the node process unless it is repeated.
+    """Return how long the daemon may trust a health report that is not repeated.
 
-    This is at most half the time after which a silent lifecheck counts as lost (`on_loss_ms`; 0
-    means never), so that the report expires first.
+    This is at most half of `on_loss_ms`, the time after which the daemon declares a silent
+    health-check process dead (0 means never), so that the report expires first.
     """
     if not on_loss_ms:
         return VALID_MAX_MS

@@ -16,11 +16,11 @@ from watchdog.plan.model import ProbePlan
 class ProbeOutcome(NamedTuple):
     ok: bool
     detail: str
-    """What the probe observed: printable text of at most detector.DETAIL_MAX characters."""
+    """What the probe observed, as one short line of printable text."""
 
 
 class Probe(Protocol):
-    """A probe. The caller schedules `run`, enforces its timeout and never overlaps two runs."""
+    """One test of a service. The caller schedules its runs, one at a time, with a timeout."""
 
     @property
     def doing(self) -> str:
@@ -35,7 +35,7 @@ class Probe(Protocol):
 
 @dataclass
 class PingSockets:
-    """The raw ICMP sockets that the guardian opened; all ping probes share them."""
+    """The raw ICMP sockets that all ping probes share; the privileged parent process opens them."""
 
     icmp: socket.socket | None
     icmp6: socket.socket | None
@@ -43,7 +43,7 @@ class PingSockets:
     """The `EchoSocket` that reads each raw socket, by file descriptor."""
 
     def add(self, icmp: Sequence[int], icmp6: Sequence[int]) -> None:
-        """Adopt descriptors passed by a reload for any missing socket; close the rest."""
+        """Adopt ICMP sockets received on a reload where none is open yet; close the surplus."""
         self.icmp, self.icmp6 = _first(self.icmp, icmp), _first(self.icmp6, icmp6)
 
 
@@ -57,7 +57,7 @@ def _first(own: socket.socket | None, descriptors: Sequence[int]) -> socket.sock
 
 
 def make(plan: ProbePlan, ping_sockets: PingSockets) -> Probe:
-    """Create a probe of any kind except `process`. Raises ValueError if the plan is invalid."""
+    """Create a probe of any kind except `process`. Raises ValueError for invalid settings."""
     match plan.kind:
         case "tcp":
             from lifecheck.probes.tcp import make as make_tcp

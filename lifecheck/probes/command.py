@@ -118,7 +118,7 @@ def _diagnose(path: str) -> str:
 
 
 def _for_whom(mode: int) -> str:
-    """Return a suffix that names our user ID if only other users may execute the file."""
+    """Return " for the user with id N" for an error text if `mode` has any execute bit, else ""."""
     return f" for the user with id {os.geteuid()}" if mode & 0o111 else ""
 
 
@@ -129,7 +129,7 @@ def _noexec(path: str) -> str:
 
 
 def _touch(path: str) -> None:
-    """Read one byte of the executable, so that a dead mount blocks this thread and not spawn."""
+    """Read one byte of an executable, so a dead mount hangs this thread and not the event loop."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     except PermissionError:  # a file may be executable but not readable

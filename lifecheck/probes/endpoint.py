@@ -19,7 +19,7 @@ Address = tuple[socket.AddressFamily, SocketAddress]
 
 
 class ConnectError(Exception):
-    """A probe could not connect; the message becomes the detail of its outcome."""
+    """A probe could not connect; the message is reported as the reason for the failure."""
 
 
 class Endpoint:
@@ -40,7 +40,7 @@ class Endpoint:
         raise ConnectError(failure)
 
     async def addresses(self) -> list[Address]:
-        """Resolve the host to at most ADDRESSES_MAX addresses. Raises ConnectError."""
+        """Resolve the host name to a limited number of addresses. Raises ConnectError."""
         with contextlib.suppress(socket.gaierror, ValueError):
             return self._resolve(socket.AI_NUMERICHOST)
         try:

@@ -30,7 +30,7 @@ class FileProbe:
 
 
 def evaluate(path: str, age_s: float, age_max_ms: int | None) -> ProbeOutcome:
-    """Return the outcome for a file that was modified `age_s` ago, by the wall clock."""
+    """Return a failed probe result if the file's age since modification exceeds `age_max_ms`."""
     age_s = max(0.0, age_s)
     if age_max_ms is not None and age_s * 1000 > age_max_ms:
         allowed = f"{age_max_ms / 1000:g} s allowed"

@@ -27,7 +27,7 @@ HEAD_MAX: Final = 16 * 1024
 BODY_MAX: Final = 64 * 1024
 URL_MAX: Final = 2048
 FEED_SIZE: Final = 256
-"""Bytes given to h11 at a time: matching a header line can take 1000 times its size in memory."""
+"""Bytes fed to the h11 parser at once; parsing a header line can take 1000 times its size."""
 INTERIM: Final = (100, *range(102, 200))
 """Status codes that are followed by another response."""
 NO_TLS: Final = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
@@ -39,7 +39,7 @@ class Url(NamedTuple):
     host: str
     port: int
     target: str
-    """Path and query as they are sent."""
+    """The path and query string for the HTTP request line."""
 
     @property
     def name(self) -> str:
@@ -174,7 +174,7 @@ def request(url: Url) -> bytes:
 
 
 def split_head(received: bytes) -> tuple[bytes, bytes] | None:
-    """Return (head, rest after the blank line); None while the head is incomplete."""
+    """Split an HTTP response into header and body; return None while the header is incomplete."""
     ends = [(received.find(mark), len(mark)) for mark in (b"\r\n\r\n", b"\n\n")]
     ends = [end for end in ends if end[0] >= 0]
     if not ends:
@@ -192,7 +192,7 @@ def parse_status(head: bytes) -> int | None:
 
 
 def content_length(head: bytes) -> int:
-    """Return the Content-Length, or BODY_MAX if the header is missing or invalid."""
+    """Return the Content-Length, or the probe's body size limit if it is missing or invalid."""
     for line in head.split(b"\n")[1:]:
         name, _, value = line.partition(b":")
         digits = value.strip()

@@ -14,7 +14,7 @@ REPLY: Final = {4: 0, 6: 129}
 
 
 def echo(version: int, identifier: int, sequence: int, nonce: bytes) -> bytes:
-    """Return an echo request. For version 6 the kernel fills in the checksum."""
+    """Build an ICMP echo request for IP `version` 4 or 6. For 6 the kernel adds the checksum."""
     kind = ECHO[version]
     head = HEADER.pack(kind, 0, 0, identifier, sequence & 0xFFFF)
     total = checksum(head + nonce) if version == 4 else 0
@@ -22,7 +22,7 @@ def echo(version: int, identifier: int, sequence: int, nonce: bytes) -> bytes:
 
 
 def answered(version: int, packet: bytes, *, raw: bool) -> bytes | None:
-    """Return the nonce in an echo reply; None for any other packet."""
+    """Return the random payload of an ICMP echo reply, or None for any other packet."""
     if raw and version == 4:  # only raw IPv4 sockets include the IP header
         packet = packet[(packet[0] & 0x0F) * 4 :] if packet else b""
     if len(packet) != HEADER.size + NONCE_BYTES or packet[0] != REPLY[version] or packet[1]:

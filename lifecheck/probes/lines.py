@@ -1,4 +1,4 @@
-"""Splits a log into lines, each truncated to LINE_MAX bytes to bound memory use. No I/O."""
+"""Splits a log into lines, each truncated to 4 KiB to bound memory use. No I/O."""
 
 from typing import Final
 
@@ -15,8 +15,8 @@ class LineSplitter:
     def feed(self, data: bytes) -> list[bytes]:
         """Return the lines that `data` completes.
 
-        An unterminated line is returned once, after QUIET_POLLS calls without new data, because the
-        last message of a crashed program is often cut short.
+        An unterminated line is returned once, after two calls without new data, because the last
+        message of a crashed program is often cut short.
         """
         if not data:
             return self._unchanged()

@@ -16,7 +16,7 @@ from lifecheck.probes.offload import HangingError, ThreadRunner
 
 class FileState(NamedTuple):
     identity: tuple[int, int]
-    """Device and inode."""
+    """The file's device and inode numbers."""
     size: int
 
 
@@ -29,7 +29,7 @@ class GrowthTracker:
         self._grew_ms = 0.0
 
     def poll(self, now_ms: float, current: FileState | None) -> ProbeOutcome:
-        """Record a poll and return its outcome. `current` is None if the file does not exist."""
+        """Record the file's size (None: missing), and fail if it has not grown recently."""
         if self._last is None:
             if current is None:
                 return ProbeOutcome(False, messages.clean(f"{self._path} does not exist"))
@@ -67,7 +67,7 @@ class LogGrowthProbe:
 
 
 def read_state(path: str) -> FileState | None:
-    """Return a file's identity and size, or None if absent. Raises ValueError if not regular."""
+    """Return a file's inode and size, or None if absent. Raises ValueError for a special file."""
     try:
         status = os.stat(path)
     except FileNotFoundError:

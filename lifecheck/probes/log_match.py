@@ -44,10 +44,10 @@ class LogFollower:
         self._at_start = True
         self._ever_seen = False
         self.untaken: LogBatch | None = None
-        """The last batch, kept until `take` so that a cancelled run loses no lines."""
+        """The lines last read, kept until consumed so that a cancelled probe run loses none."""
 
     def read(self) -> None:
-        """Read up to CHUNK new bytes into `untaken`. Raises OSError or ValueError if unreadable."""
+        """Buffer the next batch of new log lines. Raises OSError or ValueError if unreadable."""
         if self.untaken is None:
             self.untaken = self._read()
 

@@ -1,4 +1,4 @@
-"""Formats received bytes and OS errors as short, printable details of probe outcomes."""
+"""Formats received bytes and OS errors as short, printable messages for probe results."""
 
 import errno
 import os
@@ -44,7 +44,7 @@ def last_line(text: str) -> str:
 
 
 def describe_file_error(error: Exception, path: str) -> str:
-    """Describe the failure of a file operation that ran in a `ThreadRunner`."""
+    """Describe in one line why a file operation on `path` failed or hung."""
     if isinstance(error, OSError):
         return describe_error(error, path)
     return clean(f"{path}: {error}") if isinstance(error, ValueError) else str(error)

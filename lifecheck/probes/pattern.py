@@ -30,11 +30,11 @@ class BoundedPattern:
             raise ValueError(f"pattern {text!r}: {error}") from None
 
     def search(self, text: str) -> str | None:
-        """Return `text` if it matches, otherwise None. Raises TooSlowError after BUDGET_MS."""
+        """Return `text` if it matches, else None. Raises TooSlowError after 50 ms of CPU time."""
         return self.first_of((text,))
 
     def first_of(self, texts: Iterable[str]) -> str | None:
-        """Return the first text that matches. BUDGET_MS is the limit for all of them together."""
+        """Return the first matching text or None. Raises TooSlowError after 50 ms of CPU time."""
         if threading.current_thread() is not threading.main_thread():
             return self._first_match(texts)
         with _CpuTimer():
@@ -45,7 +45,7 @@ class BoundedPattern:
 
 
 class _CpuTimer:
-    """A context manager that raises TooSlowError in the main thread after BUDGET_MS of CPU time."""
+    """A context manager that raises TooSlowError in the main thread after 50 ms of CPU time."""
 
     def __init__(self) -> None:
         self._armed = False

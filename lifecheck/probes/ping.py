@@ -58,7 +58,7 @@ class EchoSocket:
             asyncio.get_running_loop().remove_reader(self._socket)
 
     def send(self, sequence: int, nonce: bytes, address: str) -> None:
-        """Send one echo request; OSError if it cannot be sent."""
+        """Send one ICMP echo request. Raises OSError if it cannot be sent."""
         packet = icmp.echo(self._version, os.getpid() & 0xFFFF, sequence, nonce)
         self._socket.sendto(packet, _socket_address(address))
 

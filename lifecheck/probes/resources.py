@@ -15,7 +15,7 @@ MEMINFO: Final = "/proc/meminfo"
 
 
 class UsageLimit:
-    """An upper limit with hysteresis: once exceeded, the value must fall to `clear`."""
+    """An upper limit with hysteresis: once exceeded, usage must fall to `clear` to pass again."""
 
     def __init__(self, maximum: float, clear: float) -> None:
         self._maximum, self._clear = maximum, clear

@@ -13,7 +13,7 @@ from lifecheck.probes import ProbeOutcome, messages
 Style = Literal["exit", "nagios", "lsb", "ocf", "heartbeat"]
 _stopped: Final = re.compile(r"stopped|not.*(running|\bok\b)", re.IGNORECASE | re.DOTALL).search
 _running: Final = re.compile(r"(?i:running)|\bOK\b").search
-"""Heartbeat's test of a script's output, except that `NOT OK` and `BROKEN` are failures here."""
+"""Matches script output that means success, as in Linux-HA Heartbeat; `BROKEN` does not match."""
 
 
 class ExitCodeMeaning(NamedTuple):

@@ -18,28 +18,27 @@ from watchdog.system import procfs
 from watchdog.timing import clock
 
 FEW: Final = 16
-"""With at most this many matches, all are re-examined: a child may have inherited the title."""
+"""Up to this many matches are rechecked after an exit, as a child may have inherited its title."""
 PIDS_MAX: Final = 64
 Targets = frozenset[int] | set[int]
 
 
 class MatchCounts(NamedTuple):
-    """The process counts of one rule; with several prefixes, of the one with the fewest."""
+    """The process counts of one check, for its command-line prefix with the fewest matches."""
 
     alive: int
     exiting: int
-    """Number of processes that have begun to exit."""
     detail: str
     pids: tuple[int, ...]
-    """Up to PIDS_MAX of the matching pids."""
+    """The first 64 matching pids."""
 
 
 class ScanResult(NamedTuple):
-    """The new and changed processes found in one slice of a /proc scan, and its CPU time."""
+    """The new and changed processes found in one batch of a /proc scan, and the CPU time used."""
 
     new: list[TrackedProcess]
     changed: list[int]
-    """Tracked processes that now match different targets."""
+    """The pids of tracked processes that now match different patterns."""
     cpu_s: float
 
 
@@ -57,7 +56,7 @@ class ProcessCounter:
     def poll(self, now_ms: int, at_most: int = YOUNG_MAX) -> tuple[set[int], bool]:
         """Examine new processes, and re-examine up to `at_most` recently started ones.
 
-        Return the affected targets, and False if there were too many new processes to examine.
+        Return the indexes of the patterns whose counts changed, and False if too many were new.
         """
         suspects = [*self.matcher.refresh(), *self._newcomers.again(now_ms, at_most)]
         born = self._newcomers.since(procfs.newest())
@@ -78,7 +77,7 @@ class ProcessCounter:
         return self.examine(pid)
 
     def examine_few(self, targets: Iterable[int]) -> set[int]:
-        """Re-examine the processes of each of `targets` that has at most FEW of them."""
+        """Recheck the processes of the patterns `targets`, skipping any with over 16 matches."""
         touched: set[int] = set()
         for target in targets:
             members = self.table.members[target]
@@ -87,7 +86,7 @@ class ProcessCounter:
         return touched
 
     def examine(self, pid: int) -> set[int]:
-        """Update which targets `pid` matches; return the targets whose counts changed."""
+        """Match `pid` against all patterns; return the indexes of those whose counts changed."""
         touched: set[int] = set()
         process = self.table.by_pid.get(pid)
         if process is not None and (
@@ -118,7 +117,7 @@ class ProcessCounter:
         return set(process.targets)
 
     def inspect(self, pids: Sequence[int], measure: Callable[[int], None]) -> ScanResult:
-        """Find the processes among `pids` that are new or match other targets. Runs in a thread."""
+        """Find the `pids` that newly match a pattern or whose matches changed. Runs in a thread."""
         started_ns = time.thread_time_ns()
         new, changed = [], []
         for pid in pids:
@@ -148,7 +147,7 @@ class ProcessCounter:
         return touched
 
     def polled_changed(self, polled: Sequence[TrackedProcess]) -> list[int]:
-        """Return the pids without a pidfd that have exited or changed. Runs in a thread."""
+        """Return the `polled` pids that have exited or now match differently. Runs in a thread."""
         return [
             process.pid
             for process in polled
@@ -156,7 +155,7 @@ class ProcessCounter:
         ]
 
     def note_exiting(self, pid: int) -> Targets:
-        """Handle an event that `pid` has begun to exit; it counts only if /proc confirms it."""
+        """Mark `pid` as exiting if /proc confirms it; return the indexes of affected patterns."""
         process = self.table.by_pid.get(pid)
         if process is None or process.exiting or process.has_exited() or not procfs.is_exiting(pid):
             return set()
@@ -164,7 +163,7 @@ class ProcessCounter:
         return process.targets
 
     def drop(self, process: TrackedProcess) -> set[int]:
-        """Remove a process that has exited or no longer matches; return its former targets."""
+        """Stop tracking a process; return the indexes of the patterns that it matched."""
         self.table.drop(process)
         self._forget(process.pid)
         self._newcomers.expect(
@@ -182,7 +181,7 @@ class ProcessCounter:
         return {self.matcher.targets[target].rule for target in targets}
 
     def short(self, targets: Iterable[int] | None = None) -> list[int]:
-        """Return those of `targets` (default: all) that have fewer than `min_count` processes."""
+        """Return the patterns among `targets` (default: all) that match too few processes."""
         every = range(len(self.matcher.targets))
         return [
             target for target in (every if targets is None else targets) if self._is_short(target)

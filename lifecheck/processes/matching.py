@@ -16,7 +16,7 @@ from watchdog.system import procfs
 from watchdog.timing import clock
 
 SEARCH_AGAIN_MS: Final = 2_000
-"""Minimum time between two searches for a unit that is not running."""
+"""Minimum time between two searches for the cgroup of a systemd unit that is not running."""
 COMMAND_SHOWN_MAX: Final = 200
 ALIKE_SIZE_MIN: Final = 3
 """Minimum name length for suggesting similar processes; shorter names match too many."""
@@ -58,7 +58,7 @@ class InspectionResult(NamedTuple):
 
 
 class MatchTarget(NamedTuple):
-    """One thing to count: a command-line prefix of a rule, or the whole rule if it has none."""
+    """A pattern whose processes are counted: one command-line prefix, or a rule without any."""
 
     rule: int
     what: str
@@ -82,7 +82,7 @@ class Matcher:
             if rule.pidfile is not None or rule.unit is not None
         }
         self.has_lists = bool(self._listed)
-        """True if some rule uses a pidfile or a unit, so that `refresh` can affect `find`."""
+        """True if some rule takes its pids from a pidfile or a systemd unit."""
         self._cgroup_dirs: dict[int, str] = {}
         self._searched_ms: dict[int, int] = {}
         self._errors: dict[int, str] = {}
@@ -91,7 +91,7 @@ class Matcher:
         self._own = os.getpid()
 
     def named(self, index: int) -> frozenset[int]:
-        """Return the pids that a rule's pidfile and unit listed at the last `refresh`."""
+        """Return the pids last read from the pidfile and systemd unit of rule `index`."""
         return self._listed.get(index, EMPTY)
 
     def refresh(self) -> set[int]:
@@ -104,7 +104,7 @@ class Matcher:
         return touched
 
     def find(self, pid: int) -> frozenset[int]:
-        """Return the indexes of the targets that `pid` matches. Thread-safe."""
+        """Return the indexes of the process patterns that `pid` matches. Thread-safe."""
         if pid == self._own:
             return EMPTY
         line = procfs.command(pid) if self._reads_commands else b""
@@ -125,7 +125,7 @@ class Matcher:
         return frozenset(found)
 
     def begin_scan(self) -> None:
-        """Restart counting the processes whose executable this user may not read."""
+        """Reset the count of processes whose /proc/PID/exe is unreadable, for a new scan."""
         self._forbidden_before = len(self._forbidden)
         self._forbidden = set()
 
@@ -191,7 +191,7 @@ def _describe(rule: ProcessRule, prefix: str) -> str:
 
 
 def scan_once(rule: ProcessRule) -> InspectionResult:
-    """Scan once for a rule with at most one prefix; used by `quorumdog check test`."""
+    """List the processes that match `rule`, which may have at most one command-line prefix."""
     assert len(rule.prefixes) <= 1, "each prefix is counted by itself"
     matcher = Matcher([rule])
     matcher.refresh()
@@ -219,8 +219,7 @@ def _other_than_named(pidfile: str, named: frozenset[int]) -> str:
 def alike(prefix: str) -> tuple[str, list[ProcessMatch]]:
     """Return the program name in `prefix`, and all processes whose command line contains it.
 
-    quorumdog's own commands are excluded, because they contain the check's name, which is often the
-    same.
+    quorumdog's own commands are excluded, as their arguments often include that name.
     """
     words = re.sub(r"[^\w./@:-]", "", prefix.strip("/ ").split(" ", 1)[0]).strip(".:").split("/")
     name = words[-1].lower()

@@ -17,7 +17,7 @@ YOUNG_MS: Final = 3_000
 UNUSED_MAX: Final = 64
 UNUSED_MS: Final = 100
 RESERVED: Final = 300
-"""The pid at which the kernel continues after wrapping around."""
+"""The pid at which the kernel resumes allocation after reaching pid_max."""
 
 
 class NewPidTracker:
@@ -38,7 +38,7 @@ class NewPidTracker:
         return born if len(born) <= RANGE_MAX else None
 
     def again(self, now_ms: int, at_most: int = YOUNG_MAX) -> list[int]:
-        """Return the pids to re-examine, newest first: up to `at_most` young and unused each."""
+        """Return up to `at_most` new pids, and as many not yet visible in /proc, to recheck."""
         _expire(self._young, now_ms)
         _expire(self._unused, now_ms)
         newest = (itertools.islice(reversed(t), at_most) for t in (self._young, self._unused))

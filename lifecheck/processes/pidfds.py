@@ -1,4 +1,4 @@
-"""Tracks processes through pidfds and counts them per match target.
+"""Tracks processes through pidfds, and counts them for each pattern that they match.
 
 A process is identified by its pidfd, never by its pid, because the kernel may reuse a pid
 immediately; even the start time can then be equal. The command line is therefore read after the
@@ -43,7 +43,7 @@ class TrackedProcess:
         return self.fd != NO_PIDFD and _is_readable(self.fd)
 
     def close(self) -> None:
-        """Close the pidfd of a process that was never added to `TrackedProcesses`."""
+        """Close the pidfd of a process that was found but will not be tracked."""
         if self.fd != NO_PIDFD:
             os.close(self.fd)
 
@@ -69,7 +69,7 @@ def exit_status(fd: int) -> str:
 
 
 def track(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | None:
-    """Open a pidfd for `pid`; return None if the process matches no target or has exited."""
+    """Open a pidfd for `pid`; return None if it has exited or `find` matches it to no pattern."""
     try:
         fd = os.pidfd_open(pid)
     except OSError as error:
@@ -91,15 +91,15 @@ class TrackedProcesses:
         self.epoll = select.epoll()
         self.by_pid: dict[int, TrackedProcess] = {}
         self.members: tuple[dict[int, TrackedProcess], ...] = tuple({} for _ in range(targets))
-        """The processes of each target, oldest first."""
+        """The processes that match each pattern, oldest first."""
         self.exiting = [0] * targets
-        """For each target, the number of its processes that have begun to exit."""
+        """For each pattern, the number of matching processes that have begun to exit."""
         self.polled: dict[int, TrackedProcess] = {}
         self._by_fd: dict[int, TrackedProcess] = {}
         self.fds_max = raise_limit()
 
     def add(self, process: TrackedProcess) -> None:
-        """Add a process. Beyond the descriptor limit, its pidfd is closed and it is polled."""
+        """Track a process. If descriptors run short, close its pidfd and poll /proc instead."""
         if process.fd != NO_PIDFD and len(self._by_fd) >= self.fds_max:
             os.close(process.fd)
             process.fd = NO_PIDFD
@@ -136,7 +136,7 @@ class TrackedProcesses:
                 self.exiting[target] += 1
 
     def ended(self) -> list[TrackedProcess]:
-        """Return up to ENDED_MAX processes that have exited; call again for more."""
+        """Return a batch of tracked processes that have exited; call again for more."""
         return [self._by_fd[fd] for fd, _ in self.epoll.poll(0, ENDED_MAX)]
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Watches the processes of all rules: pidfds report exits, and polls find new processes.
+"""Monitors the processes of all checks: pidfds report exits, and polls find new processes.
 
 When processes are missing, the watch searches for new ones before it reports the loss, because a
 daemon that double-forks or is replaced by a successor has not failed. A poll examines only new pids
@@ -25,7 +25,7 @@ FAST_POLL_S: Final = (0.005, 0.01, 0.02, 0.05, 0.1)
 """Delays between the polls after a process exit; the last one is repeated."""
 FAST_POLL_MS: Final = 3_000
 SHORT_MS: Final = 60_000
-"""Fast polling continues while processes are missing, but for no longer than this."""
+"""After an exit, missing processes are polled for at a fast rate for at most this long."""
 SCAN_EVERY_S: Final = 10.0
 SCAN_SHARE: Final = 1 / 500
 """Maximum fraction of one CPU for a background scan; with many processes it takes longer."""
@@ -33,12 +33,12 @@ SLICE: Final = 256
 POLLED_EVERY_S: Final = 1.0
 STUCK_S: Final = 2.0
 SUCCESSORS_MAX: Final = 16
-"""Maximum number of young processes, newest first, examined before a loss is reported.
+"""Maximum number of new processes searched for a replacement before an exit is reported.
 
 A busy machine starts hundreds, and the report cannot wait for them; the next poll covers the rest.
 """
 POLLS_MAX: Final = 4
-"""Maximum number of polls before a loss is reported, since a successor may also be replaced."""
+"""Maximum number of searches for a replacement process, which may itself be replaced."""
 EXPLAINED_MAX: Final = 16
 """Maximum number of pidfds kept open briefly to read the exit status of their processes."""
 REAPED_S: Final = 0.2
@@ -72,11 +72,11 @@ class ProcessWatch:
         self._counter = ProcessCounter(rules, self._sources.forget)
         self._has_scanned = False
         self._waiting: set[int] = set()
-        """Rules whose report is deferred until the next scan has finished."""
+        """Indexes of the rules whose counts are reported only after the next /proc scan."""
         self._missed = 0
         """Number of polls that could not examine all new processes."""
         self._covered = 0
-        """How many of those incomplete polls a later full scan has covered."""
+        """The number of incomplete polls that a later full /proc scan has made up for."""
         self._scan_wanted = asyncio.Event()
         self._must_hurry = asyncio.Event()
         self._step = len(FAST_POLL_S)
@@ -98,7 +98,7 @@ class ProcessWatch:
         self._poll_fast()
 
     def rescan(self, index: int) -> None:
-        """Request a full scan, after which `changed` is called for the rule."""
+        """Request a full /proc scan, then call back for rule `index` even if nothing changed."""
         self._waiting.add(index)
         self._scan_wanted.set()
 
@@ -182,7 +182,7 @@ class ProcessWatch:
         self._poll_fast()
 
     def _report_or_search(self, targets: Iterable[int]) -> None:
-        """Report changed targets; if processes are missing, search for successors first."""
+        """Report changed process counts; if too few remain, first search for replacements."""
         counter = self._counter
         lost, rules = set(targets), counter.rules_of(targets)
         for _ in range(POLLS_MAX):
@@ -252,7 +252,7 @@ class ProcessWatch:
             self._report(waiting)
 
     async def _scan(self, *, is_background: bool) -> None:
-        """Examine all processes, slice by slice. An urgent scan interrupts a background one."""
+        """Examine all of /proc in batches. A background scan stops if an urgent one is wanted."""
         missed = self._missed
         counter, measure = self._counter, self._sources.measure
         counter.matcher.begin_scan()

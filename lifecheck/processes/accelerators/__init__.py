@@ -47,7 +47,7 @@ class Accelerators:
         self.in_use = tuple(used for used in self.in_use if used != name)
 
     def take_connector(self) -> int | None:
-        """Transfer the process connector's descriptor to the caller, who must close it."""
+        """Hand the netlink process connector's descriptor to the caller, who must close it."""
         fd, self.connector_fd = self.connector_fd, None
         return fd
 

@@ -31,13 +31,13 @@ _JUMP_IF_EQUAL_X: Final = 0x1D
 _TO_X: Final = 0x07
 _RETURN: Final = 0x06
 _IGNORE: Final = struct.pack("=IHHII IIIIHH I", 40, 3, 0, 0, 0, 1, 1, 0, 0, 4, 0, 2)
-"""PROC_CN_MCAST_IGNORE. Before Linux 6.6 only root may send it (linux/cn_proc.h)."""
+"""The message that unsubscribes (PROC_CN_MCAST_IGNORE). Before Linux 6.6 only root may send it."""
 EVENTS_MAX: Final = 512
 """Maximum number of events read per call; the rest stay queued."""
 
 
 class Connector:
-    """Reads process events from a connector socket that the guardian has subscribed."""
+    """Reads process events from a netlink connector socket that the privileged parent opened."""
 
     def __init__(self, fd: int) -> None:
         self._socket = socket.socket(fileno=fd)
@@ -53,7 +53,7 @@ class Connector:
         return self._socket.fileno()
 
     def drain(self) -> tuple[set[int], set[int], bool]:
-        """Return (exec'd or renamed pids, pids dumping core, whether events were lost)."""
+        """Read queued events; return (pids that exec'd or renamed, pids dumping core, overflow)."""
         changed: set[int] = set()
         dumping: set[int] = set()
         is_lost = False
@@ -85,7 +85,7 @@ class Connector:
 
 
 def program() -> list[tuple[int, int, int, int]]:
-    """Return the classic BPF filter: exec and name events of main threads, core dumps of any."""
+    """Return a BPF filter that passes only core dumps and a main thread's exec or rename events."""
     kinds = [socket.htonl(kind) for kind in _WANTED]
     at = _EVENT_AT + 16
     return [

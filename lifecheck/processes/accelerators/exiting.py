@@ -12,7 +12,7 @@ from typing import Final
 from watchdog.system import procfs
 
 BIG: Final = 256 << 20
-"""Resident size in bytes from which a process is polled."""
+"""Processes with at least this resident size, in bytes, are polled for signs of exiting."""
 EVERY_S: Final = 0.1
 QUIET_S: Final = 1.0
 """Poll interval while no process is large enough to be polled."""

@@ -1,7 +1,7 @@
-"""Opens the process event sources (accelerators) and forwards their events from the event loop.
+"""Opens the optional kernel sources of process events, and forwards events to the monitor.
 
-If an accelerator is unavailable, the reason is recorded and the watch works without it. A source
-that wakes the loop too often is paused for PAUSE_S, so that a burst of events costs few wake-ups.
+If a source is unavailable, the reason is recorded and the monitor works without it. A source that
+wakes the event loop too often is paused for 5 ms, so that a burst of events costs few wake-ups.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ class AcceleratorSet:
         self._paused: dict[int, asyncio.TimerHandle] = {}
 
     def open(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Open the configured sources. Call before the first scan, so that no event is lost."""
+        """Open the kernel event sources. Call before the first /proc scan, so no event is lost."""
         self._loop = loop
         if PROCESS_CONNECTOR in self.accelerators.wanted:
             self._open_connector()
