@@ -1,9 +1,9 @@
 """Connection limits of the control socket. No I/O.
 
-Other users can never lock out root or the daemon's own user, which runs lifecheck and the web
-process. Each user has a connection limit, and all other users share a second limit. At a limit, a
-new connection evicts the oldest one that has not sent its request yet, so idle connections block no
-client. Some slots are reserved for unregistered (single-request) clients.
+Other users can never lock out root or the daemon's own user, which runs the health checks and the
+web process. Each user has a connection limit, and all other users share a second limit. At a limit,
+a new connection evicts the oldest one that has not sent its request yet, so idle connections block
+no client. Some slots are reserved for single-request clients.
 """
 
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ class Quota:
     per_user: int = 8
     others: int = 16
     kept_free: int = 2
-    """Slots under each limit that registered (long-lived) clients cannot use."""
+    """Connections under each limit that are reserved for single-request clients."""
 
 
 @dataclass(slots=True, eq=False)
@@ -40,14 +40,14 @@ class Admission:
         self._entries: dict[Entry, None] = {}
 
     def admit(self, entry: Entry) -> bool:
-        """Add a connection. Return False if a limit is reached; `make_room` may free a slot."""
+        """Add a connection, or return False if a connection limit has been reached."""
         if self._full_group(entry) is not None:
             return False
         self._entries[entry] = None
         return True
 
     def make_room(self, entry: Entry) -> Entry | None:
-        """Evict and return the oldest idle connection under the limit that blocks `entry`."""
+        """Evict and return the oldest idle connection whose removal makes room for `entry`."""
         group = self._full_group(entry) or []
         idle = next((other for other in group if other.idle), None)
         if idle is not None:
@@ -55,7 +55,7 @@ class Admission:
         return idle
 
     def register(self, entry: Entry) -> bool:
-        """Mark a connection as long-lived. Return False if too many are already registered."""
+        """Mark a connection as a long-lived subscriber. Return False if there are too many."""
         for group, limit in self._groups(entry):
             if sum(other.registered for other in group) >= limit - self._quota.kept_free:
                 return False

@@ -38,7 +38,7 @@ from ipc.words import (
 TIMEOUT_S: Final = 5.0
 CHUNK: Final = 64 * 1024
 PUSHES_MAX: Final = 256
-"""Maximum number of pushes kept while waiting for a reply; the oldest are dropped."""
+"""Maximum number of notifications buffered while awaiting a reply; the oldest are dropped."""
 _TIMEVAL: Final = struct.Struct("@ll")
 
 
@@ -68,7 +68,7 @@ def call(
     key: str | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> dict[str, object]:
-    """Send a native (type `q`) command such as "status" and return the body of the reply.
+    """Send a quorumdog command such as "status" to the daemon, and return the reply's body.
 
     Raises UnreachableError, RefusedError.
     """
@@ -94,7 +94,7 @@ def inform(
     key: str | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> None:
-    """Report a node, by ID or name, as dead or alive, until the opposite is reported.
+    """Tell the daemon that a node (ID or name) is dead or alive, until the opposite is reported.
 
     Raises UnreachableError, RefusedError.
     """
@@ -105,7 +105,7 @@ def inform(
 def variable(
     path: Path, name: str, *, key: str | None = None, timeout_s: float = TIMEOUT_S
 ) -> object:
-    """Return the value of the variable WDState, QuorumState or Escalated (a bool).
+    """Return the daemon's pgpool-compatible variable WDState, QuorumState or Escalated (a bool).
 
     Raises UnreachableError, RefusedError.
     """
@@ -115,14 +115,14 @@ def variable(
 
 
 class Push(NamedTuple):
-    """An unsolicited message from the daemon: type '4' is a node list, 'q' a native message."""
+    """A notification from the daemon: type '4' is pgpool's node list, 'q' a quorumdog event."""
 
     kind: str
     body: dict[str, object]
 
 
 class Subscription:
-    """A persistent connection that receives pushes; created by `subscribe`. A context manager."""
+    """A persistent connection that receives the daemon's notifications. A context manager."""
 
     def __init__(self, connection: "_Connection", key: str | None, timeout_s: float) -> None:
         self._connection = connection
@@ -143,7 +143,7 @@ class Subscription:
         self.close()
 
     def close(self) -> None:
-        """Close the connection, which withdraws the dead and alive reports sent on it."""
+        """Close the connection. The daemon then forgets the node verdicts that were sent on it."""
         self._connection.close()
 
     def __iter__(self) -> Iterator[dict[str, object]]:
@@ -166,7 +166,7 @@ class Subscription:
             return None if frame is None else self._push(frame)
 
     def call(self, verb: str, fields: Mapping[str, object] | None = None) -> dict[str, object]:
-        """Send a native command on this connection and return the body of the reply.
+        """Send a quorumdog command such as "status", and return the body of the reply.
 
         Raises UnreachableError, RefusedError.
         """
@@ -180,7 +180,7 @@ class Subscription:
         self.request(*_verdict(node, verdict, message))
 
     def request(self, kind: str, body: Mapping[str, object]) -> dict[str, object]:
-        """Send a request of any type. Pushes that arrive before the reply are kept for `wait`.
+        """Send a request and return the reply, queueing notifications that arrive meanwhile.
 
         Raises UnreachableError, RefusedError.
         """
@@ -227,8 +227,6 @@ def subscribe(
 
 
 class _Connection:
-    """A connected socket that sends and receives frames."""
-
     def __init__(self, path: Path, timeout_s: float) -> None:
         self.where = str(path)
         self._reader = FrameReader(REPLY_SIZE_MAX)

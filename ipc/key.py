@@ -12,7 +12,7 @@ _WIDE: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 def clean(content: bytes) -> bytes:
-    """Return the key in a key file's contents as UTF-8; binary content is not transcoded."""
+    """Return the key from a key file without whitespace or BOM, converting UTF-16 to UTF-8."""
     if content.startswith(_WIDE):
         try:
             return content.decode("utf-16").strip().encode() or content

@@ -19,7 +19,7 @@ class BadRequestError(ValueError):
 
 
 class Channel(Protocol):
-    """The handler's interface for pushing messages to a registered client."""
+    """The interface through which the daemon sends notifications to a subscribed client."""
 
     @property
     def id(self) -> int:
@@ -31,7 +31,7 @@ class Channel(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """A client's credentials (SO_PEERCRED). `channel` is None until the client has registered."""
+    """A client's credentials (SO_PEERCRED). `channel` is None unless the client has subscribed."""
 
     pid: int
     uid: int
@@ -48,7 +48,7 @@ class NodeList:
 
 @dataclass(frozen=True, slots=True)
 class StatusChange:
-    """Request type `2`: report a node as dead (1) or alive (2), or a lifecheck as started (3)."""
+    """pgpool request `2`: report a node dead (1) or alive (2), or its health checks started (3)."""
 
     node_id: int
     status: int
@@ -57,14 +57,14 @@ class StatusChange:
 
 @dataclass(frozen=True, slots=True)
 class Variable:
-    """Request type `v`: return the value of a variable. The name is case-insensitive."""
+    """pgpool request `v`: return a variable such as WDState. The name is case-insensitive."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class Register:
-    """Request type `0`: keep the connection open and push changes; `native` adds `q` pushes."""
+    """Request `0`: subscribe to node list changes and, with `native`, to quorumdog's own events."""
 
     name: str
     native: bool
@@ -82,10 +82,7 @@ class Ping:
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """Command: bootstrap a new cluster without waiting for all configured nodes.
-
-    Works only once.
-    """
+    """Command: bootstrap a new cluster, once only, without waiting for all configured nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,12 +118,12 @@ class Switchover:
 
 @dataclass(frozen=True, slots=True)
 class PlanWork:
-    """Command: drain `node`, pause the cluster, or schedule a switchover to `node`."""
+    """Command: drain `node`, pause failover on failed checks, or schedule a switchover."""
 
     kind: Literal["drain", "pause", "switchover"]
     node: str | None
     for_ms: int | None
-    """The duration, or the delay before the switchover. None means indefinite; 0 cancels."""
+    """The length of the drain or pause (None: indefinite), or the switchover's delay; 0 cancels."""
     reason: str = ""
     by: str = ""
     """The user who issued the command, if the request includes one."""
@@ -143,40 +140,40 @@ class Inform:
 
 @dataclass(frozen=True, slots=True)
 class Preparation:
-    """A resource manager's progress in shutting down cleanly before a planned handover."""
+    """The progress of stopping PostgreSQL or other services cleanly before a planned switchover."""
 
     needed: bool = False
     """The coordinator must stop a resource, such as PostgreSQL, before it steps down."""
     heir: bool = False
-    """This node becomes eligible once the current coordinator has prepared the handover."""
+    """This node can take over once the current coordinator has stopped its resources."""
     done: int = 0
-    """The ID of the last finished preparation, or 0."""
+    """The ID of the last switchover preparation that has finished; 0 if there is none."""
     successor: str = ""
     """The node that is ready to take over."""
     failure: str = ""
-    """The error message if the preparation `done` failed."""
+    """Why the last switchover preparation failed; empty if it succeeded."""
 
 
 @dataclass(frozen=True, slots=True)
 class ManagerDetails:
-    """The part of a report that only quorumdog's resource managers send."""
+    """The health report fields that only the PostgreSQL manager and the service manager send."""
 
     code: str = ""
-    """The reason code for `NodeHealth.elsewhere`."""
+    """A machine-readable code for why this node is ineligible for the VIPs."""
     completed: int = 0
-    """The epoch in which fencing or the promotion is complete; 0: none."""
+    """The leadership period (epoch) for which fencing or promotion is complete; 0 if none."""
     record: str | None = None
-    """How the note of every manager that has stored the same state begins; None: unknown."""
+    """The prefix by which a peer's `note` shows that it stored the same state; None if unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeHealth:
-    """The health of the local node, as reported by a lifecheck or a resource manager."""
+    """This node's health, as reported by the health checks or the PostgreSQL or service manager."""
 
     verdict: Verdict
     reason: str
     epoch: int
-    """The escalation epoch to which the verdict applies; 0 means any epoch."""
+    """The period of holding the VIPs (epoch) to which the verdict applies; 0 means always."""
     veto: str
     """Why another node should be coordinator if one is available; empty if there is no reason."""
     handicap: int
@@ -184,17 +181,16 @@ class NodeHealth:
     elsewhere: str | None = None
     """Why this node is ineligible for the VIPs; empty if it is eligible, None if not reported."""
     note: str = ""
-    """An opaque payload from this node's resource manager for those on the other nodes."""
+    """Opaque state that this node's PostgreSQL or service manager sends to its peers."""
     consent: int = 0
-    """The latest epoch in which the resource manager is ready for the VIPs on this node, or 0."""
+    """The latest leadership period (epoch) for which the sender lets the VIPs start here, or 0."""
     preparation: Preparation = Preparation()
-    """Handover progress; only resource managers report it."""
     manager: ManagerDetails = ManagerDetails()
 
 
 @dataclass(frozen=True, slots=True)
 class PeerHealth:
-    """The health of another node, as reported by a lifecheck."""
+    """The health of another node, as reported by a health-check client."""
 
     verdict: Verdict
     reason: str
@@ -202,7 +198,7 @@ class PeerHealth:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A complete health report from a registered client; it replaces the previous one."""
+    """A complete health report from a subscribed client; it replaces that client's previous one."""
 
     own: NodeHealth
     peers: Mapping[str, PeerHealth]
@@ -212,7 +208,7 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A registered native client's response to the pushed request with ID `rid`."""
+    """A subscribed client's response to the daemon's request with ID `rid`."""
 
     rid: int
     ok: bool
@@ -234,7 +230,7 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class CheckSet:
-    """Command: override settings of the check `name` until a reload or a lifecheck restart."""
+    """Command: override settings of health check `name` until a reload or the checker restarts."""
 
     name: str
     settings: Mapping[str, str]
@@ -242,7 +238,7 @@ class CheckSet:
 
 @dataclass(frozen=True, slots=True)
 class CheckReset:
-    """Command: clear the counters of the check `name` and drop its CheckSet overrides."""
+    """Command: clear the counters and the temporary settings of health check `name`."""
 
     name: str
 
@@ -253,14 +249,14 @@ class ServiceOrder:
 
     action: str
     name: str
-    """The service name, or the node name for `fenced`. An empty name resets all services."""
+    """The service name (empty: reset all services), or the node name if the action is `fenced`."""
     by: str = ""
     reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class CheckEverywhere:
-    """Command: apply CheckSet on every node, or CheckReset if `settings` is empty."""
+    """Command: override a health check's settings on all nodes; reset it if `settings` is empty."""
 
     name: str
     settings: Mapping[str, str]
@@ -276,7 +272,7 @@ class TakeOver:
 
 @dataclass(frozen=True, slots=True)
 class KeyCommand:
-    """Command: perform one step of an authkey rotation. No request or reply contains a key."""
+    """Command: perform one step of rotating the cluster key. The key itself is never sent."""
 
     action: Literal["rotate", "retire", "saved"]
     force: bool = False
@@ -320,7 +316,7 @@ Verb = (
 
 @dataclass(frozen=True, slots=True)
 class Native:
-    """Request type `q`: a native quorumdog command."""
+    """Request type `q`: a quorumdog command, as opposed to a pgpool-compatible request."""
 
     verb: Verb
 
@@ -340,19 +336,19 @@ class Handler(Protocol):
     """The interface through which the server calls the daemon, which also authorizes clients."""
 
     async def handle(self, client: Client, request: Request) -> Reply:
-        """Return the reply to one request.
+        """Return the reply to any request other than a subscription.
 
-        `Report` and `Answer` arrive only from registered clients. `Register` goes to `registered`.
+        Health reports and answers to the daemon's requests arrive only from subscribed clients.
         """
 
     def registered(self, client: Client, request: Register, channel: Channel) -> Reply:
-        """Answer a registration with the node list. Frames pushed during the call follow the reply.
+        """Answer a new subscriber with the node list. Notifications sent meanwhile follow it.
 
-        If the reply is not of type '7', the connection is closed, and `gone` is not called.
+        A reply other than OK (type '7') closes the connection, and `gone` is then not called.
         """
 
     def gone(self, channel: Channel) -> None:
-        """Handle the disconnection of a registered client."""
+        """Handle the disconnection of a subscribed client."""
 
 
 def ok(body: dict[str, object] | None = None) -> Reply:
@@ -370,5 +366,5 @@ def in_transition(message: str) -> Reply:
 
 
 def timed_out(message: str) -> Reply:
-    """Return the reply when other nodes did not answer in time."""
+    """Return the error reply for a request that was not answered in time."""
     return Reply(TIMED_OUT, {"MESSAGE": message})

@@ -1,8 +1,8 @@
-"""The bounded, ordered send queue of one registered client, for replies and pushes.
+"""The bounded, ordered queue of replies and notifications for one subscribed client.
 
-The server never waits for a client that does not read. The client is disconnected if more than
-`BYTES_MAX` are queued or one frame takes longer than `push_s` to send. It receives the current
-state when it registers again.
+The server never waits for a client that does not read. The client is disconnected if more than 256
+KiB are queued or one frame takes too long to send. It receives the current state when it
+reconnects.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ BYTES_MAX: Final = 256 * 1024
 
 
 class Outbox:
-    """The send queue of one registered connection; implements `ipc.messages.Channel`."""
+    """The queue of replies and notifications to be sent to one subscribed client."""
 
     def __init__(self, number: int, connection: socket.socket) -> None:
         self._number = number
@@ -41,7 +41,7 @@ class Outbox:
         self._put(Reply(kind, body), first=False)
 
     def open(self, reply: Reply) -> None:
-        """Queue the registration reply ahead of any frames pushed during the registration."""
+        """Queue the reply to the subscription request ahead of any queued notifications."""
         self._put(reply, first=True)
 
     async def answer(self, reply: Reply) -> None:

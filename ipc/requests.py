@@ -98,7 +98,7 @@ EPOCH_MAX: Final = 2**63 - 1
 ROWS_MAX: Final = 64
 PATH_MAX: Final = 4096
 NOTE_MAX: Final = 16_384
-"""Maximum length of a resource manager's payload, which must fit in a HELLO message."""
+"""Maximum length of the state that a resource manager sends to peers; it must fit one message."""
 VALID_DEFAULT_MS: Final = 15_000
 VALID_MAX_MS: Final = 3_600_000
 WORK_MIN_MS: Final = 1_000
@@ -107,17 +107,14 @@ DEFAULT_NAME: Final = "client"
 
 
 def body_of(frame: Frame) -> dict[str, object]:
-    """Return the object in the body of a request. Raises FramingError.
-
-    The body of a registration may be empty.
-    """
+    """Return the JSON body of a request; a subscription's may be empty. Raises FramingError."""
     if frame.kind == REGISTER and frame.data in (b"", b"\0"):
         return {}
     return parse_body(frame.data)
 
 
 def parse_request(kind: str, body: dict[str, object]) -> Request:
-    """Return the request of type `kind` with this body. Raises BadRequestError."""
+    """Validate a request and return it as a dataclass. Raises BadRequestError."""
     match kind:
         case "3":
             return NodeList(_int(body, "NodeID", -INT_MAX - 1, INT_MAX))
@@ -140,7 +137,7 @@ def parse_request(kind: str, body: dict[str, object]) -> Request:
 
 
 def parse_verb(body: Mapping[str, object]) -> Verb:
-    """Return the native command in `body`. Raises BadRequestError, which lists valid input."""
+    """Validate a quorumdog command and return it as a dataclass. Raises BadRequestError."""
     verb = find(body, "verb")
     if isinstance(verb, str) and verb in FIELDS:
         refuse_misspelt(body, FIELDS[verb])
@@ -402,6 +399,6 @@ def _reason(body: Mapping[str, object], field: str) -> str:
 
 
 def _clean(text: str) -> str:
-    """Truncate `text` to TEXT_MAX and replace characters that could forge a log line."""
+    """Truncate `text` to 200 characters, and replace any that could forge a log line."""
     cut = text[:TEXT_MAX]
     return "".join(c if c.isprintable() else " " for c in cut).strip()

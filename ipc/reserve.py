@@ -17,7 +17,7 @@ TURNED_AWAY_MAX: Final = 256
 
 
 class Reserve:
-    """Holds `count` spare file descriptors, which `turn_away` frees to reject clients."""
+    """Holds spare file descriptors, so that clients can still be rejected after EMFILE."""
 
     def __init__(self, count: int = KEPT) -> None:
         self._count = count
@@ -38,9 +38,9 @@ class Reserve:
             os.close(self._kept.pop())
 
     def turn_away(self, listener: socket.socket) -> Iterator[tuple[socket.socket, str]]:
-        """Accept waiting connections and yield them with their address; each is closed after use.
+        """Use the spare descriptors to accept waiting clients, so the caller can reject them.
 
-        Afterwards the spare descriptors are opened again, if possible.
+        Yields (connection, address) and closes each. The spares are then reopened, if possible.
         """
         self.close()
         try:

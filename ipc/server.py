@@ -50,7 +50,7 @@ _CREDENTIALS: Final = struct.Struct("3i")
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Connection quotas, and timeouts for reading a request, handling it, and sending a push."""
+    """Connection limits, and timeouts for reading a request, handling it and sending events."""
 
     quota: Quota = field(default_factory=Quota)
     request_s: float = 2.0
@@ -68,18 +68,16 @@ class Counts:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Session:
-    """One accepted connection."""
-
     client: Client
     connection: socket.socket
     entry: Entry
     reader: FrameReader
     key: bytes | None
-    """The key in effect when the client connected. It stays valid for this connection."""
+    """The authentication key in effect at connection time, which stays valid for this client."""
 
 
 class Server:
-    """Serves `handler` on the listening socket `listener` (from `ipc.binding.bind`)."""
+    """The control socket server: accepts clients and passes their requests to `handler`."""
 
     def __init__(
         self,
@@ -102,10 +100,7 @@ class Server:
         self.counts = Counts()
 
     async def run(self) -> None:
-        """Serve until cancelled.
-
-        An exception in the handler stops the server, and thus the daemon.
-        """
+        """Serve until cancelled. An exception in the handler stops the server and the daemon."""
         self._reserve = Reserve()
         try:
             async with self._tasks:
@@ -228,7 +223,7 @@ class Server:
             await outbox.answer(await self._reply(client, parsed))
 
     async def _next_frame(self, session: _Session) -> Frame | None:
-        """Wait indefinitely for the next frame to begin, then up to `request_s` for the rest."""
+        """Wait indefinitely for a frame to begin, then read the rest under the request timeout."""
         frame = session.reader.feed()
         if frame is None and not session.reader.has_begun:
             data = await asyncio.get_running_loop().sock_recv(session.connection, CHUNK)
@@ -290,9 +285,9 @@ def _has_key(body: dict[str, object], key: bytes | None) -> bool:
 
 
 def _needs_no_key(frame: Frame, body: dict[str, object], client: Client) -> bool:
-    """Return True for a reload by root or the daemon's user, as the key file may have changed.
+    """Return True if a request needs no authentication key: a reload by root or the daemon's user.
 
-    These users can read the key anyway.
+    The key file may have changed before the reload, and these users can read the key anyway.
     """
     is_reload = frame.kind == NATIVE and find(body, "verb") == "reload"
     return is_reload and client.uid in (0, os.geteuid())

@@ -17,9 +17,9 @@ OTHER_WORDS: Final = {
 }
 """Synonyms that clients may write by mistake for optional fields that change the outcome."""
 LONG: Final = 6
-"""Field names of at least this length match with two typos; shorter ones with only one."""
+"""A field name of at least this length is recognized despite two typos; a shorter one, one."""
 SHORT: Final = 4
-"""Names below this length match only if reversed or with a doubled letter: `ts` is not `to`."""
+"""For shorter field names, only a reversal or a doubled letter is a typo: `ts` is not `to`."""
 SHOWN_MAX: Final = 40
 
 

@@ -17,9 +17,9 @@ BAD: Final = "6"
 OK: Final = "7"
 TIMED_OUT: Final = "8"
 NODES_PUSH: Final = "4"
-"""Frame type of the node list, with an `Event` field, that is pushed to registered clients."""
+"""Frame type of the node list that subscribed clients receive after each change."""
 NATIVE_PUSH: Final = "q"
-"""Frame type of messages pushed to clients that registered as native."""
+"""Frame type of quorumdog's own notifications, which have no pgpool equivalent."""
 
 AUTH_KEY_FIELD: Final = "IPCAuthKey"
 TEXT_MAX: Final = 200
@@ -37,7 +37,7 @@ BOOL_VALUE: Final = 3
 
 
 def find(body: Mapping[str, object], field: str) -> object:
-    """Return the value of `field`, or None; the first match counts.
+    """Return the value of the first key in `body` that matches `field`, or None.
 
     Case is ignored, as in pgpool, and so are hyphens and underscores: `dryRun` is `dry_run`.
     """
