@@ -1,1 +1,1 @@
-"""Reads the configuration file, validates it, and creates the plan for the daemon."""
+"""Reads and validates the configuration file, and resolves it into the daemon's settings."""

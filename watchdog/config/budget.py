@@ -1,4 +1,4 @@
-"""Explains the timing of a configuration to users: how long failures take, what is tolerated.
+"""Explains to users how long a failover takes with their timing, and what outages are tolerated.
 
 The figures derive from the timing that the nodes use, and assume disk writes of 12 ms and a single
 election round. docs/configuration.md explains them.

@@ -18,7 +18,7 @@ SOCKET_PATH_MAX: Final = 107
 
 
 def cluster_id(name: str) -> bytes:
-    """Return the cluster ID, which is derived from its name and so survives a key rotation."""
+    """Derive the cluster ID from the cluster's name, so that the ID survives a key rotation."""
     return hashlib.sha256(b"quorumdog\0" + name.encode()).digest()
 
 
@@ -45,7 +45,7 @@ def overrides_ms(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig
 
 
 def counts_gate(cluster: ClusterConfig) -> bool:
-    """True if the timing must allow for a kernel gate; with `auto`, some machine may have one."""
+    """True if the timing must allow for the nftables VIP filter, which any node may be using."""
     return cluster.gate != "none"
 
 

@@ -42,7 +42,7 @@ class ConfigError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class OptionProblem:
-    """An error or warning with the path of its option; `load` adds the line of the file."""
+    """A configuration error or warning, located by its option's path rather than by line number."""
 
     path: Path
     what: str

@@ -56,7 +56,7 @@ def validate(
 def load(
     file: str, *, env: Mapping[str, str] | None = None, flags: Mapping[str, str] | None = None
 ) -> LoadedConfig:
-    """Return a valid configuration. ConfigError has all errors; exit code 2, or 3 if unreadable."""
+    """Load a configuration, or raise ConfigError with all errors (exit code 2; 3 if unreadable)."""
     found = validate(file, env=env, flags=flags)
     if found.loaded is None:
         raise ConfigError(found.errors)

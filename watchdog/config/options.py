@@ -27,7 +27,7 @@ PREFIX: Final = "QUORUMDOG__"
 PROSE: Final = ("text", "regular expression")
 """Value types that may quote a program's output, so typographic characters may be intended."""
 CHECK_KEY: Final = 3
-"""Length of the path of a key in [check.NAME] itself."""
+"""The number of components in a path such as ("check", NAME, KEY)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ def _word(item: object) -> str | None:
 
 
 def _written(value: object, kind: str) -> str | None:
-    """Return a default as written in the file; None if it depends on other options."""
+    """Format a default value as TOML; return None if the default depends on other options."""
     if value is None:
         return None
     if kind == "duration":
@@ -177,14 +177,14 @@ KEY_HINTS_BY_TABLE: Final[dict[str, dict[str, str]]] = {
         "free_min": "it is `used_max`",
     },
 }
-"""Like `KEY_HINTS`, for names whose meaning depends on the table."""
+"""Hints for unknown option names whose likely meaning depends on the table that they are in."""
 SECRETS: Final = frozenset(
     {"authkey", "auth_key", "key", "password", "passphrase", "psk", "secret"}
 )
 
 
 def variable_for(name: str) -> str:
-    """Return the variable meant by `name`, which has too few or too many underscores; or ""."""
+    """Correct the underscores in a QUORUMDOG__ environment variable; "" if no option matches."""
     words = "_".join(filter(None, name.removeprefix(PREFIX.rstrip("_")).lower().split("_")))
     for path in OPTIONS:
         before, user, after = "_".join(path).partition(ANY)

@@ -42,7 +42,7 @@ _EXAMPLES: Final = {"nodes": "alpha", "vip": "db", "check": "db", "service": "ap
 
 @dataclass
 class PartialConfig:
-    """The valid parts of the file; invalid ones are None or missing."""
+    """The valid tables of a configuration file; invalid ones are None or missing."""
 
     cluster: ClusterConfig | None = None
     nodes: dict[str, NodeConfig] = field(default_factory=dict)
@@ -157,7 +157,7 @@ def _named(
 
 
 def _rest_of_name(model: type[BaseModel], value: Mapping[str, Any]) -> str:
-    """Return `example.org` for a node `beta.example.org` without quotes around its name; or ""."""
+    """Return `example.org` if TOML split the unquoted name `beta.example.org`; otherwise ""."""
     rest: list[str] = []
     while len(value) == 1:
         ((key, value),) = value.items()
@@ -180,7 +180,7 @@ def _checks(partial: PartialConfig, data: Mapping[str, Any]) -> dict[str, CheckC
 def _entries(
     partial: PartialConfig, table: str, data: Mapping[str, Any], most: int
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield each named table; report non-tables, invalid names, and entries beyond `most`."""
+    """Yield each `[table.NAME]`; record errors for non-tables, bad names and more than `most`."""
     entries = data.get(table, {})
     if not isinstance(entries, dict):
         hint = f"write a table for each, with its name: [{table}.{_EXAMPLES[table]}]"
@@ -217,7 +217,7 @@ def _no_table(table: str, name: str, value: object) -> OptionProblem:
 
 
 def _address(model: type[BaseModel], value: object) -> str:
-    """Return the address in `value` as it should be written; if there is none, an example."""
+    """Return a corrected address from `value` for an error hint, or else an example address."""
     kind, example = (
         ("address", "10.0.0.11") if model is NodeConfig else ("address/prefix", "10.0.0.100/24")
     )

@@ -1,8 +1,8 @@
-"""Creates the plan: all settings of a node in one JSON document.
+"""Resolves the validated configuration into one JSON document (the plan) for the daemon.
 
-`quorumdog run` creates the plan and then becomes the guardian, so the libraries for validation use
-no memory afterwards. Guardian and node process do not validate the plan again. It depends only on
-the file, so all nodes get the same members and timing.
+`quorumdog run` creates the plan and then execs the daemon, so the validation libraries use no
+memory afterwards. The daemon's processes do not validate the plan again. It depends only on the
+configuration file, so all nodes get the same members and timing.
 """
 
 import hashlib
@@ -145,9 +145,9 @@ def _node_process(config: Config, node: str, env: Mapping[str, str]) -> dict[str
 
 
 def _listen(wanted: str | None, own: str) -> str:
-    """Return the address to listen at; "all addresses" means those of the family that peers use.
+    """Return the address to listen on; a wildcard is converted to the address family of `own`.
 
-    A socket for IPv6 would accept IPv4 too, but show it in another form, and could not send it.
+    An IPv6 socket would accept IPv4 peers too, but as mapped addresses, and could not send to them.
     """
     if wanted is None or not ipaddress.ip_address(wanted).is_unspecified:
         return wanted or own
@@ -171,7 +171,7 @@ def _members(config: Config) -> list[dict[str, Any]]:
 
 
 def table_digests(config: Config) -> dict[str, str]:
-    """Return a digest of the shared options of each table. Peers compare them to report drift."""
+    """Hash each table's cluster-wide options, so that peers can detect differing configurations."""
     groups = {
         "cluster": _shared(config.cluster),
         "nodes": [[name, node.model_dump()] for name, node in config.nodes.items()],
@@ -196,7 +196,7 @@ def _shared(table: BaseModel) -> dict[str, Any]:
 
 
 def plain_options(config: Config) -> dict[str, Any]:
-    """Return the plan's `options` object: the plain options added after 0.2.0, by dotted name.
+    """Return the values of all options that were added after version 0.2.0, by dotted name.
 
     Defaults are included, even for absent tables: that is how a later reload finds out which
     options the running version supports.
@@ -218,7 +218,7 @@ def field_of(name: str) -> FieldInfo | None:
 
 
 def option_digests(options: Mapping[str, Any]) -> dict[str, str]:
-    """Return a digest of the plan's `options` for each table that has shared ones.
+    """Hash the cluster-wide options added after version 0.2.0, with one digest per table.
 
     Peers compare only the digests that both have. Defaults are left out, so nodes agree with
     versions that lack an option as long as nobody sets it.

@@ -1,4 +1,4 @@
-"""`[postgresql]`: builds the keeper's settings, and checks the local server installation.
+"""Builds the PostgreSQL manager's settings, and checks the local server installation.
 
 A missing data directory never prevents a start. Its volume may be mounted later, and the node must
 vote meanwhile.

@@ -1,10 +1,10 @@
-"""Compares the configuration file with the running plan, and builds the next plan.
+"""Computes the settings (the plan) that the daemon uses after a configuration reload.
 
 The next plan is the running one, plus the changes that can be applied live. Every other option
 keeps its value and is reported as needing a restart. The digests that nodes compare describe the
 running configuration. A reload never changes the members, only their priorities.
 
-The running guardian may be of version 0.2.0, which rejects unknown keys in `postgresql`,
+The running privileged process may be of version 0.2.0, which rejects unknown keys in `postgresql`,
 `services`, `fence`, `http.agent`, and a check's `on_fail` and probes.
 """
 
@@ -21,7 +21,7 @@ from watchdog.config.schema import Config
 from watchdog.plan.codec import LIVE
 
 Options = dict[str, Any]
-"""Values by dotted name. A VIP, a check, [http] and [postgresql] are one value each."""
+"""Option values by dotted name. Each VIP, check, [http] and [postgresql] counts as one value."""
 
 RESTART: Final = "restart the daemon on each node, standbys first"
 _LIVE_KEYS: Final = ("log_json", "on_conflict", "vips", "hooks", "lifecheck", "http")
@@ -34,7 +34,7 @@ class ReloadResult(NamedTuple):
     plan: dict[str, Any]
     changes: list[str]
     restart: list[str]
-    """Differences that need a restart, and so are not in the next plan."""
+    """Descriptions of the changes that were not applied, because they need a restart."""
 
 
 def options_of(config: Config) -> Options:
@@ -55,7 +55,7 @@ def options_of(config: Config) -> Options:
 
 
 def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
-    """Find changes that need a restart, and without which the rest of the file would be unsafe."""
+    """Yield restart-only changes that block a reload, as applying only the rest would be unsafe."""
     if wanted["witness"] != running["witness"]:
         yield OptionProblem(
             ("nodes", running["node"], "role"),
@@ -87,7 +87,7 @@ def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator
 
 
 def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config) -> ReloadResult:
-    """Return the next plan. `wanted` is the plan with which `config` would start."""
+    """Merge the reloadable changes from `wanted`, the settings for `config`, into `running`."""
     old, new = running["source"]["options"], wanted["source"]["options"]
     differing = [name for name in {**old, **new} if _differs(name, old, new)]
     kept = {name: old.get(name) for name in differing if _needs_restart(name, running, wanted)}
@@ -115,7 +115,7 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
 
 
 def _reload_plain_options(result: ReloadResult, wanted: Options) -> None:
-    """Apply the live options that the running version supports; the others need a restart."""
+    """Reload the options added after version 0.2.0, and list any that need a restart instead."""
     options = result.plan.get("options", {})
     for name, value in wanted.items():
         field = field_of(name)
@@ -135,7 +135,7 @@ def _is_live(name: str) -> bool:
 
 
 def _differs(name: str, old: Options, new: Options) -> bool:
-    """Compare one option, ignoring options of added or removed nodes and of other versions."""
+    """True if an option changed, ignoring added or removed nodes and other versions' options."""
     if name == "cluster.tie_breaker":
         return False  # it gives the weights, so it belongs to the membership
     is_comparable = name.startswith(("vip.", "check.", "service.")) or (name in old and name in new)

@@ -33,12 +33,12 @@ from watchdog.config.services.rules import fence_errors, postgresql_conflicts, s
 from watchdog.config.timing import violations
 
 NAMES_SIZE_MAX: Final = 1890
-"""Maximum size in bytes of a list of members; two lists and the rest must fit into 4 KiB."""
+"""Maximum encoded size of a member list in bytes; two lists must fit in a 4 KiB state record."""
 ENTRY_SIZE_MAX: Final = 11
-"""Size of a member in that list, in bytes, without its name."""
+"""Bytes that each member takes in the stored member list, in addition to its name."""
 WIDEST_IPV4: Final = 8
 WIDEST_IPV6: Final = 32
-"""The shortest plausible prefix lengths of a LAN."""
+"""VIP prefix lengths below these limits are implausible for a LAN and cause a warning."""
 _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 
 
@@ -181,7 +181,7 @@ def _addresses(partial: PartialConfig) -> Iterator[OptionProblem]:
 
 
 def _vip_addresses(partial: PartialConfig, seen: dict[str, Path]) -> Iterator[OptionProblem]:
-    """Find addresses used twice. A link-local one may be used once on each network."""
+    """Report VIP addresses that are already in use; a link-local one may repeat on other links."""
     on_links: dict[tuple[str, str], Path] = {}
     for name, vip in partial.vip.items():
         path, address = ("vip", name, "address"), vip.address.partition("/")[0]

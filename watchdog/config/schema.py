@@ -1,8 +1,8 @@
 """The options of the configuration file: names, types, ranges and defaults.
 
-Each model describes one table; rules between options are in `rules`. A default of `None` means
-that the value depends on other options (see docs/configuration.md). Plain options are declared in
-`watchdog.plan`; `TABLES` and `NAMED` hold the models that include them.
+Each model describes one table; rules between options are in `rules`. A default of `None` means that
+the value depends on other options (see docs/configuration.md). Options that need no conversion are
+declared in `watchdog.plan`, and are added to these models at import time.
 """
 
 from typing import Annotated, Any, Final, Literal, cast
@@ -158,7 +158,7 @@ class VipConfig(BaseModel):
     interface: Interfaces
 
     def interface_on(self, node: str) -> str:
-        """Return the interface on that node; "" if the table has none for it, as for a witness."""
+        """Return the VIP's interface on `node`; "" if none is configured, as for a witness."""
         return self.interface if isinstance(self.interface, str) else self.interface.get(node, "")
 
 
@@ -265,11 +265,11 @@ KINDS: Final[dict[str, object]] = {
     "string": Text,
     "timeout": Bound,
 }
-"""The value types that a `PlainOption` can name."""
+"""Maps the type names used by option declarations in `watchdog.plan` to pydantic types."""
 
 
 def with_plain_options(model: type[BaseModel], plan: type) -> type[BaseModel]:
-    """Return `model` extended by the plain options that the dataclass `plan` declares."""
+    """Extend the pydantic `model` with the options that are declared on the dataclass `plan`."""
     added: dict[str, Any] = {}
     for field in fields_of(plan):
         if field.option is None:
@@ -286,7 +286,7 @@ def with_plain_options(model: type[BaseModel], plan: type) -> type[BaseModel]:
 
 
 def plain_values(plan: type, table: BaseModel) -> dict[str, Any]:
-    """Return the plain options of `table` as keyword arguments for the dataclass `plan`."""
+    """Return the values in `table` of the options that the dataclass `plan` declares."""
     return {f.name: getattr(table, f.option.key) for f in fields_of(plan) if f.option}
 
 
@@ -299,11 +299,11 @@ TABLES: Final[dict[str, type[BaseModel]]] = {
     "http": with_plain_options(HttpConfig, HttpPlan),
     "postgresql": with_plain_options(PostgresqlConfig, PostgresqlPlan),
 }
-"""Tables that exist once."""
+"""The pydantic model of each configuration table that occurs once, such as `[cluster]`."""
 NAMED: Final[dict[str, type[BaseModel]]] = {
     "nodes": NodeConfig,
     "vip": VipConfig,
     "check": CheckOptions,
     "service": with_plain_options(ServiceConfig, ServicePlan),
 }
-"""Tables that contain one table for each name."""
+"""The pydantic model of each configuration table with named entries, such as `[vip.NAME]`."""

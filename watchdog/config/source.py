@@ -31,7 +31,7 @@ class RawConfig:
     """Warnings about environment variables that resemble an option's but are ignored."""
 
     def where(self, path: Path) -> str:
-        """Return `file:line`, or the variable or flag that set the value."""
+        """Return where an option was set: `file:line`, an environment variable or a flag."""
         for size in range(len(path), 0, -1):
             around = path[:size]
             if around in self.origins:
@@ -45,7 +45,7 @@ class RawConfig:
 
 
 def read_source(file: str, env: Mapping[str, str], flags: Mapping[str, str]) -> RawConfig:
-    """Read file, environment and flags. ConfigError if the file is unreadable or not TOML."""
+    """Merge file, environment and flags. Raises ConfigError if the file is not readable TOML."""
     text = _read(file)
     source = RawConfig(file, parse(file, text), positions(text))
     for name in sorted(env):
@@ -69,7 +69,7 @@ def _ignored_variables(env: Mapping[str, str]) -> Iterator[ConfigDiagnostic]:
 
 
 def _known_names(data: Mapping[str, Any], words: list[str]) -> Path:
-    """Map a variable's words to a path; `node_1` also matches a table `node-1` or `node.1`."""
+    """Map a variable name's parts to an option path; `node_1` also matches `node-1` or `node.1`."""
     path: list[str] = []
     table: Any = data
     for word in words:

@@ -1,9 +1,9 @@
-"""All timing numbers of the election: profiles, derived numbers, and the inequalities between them.
+"""The election's timing profiles, the values derived from them, and their safety constraints.
 
-A number that is not given comes from the profile. `hard` and `promise` are then the smallest values
-that I2, I3 and I5 allow. So all numbers depend only on the file, never on the machine
-(docs/election.md, "Timers and the inequalities"). docs/configuration.md has the table. Values are
-milliseconds here, as in the file; `Timing` has nanoseconds.
+A value that is not configured comes from the profile. The VIP release deadline (`hard`) and the
+time for which voters refuse other candidates (`promise`) default to the smallest safe values. So
+all values depend only on the file, never on the machine (docs/election.md, "Timers and the
+inequalities"). Values are milliseconds here, as in the file; `Timing` has nanoseconds.
 """
 
 from collections.abc import Mapping
@@ -18,9 +18,9 @@ SCHEDULINGS: Final = ("rt", "nice", "normal")
 LATE_MS: Final = {"rt": 10, "nice": 64, "normal": 241}
 """The largest measured scheduling delay of the node process in ms, by scheduling class."""
 SLACK_LEAST_MS: Final = {"rt": 20, "nice": 80, "normal": 250}
-"""Smallest `slack` that I2 allows, in ms, by scheduling class."""
+"""The smallest permitted allowance for scheduling delays (`slack`) in ms, by scheduling class."""
 SLACK_RAISED_MS: Final = {"rt": 0, "nice": 80, "normal": 300}
-"""Minimum to which the `slack` of a profile is raised, in ms, by scheduling class."""
+"""A profile's allowance for scheduling delays is raised to at least this, by scheduling class."""
 FSYNC_MS: Final = 12
 """The slowest disk write that the timing profiles allow for."""
 WATCHDOG_MARGIN_MS: Final = 200
@@ -30,7 +30,7 @@ VALUE_MAX_MS: Final = 600_000
 
 @dataclass(frozen=True, slots=True)
 class TimingProfile:
-    """One timing profile in ms; `deesc` applies only if there is a de-escalation hook."""
+    """A preset of election timings in ms; `deesc` applies only if a VIP release hook is set."""
 
     beacon: int
     repeat: int
@@ -54,7 +54,7 @@ class TimingProfile:
     failback_delay: int = 60_000
     escalation_timeout: int = 10_000
     watchdog: int = 0
-    """Timeout of the hardware watchdog for which the profile is made; 0: none."""
+    """The hardware watchdog timeout in ms that the profile assumes; 0 if it assumes no watchdog."""
 
 
 _DEFAULT: Final = TimingProfile(
@@ -85,7 +85,7 @@ PROFILES: Final[Mapping[str, TimingProfile]] = {
 
 DERIVED: Final = ("ticket", "hard", "promise", "reserve")
 FIELDS: Final = tuple(name.removesuffix("_ns") for name in Timing.__slots__ if name.endswith("_ns"))
-"""All names that `overrides_ms` may contain."""
+"""The names of all timing values, each of which may be overridden."""
 
 
 def timing_for(
@@ -97,9 +97,9 @@ def timing_for(
     watchdog_ms: int | None = None,
     overrides_ms: Mapping[str, int] | None = None,
 ) -> Timing:
-    """Return the numbers of `profile` as a Timing. ValueError for an unknown name.
+    """Return the election timing for `profile`. Raises ValueError for an unknown name.
 
-    `watchdog_ms`: the timeout of the hardware watchdog, if it differs from that of the profile.
+    `watchdog_ms` replaces the hardware watchdog timeout that the profile assumes.
     """
     explicit = dict(overrides_ms or {})
     _refuse_unknown(profile, scheduling, explicit)
@@ -125,7 +125,7 @@ def _refuse_unknown(profile: str, scheduling: str, explicit: Mapping[str, int]) 
 
 
 def _derive(ms: dict[str, int], row: TimingProfile, scheduling: str, *, gate: bool) -> None:
-    """Add the derived numbers, in order: each depends on those before it."""
+    """Add to `ms` the timeouts that are computed from others, such as the VIP release deadline."""
     reset = ms["beacon"] + row.watchdog + WATCHDOG_MARGIN_MS if row.watchdog else 0
     ticket = row.ticket
     if reset:
@@ -141,7 +141,7 @@ def _derive(ms: dict[str, int], row: TimingProfile, scheduling: str, *, gate: bo
 
 
 def promise_least(hard_ms: int) -> int:
-    """Return the smallest `promise` in whole ms that I3 allows for this `hard`."""
+    """Return the minimum ms that voters must refuse other candidates for a VIP release deadline."""
     least = covering_ms(hard_ms)
     assert promise_covers(least, hard_ms)
     return least
@@ -203,7 +203,7 @@ def _ranges(ms: Mapping[str, int]) -> list[str]:
 
 
 def _soft(ms: Mapping[str, int], scheduling: str) -> list[str]:
-    """I1: the lease outlives 3 lost beacons (2 without scheduling rt), or 8 lost repeats."""
+    """Check that the lease outlives 3 lost heartbeats (2 if not real-time) or 8 lost retries."""
     late = LATE_MS[scheduling]
     times = 4 if scheduling == "rt" else 3
     return _at_most(
@@ -291,8 +291,8 @@ def _at_most(
 def outage_ms(timing: Timing) -> tuple[int, int, int]:
     """Return the outage in ms for clients if the coordinator dies silently: best, median, worst.
 
-    It starts with the death, and consists of the rest of the voters' promise (the last beacon was
-    up to one period ago), the jitter, three round trips and the disk writes of one vote.
+    The outage is the rest of the time for which voters refuse other candidates (the last heartbeat
+    was up to one period ago), plus jitter, three round trips and the disk writes of one vote.
     """
     ms = in_ms(timing)
     best = ms["promise"] - ms["beacon"] + ms["rtt_max"] // 3

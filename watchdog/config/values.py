@@ -29,13 +29,13 @@ _is_interface: Final = re.compile(r"[^\s/:]{1,15}").fullmatch
 
 @dataclass(frozen=True, slots=True)
 class ValueKind:
-    """The name of a type of value in documentation and messages."""
+    """An annotation that names an option's type, such as "duration", for docs and errors."""
 
     word: str
 
 
 def refuse(what: str, why: str = "", hint: str = "") -> NoReturn:
-    """Reject a value; `diagnostics.translate` turns the exception into an `OptionProblem`."""
+    """Raise a pydantic validation error that states the problem, its reason and a hint."""
     raise PydanticCustomError(ERROR, "{what}", {"what": what, "why": why, "hint": hint})
 
 
@@ -255,7 +255,7 @@ def read_key_path(value: object) -> str:
 
 
 def read_command(value: object) -> tuple[str, ...]:
-    """Read a command without a shell: a path, or an array of path and arguments."""
+    """Parse a command, given as a path or an array of path and arguments; no shell will run it."""
     why = "it is started without a shell, so nothing splits or expands a string"
     if isinstance(value, str):
         if " " in value or "\t" in value:

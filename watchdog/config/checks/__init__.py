@@ -1,1 +1,1 @@
-"""The `[check.NAME]` tables."""
+"""Parses and validates the health checks (`[check.NAME]`) of the configuration file."""

@@ -1,6 +1,6 @@
-"""The parts of the plan for lifecheck and the health port: with all defaults, and times in ms.
+"""Resolves the settings of the health checks and the HTTP port: defaults filled in, times in ms.
 
-Lifecheck does not validate them again, so the options of a probe have every key of their kind.
+The health-check process does not validate them again, so each probe has every key of its kind.
 """
 
 from typing import Any
@@ -27,7 +27,7 @@ from watchdog.config.schema import Config
 
 
 def lifecheck_part(config: Config, node: str) -> dict[str, Any] | None:
-    """Return the plan section for the lifecheck process of `node`; None if it has no checks."""
+    """Return the settings of the health-check process on `node`; None if it runs no checks."""
     table = config.lifecheck
     checks = {} if config.nodes[node].role == "witness" else config.check
     if not checks:
@@ -54,7 +54,7 @@ def expectation(config: Config, node: str) -> dict[str, Any]:
 
 
 def http_part(config: Config) -> dict[str, Any] | None:
-    """Return the addresses of the health port and the agent check; None without `[http]`."""
+    """Return where the HTTP port and the HAProxy agent check listen; None without `[http]`."""
     if config.http is None:
         return None
     listen, agent = config.http.listen, config.http.agent_check
@@ -72,7 +72,7 @@ def check_row(name: str, check: CheckConfig) -> dict[str, Any]:
 
 
 def shared_row(name: str, check: CheckConfig) -> dict[str, Any]:
-    """Return the part of a check that all nodes share; the path of a pidfile may differ."""
+    """Return a check's settings for comparison between nodes, masking the local pidfile path."""
     row = check_row(name, check)
     for probe in row["probes"]:
         if probe["options"].get("pidfile") is not None:

@@ -1,4 +1,4 @@
-"""Validates the options of checks, lifecheck and health port against each other."""
+"""Finds conflicts between the options in `[check.NAME]`, `[lifecheck]` and `[http]`."""
 
 import ipaddress
 from collections.abc import Iterator, Mapping
@@ -33,7 +33,7 @@ _FIRST_CHECK: Final = (
     "`ps -eo args` shows of yours"
 )
 AGAIN_MS: Final = 1_000
-"""Time in ms after which an unconfirmed failure is checked again, if `every` is not shorter."""
+"""Delay in ms before an unconfirmed failure is probed again, unless the interval is shorter."""
 _RESTART_KEYS: Final = ("restart", "restarts", "restart_within", "restart_timeout")
 
 
@@ -146,7 +146,7 @@ def port_errors(cluster: ClusterConfig, http: HttpConfig | None) -> Iterator[Opt
 
 
 def _http_ports(http: HttpConfig) -> Iterator[tuple[str, HostPort, int]]:
-    """Yield key, value and usual port of the options that open a port."""
+    """Yield (option name, address, conventional port) for each listener in `[http]`."""
     yield "listen", http.listen, HTTP_PORT
     if http.agent_check is not None:
         yield "agent_check", http.agent_check, AGENT_PORT
@@ -199,7 +199,7 @@ def lifecheck_notices(
 
 
 def http_warnings(http: HttpConfig | None) -> Iterator[OptionProblem]:
-    """Warn of a port on an address that only one node has: all nodes use the same file."""
+    """Warn if `[http]` listens on one machine's address, because all nodes share the same file."""
     for key, listen, _ in () if http is None else _http_ports(http):
         host = ipaddress.ip_address(listen.host)
         if host.is_unspecified or host.is_loopback:
@@ -275,7 +275,7 @@ def _host_name(probe: ProbeConfig) -> Iterator[OptionProblem]:
 
 
 def _link_without_interface(probe: ProbeConfig) -> Iterator[OptionProblem]:
-    """Warn of a link-local address without an interface; IPv6 gateways usually have one."""
+    """Warn if a ping probe targets an IPv6 link-local address without naming the interface."""
     for address in probe.options.ping if isinstance(probe.options, PingOptions) else ():
         if "%" not in address and is_ipv6_link_local(address):
             yield OptionProblem(

@@ -170,7 +170,7 @@ KIND_KEYS: Final[dict[str, str]] = {
     **{kind: kind for kind in KINDS},
     **dict.fromkeys(PROCESS_KEYS, "process"),
 }
-"""Maps the key that starts an inline probe to the kind of the probe."""
+"""Maps the key that defines a probe directly in `[check.NAME]`, such as `pidfile`, to its kind."""
 
 
 class ProbeKind(BaseModel):
@@ -224,13 +224,13 @@ class ProbeConfig:
 
 @dataclass(frozen=True, slots=True)
 class CheckConfig:
-    """One valid check; it is DOWN as soon as one of its probes is."""
+    """A validated health check, which is DOWN as soon as one of its probes is DOWN."""
 
     options: CheckOptions
     probes: tuple[ProbeConfig, ...]
 
     def failure_action(self) -> tuple[str, int]:
-        """Return `on_fail` as (kind, N of `priority:-N`). The default depends on the probes."""
+        """Return a failed check's (action, priority penalty); the default depends on its probes."""
         if self.options.on_fail is not None:
             return self.options.on_fail
         only_pings = all(probe.kind == "ping" for probe in self.probes)

@@ -23,7 +23,7 @@ from watchdog.config.values import (
 PORT_MAX: Final = 65_535
 HTTP_PORT: Final = 8780
 AGENT_PORT: Final = 8781
-"""The usual port for the agent check of HAProxy; there is none by default."""
+"""The port that hints suggest for the HAProxy agent check, which is off by default."""
 PATTERN_SIZE_MAX: Final = 1_000
 TEXT_SIZE_MAX: Final = 4_096
 ITEMS_MAX: Final = 16
@@ -31,7 +31,7 @@ PENALTY_MAX: Final = 1_000
 EVERY_MIN_MS: Final = 50
 BOUND_MIN_MS: Final = 10
 ACCELERATORS: Final = ("process_connector", "exit_tracepoint", "exiting_poll")
-"""Ways to notice an exit earlier than with a pidfd, in order of preference."""
+"""The mechanisms that detect a process exit earlier than a pidfd does, in order of preference."""
 
 _endpoint: Final = re.compile(r"(?:\[([^\[\]]+)\]|([^:\[\]]+)):(\d{1,5})").fullmatch
 _LABEL: Final = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
@@ -48,7 +48,7 @@ class HostPort(NamedTuple):
 
 
 class FailureAction(NamedTuple):
-    """What happens while a check is DOWN; `by` is N of `priority:-N`."""
+    """The action for a failed check; `by` is the amount subtracted from the node's priority."""
 
     kind: str
     by: int = 0
@@ -93,7 +93,7 @@ def _looks_like_ipv4(host: str) -> bool:
 
 
 def read_listen(value: object, usual: int = HTTP_PORT) -> HostPort:
-    """Read `address:port` of a listening socket. `usual`: the port to suggest."""
+    """Parse the `address:port` of a listening socket; error hints suggest the port `usual`."""
     if isinstance(value, int) or (isinstance(value, str) and ":" not in value):
         port, host = (value, "127.0.0.1") if str(value).isdigit() else (usual, value)
         hint = f'write "{host or "127.0.0.1"}:{port}"'
@@ -155,7 +155,7 @@ def read_regex(value: object) -> str:
 
 
 def read_send(value: object) -> str:
-    """Read the text that is sent after connecting; control characters are allowed."""
+    """Validate the text that a TCP probe sends after connecting; control characters are allowed."""
     if not isinstance(value, str):
         refuse(f"needs a string, found {shown(value)}", hint=r'write it in quotes: "PING\r\n"')
     if not value or len(value) > TEXT_SIZE_MAX:
@@ -177,12 +177,12 @@ def read_prefixes(value: object) -> tuple[str, ...]:
 
 
 def read_addresses(value: object) -> tuple[str, ...]:
-    """Read one or several addresses to ping; one answer is enough."""
+    """Parse the address, or the array of addresses, of a ping probe."""
     return tuple(_read_ping_target(item) for item in _items(value, "an address"))
 
 
 def _read_ping_target(value: object) -> str:
-    """Read an address; a link-local one may have its interface: fe80::1%eth0."""
+    """Parse an address to ping; a link-local one may name its interface, as in fe80::1%eth0."""
     host, has_interface, interface = need_text(value).partition("%")
     address = read_target(host if has_interface else value)
     if not has_interface:

@@ -29,7 +29,7 @@ _has_latin: Final = re.compile(r"[A-Za-z]").search
 
 
 def plain(text: str) -> str:
-    """Return the text as typed: without invisible characters, and with look-alikes replaced."""
+    """Remove invisible characters from `text`, and replace look-alikes with their ASCII forms."""
     if text.isascii():
         return text
     return "".join(map(_typed, _word.sub(_in_one_script, text)))
@@ -46,7 +46,7 @@ class SuspiciousCharacter(NamedTuple):
 
 
 def first_odd(text: str, corrected: str) -> SuspiciousCharacter | None:
-    """Return the first character that `plain` or `visible` changed in `corrected`, or None."""
+    """Describe the first non-ASCII character of `text` that differs in `corrected`, if any."""
     for place, char in enumerate(text):
         if not char.isascii() and not corrected.startswith(text[: place + 1]):
             what = f"{named(char)} as character {place + 1}"
@@ -59,7 +59,7 @@ def first_odd(text: str, corrected: str) -> SuspiciousCharacter | None:
 
 
 def named(char: str) -> str:
-    """Describe a character, such as `an en dash \u2013 (U+2013)`, omitting it if invisible."""
+    """Describe a character, as in `an en dash \u2013 (U+2013)`; an invisible one is not shown."""
     name = unicodedata.name(char, "character without a name").lower()
     article = "an" if name[0] in "aeiou" else "a"
     shown = f" {char}" if _seen(char) == char else ""

@@ -35,7 +35,7 @@ def odd_values(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
 
 
 def _shell_words(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
-    """Find shell syntax such as `&&` or `$HOME` as an argument: the program gets it as text."""
+    """Warn of shell syntax such as `&&` or `$HOME` in commands, which are run without a shell."""
     for path, text, _ in _texts(data, ()):
         option = lookup(path)
         if option and option.kind == "command" and (text in SHELL_WORDS or _is_variable(text)):
@@ -45,7 +45,7 @@ def _shell_words(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
 
 
 def _texts(value: object, path: Path) -> Iterator[tuple[Path, str, bool]]:
-    """Yield each string with its path; True if it is the value itself or its first word."""
+    """Yield (path, string, is_first) for all nested strings; False marks later array elements."""
     match value:
         case str():
             yield path, value, True

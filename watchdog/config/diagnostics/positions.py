@@ -27,7 +27,7 @@ _CLOSING: Final = "]}"
 class KeyPositions:
     lines: dict[Path, int] = field(default_factory=dict)
     last: Path = ()
-    """The key or table of the last statement."""
+    """The path of the last key or table header in the TOML text."""
 
     def line(self, path: Path) -> int:
         """Return the line of `path`, or of the closest table around it; 1 if there is none."""
@@ -77,7 +77,7 @@ def positions(text: str) -> KeyPositions:
 
 
 def _key(text: str, at: int) -> tuple[Path, int]:
-    """Read a dotted key at `at`. Return it, and the index after it."""
+    """Parse the dotted TOML key at index `at`; return its parts and the index after it."""
     parts: list[str] = []
     while match := _KEY.match(text, at):
         parts.append(next(group for group in match.groups() if group is not None))
@@ -90,7 +90,7 @@ def _key(text: str, at: int) -> tuple[Path, int]:
 
 
 def _skip_value(text: str, at: int) -> int:
-    """Return the index after the value: the end of the line that closes all its brackets."""
+    """Return the index of the first line after the TOML value at `at`, which may span lines."""
     depth = 0
     while at < len(text):
         char = text[at]

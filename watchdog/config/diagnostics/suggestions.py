@@ -29,7 +29,7 @@ PROGRAMS: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 YES: Final = frozenset({"true", "yes", "on", "1", "enabled"})
 NO: Final = frozenset({"false", "no", "off", "0", "disabled", "none"})
 HIDDEN: Final = ("authkey_file", "send", "params", "fence_params")
-"""Options whose value may be a secret, or may have one by mistake; hints never show it."""
+"""Options whose values never appear in hints, because they may contain a secret."""
 EXAMPLE: Final = "write for example"
 EXAMPLES: Final[dict[str, tuple[object, ...]]] = {
     "name": ("alpha",),
@@ -53,7 +53,7 @@ EXAMPLES: Final[dict[str, tuple[object, ...]]] = {
     "duration": ("10s", "200ms"),
     "pair of durations": (["50ms", "150ms"],),
 }
-"""Examples for options that have no default, or an empty one."""
+"""Example values by type, shown in hints for options without a useful default."""
 _part: Final = re.compile(r"\s*(\d{1,9}(?:[.,]\d{1,3})?|[.,]\d{1,3})\s*([a-z]+)").match
 _UNITS: Final = {
     **dict.fromkeys(("ms", "msec", "msecs", "millisecond", "milliseconds"), 1),
@@ -247,7 +247,7 @@ def _listen(text: str) -> Iterator[str]:
 
 
 def _url(text: str) -> Iterator[str]:
-    """Yield a URL with the missing scheme; never one that may contain a password."""
+    """Yield corrections of a URL (escaped spaces, added scheme); none if it may hold a password."""
     if "@" in text:
         return
     yield text.replace(" ", "%20")

@@ -14,7 +14,7 @@ from watchdog.config.diagnostics.positions import positions
 from watchdog.config.errors import dotted
 
 SIZE_MAX: Final = 64 << 10
-"""For larger texts only the line is reported, because each correction reads the whole text."""
+"""Corrections are tried only on files up to this size, as each attempt parses the whole file."""
 LINE_SIZE_MAX: Final = 1000
 FIXES_MAX: Final = 4
 INLINE_LINES_MAX: Final = 40
@@ -43,7 +43,7 @@ FOREIGN_FORMATS: Final = (
 """Patterns that identify other file formats, each with its message and hint."""
 
 _is_odd_header: Final = re.compile(r"\s*\[+[\w-]+[\s:/]+[^\s\]]").match
-"""Matches `[nodes:alpha]`; `tomllib` reads `[nodes]` there before it reports the colon."""
+"""Matches a malformed header such as `[nodes:alpha]`, which `tomllib` may report as a duplicate."""
 
 
 class SyntaxDiagnosis(NamedTuple):
@@ -53,14 +53,14 @@ class SyntaxDiagnosis(NamedTuple):
 
 
 class TextPosition(NamedTuple):
-    """The position at which `tomllib` stopped; both numbers start at 1."""
+    """The line and column, both counted from 1, at which `tomllib` found an error."""
 
     line: int
     column: int
 
 
 class SyntaxFix(NamedTuple):
-    """One kind of mistake: a function that corrects it, its name, and what to do."""
+    """A common TOML mistake: a function that corrects it, a description, and a hint."""
 
     change: Callable[[list[str], int], list[str]]
     what: str
@@ -111,7 +111,7 @@ def _twice(text: str, position: TextPosition, message: str) -> SyntaxDiagnosis:
 
 
 def _fixes(text: str, position: TextPosition) -> list[SyntaxFix]:
-    """Return the corrections after which the line parses; [] if there are none."""
+    """Return the corrections that make the TOML line at `position` parse; [] if none do."""
     found: list[SyntaxFix] = []
     lines, now = text.split("\n"), position
     if len(lines[position.line - 1]) > LINE_SIZE_MAX:
@@ -133,7 +133,7 @@ def _fixes(text: str, position: TextPosition) -> list[SyntaxFix]:
 
 
 def _error(lines: list[str]) -> TextPosition | None:
-    """Return the position of the first error; None if the text is valid."""
+    """Return the position of the first TOML syntax error in `lines`, or None if there is none."""
     text = "\n".join(lines)
     try:
         tomllib.loads(text)

@@ -45,7 +45,7 @@ class InterfaceAddress(NamedTuple):
 
 
 def machine_addresses() -> frozenset[str]:
-    """Return all addresses of this network namespace. OSError if the kernel refuses."""
+    """Return all IP addresses of this network namespace. Raises OSError if netlink fails."""
     return frozenset(text for held in interface_addresses() for text in (held.address, held.peer))
 
 
@@ -61,7 +61,7 @@ def interface_addresses() -> list[InterfaceAddress]:
 
 
 def _read_dump(datagram: bytes, found: list[InterfaceAddress]) -> bool:
-    """Add the addresses in one datagram to `found`. True if the list is complete."""
+    """Add the addresses in one netlink datagram to `found`; return True at the end of the dump."""
     for message in messages(datagram):
         match message.kind:
             case netlink.NLMSG_DONE:
@@ -89,7 +89,7 @@ def _address(body: bytes) -> Iterator[InterfaceAddress]:
 
 
 def broadcasts(held: Iterable[InterfaceAddress]) -> dict[str, str]:
-    """Return the networks by their broadcast addresses. IPv6, /31 and /32 have none."""
+    """Map each broadcast address in `held` to its network. IPv6, /31 and /32 have none."""
     networks = [at.network for at in held if at.network.version == 4]
     return {str(one.broadcast_address): str(one) for one in networks if one.num_addresses > 2}
 
@@ -104,7 +104,7 @@ def is_local(address: str, machine: Iterable[str]) -> bool:
 def find_node(
     nodes: Mapping[str, NodeConfig], wanted: str | None, machine: frozenset[str]
 ) -> tuple[str | None, OptionProblem | None]:
-    """Return the local node's name or an error. If both are set, the problem is a warning."""
+    """Identify the local node; return (name, optional warning), or (None, error) on failure."""
     if wanted is not None:
         return _named(nodes, wanted, machine)
     here = [name for name, node in nodes.items() if is_local(node.address, machine)]

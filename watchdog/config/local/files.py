@@ -1,7 +1,7 @@
 """Checks the files that the configuration names, on this machine: keys, certificates and hooks.
 
 A key that others can read or guess is an error. A program that cannot run is only a warning,
-because the guardian checks it again before it runs it. The bytes of a key are not kept.
+because the daemon checks each program again before running it. The bytes of a key are not kept.
 """
 
 import os
@@ -27,7 +27,7 @@ from watchdog.system import executables
 from watchdog.wire import authkey
 
 USER: Final = "quorumdog"
-"""The user of the node process and the checks, if it exists."""
+"""The unprivileged account that runs the node process and the health checks, if it exists."""
 HOOKS: Final = ("escalation", "de_escalation", "state_change")
 CREDENTIAL: Final = "credential:"
 CREDENTIALS_ENV: Final = "CREDENTIALS_DIRECTORY"
@@ -36,7 +36,7 @@ _GUESSES: Final = "anyone who can connect can test keys offline, so the key must
 
 
 def key_file(value: str, env: Mapping[str, str]) -> str:
-    """Return the path of `authkey_file`, which may be a credential of systemd."""
+    """Return the path of a key file, resolving `credential:NAME` to a systemd credential."""
     if not value.startswith(CREDENTIAL):
         return value
     return f"{env.get(CREDENTIALS_ENV, '')}/{value.removeprefix(CREDENTIAL)}"
@@ -103,7 +103,7 @@ def _key_content(path: Path, file: str) -> Iterator[OptionProblem]:
 
 
 def key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
-    """Warn of usable but weak keys. Call `key_problems` first."""
+    """Warn of weak or unusable keys. The key files must already be known to be readable."""
     yield from socket_key_warnings(config, env)
     file = key_file(config.cluster.authkey_file, env)
     notice = authkey.read(_key_bytes(file)).notice
@@ -119,7 +119,7 @@ def key_warnings(config: Config, env: Mapping[str, str]) -> Iterator[OptionProbl
 
 
 def key_fingerprint(config: Config, env: Mapping[str, str]) -> str:
-    """Return the fingerprint of the authkey. Call `key_problems` first."""
+    """Return the fingerprint of the cluster's shared key, whose file must be readable."""
     content = _key_bytes(key_file(config.cluster.authkey_file, env))
     return authkey.fingerprint(authkey.of(content))
 
@@ -137,7 +137,7 @@ def _socket_key_problems(config: Config, env: Mapping[str, str]) -> Iterator[Opt
 
 
 def socket_key(config: Config, env: Mapping[str, str]) -> bytes | None:
-    """Return the key of the control socket, if it has one. Call `key_problems` first."""
+    """Read the control socket's key from its already validated file; None if none is configured."""
     file = config.ipc.authkey_file
     return None if file is None else clean(_key_bytes(key_file(file, env)))
 
@@ -199,7 +199,7 @@ def pki_problems(config: Config) -> Iterator[OptionProblem]:
 
 
 def pki_warnings(config: Config) -> Iterator[OptionProblem]:
-    """Find certificate files that the node process cannot read, after `pki_problems`."""
+    """Warn of TLS certificate and key files that the daemon's unprivileged user cannot read."""
     account = users.find(USER) if os.geteuid() == 0 else None
     if config.cluster.pki is None or account is None:
         return
@@ -213,7 +213,7 @@ def pki_warnings(config: Config) -> Iterator[OptionProblem]:
 
 
 def hook_marks(config: Config) -> dict[str, str]:
-    """Return a digest of each hook's file; the unprivileged node process cannot read them all."""
+    """Return a digest of each hook's files, which the unprivileged daemon may be unable to read."""
     hooks = {name: getattr(config.hooks, name) for name in HOOKS}
     marks = {name: executables.mark(argv) for name, argv in hooks.items() if argv is not None}
     return {name: mark.hex() for name, mark in marks.items() if mark}
@@ -230,7 +230,7 @@ def hook_warnings(config: Config, node: str | None = None) -> Iterator[OptionPro
 
 
 def check_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
-    """Find programs of checks that cannot run on this machine; a witness runs no checks."""
+    """Warn of health checks whose programs or files are unusable here; a witness runs no checks."""
     if node is not None and config.nodes[node].role == "witness":
         return
     account = users.find(USER) if os.geteuid() == 0 else None
@@ -306,7 +306,7 @@ def _run_by_guardian(
 def _run_by_lifecheck(
     path: Path, what: str, argv: tuple[str, ...], account: users.Account | None, *, only_fatal: bool
 ) -> Iterator[OptionProblem]:
-    """Find reasons why a check's program fails. It runs as the daemon's user, without a shell."""
+    """Yield reasons why `account` could not run a command probe's program without a shell."""
     found = list(_program(path, what, argv[0], as_root=False))
     yield from found
     if found:
@@ -364,7 +364,7 @@ def _program(path: Path, what: str, file: str, *, as_root: bool) -> Iterator[Opt
 
 
 def _writable(file: FilePath) -> FilePath | None:
-    """Return the file or its directory if all users may write there; sticky ones are safe."""
+    """Return `file` or its non-sticky directory, whichever is world-writable, or else None."""
     for place in (file, file.parent):
         mode = place.stat().st_mode
         if mode & stat.S_IWOTH and not (place != file and mode & stat.S_ISVTX):

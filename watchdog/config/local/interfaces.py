@@ -1,7 +1,7 @@
-"""Finds problems of VIPs with the interfaces of this machine, before an election needs them.
+"""Checks the configured VIPs against this machine's network interfaces and routes.
 
-Interfaces are looked up in the same way as by the guardian, so alternative names work too. All
-results are warnings, because an interface can be corrected while the daemon runs.
+Interfaces are looked up as they are when a VIP is added, so alternative names work too. All results
+are warnings, because an interface can be corrected while the daemon runs.
 """
 
 import contextlib

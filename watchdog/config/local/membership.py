@@ -23,7 +23,7 @@ from watchdog.core.settings import is_before_left_out
 from watchdog.plan.model import STORED_NOTICE
 
 Stored = Sequence[tuple[str, int]]
-"""(name, weight) of each member, as in the state record."""
+"""The (name, vote weight) of each member, as stored in the node's state file."""
 
 HOW_TO_CHANGE: Final = (
     "to change the membership while the cluster runs: `quorumdog node --help`; with a stop: "
@@ -49,11 +49,11 @@ class MembershipDiff:
     added: tuple[str, ...]
     dropped: tuple[str, ...]
     moved: tuple[tuple[str, str, str], ...]
-    """(name, stored address, address in the file)"""
+    """The (name, stored address, configured address) of each member whose address has changed."""
     reweighed: tuple[tuple[str, int, int], ...]
-    """(name, stored weight, weight in the file)"""
+    """The (name, stored weight, configured weight) of each member whose vote weight has changed."""
     others: tuple[str, ...] = ()
-    """Differences in roles or the port, which only a full stored `Membership` records."""
+    """Descriptions of differences in the witness roles or the cluster port."""
 
     def __bool__(self) -> bool:
         return bool(self.added or self.dropped or self.moved or self.reweighed or self.others)
@@ -76,7 +76,7 @@ class MembershipDiff:
 def compare(
     members: Sequence[Mapping[str, Any]], stored: Stored, addresses: Mapping[str, str]
 ) -> MembershipDiff:
-    """Compare the members of the plan with the stored ones; `addresses` may be incomplete."""
+    """Compare the configured members with those stored on disk; `addresses` may be incomplete."""
     file = {str(member["name"]): member for member in members}
     known = dict(stored)
     return MembershipDiff(
@@ -96,7 +96,7 @@ def compare(
 
 
 def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> MembershipDiff:
-    """Compare the plan's members with a full stored list, including roles and the port."""
+    """Compare the configured members with the stored membership, including roles and the port."""
     seats = {seat.name: seat for seat in listed.seats}
     weights = [(name, seat.weight) for name, seat in seats.items()]
     found = compare(members, weights, {name: seat.address for name, seat in seats.items()})
@@ -111,7 +111,7 @@ def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> Me
 
 
 def version_of(listed: Membership | None) -> list[int]:
-    """Return the version (era, number) of a stored member list. Elections do not change it."""
+    """Return a member list's two-part version, which elections do not change; [] for None."""
     return [] if listed is None else [listed.era, listed.number]
 
 
@@ -121,10 +121,10 @@ def reconcile(
     addresses: Mapping[str, str],
     listed: Membership | None = None,
 ) -> tuple[dict[str, Any], str | None]:
-    """Return the plan to start with, and an alarm text if it differs from the file.
+    """Return the settings to start with, and an alarm if the stored and configured members differ.
 
-    `stored` is None if this node has no valid record; a new node uses the list of the file.
-    Raises ConfigError (exit 2) if the file drops or moves a stored member without
+    `stored` is None if this node has no valid state file; the configured members are then used.
+    Raises ConfigError (exit 2) if the configuration drops or moves a stored member without
     --accept-membership.
     """
     result = dict(plan)
@@ -215,7 +215,7 @@ def _digest(plan: Mapping[str, Any], stored: Iterable[tuple[str, int]]) -> str:
 def accept(
     plan: Mapping[str, Any], stored: Stored, term: int, listed: Membership | None = None
 ) -> None:
-    """Record that the next start may accept exactly this membership change. Raises OSError."""
+    """Record on disk that the operator approved this exact membership change. Raises OSError."""
     text = json.dumps({**_change(plan, stored, listed), "term": term})
     _replace_file(Path(plan["data_dir"], ACCEPTED_FILE), text)
 
@@ -223,7 +223,7 @@ def accept(
 def is_accepted(
     plan: Mapping[str, Any], stored: Stored | None, term: int, listed: Membership | None = None
 ) -> bool:
-    """Return True if this membership change was accepted, and no node was left out since."""
+    """True if the operator approved this membership change, and no votes were removed since."""
     try:
         text = Path(plan["data_dir"], ACCEPTED_FILE).read_text(encoding="utf-8")
         accepted = json.loads(text)
@@ -263,7 +263,7 @@ def read_addresses(data_dir: str, cluster_id: str) -> dict[str, str]:
 
 
 def write_addresses(plan: Mapping[str, Any]) -> None:
-    """Store the addresses of the members for the next start. OSError if that fails.
+    """Store the members' addresses for the next start. Raises OSError on failure.
 
     On a failure the old file is removed: its addresses would look like members that have moved.
     """

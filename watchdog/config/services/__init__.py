@@ -1,1 +1,1 @@
-"""The `[service.NAME]` tables and `fence`."""
+"""Parses and validates the managed services (`[service.NAME]`) and the fence agent options."""

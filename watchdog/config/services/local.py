@@ -1,4 +1,4 @@
-"""`[service.NAME]` and `fence` on this machine: validation, and their plan sections.
+"""Validates the resource and fence agents on this machine, and resolves their settings.
 
 An agent runs as root, so its file permissions are checked like a hook's before its `meta-data`
 action is called. Plain programs are never run here. A witness needs no agents.
@@ -28,7 +28,7 @@ from watchdog.system import executables
 
 ACTION_MS: Final = 60_000
 UNIT_ACTION_MS: Final = 100_000
-"""Default timeout for unit actions; longer than systemd's own default of 90 s."""
+"""Default timeout for starting or stopping a systemd unit; longer than systemd's own 90 s."""
 MONITOR: Final = MonitorPlan(0, 10_000, 20_000)
 NO_META_DATA: Final = AgentMetadata({}, {}, {})
 FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
@@ -37,17 +37,17 @@ LIBRARY_PARAMETERS: Final = ("trace_ra", "trace_file")
 NEED_PACEMAKER: Final = frozenset(
     {"db2", "galera", "mariadb", "mysql", "pgsql", "pgsqlms", "rabbitmq-server-ha"}
 )
-"""To choose the node with the newest data, these agents compare attributes of all nodes."""
+"""OCF agents whose promotion needs Pacemaker's node attributes to find the newest data."""
 
 
 def services_part(config: Config, node: str) -> list[dict[str, Any]]:
-    """Return the services of `node` in the order of their start."""
+    """Return the resolved settings of the services that `node` runs, in start order."""
     names = [] if _is_witness(config, node) else start_order(config.service)
     return [encode(service_plan(name, config.service[name])) for name in names]
 
 
 def fence_part(config: Config) -> dict[str, Any] | None:
-    """Return the plan's `fence` section. A witness needs it to record the last VIP holder."""
+    """Return the fence agent's settings, or None. A witness needs them to track the VIP holder."""
     cluster, tables = config.cluster, config.cluster.fence_params or {}
     if cluster.fence is None:
         return None
@@ -59,7 +59,7 @@ def fence_part(config: Config) -> dict[str, Any] | None:
 
 
 def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
-    """Resolve one service. Precedence: configuration file, agent meta-data, defaults."""
+    """Resolve a service's settings from the configuration, else agent meta-data, else defaults."""
     agent = service.agent
     found = _describe(name, agent)
     meta = found if isinstance(found, AgentMetadata) else NO_META_DATA
@@ -169,7 +169,7 @@ def _can_promote(meta: AgentMetadata) -> bool:
 
 
 def _monitors(service: ServiceConfig, meta: AgentMetadata) -> Iterator[MonitorPlan]:
-    """Yield a monitor for each level; `every` and `timeout` of the service are for the lowest."""
+    """Yield a monitor per OCF check level; the service's `every` and `timeout` set the lowest."""
     lowest = min(meta.monitors.values(), default=MONITOR)
     levels = {lowest.level, *(n for n in meta.monitors if _is_usable(n, service, meta))}
     for place, row in enumerate(service.levels or [MonitorPlan(n, 0, 0) for n in sorted(levels)]):
@@ -183,10 +183,9 @@ def _monitors(service: ServiceConfig, meta: AgentMetadata) -> Iterator[MonitorPl
 
 
 def _is_usable(level: int, service: ServiceConfig, meta: AgentMetadata) -> bool:
-    """Return True if a monitor level has an interval and needs no parameter that is unset.
+    """Return True if an OCF check level has an interval and needs no parameter that is unset.
 
-    Level 10 of nginx has parameters such as `status10url`, and fails without a status page.
-    That of proftpd fails without a `test_user`.
+    For example, nginx level 10 fails without `status10url`, and proftpd without `test_user`.
     """
     own = {key for key in meta.parameters if re.search(rf"^test_|\D{level}(?!\d)", key)}
     return meta.monitors[level].every_ms > 0 and (not own or not own.isdisjoint(service.params))
@@ -221,7 +220,7 @@ def _describe(name: str, agent: AgentName) -> AgentMetadata | OptionProblem:
 
 @functools.lru_cache(maxsize=64)
 def _ask(name: str, file: str, _changed_ns: int) -> results.CallExit:
-    """Run `meta-data` once per agent version, so the plan uses the output that was validated."""
+    """Run an OCF agent's `meta-data` action, cached so that validation and later use agree."""
     return asyncio.run(running.run(calls.meta_data_call(name, file)))
 
 
@@ -239,7 +238,7 @@ def _where_to_get(agent: AgentName) -> str:
 
 
 def _similar(word: str, known: Collection[str], cutoff: float = 0.6) -> str:
-    """Like `did_you_mean`, but ignoring the case of the known names."""
+    """Return a "did you mean ...?" hint for `word`, ignoring case; "" if nothing is similar."""
     spelled = {name.lower(): name for name in known}
     close = difflib.get_close_matches(word.lower(), spelled, n=1, cutoff=cutoff)
     return f"did you mean `{spelled[close[0]]}`? " if close else ""

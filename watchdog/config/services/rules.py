@@ -24,7 +24,7 @@ ONLY_FOR: Final = {
     "demote_timeout": ("ocf",),
     "status": ("lsb", "program"),
 }
-"""Options that only some kinds of agents have."""
+"""Maps each service option that is limited to certain kinds of agent to those kinds."""
 
 
 def service_errors(
@@ -103,7 +103,7 @@ def fence_errors(
 
 
 def is_on_shared_storage(service: ServiceConfig) -> bool:
-    """Return `shared_storage` if set; otherwise whether the agent attaches a shared disk."""
+    """Return the service's `shared_storage` option; if unset, whether its agent attaches a disk."""
     if service.shared_storage is not None:
         return service.shared_storage
     _, kind, target = service.agent
@@ -115,7 +115,7 @@ def is_on_shared_storage(service: ServiceConfig) -> bool:
 
 
 def start_order(services: Mapping[str, ServiceConfig]) -> list[str]:
-    """Return the names in the order of the file, as far as `after` and `before_vip` allow."""
+    """Order the services for start-up: by their dependencies, and otherwise as configured."""
     waiting = sorted(
         services, key=lambda n: (services[n].where != "everywhere", not services[n].before_vip)
     )

@@ -59,7 +59,7 @@ def read_agent(value: object) -> AgentName:
 
 
 def read_params(value: object) -> dict[str, str]:
-    """Read a table of strings; numbers and booleans become their text."""
+    """Parse a table of agent parameters, converting numbers and booleans to strings."""
     if not isinstance(value, dict):
         refuse(f"needs a table, found: {type_word(value)}", hint='write { name = "value" }')
     params = {}
@@ -78,7 +78,7 @@ def read_params(value: object) -> dict[str, str]:
 
 
 def read_fence_params(value: object) -> dict[str, dict[str, str]]:
-    """Read parameters for all nodes, which get the key "", and tables for single nodes."""
+    """Parse fence agent parameters by node name; those common to all nodes get the key ""."""
     if not isinstance(value, dict):
         return {"": read_params(value)}
     tables = {name: read_params(row) for name, row in value.items() if isinstance(row, dict)}
@@ -103,7 +103,7 @@ def read_names(value: object) -> tuple[str, ...]:
 
 
 def read_levels(value: object) -> tuple[MonitorPlan, ...]:
-    """Read `[0, { level = 10, every = "1m" }]`; omitted durations are 0."""
+    """Parse OCF check levels like `[0, { level = 10, every = "1m" }]`; omitted durations are 0."""
     hint = 'write [0, 10], or [0, { level = 10, every = "1m", timeout = "30s" }]'
     if not isinstance(value, list) or not 0 < len(value) <= LEVELS_MAX:
         refuse(f"needs an array of 1 to {LEVELS_MAX} levels, found {shown(value)}", hint=hint)
