@@ -33,7 +33,7 @@ def line(style: LogStyle, level: Level, event: str, fields: Mapping[str, Value],
 
 
 def cut_for_pipe(line: bytes) -> bytes:
-    """Truncate a log line to PIPE_LINE_MAX bytes, keeping its newline."""
+    """Truncate a log line, keeping its newline, so that a pipe accepts it without blocking."""
     return line if len(line) <= PIPE_LINE_MAX else line[: PIPE_LINE_MAX - 1] + b"\n"
 
 

@@ -7,11 +7,11 @@ is empty its lines are only counted, and the next line that is written reports t
 from typing import Final
 
 BURST: Final = 100
-"""Bucket size: the largest burst of lines of one event. Normal operation stays below it."""
+"""The largest burst of log lines allowed for one event. Normal operation stays below it."""
 PER_S: Final = 1.0
-"""Refill rate: sustained lines per second for one event."""
+"""The sustained number of log lines per second allowed for one event."""
 EVENTS_MAX: Final = 256
-"""Limit on the number of buckets. Event names come from the code, which has fewer."""
+"""Maximum number of event names that are rate-limited separately; the code has fewer."""
 OTHER: Final = "other"
 
 

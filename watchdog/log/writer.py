@@ -81,7 +81,7 @@ class LogWriter:
         self._lines.put(self._line(level, event, {**fields, **more}))
 
     def close(self) -> None:
-        """Flush the queue and stop the writer thread, waiting at most CLOSE_TIMEOUT_S."""
+        """Flush the queued log lines and stop the writer thread, waiting at most 0.5 s."""
         if self._is_open:
             self._is_open = False
             self._report_lost()

@@ -3,7 +3,7 @@
 The program has finished when its first process has exited. Its process group is only ever killed
 before that process is reaped: until then the kernel cannot reuse the group ID, so no unrelated
 process is killed. Nothing waits for a killed process, which may be stuck in the kernel; it is
-reaped whenever it exits. The guardian must not import this module.
+reaped whenever it exits. The privileged (guardian) process must not import this module.
 """
 
 import asyncio
@@ -142,7 +142,7 @@ def reap_orphans() -> None:
 
 
 def popen(argv: Sequence[str], output: int, **options: Any) -> int:  # noqa: ANN401
-    """Start a program for a ChildProcess with `options` of subprocess.Popen; return its pid."""
+    """Start a program in a new session, writing to the descriptor `output`; return its pid."""
     streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
     process = subprocess.Popen(argv, start_new_session=True, **streams | options)
     process.returncode = UNKNOWN_EXIT  # keeps the subprocess module from reaping it
@@ -150,7 +150,7 @@ def popen(argv: Sequence[str], output: int, **options: Any) -> int:  # noqa: ANN
 
 
 def posix_spawn(path: str, argv: Sequence[str], environment: Mapping[str, str], output: int) -> int:
-    """Like `popen`, but never forks, and restores the default handling of every signal."""
+    """Spawn a program in a new session with default signal handling; return its pid. No fork."""
     return os.posix_spawn(
         path,
         tuple(argv),

@@ -11,7 +11,7 @@ import shlex
 from typing import Final, NamedTuple
 
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-"""The search path of hooks and command probes, and so of `#!/usr/bin/env NAME`."""
+"""The PATH with which hooks and command probes run, and which `#!/usr/bin/env NAME` searches."""
 HEAD_SIZE: Final = 4096
 WHOLE_SIZE: Final = 64 << 10
 UTF8_BOM: Final = b"\xef\xbb\xbf"

@@ -39,7 +39,7 @@ def timerfd_settime(fd: int, at_ns: int) -> None:
 
 
 def mlockall() -> None:
-    """Lock this process's pages in memory on first use, so that they are never paged out."""
+    """Lock each page of this process in memory once it is touched, so it is never paged out."""
     _checked(_LIBC.mlockall(MCL_CURRENT | MCL_FUTURE | MCL_ONFAULT), "mlockall")
 
 

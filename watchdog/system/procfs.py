@@ -19,7 +19,7 @@ FIRST_NS: Final = (("pid", 0xEFFFFFFC), ("user", 0xEFFFFFFD))
 """Inode numbers of the kernel's initial namespaces."""
 PF_EXITING: Final = 0x4
 PF_SIGNALED: Final = 0x400
-"""Killed by a signal: the process will exit, even if it is still writing its core dump."""
+"""The /proc/PID/stat flag of a process that a signal has killed, even while it is dumping core."""
 _STAT_SIZE: Final = 1024
 _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
 
@@ -34,7 +34,7 @@ class ProcStat(NamedTuple):
     cpu_ticks: int
     threads: int
     start: int
-    """Clock ticks after boot. Together with the pid, this identifies a process."""
+    """The start time in clock ticks after boot. Together with the pid, it identifies a process."""
     rss: int
     """Resident memory in bytes."""
 
@@ -54,14 +54,14 @@ def read(path: str, size: int) -> bytes:
 
 
 def read_all(path: str) -> bytes:
-    """Return a whole file, up to ALL_SIZE_MAX bytes; b"" if it cannot be read."""
+    """Return the contents of a file, up to 1 MiB; b"" if it cannot be read."""
     with contextlib.suppress(OSError), open(path, "rb") as file:
         return file.read(ALL_SIZE_MAX)
     return b""
 
 
 def command(pid: int) -> bytes:
-    """Return the command line with a space after each argument, from a thread if necessary."""
+    """Return a process's arguments, each followed by a space, even if its main thread exited."""
     line = read(f"/proc/{pid}/cmdline", COMMAND_SIZE_MAX)
     if not line:
         line = _command_of_threads(pid)
@@ -97,7 +97,7 @@ def stat(pid: int, task: int | None = None) -> ProcStat | None:
 
 
 def parse_stat(line: bytes) -> ProcStat | None:
-    """Parse the fields after the process name, which may contain spaces and parentheses."""
+    """Parse a /proc/PID/stat line, whose process name may contain spaces and parentheses."""
     field = line[line.rfind(b")") + 1 :].split(None, 22)
     try:
         return ProcStat(

@@ -1,4 +1,4 @@
-"""Reads and durably writes a two-slot file (see slot_format).
+"""Reads and writes a crash-safe file that alternates between two copies (slots) of a record.
 
 A record is durable only after fdatasync has succeeded. The slot with the newest durable record is
 never overwritten: a failed write is retried on the same slot. After an I/O error the kernel may
@@ -23,7 +23,7 @@ class FileStat(NamedTuple):
 
 
 class Disk:
-    """The system calls on slot files. Tests substitute a fake to inject I/O errors."""
+    """The system calls for the crash-safe state files. Tests substitute a fake to inject errors."""
 
     def open(self, path: str, *, create: bool) -> int:
         """Open a file for reading and writing, without following a link or blocking on a FIFO."""
@@ -69,10 +69,10 @@ DISK: Final = Disk()
 
 
 class SlotFile:
-    """A two-slot file. Call `load` or `read` first, then `write` from one thread at a time.
+    """A crash-safe file that alternates between two copies of a record.
 
-    `source` is a function that opens the file, or the descriptor of a file that this process has
-    inherited and cannot reopen. All methods except `close` may raise OSError.
+    Read it first, then write from one thread at a time. `source` is a function that opens the file,
+    or an inherited descriptor that cannot be reopened. All methods but `close` may raise OSError.
     """
 
     def __init__(
@@ -90,7 +90,7 @@ class SlotFile:
         return self._fd
 
     def load(self) -> SlotContents:
-        """Return the newest record and any damage. Call it first: allocating hides truncation."""
+        """Read the newest record and any damage. Call before fallocate, which hides truncation."""
         raw = self._disk.read(self.descriptor(), FILE_SIZE + 1)
         contents = slot_format.choose(raw, *self._owner)
         self._seq, self._slot = contents.seq, contents.next_slot

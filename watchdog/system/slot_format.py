@@ -1,4 +1,4 @@
-"""The format of a two-slot file, whose record either survives a power cut or is known damaged.
+"""The format of a file with two copies (slots) of a record, so that a power cut is survivable.
 
 Each write goes to the slot that does not hold the newest record, so an interrupted write cannot
 damage that record. A slot is valid only if its SHA-256 matches and it belongs to this cluster and
@@ -22,7 +22,7 @@ FILE_SIZE: Final = SLOTS * SLOT_SIZE
 _MAGIC: Final = b"QDSLOT"
 _VERSION: Final = 1
 _HEAD: Final = struct.Struct(">6sBBHQ32s")
-"""Magic, version, name length, payload length, seq, cluster ID. Name, payload and hash follow."""
+"""The slot header: magic, version, name length, payload length, sequence number and cluster ID."""
 _SUM_SIZE: Final = hashlib.sha256().digest_size
 _NODE_SIZE_MAX: Final = 63
 
@@ -38,7 +38,7 @@ class SlotDamage(Enum):
 
 @dataclass(frozen=True, slots=True)
 class SlotContents:
-    """The result of reading a two-slot file.
+    """The result of reading a crash-safe file that holds two copies (slots) of a record.
 
     If `fault` is None, `payload` is the newest record. If it is DAMAGED, any payload may be an
     older record, and is only a lower bound. After any fault, write the next record to both slots,
@@ -54,7 +54,7 @@ class SlotContents:
 
 @dataclass(frozen=True, slots=True)
 class _Slot:
-    """A decoded slot. If `fault` is None, `seq` and `payload` are valid and belong to this node."""
+    """One of the file's two copies of the record; valid and this node's own if `fault` is None."""
 
     index: int
     fault: SlotDamage | None
@@ -68,7 +68,7 @@ def offset(slot: int) -> int:
 
 
 def encode(seq: int, payload: bytes, cluster_id: bytes, node: str) -> bytes:
-    """Encode a record, which must fit, as one slot. `seq` starts at 1 and grows with each write."""
+    """Encode a record, which must fit, as a checksummed 4 KiB block. `seq` counts writes from 1."""
     name = node.encode("ascii")
     assert len(cluster_id) == 32
     assert 0 < len(name) <= _NODE_SIZE_MAX
@@ -80,7 +80,7 @@ def encode(seq: int, payload: bytes, cluster_id: bytes, node: str) -> bytes:
 
 
 def choose(raw: bytes, cluster_id: bytes, node: str) -> SlotContents:
-    """Return the newest record in `raw`, the contents of the whole file. Never raises."""
+    """Return the newer valid one of the two record copies in the file `raw`. Never raises."""
     if not any(raw):
         return SlotContents(None, 0, 0, SlotDamage.BLANK, "nothing was ever written")
     read = [_read(index, raw, cluster_id, node) for index in range(SLOTS)]
@@ -110,7 +110,7 @@ def _damage(raw: bytes, read: list[_Slot]) -> Iterator[str]:
 
 
 def _read(index: int, raw: bytes, cluster_id: bytes, node: str) -> _Slot:
-    """Read one slot. Only the lengths are used before the checksum is verified."""
+    """Decode copy `index` of the record, using only its lengths before the checksum is verified."""
     slot = raw[offset(index) : offset(index + 1)]
     if not any(slot):
         return _Slot(index, SlotDamage.BLANK)

@@ -12,7 +12,7 @@ NETLINK_SOCK_DIAG: Final = 4
 SOCK_DIAG_BY_FAMILY: Final = 20
 SOCK_DESTROY: Final = 21
 OPEN_STATES: Final = sum(1 << state for state in (1, 3, 4, 8, 9, 11))
-"""TCP states in which the peer may still be waiting.
+"""The TCP states in which the peer may still be waiting, as a bit mask.
 
 They are ESTABLISHED, SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK and CLOSING.
 """
@@ -47,7 +47,7 @@ class TcpEndpoints(NamedTuple):
 
 
 def decode(records: bytes) -> Iterator[TcpEndpoints]:
-    """Decode records from `TcpEndpoints.encode`, skipping truncated and mixed-family ones."""
+    """Decode 36-byte TCP connection records, skipping truncated and mixed-family ones."""
     whole = records[: len(records) - len(records) % _ENDPOINTS.size]
     for local_port, remote_port, *addresses in _ENDPOINTS.iter_unpack(whole):
         local, remote = (address.removeprefix(_V4_MAPPED) for address in addresses)
@@ -70,7 +70,7 @@ def open_connections(addresses: Collection[bytes]) -> Iterator[TcpEndpoints]:
 
 
 def abort(connection: TcpEndpoints, interface: int) -> None:
-    """Make the local socket fail with ECONNABORTED. Raises OSError.
+    """Destroy the local socket of `connection`, so its owner gets ECONNABORTED. Raises OSError.
 
     Without CAP_NET_ADMIN or CONFIG_INET_DIAG_DESTROY nothing happens.
     """
@@ -93,7 +93,7 @@ def abort_half_open_clients(connections: Iterable[TcpEndpoints], interface: int)
 def _find(
     kernel: socket.socket, connection: TcpEndpoints, interface: int, states: int
 ) -> tuple[int, bytes] | None:
-    """Return the family and the ID of a socket. The cookie in the ID matches no other socket."""
+    """Return the family and unique sock_diag ID of a socket in one of `states`, or else None."""
     wanted = _ENDPOINTS.pack(*connection) + struct.pack("=I", interface) + _ANY_COOKIE
     kernel.send(_request(SOCK_DIAG_BY_FAMILY, 0, connection.family, wanted))
     for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE, socket.MSG_DONTWAIT)):

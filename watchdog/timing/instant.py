@@ -2,8 +2,8 @@
 
 CLOCK_BOOTTIME keeps counting during a suspend, but time daemons may slew it (chrony by about 10 %).
 CLOCK_MONOTONIC_RAW is never slewed, but stops during a suspend. The *holder* of a lease uses the
-larger elapsed time, so its lease expires early. A *voter* uses the smaller one, so it keeps its
-promise to the holder for long enough (docs/election.md, "Clocks"). Pure.
+larger elapsed time, so its lease expires early. A *voter* uses the smaller one, so it refuses other
+candidates for long enough (docs/election.md, "Clocks"). No I/O.
 """
 
 from typing import Final, NamedTuple
@@ -24,7 +24,7 @@ class Instant(NamedTuple):
 
 
 def elapsed_hi(now: Instant, then: Instant) -> int:
-    """Return the ns from `then` to `now` by the faster clock, as a lease holder must count."""
+    """Return the elapsed ns by the faster of the two clocks, so a leader's lease expires early."""
     (boot_ns, raw_ns), (then_boot_ns, then_raw_ns) = now, then
     boot_ns -= then_boot_ns
     raw_ns -= then_raw_ns
@@ -32,7 +32,7 @@ def elapsed_hi(now: Instant, then: Instant) -> int:
 
 
 def elapsed_lo(now: Instant, then: Instant) -> int:
-    """Return the ns from `then` to `now` by the slower clock, as a voter must count."""
+    """Return the elapsed ns by the slower of the two clocks, so a voter outwaits the lease."""
     (boot_ns, raw_ns), (then_boot_ns, then_raw_ns) = now, then
     boot_ns -= then_boot_ns
     raw_ns -= then_raw_ns

@@ -14,22 +14,22 @@ class Timing:
     """The election's intervals and timeouts, which are the same on every node of a cluster."""
 
     beacon_ns: int
-    """Interval between the leader's lease renewals (BEACON rounds), and between HELLO messages."""
+    """Interval between the leader's heartbeats, and between each node's peer status messages."""
     repeat_ns: int
     """Delay before the leader retries a lease renewal that no quorum has acknowledged."""
     soft_ns: int
-    """Lease duration, from the sending of a renewal. On expiry the guardian de-escalates."""
+    """Lease duration, counted from sending a heartbeat. On expiry, releasing the VIPs begins."""
     deesc_ns: int
-    """Timeout of the de-escalation hook; 0 if there is no such hook."""
+    """Timeout of the hook that runs when the VIPs are released; 0 if there is no such hook."""
     drop_ns: int
     slack_ns: int
-    """The longest scheduling delay of the guardian that the timing allows for."""
+    """The longest tolerated scheduling delay of the privileged process that releases the VIPs."""
     ticket_ns: int
-    """How long after it was sent a lease renewal may still open the kernel gate for the VIPs."""
+    """How long after it was sent a lease renewal may still unblock VIP traffic in nftables."""
     hard_ns: int
     """Time from the sending of the last lease renewal by which the VIPs must be released."""
     promise_ns: int
-    """Minimum time that a voter refuses other candidates after a renewal, or after starting."""
+    """How long a voter refuses other candidates after a leader's heartbeat, or after start-up."""
     slot_ns: int
     """Delay between the election timeouts of two candidates of successive rank."""
     jitter_ns: int
@@ -39,15 +39,15 @@ class Timing:
     reach_ns: int
     """A peer counts as reachable if a message from it has arrived within this time."""
     vote_wait_ns: int
-    """Timeout for a candidate to win a quorum, and for a new leader to escalate."""
+    """Timeout for a candidate to win a quorum, and for a new leader to begin acquiring the VIPs."""
     retry_min_ns: int
     retry_max_ns: int
     min_left_ns: int
-    """Minimum remaining lease time needed to start an escalation."""
+    """The lease time that must remain for a leader to begin acquiring the VIPs."""
     rtt_max_ns: int
     """The longest network round trip that the timing allows for."""
     probe_ns: int
-    """Duration of the first probe for another host that still answers for a VIP."""
+    """How long the first network probe waits for another host that still answers for a VIP."""
     standdown_ns: int
     """How long a node ranks behind all others after it has lost or resigned the leadership."""
     reserve_ns: int
@@ -58,10 +58,10 @@ class Timing:
 
     @property
     def hard_ms(self) -> int:
-        """`hard_ns` as sent in VOTE, BEACON and HELLO messages: whole ms, rounded up."""
+        """The deadline for releasing the VIPs, as sent to peers: in whole ms, rounded up."""
         return -(-self.hard_ns // MS)
 
     @property
     def promise_ms(self) -> int:
-        """`promise_ns` as sent in HELLO messages: whole ms, rounded down so as not to overstate."""
+        """How long this voter refuses other candidates, as sent to peers: in ms, rounded down."""
         return self.promise_ns // MS

@@ -15,7 +15,7 @@ class RestartBudget(Generic[Time]):
     def __init__(self, limit: int, window: int, elapsed: Callable[[Time, Time], int]) -> None:
         self.limit, self.window, self._elapsed = limit, window, elapsed
         self.spent: list[Time] = []
-        """The times of recent restarts. `is_exhausted` drops those that have left the window."""
+        """The times of recent restarts; expired ones are pruned when the limit is checked."""
 
     def is_exhausted(self, now: Time) -> bool:
         self.spent = [then for then in self.spent if self._elapsed(now, then) < self.window]

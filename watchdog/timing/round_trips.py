@@ -10,7 +10,7 @@ from typing import Final
 MARGIN_MS: Final = 5
 """Tolerance for the latency that a busy host adds; too small to affect an election."""
 WAN_MS: Final = 300
-"""The `rtt_max` of `timing = "wan"`."""
+"""The longest round trip, in ms, that the "wan" timing profile allows for."""
 
 
 def too_long(measured_ms: Mapping[str, float | None], rtt_max_ms: int) -> str:
