@@ -9,7 +9,7 @@ from watchdog.core.states import TABLE, State, Transition, Trigger
 
 MEANS = {
     State.LOADING: "reads its state, waits until old promises are over, waits for its guardian",
-    State.WAITING_FOR_QUORUM: "ready, but does not hear a quorum and follows no coordinator",
+    State.WAITING_FOR_QUORUM: "ready, but does not reach a quorum and follows no coordinator",
     State.STANDBY: "may vote and stand for election",
     State.COORDINATOR: "leads; it has the VIPs when the guardian reports that they are up",
     State.IN_NW_TROUBLE: "its own interface or address does not work",
@@ -17,7 +17,7 @@ MEANS = {
 BECAUSE = {
     Trigger.LOADING_FINISHED: "the state is intact, old promises are over, the guardian is there",
     Trigger.QUORUM_FOUND: "hears a quorum, or follows a live coordinator",
-    Trigger.QUORUM_LOST: "does not hear a quorum any more, and does not lead",
+    Trigger.QUORUM_LOST: "does not reach a quorum any more, and does not lead",
     Trigger.ELECTION_WON: "a quorum voted for it",
     Trigger.STEPPED_DOWN: "it does not lead any more, and the guardian has removed the VIPs",
     Trigger.STATE_FORGOTTEN: "the clock jumped, or the guardian was lost: the node starts over",

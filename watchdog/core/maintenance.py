@@ -255,7 +255,7 @@ def attribution(work: MaintenanceEntry) -> str:
 def lasting(work: MaintenanceEntry) -> str:
     """Describe the total duration of an entry, such as `for 1 h 30 min`."""
     if work.for_ms >= FOREVER_MS:
-        return "without an end"
+        return "indefinitely"
     minutes, seconds = divmod(-(-work.for_ms // 1000), 60)
     hours, minutes = divmod(minutes, 60)
     days, hours = divmod(hours, 24)

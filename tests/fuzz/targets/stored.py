@@ -181,7 +181,7 @@ def ledger() -> Target:
         except LedgerError:
             return REFUSED
         assert isinstance(found, LedgerRecord)
-        assert note == "" or found.dirty, "damage, and no hook is owed"
+        assert note == "" or found.dirty, "damage, and no hook is pending"
         return VALID if not note else PAST
 
     return Target("ledger", make, judge, past_min=40, valid_min=5)

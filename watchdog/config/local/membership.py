@@ -190,8 +190,8 @@ def _refuse_too_many_dropped(plan: Mapping[str, Any], stored: Stored) -> None:
         what = f"the file drops {', '.join(dropped)} at once, a quorum of the stored members"
         why = "a new membership takes effect only once the remaining old members have no quorum"
         remedy = (
-            "if they are running: remove them in several smaller steps. If they are gone for "
-            "good: keep them in the file, start the daemon, and "
+            "if they are running: remove them in several smaller steps. If they are gone "
+            "permanently: keep them in the file, start the daemon, and "
             f"`quorumdog form --without {','.join(dropped)}`; after that this file is accepted"
         )
         raise ConfigError([ConfigDiagnostic(str(plan["config_file"]), what, why, remedy)])

@@ -253,7 +253,7 @@ class Handover:
 
     def forget(self, now: Instant) -> None:
         """Cancel any handover, because leadership has ended without a confirmed VIP removal."""
-        self._drop("the tenure ended", now)
+        self._drop("the coordinator stepped down", now)
         self.resignation = None
 
     def repeat_releases(self, now: Instant) -> None:

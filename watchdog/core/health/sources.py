@@ -23,7 +23,7 @@ from watchdog.status.reasons import Reason, ReasonCode
 
 SOURCES_MAX: Final = 64
 """The limit on health reporters, which exceeds the control socket's limit on clients."""
-NOT_SEEN: Final = Reason(ReasonCode.ELSEWHERE, f"{legacy.NOT_HERE}nothing has been looked at yet")
+NOT_SEEN: Final = Reason(ReasonCode.ELSEWHERE, f"{legacy.NOT_HERE}nothing has been checked yet")
 ALWAYS: Final = 0
 """The `epoch` of a health report that counts whether or not this node holds the VIPs."""
 

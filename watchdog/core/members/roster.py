@@ -299,9 +299,9 @@ class Roster:
         if not self._may_lead(peer.hello):
             why = peer.hello.unfit
             if why:
-                return f"may not lead now: {why}"
-            return "may not lead now; `quorumdog status` on that node says why"
-        return "" if peer.hello.quorum_connected else "does not hear a quorum"
+                return f"is not eligible: {why}"
+            return "is not eligible; `quorumdog status` on that node says why"
+        return "" if peer.hello.quorum_connected else "does not reach a quorum"
 
     def order_of(self, name: str) -> Order:
         """Return a peer's rank as a candidate, from its latest status; greater is better."""

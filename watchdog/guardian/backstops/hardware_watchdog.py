@@ -54,7 +54,9 @@ class HardwareWatchdog:
         try:
             os.write(self._fd, b"\0")
         except OSError as error:
-            return f"{self._path} cannot be petted: {error.strerror}; it will reset this machine"
+            return (
+                f"{self._path} refuses the keepalive: {error.strerror}; it will reset this machine"
+            )
         return ""
 
     def close(self) -> str:
@@ -110,7 +112,7 @@ def _file_problem(path: str) -> str:
             f"(`wdctl` shows what there is; softdog is the kernel's own, in software)"
         )
     if not stat.S_ISCHR(mode):
-        return "is no device"
+        return "is not a device"
     if not os.access(path, os.W_OK):
         return "may not be written to by this user; run the guardian as root"
     return ""
@@ -191,6 +193,6 @@ def _why_not_opened(error: OSError) -> str:
     if error.errno == errno.EBUSY:
         return (
             "another program has opened it, and only one may; check RuntimeWatchdogSec= in "
-            "/etc/systemd/system.conf, at watchdogd and sbd"
+            "/etc/systemd/system.conf, watchdogd and sbd"
         )
     return error.strerror or str(error)

@@ -182,7 +182,7 @@ class Deadline:
                 self._claims.on_interface_changed(how, was_down=was_down)
             case act.WatchdogFailed(why):
                 self._out.append(act.RaiseAlarm("watchdog_failed", why))
-                self._on_backstop_lost("the hardware watchdog cannot be petted")
+                self._on_backstop_lost("the hardware watchdog refuses the keepalive")
             case act.SentinelLost(why):
                 self._out.append(act.RaiseAlarm("sentinel_lost", why))
                 self._on_backstop_lost("the sentinel is gone")

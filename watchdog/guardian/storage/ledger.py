@@ -68,7 +68,7 @@ class LedgerFile:
             raise LedgerError(
                 f"{self.path}: a record of {len(loaded.payload)} bytes, not {_RECORD.size}: "
                 "another version of quorumdog wrote it; run that one, or remove the file if "
-                "its VIPs are off and no hook is owed"
+                "its VIPs are off and no hook is pending"
             )
         if loaded.fault is slot_format.SlotDamage.DAMAGED:
             # The newest record may be the damaged one. So the epoch is only a lower bound, and the
@@ -176,7 +176,7 @@ def open_own(path: str) -> int:
 def _distrust_reason(status: os.stat_result) -> str:
     """Return why a file is untrusted, or "". Its directory belongs to the unprivileged user."""
     if not stat.S_ISREG(status.st_mode):
-        return "it is no regular file; move it away"
+        return "it is not a regular file; move it away"
     if status.st_uid != os.geteuid():
         owner, mine = status.st_uid, os.geteuid()
         return f"it belongs to uid {owner}, not to {mine}; verify the file, then chown it back"

@@ -216,7 +216,7 @@ def test_has_entries_checks_whether_a_peer_has_an_entry():
         (90_000, "for 1 min 30 s"),
         (5_400_000, "for 1 h 30 min"),
         (3 * 86_400_000, "for 3 d"),
-        (FOREVER_MS, "without an end"),
+        (FOREVER_MS, "indefinitely"),
     ],
 )
 def test_durations_are_formatted_for_display(for_ms: int, text: str) -> None:

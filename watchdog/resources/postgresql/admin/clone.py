@@ -35,10 +35,12 @@ _progress: Final = re.compile(r"\d+/(\d+) kB \((\d+)%\)")
 def require_possible(instance: Installation, source: SourceServer) -> None:
     """Raise AdminError if tablespaces, links or mount points prevent a re-clone."""
     if files.has_tablespaces(instance.data) or source.tablespaces():
-        raise AdminError("it has tablespaces, which must be copied by hand")
+        raise AdminError("it has tablespaces, which must be copied manually")
     for name in _entries(instance.data) - node_files.names(instance):
         if (instance.data / name).is_symlink() or (instance.data / name).is_mount():
-            raise AdminError(f"{instance.data / name} is a link or a mount point; re-clone by hand")
+            raise AdminError(
+                f"{instance.data / name} is a link or a mount point; re-clone manually"
+            )
 
 
 def _entries(directory: Path) -> set[str]:

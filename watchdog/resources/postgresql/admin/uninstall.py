@@ -87,7 +87,7 @@ def main() -> None:
                 release(data_dir / state.FILE, addresses)
         except (AdminError, OSError, ValueError) as error:
             _print(f"PostgreSQL needs attention: {error}.")
-            _print("Check its start.conf or unit and its standby.signal, and start it by hand.")
+            _print("Check its start.conf or unit and its standby.signal, and start it manually.")
 
 
 if __name__ == "__main__":

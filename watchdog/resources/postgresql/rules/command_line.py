@@ -31,7 +31,7 @@ def options_of(arguments: Sequence[str]) -> StartOptions:
     try:
         pairs, _ = getopt.getopt(short, FLAGS)
     except getopt.GetoptError as error:
-        raise ValueError(f"postmaster.opts: {error}; start the server once by hand") from None
+        raise ValueError(f"postmaster.opts: {error}; start the server once manually") from None
     last: dict[str, tuple[str, ...]] = {}
     for flag, value in pairs:
         key = value.partition("=")[0].replace("-", "_").lower() if flag == "-c" else flag

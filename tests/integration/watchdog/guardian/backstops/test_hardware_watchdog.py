@@ -121,7 +121,7 @@ def test_the_error_of_a_failed_pet_warns_of_the_reset() -> None:
         dog = HardwareWatchdog(made.path, 2)
         dog.pet()
         os.close(dog._fd)
-        assert "cannot be petted: Bad file descriptor; it will reset" in dog.pet()
+        assert "refuses the keepalive: Bad file descriptor; it will reset" in dog.pet()
         assert dog.is_armed
         dog._fd = os.open("/dev/full", os.O_WRONLY)
         assert "cannot be disarmed: No space left" in dog.close()
@@ -180,4 +180,4 @@ def test_a_start_refuses_a_path_that_is_no_device(tmp_path: Path) -> None:
     """A wrong path, or a file of another kind."""
     assert "is not there (No such file" in trial(str(tmp_path / "watchdgo"), 2)
     (tmp_path / "file").touch()
-    assert "is no device" in trial(str(tmp_path / "file"), 2)
+    assert "is not a device" in trial(str(tmp_path / "file"), 2)

@@ -131,8 +131,8 @@ def test_an_unexpected_ready_starts_nothing() -> None:
     [
         ("stranger", "no other member is called x (members: b, c)"),
         ("silent", "b is not reachable: silent"),
-        ("unfit", "b may not lead now; `quorumdog status` on that node says why"),
-        ("alone", "b does not hear a quorum"),
+        ("unfit", "b is not eligible; `quorumdog status` on that node says why"),
+        ("alone", "b does not reach a quorum"),
         (
             "gave up",
             "b has not reported its state since it last resigned; try again in a moment",
@@ -187,7 +187,7 @@ def test_an_off_failure_answers_the_operator_who_waits_for_a_handover() -> None:
     rig.unanswered.add(Transfer)
     ask(rig)
     rig.step(packets.OffFailed(rig.parts.guardian._n, "VIP resists"))
-    assert replies(rig) == [(1, False, "the tenure ended")]
+    assert replies(rig) == [(1, False, "the coordinator stepped down")]
 
 
 def test_resigning_for_another_reason_answers_the_operator_who_waits() -> None:

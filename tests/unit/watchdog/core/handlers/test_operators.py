@@ -398,7 +398,7 @@ def test_a_drain_lets_a_running_escalation_finish_first() -> None:
 @pytest.mark.parametrize(
     ("work", "others", "text"),
     [
-        (order(DRAIN, "a"), {"eligible": False, "unfit": "postgres"}, "may not lead now: postgres"),
+        (order(DRAIN, "a"), {"eligible": False, "unfit": "postgres"}, "is not eligible: postgres"),
         (order(DRAIN, "x"), {}, "no node is called x"),
         (order(PAUSE, None), {"work": None}, "b, c run an earlier version"),
         (order(DRAIN, "b"), {"work": None}, "upgrade it first"),
@@ -616,7 +616,7 @@ def test_a_planned_switchover_is_tried_for_a_minute() -> None:
     rig.said_by["c"] = {"eligible": False, "unfit": "postgres"}
     rig.advance(LATE_MAX_NS / MS)
     assert set(switched(rig)) == {"c"}
-    assert "may not lead now: postgres" in alarms(rig)["SWITCHOVER_FAILED"]
+    assert "is not eligible: postgres" in alarms(rig)["SWITCHOVER_FAILED"]
     assert rig.node.status()["phase"] == "escalated"
 
 

@@ -520,7 +520,7 @@ def test_a_node_does_not_lead_before_it_knows_where_the_service_is() -> None:
     """After a start, the VIP must not come up while the service runs elsewhere."""
     rig = Rig(settings(follows_service=True))
     rig.advance(20_000)
-    assert rig.node.status()["unfit"] == "not here: nothing has been looked at yet"
+    assert rig.node.status()["unfit"] == "not here: nothing has been checked yet"
     elsewhere(rig, "")
     assert rig.node.status()["unfit"] == ""
 
