@@ -154,7 +154,7 @@ UNUSABLE: Final[dict[str, tuple[Hurt, str]]] = {
     "saved on Windows": (lambda p: put(p, GOOD.replace("\n", "\r\n")), "has Windows line ends"),
     "another's": (lambda p: os.chown(p, 4321, 4321), "belongs to uid 4321"),
 }
-MISBEHAVING: Final = {"hangs": (HANG, "bound"), "fails": (FAIL, "exit code 3")}
+MISBEHAVING: Final = {"hangs": (HANG, "timed out"), "fails": (FAIL, "exit code 3")}
 
 
 @pytest.mark.parametrize("fault", UNUSABLE)
