@@ -14,11 +14,11 @@ from watchdog.timing import clock
 
 SCHEMA: Final = 1
 NOISE_MS: Final = 20
-"""Smaller clock offsets are attributed to network latency and ignored."""
+"""Clock offsets between nodes up to this size are attributed to network latency and ignored."""
 
 
 def histories_in(body: Mapping[str, Any]) -> list[NodeHistory]:
-    """Return the node histories in a `history` reply, that of the queried node first."""
+    """Return the history of each node in a `history` reply, starting with the queried node."""
     nodes = body.get("nodes")
     if not isinstance(nodes, dict):
         return []

@@ -1,4 +1,4 @@
-"""Explains a change of coordinator from the histories of all nodes. Pure.
+"""Explains a change of coordinator from the histories of all nodes, without I/O.
 
 The former coordinator's own history shows why it stepped down. If that node is unreachable, the
 other nodes have recorded the reason that it sent, or that it stopped responding. The event behind
@@ -26,15 +26,15 @@ from watchdog.status import legacy
 from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
 
 BEFORE_MS: Final = 15_000
-"""An event can explain a move only if it precedes it by at most this time."""
+"""How long before a change of coordinator an event may have occurred and still explain it."""
 AFTER_MS: Final = 5_000
 CLOCK_STEP_MAX_MS: Final = 30_000
-"""A larger change of the computed boot time indicates a reboot rather than a clock step."""
+"""A computed boot time that shifts by more than this indicates a reboot, not a clock step."""
 CLOCK_OFFSET_MAX_MS: Final = 1_000
-"""Clock offsets above this are reported."""
+"""An explanation mentions a node's clock offset if the offset exceeds this."""
 OPENED: Final = "history_opened"
 AT_START: Final = "start"
-"""The field `why` when a starting guardian cleans up after its predecessor."""
+"""The `why` field logged when a starting daemon removes the VIPs that its predecessor left."""
 
 
 KILLED: Final = "the guardian of {former} was killed or crashed; the machine kept running"
@@ -43,9 +43,9 @@ KILLED_HINT: Final = "what killed it: `journalctl -k` and the unit's log on {for
 
 class ResignationReason(NamedTuple):
     events: tuple[str, ...]
-    """The log events that can explain the reason, in order of preference."""
+    """The names of the log events that can explain this step-down, in order of preference."""
     text: str
-    """The template for the cause if none of the events was recorded."""
+    """The template of the explanation to use if no matching log event was recorded."""
     hint: str
 
 
@@ -143,35 +143,35 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ),
 }
 REPORT_DELAYS: Final = (ReasonCode.LEASE_LOST, ReasonCode.GUARDIAN_WENT_OFF)
-"""If a scheduling delay may explain one of these reasons, its text reports the delay."""
+"""The step-down reasons for which a process stall is blamed only if the reason text cites it."""
 
 
 class Explanation(NamedTuple):
     move: Move
     cause: str
-    """The event that triggered the move; "" if unknown."""
+    """A description of what triggered the change of coordinator; "" if unknown."""
     then: tuple[str, ...]
-    """The consequences, in chronological order."""
+    """Descriptions of what followed the triggering event, in chronological order."""
     away_ms: int | None
     """How long no node held the VIPs; None if unknown."""
     allowed_ms: int
     """The upper bound of the outage after a silent failure; 0 if unknown."""
     besides: tuple[str, ...]
-    """Other notable events near the time of the move."""
+    """Descriptions of other notable events around the change of coordinator."""
     unknown: tuple[str, ...]
-    """The information that is missing, and why."""
+    """Descriptions of what could not be determined about the failover, and why."""
     hint: str
     """Where the operator should investigate."""
 
 
 class _Cause(NamedTuple):
-    """The cause of a move. `used` lists the history entries that its text covers."""
+    """The cause of a change of coordinator. `used` lists the log entries that `text` describes."""
 
     text: str
     hint: str
     used: tuple[HistoryEntry, ...] = ()
     node: str = ""
-    """The node whose entries in `used` the text quotes."""
+    """The node whose log entries are quoted in `text`; "" if none are quoted."""
 
 
 class _MoveContext(NamedTuple):
@@ -182,7 +182,7 @@ class _MoveContext(NamedTuple):
     entries: tuple[HistoryEntry, ...]
     """The former coordinator's entries during its last period as coordinator."""
     since_ms: int
-    """The time of the previous move. Earlier events belong to that move."""
+    """The time of the previous change of coordinator; earlier events are ignored."""
 
 
 def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
@@ -279,13 +279,13 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
 
 
 def _maintenance_entries(context: _MoveContext, kind: str) -> tuple[HistoryEntry, ...]:
-    """Return the maintenance commands of this kind that were logged near the move."""
+    """Return the log entries of `kind` (drain or switchover) near the change of coordinator."""
     entries = (event.entry for event in _near(context))
     return tuple(e for e in entries if e.event == "planned_work" and e.text("kind") == kind)
 
 
 def _last_output(event: NodeEvent) -> str:
-    """Return the last line of output if the event reports a failed hook."""
+    """Return a clause with a hook's last output line, or "" if `event` is not a hook's exit."""
     if event.entry.event != "hook_ended":
         return ""
     texts = [
@@ -299,7 +299,7 @@ def _last_output(event: NodeEvent) -> str:
 
 
 def _exit_status(event: NodeEvent) -> str:
-    """Return how the watched process exited if the event reports a failed process check."""
+    """Return a clause on how a monitored process exited, if `event` is its failed check."""
     if event.entry.event != "check_down":
         return ""
     numbers = re.findall(r"\d+", event.entry.text("reason"))
@@ -311,7 +311,7 @@ def _exit_status(event: NodeEvent) -> str:
 
 
 def _restarted(context: _MoveContext, index: int) -> _Cause:
-    """Explain a guardian start that is not preceded by a shutdown of the previous guardian."""
+    """Explain a failover after which the former coordinator started without having shut down."""
     former, entries = context.move.former, context.entries
     used = (entries[index],)
     last = _last_before(entries, index)
@@ -327,7 +327,7 @@ def _restarted(context: _MoveContext, index: int) -> _Cause:
 
 
 def _observed_by_peers(context: _MoveContext) -> _Cause:
-    """Explain a move from the reason that the other nodes recorded."""
+    """Explain a change of coordinator from the reason that the other nodes recorded."""
     former, reason = context.move.former, context.move.reason
     if reason.code is ReasonCode.NODE_DIED:
         text = f"the daemon of {former} died: its guardian or its node process exited unexpectedly"
@@ -343,7 +343,7 @@ def _observed_by_peers(context: _MoveContext) -> _Cause:
 def _last_before(entries: Sequence[HistoryEntry], index: int) -> HistoryEntry | None:
     """Return the last entry before the daemon start at `index`, or None if there is none.
 
-    A starting daemon writes `history_opened` before the entries that its guardian has queued.
+    A starting daemon writes `history_opened` before the entries that it queued during start-up.
     """
     opened = [number for number in range(index) if entries[number].event == OPENED]
     end = opened[-1] if opened else index
@@ -361,7 +361,7 @@ def _is_other_boot(last: HistoryEntry, first: HistoryEntry) -> bool:
 
 
 def _command_with(context: _MoveContext, reason: str) -> NodeEvent | None:
-    """Return the switchover command, on any node, that was given this reason."""
+    """Find the log entry of the `switchover` command that was given `reason`, on any node."""
     for event in reversed(_near(context)):
         entry = event.entry
         is_command = entry.event == "command_received" and entry.text("command") == "switchover"
@@ -379,7 +379,7 @@ def _is_near(context: _MoveContext, entry: HistoryEntry) -> bool:
 
 
 def _near(context: _MoveContext) -> list[NodeEvent]:
-    """Return the entries of all nodes near the time of the move, in chronological order."""
+    """Return all nodes' log entries around the change of coordinator, in chronological order."""
     since_ms = max(context.since_ms, context.move.at_ms - BEFORE_MS)
     result = [
         NodeEvent(history, entry, context.move.term)
@@ -540,7 +540,7 @@ def _allowed_ms(histories: Sequence[NodeHistory]) -> int:
 
 
 def _besides(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
-    """Describe the other notable events near the move, without duplicates."""
+    """Describe the notable events around a failover other than its cause, without duplicates."""
     texts: dict[str, None] = {}
     for event in _near(context):
         text = finding(event.entry)
@@ -552,7 +552,7 @@ def _besides(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
 
 
 def _is_same(event: NodeEvent, result: _Cause) -> bool:
-    """Return whether the cause already covers this event, as logged by another process."""
+    """Return whether `event` is another process's report of the cause already found."""
     entries = (event.entry, *result.used)
     kind, *kinds = (one.event.removeprefix("guardian_").removeprefix("node_") for one in entries)
     return kind in kinds and event.history.name == result.node
@@ -594,7 +594,7 @@ def _has_left(context: _MoveContext) -> bool:
 
 
 def _reaches_back(context: _MoveContext) -> bool:
-    """Return whether the former coordinator's history begins before the move."""
+    """Return whether the former coordinator's stored history begins before the failover."""
     entries = context.former.entries
     return bool(entries) and context.former.at_ms(entries[0]) <= context.move.at_ms
 

@@ -1,4 +1,4 @@
-"""Encodes and decodes the entries of a node's event history. Pure.
+"""Encodes and decodes the entries of a node's event history, without I/O.
 
 An entry is one line: format version, checksum, sequence number and a JSON array. Damaged lines and
 lines of a newer format are counted and skipped. There is no file header that could be lost, and an
@@ -18,7 +18,7 @@ SIZE_MAX: Final = 4000
 TEXT_MAX: Final = 600
 """The length limit of one field value. Longer values are shortened in the middle."""
 SHORT_TEXT_MAX: Final = 60
-"""The limit per value if the entry would otherwise exceed SIZE_MAX."""
+"""The length limit of a field value in an entry that would otherwise be too large."""
 COLUMNS: Final = 4
 FIELDS: Final = 6
 
@@ -27,11 +27,11 @@ class HistoryEntry(NamedTuple):
     no: int
     """The sequence number within the node's history."""
     at_ms: int
-    """Unix time on the node."""
+    """The Unix time in ms at which the event was logged, by the clock of the logging node."""
     boot_ms: int
     """CLOCK_BOOTTIME on the node, which is not affected by clock steps."""
     part: str
-    """The process that logged the event: guardian, node, lifecheck or web."""
+    """The name of the process that logged the event, such as "node" or "web"."""
     level: str
     event: str
     fields: Mapping[str, Value]
@@ -60,7 +60,7 @@ class HistoryEntries(NamedTuple):
 def pack(
     part: str, level: str, event: str, fields: Mapping[str, Value], at_ms: int, boot_ms: int
 ) -> bytes:
-    """Encode an event as a JSON array of at most SIZE_MAX bytes."""
+    """Encode a log event as a JSON array, shortening or dropping fields to fit the size limit."""
     for size_max in (TEXT_MAX, SHORT_TEXT_MAX):
         short = {name: _cut(value, size_max) for name, value in fields.items()}
         data = _json([at_ms, boot_ms, part, level, event, short])

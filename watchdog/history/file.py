@@ -25,7 +25,7 @@ PROBE: Final = 10 * 1024
 """A read of this many bytes contains at least one complete line."""
 SCAN: Final = 1 << 20
 SCAN_MAX: Final = 64 << 20
-"""The maximum number of bytes to scan for one page of moves."""
+"""The maximum number of bytes to scan for one page of coordinator changes."""
 STEPS: Final = 256
 """The maximum number of file positions to sample when searching for a time."""
 
@@ -80,7 +80,6 @@ class HistoryFile:
             os.fdatasync(self._fd)
 
     def close(self) -> None:
-        """Close the file. The next `append` opens it again."""
         fd, self._fd = self._fd, -1
         if fd >= 0:
             with contextlib.suppress(OSError):  # the descriptor is released even on error
@@ -135,7 +134,7 @@ def _end_of_lines(fd: int) -> int:
 
 
 def _find(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> HistoryPage:
-    """Search backwards for the page, treating all files as one."""
+    """Return the newest history lines that match `query`; `parts` is each file's (fd, size)."""
     end = _end_of_matches(parts, query)
     while end > 0:
         start, lines = _lines_before(parts, end, query.size)
@@ -147,7 +146,7 @@ def _find(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> HistoryPage:
 
 
 def _find_moves(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> HistoryPage:
-    """Scan at most SCAN_MAX bytes backwards for events in MOVES."""
+    """Return the newest history lines about coordinator changes, scanning at most 64 MiB."""
     end = _end_of_matches(parts, query)
     lowest = max(0, end - SCAN_MAX)
     found: list[bytes] = []

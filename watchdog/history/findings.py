@@ -1,4 +1,4 @@
-"""Describes in English the history events that can explain a failover. Pure.
+"""Turns the history events that can explain a failover into English text, without I/O.
 
 Each text continues a sentence that starts with a node name: "on a, the node process was killed".
 """
@@ -11,7 +11,7 @@ from watchdog.history.entry import HistoryEntry
 
 
 def finding(entry: HistoryEntry) -> str:
-    """Describe the entry; return "" if it cannot explain a move."""
+    """Describe a history entry in English; return "" if it cannot explain a failover."""
     if template := _TEMPLATES.get(entry.event):
         return re.sub(r"\{(\w+)\}", lambda field: entry.text(field[1]), template)
     describe = _DESCRIBERS.get(entry.event)
@@ -36,7 +36,7 @@ _SIGNALS: Final = {
     15: "SIGTERM",
     31: "SIGSYS",
 }
-"""These signal numbers are the same on all supported architectures."""
+"""The names of common fatal signals, whose numbers are the same on all supported architectures."""
 
 
 def _node_exited(entry: HistoryEntry) -> str:

@@ -1,4 +1,4 @@
-"""Finds the changes of coordinator ("moves") in the histories of several nodes. Pure.
+"""Finds the changes of coordinator ("moves") in the histories of several nodes.
 
 Moves are ordered by election term. Wall clocks may differ between nodes, so they are used only to
 display times and to find nearby events.
@@ -65,7 +65,7 @@ class _Election(NamedTuple):
 
 
 def reason_of(entry: HistoryEntry, field: str = "reason") -> Reason:
-    """Return the reason whose text is in `field` of the entry."""
+    """Return the reason (code and text) that a log entry records; `field` holds the text."""
     return legacy.reason(entry.text("reason_code"), entry.text(field))
 
 
@@ -78,7 +78,7 @@ def is_vips_up(entry: HistoryEntry) -> bool:
 
 
 def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
-    """Return all moves by term, merging into the next one any whose winner never took the VIPs."""
+    """Return all coordinator changes in term order, skipping winners that never took the VIPs."""
     elections: dict[tuple[int, str], _Election] = {}
     for history in histories:
         for entry, delay_ms in _won(history):
@@ -103,7 +103,7 @@ def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
 
 
 def _won(history: NodeHistory) -> Iterator[tuple[HistoryEntry, int | None]]:
-    """Yield each election that the node won, with its `Move.delay_ms`."""
+    """Yield each election that the node won, with the ms until its VIPs were up (None: never)."""
     won: HistoryEntry | None = None
     delay_ms: int | None = None
     for entry in history.entries:
@@ -136,7 +136,7 @@ def _add_observation(
 
 
 def tenure(history: NodeHistory, term: int) -> tuple[HistoryEntry, ...]:
-    """Return a node's entries from the last election it won before `term` until the next one."""
+    """Return a node's log entries from its last election win before `term` to its next win."""
     entries = history.entries
     won = [n for n, entry in enumerate(entries) if entry.event == WON]
     before = [n for n in won if entries[n].integer("term") < term]

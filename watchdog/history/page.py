@@ -1,7 +1,7 @@
 """Encodes pages of a node's history, and the packets with which the node process requests them.
 
-Pure. Decompression is limited in size, because a page may come from a faulty or hostile peer. A
-packet of the history process is a JSON array on one line, followed by the compressed page.
+Decompression is limited in size, because a page may come from a faulty or hostile peer. A packet of
+the history process is a JSON array on one line, followed by the compressed page.
 """
 
 import json
@@ -12,17 +12,17 @@ from watchdog.history.entry import HistoryEntries, head, loads, read
 
 PACKET_MAX: Final = 160 * 1024
 STATE: Final = 0
-"""The ID of an unsolicited reply, which only reports a change of the writer's state."""
+"""The request ID of an unsolicited reply, which reports that writing failed or recovered."""
 SIZE: Final = 64 * 1024
-"""The uncompressed size of a page for a peer. Small, so that it does not delay election traffic."""
+"""The uncompressed size of a history page for a peer; small, so as not to delay heartbeats."""
 LOCAL_SIZE: Final = 512 * 1024
 """The uncompressed size of a page for a local reader, in bytes."""
 RATIO: Final = 4
-"""A page must compress to at most 1/RATIO of its size; most compress further."""
+"""The compression ratio that a history page must reach; otherwise it is shortened."""
 PACKED_MAX: Final = SIZE // RATIO
 LEVEL: Final = 6
 MOVES: Final = ("election_won", "escalated", "coordinator_changed")
-"""Events from which `watchdog.history.moves` finds the moves."""
+"""The names of the log events from which changes of coordinator are reconstructed."""
 
 
 class PageError(ValueError):
@@ -38,7 +38,7 @@ class HistoryQuery(NamedTuple):
     until_ms: int = 0
     """Match only entries up to this Unix time on the node; 0 for no limit."""
     moves: bool = False
-    """Match only the events in MOVES."""
+    """Whether to match only the events that record a change of coordinator."""
 
     @property
     def packed_max(self) -> int:
@@ -50,7 +50,7 @@ class HistoryPage(NamedTuple):
 
     lines: bytes
     before: int
-    """`HistoryQuery.before` for the next older page; 0 if there is none."""
+    """The cursor (a sequence number) for requesting the next older page; 0 if there is none."""
 
 
 def packed(page: HistoryPage, size_max: int = PACKED_MAX) -> HistoryPage:

@@ -1,6 +1,6 @@
-"""Requests the history pages that a query needs. Pure.
+"""Decides which history pages to request in order to answer a query, without doing I/O.
 
-The command line and the health port use different transports, so these functions are generators:
+The command line and the HTTP server use different transports, so these functions are generators:
 they yield the fields of a `history` request and receive the body of its reply.
 """
 
@@ -14,11 +14,11 @@ from watchdog.history.moves import Move, NodeHistory, find, joined
 PAGES_MAX: Final = 4000
 """The maximum number of pages to request, in case a faulty node never reports the last one."""
 MARGIN_MS: Final = 60_000
-"""How much history after a move is read, to cover its consequences and clock offsets."""
+"""How much history after a failover is read, to cover its consequences and clock offsets."""
 BEFORE_MS: Final = 20_000
-"""How much history before a move is needed to explain it."""
+"""How much history before a change of coordinator is read to explain it."""
 NEAR: Final = 1000
-"""The number of entries before a move that suffices to explain it."""
+"""The number of entries before a change of coordinator that are searched for its cause."""
 
 Fields = dict[str, object]
 T = TypeVar("T")
@@ -26,17 +26,17 @@ Steps = Generator[Fields, Mapping[str, Any], T]
 
 
 class MoveDetails(NamedTuple):
-    """A move, or None if it was not found, with the history entries that surround it."""
+    """A change of coordinator (None if not found), with the history entries around it."""
 
     move: Move | None
     known: int
-    """The number of moves in the part of the histories that was read."""
+    """The number of coordinator changes in the part of the histories that was read."""
     is_first: bool
     histories: list[NodeHistory]
 
 
 def run(steps: Steps[T], ask: Callable[[Fields], Mapping[str, Any]]) -> T:
-    """Send each request of `steps` with `ask`, and return the generator's result."""
+    """Drive a generator of history requests, sending each with `ask`; return its result."""
     try:
         fields = next(steps)
         while True:
@@ -47,7 +47,7 @@ def run(steps: Steps[T], ask: Callable[[Fields], Mapping[str, Any]]) -> T:
 
 
 def last_move(last: int = 1) -> Steps[MoveDetails]:
-    """Read the `last`-th most recent move and its surrounding entries."""
+    """Fetch the `last`-th most recent change of coordinator and the log entries around it."""
     first = PageCache()
     first.add((yield {}))
     if len(first.moves) >= last and not first.older(first.moves[-last].at_ms - BEFORE_MS):
@@ -58,7 +58,7 @@ def last_move(last: int = 1) -> Steps[MoveDetails]:
 
 
 def nearest_move(at_ms: int) -> Steps[MoveDetails]:
-    """Read the move that is nearest to `at_ms` and its surrounding entries."""
+    """Fetch the change of coordinator nearest to `at_ms` and the log entries around it."""
     index = yield from _index(
         lambda found: not found.older(at_ms) and any(one.at_ms <= at_ms for one in found.moves), ()
     )
@@ -98,7 +98,7 @@ def _end_ms(move: Move) -> int:
 def _index(
     is_enough: "Callable[[PageCache], bool]", replies: Sequence[NodeHistory]
 ) -> "Steps[PageCache]":
-    """Read only the move-related entries of all nodes, backwards until `is_enough` is true.
+    """Fetch all nodes' entries on coordinator changes, newest first, until `is_enough` is true.
 
     Nodes that have failed in `replies` are not queried again, because each would cost a timeout.
     """

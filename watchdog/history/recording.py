@@ -1,4 +1,4 @@
-"""Records and replays the inputs and outputs of a node's core.
+"""Records and replays the inputs and outputs of a node's election state machine (the core).
 
 The core is deterministic given its settings, stored state, seed, clock readings and events, so the
 same version reproduces the same effects on any machine. Each line is a JSON object: first the
@@ -40,7 +40,7 @@ _RECORDED_AS: Final = {
     "SaveMaintenance": "KeepWork",
     "SealExitRelease": "SealWill",
 }
-"""The format keeps the name under which a type was first released."""
+"""Maps each renamed class to its original name, which the recording format still uses."""
 
 
 class RecordingError(ValueError):
@@ -49,7 +49,7 @@ class RecordingError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class RecordedStart:
-    """The constructor arguments of a recorded `Node`. `seed` initializes its random generator."""
+    """The initial state of the election state machine in a recording, with its random seed."""
 
     settings: Settings
     hard_state: HardState | None
@@ -93,9 +93,9 @@ class Recording:
         """Becomes false during replay if the recorder had to stop early, as on a slow disk."""
 
     def replay(self, *, is_strict: bool = True) -> Iterator[ReplayedStep]:
-        """Run the steps through a new node. Raises RecordingError for an unknown step.
+        """Feed the recorded events to a new state machine and yield each step's outcome.
 
-        Without `is_strict`, the steps after the first difference are only read, not run.
+        Without `is_strict`, steps after the first difference are only read. Raises RecordingError.
         """
         is_running = True
         node = self.start.node()
@@ -141,7 +141,7 @@ def encode(value: object) -> Any:  # noqa: ANN401 - any JSON value
 
 
 def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
-    """Invert `encode`. Raise KeyError for a type that does not belong to the core."""
+    """Rebuild a recorded value from its JSON form. Raise KeyError for an unknown type name."""
     if isinstance(value, list):
         return tuple(decode(item) for item in value)
     if not isinstance(value, dict):

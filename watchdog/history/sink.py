@@ -1,6 +1,6 @@
 """Sends the log events of a process to its node's history, without ever blocking.
 
-All processes of a node write to one socket that the guardian keeps open, so entries are queued
+All processes of a node write to one socket that the main process keeps open, so entries are queued
 while the history process is down or its disk hangs. Entries that do not fit are dropped, and their
 number is logged once there is room again.
 """
@@ -20,7 +20,7 @@ LOST: Final = "history_lost"
 LEFT_OUT: Final = frozenset(
     ("peer_refused", "log_dropped", "log_lines_dropped", "command_refused", "recording")
 )
-"""Events that are not stored: they explain no move, and outsiders or a slow log can flood them."""
+"""Log events kept out of the history: they explain no failover, and can occur in floods."""
 PER_S: Final = 1 / 60
 """The sustained rate limit per event name, so that a flapping check cannot fill the history."""
 FLAGS: Final = int(socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)
@@ -45,7 +45,7 @@ class HistorySink:
         """The number of dropped entries that have not been reported yet."""
 
     def put(self, level: str, event: str, fields: Mapping[str, Value]) -> None:
-        """Send one entry, or count it as lost."""
+        """Send one log entry to the history process; count it as lost if the socket is full."""
         if (
             event in LEFT_OUT
             or (held_back := self._rate_limiter.admit(event, clock.boot_s())) is None

@@ -30,7 +30,7 @@ from watchdog.timing import clock
 BATCH_MAX: Final = 256
 SYNC_MS: Final = 1000
 PATIENCE_MS: Final = 500
-"""Older requests are dropped, because their sender has already timed out."""
+"""Page requests older than this are dropped, because their sender has already timed out."""
 LOCK_BUSY: Final = "the previous daemon's history process is still blocked on the disk"
 NO_PAGE: Final = HistoryPage(b"", 0)
 
@@ -43,7 +43,7 @@ class HistoryWriter:
         requests: socket.socket,
         outage_ms: int = 0,
     ) -> None:
-        """`outage_ms`, the longest outage that the timing allows, is logged in the first entry."""
+        """`outage_ms` is the worst-case failover time, noted in the history at start-up."""
         self._first: dict[str, Value] = {"version": __version__, "outage_ms": outage_ms}
         self._file = file
         self._entries = entries
@@ -52,7 +52,7 @@ class HistoryWriter:
         self._has_writers = True
         """Whether any process still holds the sending end of `entries`."""
         self._has_clients = True
-        """Whether the guardian or the node process still holds the other end of `requests`."""
+        """Whether any process of the daemon still holds the other end of the request socket."""
         self._lost = 0
         self._state = ""
         """The error of the last write; "" if it succeeded."""

@@ -39,7 +39,7 @@ def main() -> int:
 
 
 def serve(node: NodePlan, log: WebLog, feed: PlanFeed | None) -> int:
-    """Run the health port and return its exit code, logging any fatal exception."""
+    """Run the HTTP server and return the process's exit code, logging any fatal exception."""
     try:
         asyncio.run(run(node, log, feed))
         return 0

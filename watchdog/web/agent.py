@@ -1,7 +1,7 @@
 """Serves HAProxy's agent check: one line per connection, on a separate port.
 
 Input is ignored, but it is read until HAProxy closes the connection, because closing with unread
-data would reset the connection and discard the answer. The connection limits of the health port
+data would reset the connection and discard the answer. The connection limits of the HTTP server
 apply.
 """
 
@@ -23,7 +23,7 @@ READS_MAX: Final = 4
 
 class AgentServer:
     full = b""
-    """Nothing is sent at the connection limit, so HAProxy keeps the server's previous state."""
+    """The reply at the connection limit: empty, so that HAProxy keeps the previous state."""
 
     def __init__(self, node: NodeClient, limiter: ConnectionLimiter) -> None:
         self._node = node
@@ -50,6 +50,6 @@ class AgentServer:
 
 
 def _end(connection: socket.socket) -> None:
-    """Wake up `receive`, which then closes the connection."""
+    """Shut down a client's socket, which makes the task that serves it close the connection."""
     with suppress(OSError):
         connection.shutdown(socket.SHUT_RDWR)

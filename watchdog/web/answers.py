@@ -1,4 +1,4 @@
-"""Answers the health checks of load balancers with yes or no and a one-line reason. Pure.
+"""Answers the health checks of load balancers with yes or no and a one-line reason.
 
 docs/http.md defines each path; in doubt the answer is no. The age of the status is subtracted from
 the lease, so `/leader` succeeds only while the lease is valid, even if the status arrived late.
@@ -37,7 +37,7 @@ def leader(status: StatusReply, age_s: float) -> HealthAnswer:
 
 
 def serving(status: StatusReply, age_s: float) -> HealthAnswer:
-    """Succeed if `leader` does, the escalation hook has succeeded and the services are running."""
+    """Succeed if this node holds the VIPs and a lease, and its hook and services have started."""
     found = leader(status, age_s)
     if found.is_yes and status.get("hook_runs_s") is not None:
         is_starting = services.waiting(status)
@@ -99,7 +99,7 @@ def agent(status: StatusReply, age_s: float) -> str:
 
 
 def local_node(status: StatusReply) -> NodeStatus:
-    """Return the entry of the node that sent `status`. `parse` has verified that it exists."""
+    """Return the row of `status` that describes the node that sent it; the row always exists."""
     return next(row for row in status["nodes"] if row["name"] == status["local"])
 
 

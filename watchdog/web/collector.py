@@ -1,6 +1,6 @@
 """Collects the data for the web page on demand, at most once a second for all browsers.
 
-Reading the histories of all nodes is expensive, so it is repeated only after a move or HISTORY_S.
+All nodes' histories are costly to read, so they are reread only every 30 s or after an election.
 """
 
 import asyncio
@@ -43,13 +43,12 @@ class PageCollector:
         self._page = b""
         self._until_s = 0.0
         self._moves: dict[int, Explanation] = {}
-        """The explanations of the most recent moves by term, the newest first."""
+        """The explanations of the most recent coordinator changes by term, the newest first."""
         self._silent = ""
         self._moves_of: object = None
         self._moves_until_s = 0.0
 
     async def latest(self) -> bytes:
-        """Return the page, rendering it again if the cached one has expired."""
         async with self._lock:
             if self._now_s() >= self._until_s:
                 until_s = self._now_s() + FRESH_S
@@ -86,7 +85,7 @@ class PageCollector:
         self._silent = f"History unavailable from {'; '.join(silent)}" if silent else ""
 
     async def _explain(self, histories: list[NodeHistory]) -> None:
-        """Explain the newest moves, keeping a cached explanation if it is more complete."""
+        """Explain the latest coordinator changes, keeping cached explanations that say more."""
         found = dict(self._moves)
         for move in find(histories)[-MOVES_MAX:]:
             explanation, old = explain(move, histories), found.get(move.term)

@@ -1,7 +1,7 @@
-"""Limits the connections to the health port, and chooses which one to close at the limit. Pure.
+"""Limits the connections to the HTTP server, and chooses which one to close at the limit.
 
-A connection is idle unless a request is being answered, and is closed after QUIET_S of idleness.
-That includes clients that send slowly or do not read. At the limit, a new connection displaces the
+A connection is idle unless a request is being answered, and is closed after 10 s of idleness. That
+includes clients that send slowly or do not read. At the limit, a new connection displaces the
 longest idle one, so idle connections never block a health check. Each source has its own limit.
 """
 
@@ -27,7 +27,7 @@ class ClientConnection:
     is_busy: bool = False
     is_closed: bool = False
     end: Callable[[], None] = field(default=lambda: None, repr=False)
-    """Aborts the connection."""
+    """A callback that aborts the connection."""
 
 
 class ConnectionLimiter:
@@ -59,7 +59,6 @@ class ConnectionLimiter:
         self._clients.discard(client)
 
     def sweep(self, now_s: float) -> None:
-        """Close connections that have been idle for too long."""
         for client in list(self._clients):
             if not client.is_busy and now_s - client.idle_since_s >= QUIET_S:
                 self._end(client, "idle")

@@ -1,4 +1,4 @@
-"""Requests all nodes' histories for `/v1/why` and `/v1/history`, cached to limit cluster load."""
+"""Fetches and caches the event histories of all nodes for `/v1/why` and `/v1/history`."""
 
 import asyncio
 import json
@@ -38,7 +38,7 @@ class HistoryClient:
     def __init__(
         self, path: Path, key: str | None, now_s: Callable[[], float] = clock.boot_s
     ) -> None:
-        """`key` is the IPCAuthKey to send with every request, if one is configured."""
+        """`key` authenticates requests to the control socket; None if no key is configured."""
         self._path = path
         self.use_key(key)
         self._now_s = now_s
@@ -51,11 +51,11 @@ class HistoryClient:
         self._key: Fields = {} if key is None else {AUTH_KEY_FIELD: key}
 
     async def latest(self) -> list[NodeHistory] | str:
-        """Return the newest page of each node, requested at most FRESH_S ago."""
+        """Return each node's newest history entries or an error text, cached for one second."""
         return await self._once(self._latest, newest())
 
     async def last_move(self) -> MoveDetails | str:
-        """Return the last move and its surrounding entries, read at most FRESH_S ago."""
+        """Return the last coordinator change with nearby entries, or an error text; cached 1 s."""
         return await self._once(self._last_move, last_move())
 
     async def _once(self, cache: "CachedHistory[T | str]", steps: Steps[T]) -> T | str:
@@ -66,7 +66,7 @@ class HistoryClient:
             return cache.value
 
     async def _result(self, steps: Steps[T]) -> T | str:
-        """Send each request of `steps`, and return the generator's result or an error text."""
+        """Drive a generator of history requests; return its result or an error text."""
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 fields = next(steps)

@@ -1,4 +1,4 @@
-"""Writes the health port's log to stderr, dropping and counting the lines that would block."""
+"""Writes the HTTP server's log to stderr, dropping and counting the lines that would block."""
 
 import logging
 import os

@@ -1,4 +1,4 @@
-"""Builds HTML from elements. Pure.
+"""Builds HTML from elements, escaping all text.
 
 Every `str` is escaped and only `element` creates tags, so text from a user, a peer or a check
 cannot inject HTML. Unprintable characters, such as bidirectional overrides, are replaced.
@@ -38,7 +38,6 @@ def element(tag: str, /, *inside: Inside, **attributes: str | None) -> Markup:
 
 
 def joined(*inside: Inside) -> Markup:
-    """Concatenate the parts, escaping strings and skipping None."""
     return Markup(
         "".join(
             part.html if isinstance(part, Markup) else escape(printable(part), quote=False)

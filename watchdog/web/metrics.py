@@ -1,6 +1,6 @@
-"""Builds the Prometheus metrics from a status reply and the health port's counters. Pure.
+"""Builds the Prometheus metrics from a status reply and the HTTP server's counters.
 
-`series.SERIES` defines every metric. If the status lacks a value (an older node, no lifecheck), the
+`series.SERIES` defines every metric. If the status lacks a value (an older node, no checks), the
 sample is omitted rather than reported as zero. Labels are names, never free text.
 """
 
@@ -36,13 +36,13 @@ class WebCounters:
     """The number of responses by (path, status code)."""
     connections: int
     ended: Mapping[str, int]
-    """The number of connections that the health port closed or refused, by reason."""
+    """The number of connections that the HTTP server closed or refused, by reason."""
     bad_requests: int
     status_requests: int
 
 
 def page(status: StatusReply | None, age_s: float, counts: WebCounters) -> bytes:
-    """Return the body of `/metrics`. Without a status, it has only the port's own metrics."""
+    """Return the body of `/metrics`; without a status, only the HTTP server's own metrics."""
     found = list(_own(status is not None, counts))
     if status is not None:
         found += [*_node(status, age_s), *_peers(status), *_lifecheck(status)]
@@ -64,7 +64,7 @@ class _Page:
                 self._values.setdefault(sample.name, {})[labels] = float(sample.value)
 
     def collect(self) -> Iterator[Metric]:
-        """Yield each metric that has a sample, in the order of SERIES."""
+        """Yield each metric that has a sample, in the order in which the metrics are defined."""
         for name, series in SERIES.items():
             family = CounterMetricFamily if series.kind == "counter" else GaugeMetricFamily
             metric = family(f"quorumdog_{name}", series.text, labels=series.labels)

@@ -1,7 +1,7 @@
 """Requests the local node's status over the control socket, once for all waiting HTTP clients.
 
-Replies and errors are cached for FRESH_S, which limits the load to ten requests per second. A reply
-that is older than TIMEOUT_S is discarded, even if the delay was a stall of this process.
+Replies and errors are cached for 0.1 s, which limits the load to ten requests per second. A reply
+that is older than one second is discarded, even if the delay was a stall of this process.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ class StatusResult:
     status: StatusReply | None
     why: str = ""
     raw: Mapping[str, Any] | None = None
-    """The reply as received, which `/v1/cluster` passes on."""
+    """The status reply as received from the node process, which `/v1/cluster` serves unchanged."""
 
     def age_s(self, now_s: float) -> float:
         """Return the maximum age of the status: the time since it was requested."""
@@ -45,7 +45,7 @@ class NodeClient:
         tasks: asyncio.TaskGroup,
         now_s: Callable[[], float] = clock.boot_s,
     ) -> None:
-        """`key` is the IPCAuthKey to send with every request, if one is configured."""
+        """`key` authenticates requests to the control socket; None if no key is configured."""
         self._path = path
         self.use_key(key)
         self._tasks = tasks
@@ -61,7 +61,7 @@ class NodeClient:
         self._request = pack_request(NATIVE, body)
 
     async def latest(self) -> StatusResult:
-        """Return a result that was requested at most FRESH_S ago, or that of a new request."""
+        """Return the node's status or an error, reusing a result up to 0.1 s old."""
         last = self._last
         if last is not None and 0 <= last.age_s(self._now_s()) < FRESH_S:
             return last

@@ -1,7 +1,7 @@
-"""Requests the status of the peers from their health ports, for the web page.
+"""Requests the status of the peers from their HTTP servers, for the web page.
 
 Only `/v1/cluster` is used, because every released version serves it. Responses are untrusted: their
-size, duration and fields are checked. After a failure, a peer is not queried again for PAUSE_S.
+size, duration and fields are checked. After a failure, a peer is not queried again for 5 s.
 """
 
 import asyncio
@@ -23,11 +23,11 @@ PAUSE_S: Final = 5.0
 SIZE_MAX: Final = 1 << 20
 CHUNK: Final = 64 * 1024
 REQUEST: Final = b"GET /v1/cluster HTTP/1.0\r\nHost: quorumdog\r\n\r\n"
-"""HTTP/1.0 makes the server close the connection after the response."""
+"""The request for a peer's status; with HTTP/1.0 the server closes the connection afterwards."""
 
 
 class OtherNodes:
-    """An HTTP client for the peers' health ports, which share the local port number."""
+    """Fetches the peers' status over HTTP, assuming that they use the same port as this node."""
 
     def __init__(
         self, http: HttpPlan, peers: Sequence[MemberPlan], now_s: Callable[[], float] = clock.boot_s
@@ -46,7 +46,7 @@ class OtherNodes:
         return tuple(found)
 
     async def latest(self) -> list[NodeReport]:
-        """Request the status of all peers concurrently, within TIMEOUT_S."""
+        """Request the status of all peers concurrently; a slow or failed peer yields an error."""
         async with asyncio.TaskGroup() as tasks:
             asked = [tasks.create_task(self._view(*peer)) for peer in self._peers.items()]
         return [task.result() for task in asked]
@@ -75,7 +75,7 @@ class OtherNodes:
 
 
 async def _get(address: str, port: int) -> bytes:
-    """Send REQUEST and return the complete HTTP response. Raise OSError on failure."""
+    """Request `/v1/cluster` from a peer and return the raw HTTP response. Raises OSError."""
     reader, writer = await asyncio.open_connection(address, port)
     try:
         writer.write(REQUEST)

@@ -1,4 +1,4 @@
-"""Builds the contents of the web page from the status replies of all nodes. Pure.
+"""Builds the contents of the web page from the status replies of all nodes, without I/O.
 
 Problems are sorted by severity. The page shows a problem whenever `quorumdog status` on the same
 node would exit with a non-zero code. A peer is described by its own status if that is available,
@@ -42,7 +42,7 @@ class Severity(IntEnum):
 
     WELL = 0
     NOTE = 1
-    """Informational; `quorumdog status` still exits with 0."""
+    """The finding is informational; `quorumdog status` still exits with 0."""
     CARE = 2
     """Degraded: the VIPs are held, but something is broken."""
     FAULT = 3
@@ -122,7 +122,7 @@ class Overview:
     leader: str | None
     """The coordinator: "" if there is none, None if it is not known."""
     is_ready: bool
-    """The coordinator has its VIPs up, and its escalation hook has succeeded."""
+    """Whether the coordinator has its VIPs up and its takeover hook has succeeded."""
     successors: tuple[str, ...]
     """The nodes that could take over now."""
     quorum: str
@@ -183,7 +183,7 @@ def overview(
 
 
 def count(number: int, thing: str) -> str:
-    """Return a number of things, such as `three nodes`."""
+    """Format a count with its noun, such as `three nodes`."""
     word = COUNTS[number] if number < len(COUNTS) else str(number)
     return f"{word} {thing}{'' if number == 1 else 's'}"
 
@@ -429,7 +429,7 @@ def _quorum(base: StatusReply) -> str:
 
 
 def _vips(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[VipRow]:
-    """Yield each VIP with its holder. A ready coordinator that sent no status counts as one."""
+    """Yield each VIP with its holder, assumed to be the coordinator if that sent no status."""
     for vip in base["vips"]:
         address = vip["address"]
         holders = [

@@ -69,7 +69,7 @@ SHAPES: Final = {
 COLOURS: Final = {"well": "#1d7a58", "note": "#1d7a58", "care": "#b06a00", "fault": "#b3261e"}
 """The favicon colour of each severity. The colours of the page are in page.css."""
 DETAILS_MAX: Final = 12
-"""The maximum number of detail lines per move."""
+"""The maximum number of detail lines shown for each change of coordinator."""
 SEEN: Final = {True: "yes", False: "no", None: "unknown"}
 
 
@@ -158,7 +158,7 @@ def _top(view: Overview, level: str) -> Markup:
 
 
 def _reassurance(view: Overview) -> str | None:
-    """Return a sentence that confirms the coordinator if the problems do not affect the VIPs."""
+    """Return a sentence saying which node leads, or None if the problems affect the VIPs."""
     is_away = any(problem.level is Severity.FAULT for problem in view.problems)
     if is_away or not view.leader or not view.is_ready:
         return None

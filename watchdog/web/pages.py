@@ -53,7 +53,6 @@ class HttpRoutes:
         self._library_log = library_log
 
     async def respond(self, method: str, path: str, accept: str = "") -> web.Response:
-        """Return the response to one request. `accept` is the value of its Accept header."""
         if path == PAGE and method in METHODS and _is_browser(accept):
             self._requests[PAGE, HTTPStatus.OK] += 1
             headers = {**HEADERS, **page.HEADERS, "Content-Type": page.CONTENT_TYPE}

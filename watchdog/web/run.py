@@ -1,4 +1,4 @@
-"""Starts the parts of the health port, runs them until SIGTERM, and closes them."""
+"""Starts the HTTP server and HAProxy's agent check, and runs them until SIGTERM."""
 
 import asyncio
 import signal
@@ -50,7 +50,7 @@ class PortListener:
 
 
 async def run(plan: NodePlan, log: WebLog, feed: PlanFeed | None = None) -> None:
-    """Serve HTTP until SIGTERM. Raise one of START_ERRORS if the configuration is unusable."""
+    """Serve HTTP until SIGTERM. Raise WebListenError or KeyFileError if start-up fails."""
     assert plan.http is not None, "started without [http]"
     task = asyncio.current_task()
     assert task is not None

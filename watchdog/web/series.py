@@ -1,4 +1,4 @@
-"""Defines the type, labels and help text of every metric, by name without `quorumdog_`. Pure.
+"""Defines the type, labels and help text of every metric, by name without `quorumdog_`.
 
 A test compares this list with docs/http.md. Never rename a metric: dashboards depend on the names.
 """

@@ -1,4 +1,4 @@
-"""The HTTP server of the health port: accepts connections and passes requests to `HttpRoutes`.
+"""The HTTP server for health checks and metrics: accepts connections and dispatches requests.
 
 Connections are accepted one at a time, so that requests are answered even during a flood. Header
 sizes are limited, and `ConnectionLimiter` disconnects clients that are idle or do not read.
@@ -28,7 +28,7 @@ ACCEPT_PAUSE_S: Final = 0.1
 RETRY_MIN_S: Final = 0.1
 RETRY_MAX_S: Final = 5.0
 TRANSIENT_ERRORS: Final = (errno.EADDRINUSE, errno.EADDRNOTAVAIL)
-"""Transient errors: the port may become free, or the address may be added."""
+"""The bind errors that are retried: the port may become free, or the address may be added."""
 _FULL_WHY: Final = b"no: too many connections, try again\n"
 FULL: Final = (
     b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Type: text/plain\r\n"
@@ -107,7 +107,7 @@ class HttpServer(web.Server):
             self.connection_lost(handler)
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
-        """Let the limiter abort the connection, and abort it now if it was already displaced."""
+        """Register how to abort a new connection; abort it now if it has already been evicted."""
         super().connection_made(handler, transport)
         client = self._by_handler[handler]
         client.end = transport.abort

@@ -28,11 +28,11 @@ class HistoryFetcher:
         self._daemon: DaemonSocket = find(config, node, settings, socket)
         self._options = None if socket else (config, node, settings)
         self._nodes: list[str] = []
-        """All node names, the local one first. Set only when falling back to the history files."""
+        """All node names, the local one first; filled only when the daemon is unreachable."""
         self._file: HistoryFile | None = None
 
     def __call__(self, fields: Fields) -> Mapping[str, Any]:
-        """Return the reply, or exit if neither the daemon nor the history files can be read."""
+        """Fetch a page of history from the daemon, else from the local files; exit if both fail."""
         if self._file is None:
             try:
                 return self._daemon.history(fields)

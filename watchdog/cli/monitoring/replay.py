@@ -34,9 +34,9 @@ ROUTINE: Final = (
     packets.RoundOpened,
     packets.ReadyChecked,
 )
-"""Periodic events, which are shown only if they cause a notable effect."""
+"""The periodic event types, which `replay` hides unless they cause a notable action."""
 RENEWAL: Final = (effects.Save, packets.OpenRound, packets.Extend, packets.CheckReady)
-"""Effects that renew the lease of a healthy cluster."""
+"""The actions of a routine lease renewal, which `replay` hides without --all."""
 ROUTINE_MESSAGES: Final = (messages.Hello, messages.Beacon, messages.Nack)
 """Messages that healthy nodes exchange continuously; hidden without --all."""
 HELLO: Final = ("state", "leader", "term", "unfit", "alarms")

@@ -50,7 +50,7 @@ STARTING: Final = {
     ReasonCode.STATE_LOST: "recovering its election state from the other nodes",
     ReasonCode.SITTING_OUT: "waiting for leases granted before the restart to expire",
 }
-"""Explanations for the ineligibility reasons that are normal during start-up."""
+"""The texts shown while a starting node is not yet eligible to be coordinator, by reason code."""
 TEXT_LINES_MAX: Final = 6
 MEMORY: Final = {"amnesiac": "no stored election state; recovering it from the other nodes"}
 HEADINGS: Final = ("  NODE", "ADDRESS", "STATE", "ROLE", "PRI", "HEARD", "RTT", "LOSS", "REACHABLE")
@@ -61,7 +61,7 @@ CHECK_SPARE: Final = ("FAILED", "LAST RUN", "ON FAIL", "FOR")
 DETAIL_WIDTH_MIN: Final = 30
 """The width to which the last column of the check table shrinks before a column is omitted."""
 LIFECHECK: Final = "lifecheck"
-"""Name of the built-in lifecheck as a source of verdicts."""
+"""The source name of the health reports that come from the built-in health-check process."""
 NONE: Final = "-"
 MINUTE_S: Final = 60
 HOUR_S: Final = 60 * MINUTE_S
@@ -107,7 +107,7 @@ def _screen(body: StatusReply) -> str:
 
 
 def verdict(body: StatusReply, width: int = WIDTH) -> list[str]:
-    """Return one line for each problem; `all is well` if there is none."""
+    """Return one summary line for each problem in the status, or `all is well`."""
     found = [f"! {problem}" for problem in problems(body)] or ["all is well"]
     return [cut(printable(line), width) for line in found]
 
@@ -247,7 +247,7 @@ def rough_duration(seconds: float | None) -> str:
 
 
 def _check_detail(check: CheckStatus) -> str:
-    """Return the pending result of a check, or else the reason for its verdict."""
+    """Return a health check's DETAIL column: a state change in progress, or its state's reason."""
     pending, reason = check["pending"], check["reason"]
     if pending and reason and check["verdict"] == "down":
         return f"{pending} (down: {reason})"
@@ -306,14 +306,14 @@ def _footer(body: StatusReply) -> Iterator[str]:
 
 
 def _reason(row: NodeStatus) -> str:
-    """Return a node's ineligibility reason, with an explanation if the node is starting."""
+    """Return why a node cannot be coordinator, in plainer words if the node is starting."""
     if row["state"] != LOADING:
         return row["reason"]
     return f"starting: {STARTING.get(row['reason_code'], row['reason'])}"
 
 
 def _is_reason_shown(row: NodeStatus, body: StatusReply) -> bool:
-    """Return whether another line or column of the output already shows the node's reason."""
+    """Return whether the output of `status` already shows why this node is ineligible."""
     has_lost_state = row["name"] == body["local"] and body["memory"] != "intact"
     repeated: dict[ReasonCode, bool] = {
         ReasonCode.WITNESS: True,
@@ -324,7 +324,7 @@ def _is_reason_shown(row: NodeStatus, body: StatusReply) -> bool:
 
 
 def _hook(body: StatusReply) -> Iterator[str]:
-    """Yield a line if the VIPs are up but the escalation hook has not finished."""
+    """Yield a line if the coordinator's `escalation` (takeover) hook has not finished."""
     leader, runs_s = body["coordinator"], body.get("hook_runs_s")
     if runs_s is not None:
         yield f"escalation hook running for {runs_s:g} s, at most {body['hook_timeout_s']:g} s"
@@ -419,7 +419,7 @@ def _host_summary(body: StatusReply) -> str:
 
 
 def _recovery_hint(body: StatusReply) -> str:
-    """Return the operator's alternative to waiting for the missing nodes, if there is one."""
+    """Return a hint on how to proceed without the nodes that this node waits for, or ""."""
     if body["may_form"]:
         return " (new cluster: `quorumdog form`; to join: `quorumdog node add`)"
     if body["memory"] == "amnesiac":
@@ -503,7 +503,6 @@ def _lag(row: StandbyStatus) -> str:
 
 
 def _size(count: float) -> str:
-    """Format a byte count in the largest unit that fits, such as `1.5 MB`."""
     power = 0
     while count >= KIB and power < len(UNITS) - 1:
         count, power = count / KIB, power + 1

@@ -120,7 +120,7 @@ def wait(
     conditions: Sequence[Condition],
     deadline_s: float,
 ) -> Nodes:
-    """Return the node list that meets all conditions, or the last one at `deadline_s`."""
+    """Wait until the daemon's node list meets all conditions or time is up; return the list."""
     while True:
         try:
             with subscription:

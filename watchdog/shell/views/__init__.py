@@ -1,1 +1,1 @@
-"""Builds the control socket replies that describe the node and the cluster. Pure."""
+"""Pure functions that build the control socket replies about the node and the cluster."""

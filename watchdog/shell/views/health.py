@@ -1,7 +1,7 @@
-"""Builds the `lifecheck` object of a status reply. Pure.
+"""Builds the health-check section (`lifecheck`) of a status reply, without I/O.
 
-The details come from the lifecheck process, with times in CLOCK_BOOTTIME seconds. Malformed fields
-are dropped, because no reply from a helper may crash the node process.
+The details come from the health-check process, with times in CLOCK_BOOTTIME seconds. Malformed
+fields are dropped, because no reply from another process may crash the node process.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,7 +13,7 @@ from watchdog.status.reply import CheckStatus, ClientStatus, HeartbeatStatus, Li
 
 ROWS_MAX: Final = 256
 NUMBER_MAX: Final = 10**15
-"""Larger numbers are rejected: they are implausible, and may overflow a float."""
+"""The largest number accepted from the health-check process; larger ones may overflow a float."""
 SINCE: Final = "since_boot_s"
 LAST: Final = "last_boot_s"
 
@@ -23,7 +23,7 @@ class LifecheckState:
     details: Mapping[str, object]
     is_running: bool = False
     is_starting: bool = False
-    """The node process has just started, and the lifecheck has not reported yet."""
+    """Whether the health-check process has just started and has not reported yet."""
     is_answering: bool = False
     own: tuple[str | None, str] = (None, "")
     clients: Sequence[Mapping[str, Any]] = ()
@@ -76,7 +76,7 @@ def _probes(row: Mapping[str, object], now_s: float) -> list[dict[str, object]]:
 
 
 def _aged(row: Mapping[str, object], now_s: float) -> dict[str, object]:
-    """Replace the timestamps with the ages of the verdict and of the last probe."""
+    """Return a check's status with its timestamps (last change, last run) turned into ages."""
     found = {key: value for key, value in _plain(row).items() if key not in (SINCE, LAST)}
     if SINCE in row:
         found["age_s"] = _ago(row[SINCE], now_s)

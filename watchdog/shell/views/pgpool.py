@@ -1,4 +1,4 @@
-"""Builds the node list and the runtime variables in the format of pgpool's watchdog. Pure.
+"""Builds the node list and the runtime variables in the format of pgpool's watchdog.
 
 Node states are mapped to the numbers and names that `wd_cli` expects (see docs/ipc.md). As with
 pgpool, the local node comes first. `ID` is a node's position in the configuration file.
@@ -26,7 +26,7 @@ STANDBY: Final = 7
 NOT_REACHABLE: Final = 8
 STOPPED: Final = 10
 LOST_NUMBERS: Final = {ReasonCode.NEVER_SEEN: NEVER_SEEN, ReasonCode.STOPPED: STOPPED}
-"""The pgpool state of an unreachable member, by reason. The default is NOT_REACHABLE."""
+"""Maps the reason why a member is unreachable to its pgpool state number, if that is not LOST."""
 STATE_NAMES: Final = {
     0: "DEAD",
     1: "LOADING",
@@ -55,7 +55,7 @@ class PgpoolVariable(NamedTuple):
 def node_list(plan: Plan, core: CoreStatus, *, is_checked: bool, node_id: int = UNKNOWN_ID) -> Body:
     """Return pgpool's node list: all nodes, or only the one with `node_id`.
 
-    `is_checked` is true if a lifecheck has reported to this node.
+    `is_checked` is true if a health checker has reported to this node.
     """
     rows = {row["name"]: row for row in core["nodes"]}
     nodes = [

@@ -1,4 +1,4 @@
-"""Builds a `status` reply from the core's election state and the node process's own data. Pure."""
+"""Builds a `status` reply from the election state and the node process's own data, without I/O."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -39,24 +39,24 @@ class ProcessState:
     """The inputs of a status reply that come from the node process rather than from the core."""
 
     links: Mapping[str, Mapping[str, Any]]
-    """`Peers.stats()`: peer name -> connected, rtt_ms, error, ..."""
+    """The TCP statistics of each peer by name, such as `connected`, `rtt_ms` and `error`."""
     refusals: Mapping[str, RefusalCount]
     scheduling: str
     """The effective scheduling class, which may differ from the configured one."""
     warnings: Sequence[str] = ()
     keeper_warnings: Sequence[str] = ()
-    """The warnings that get the code `postgresql`."""
+    """The warnings from the PostgreSQL manager; `status` gives them the code `postgresql`."""
     health: LifecheckState = NOTHING
     services: object = None
-    """The service runner's last report."""
+    """The services' states, as the service manager process last reported them."""
     server: Mapping[str, object] = field(default_factory=dict)
     """The PostgreSQL manager's last report on the local server."""
     now_s: float = 0.0
-    """CLOCK_BOOTTIME, to compute ages."""
+    """The current CLOCK_BOOTTIME in seconds, from which the ages of check results are computed."""
     wall_ms: int = 0
-    """Unix time, to show when past events happened."""
+    """The current Unix time in ms, from which the times of past events are computed."""
     paths: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
-    """`DatagramPaths.stats()`: peer name -> udp, last_round, ..."""
+    """The UDP statistics of each peer by name, such as datagram counts and loss rates."""
     datagrams: Mapping[str, int] = field(default_factory=dict)
     absent: frozenset[str] = frozenset()
     """The names of the VIPs that are missing from their local interface."""
@@ -66,7 +66,7 @@ class ProcessState:
     problems: Sequence[NodeProblem] = ()
     """What would prevent a PostgreSQL failover, as found on this node."""
     notes: Sequence[str] = ()
-    """The payloads of the PostgreSQL managers on the reachable peers."""
+    """The encoded state that the PostgreSQL manager of each reachable peer has published."""
 
 
 def view(
@@ -75,7 +75,7 @@ def view(
     process: ProcessState,
     move: LastMove | None,
 ) -> StatusReply:
-    """Build a `status` reply. Reports from helper processes are included without validation."""
+    """Build a `status` reply. Reports from the daemon's other processes are not validated."""
     rows = {row["name"]: row for row in core["nodes"]}
     is_on, hook_ms = core["escalated"], core["hook_runs_ms"]
     election = {key: value for key, value in core.items() if key in ElectionStatus.__annotations__}
