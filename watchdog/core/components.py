@@ -45,7 +45,7 @@ class NodeComponents:
         self.hook_digests: tuple[tuple[str, bytes], ...] = ()
         """Digests of the hook programs, for comparison with peers. They can change at run time."""
         self.inherited = 0
-        """The last term whose leader stopped its workloads cleanly for this node; 0 if none."""
+        """The last epoch whose leader stopped its workloads cleanly for this node; 0 if none."""
         self.last_end: tuple[str, Reason] | None = None
         """The last leader that is known to have lost leadership, and the reason."""
         self._settings = settings

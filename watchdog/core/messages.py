@@ -197,7 +197,7 @@ class Release:
     reason: str = ""
     """Why the sender stopped leading. `status` shows this text as the reason for the failover."""
     prepared: int = 0
-    """The sender's election term if its workloads stopped cleanly for `successor`; otherwise 0."""
+    """The sender's epoch if its workloads stopped cleanly for `successor`; otherwise 0."""
     reason_code: str = ""
     """The `ReasonCode` of `reason`. Versions before 0.3.0 send none."""
 

@@ -25,7 +25,7 @@ class ResourceManagers:
         self.followed: Beacon | None = None
         """The last heartbeat of a leader that this node has acknowledged."""
         self.released = 0
-        """The last term whose coordinator has confirmed that it stopped everything; 0 if none."""
+        """The last epoch whose coordinator has confirmed that it stopped everything; 0 if none."""
         self.payloads: tuple[str, str] = ("", "")
         """The state that each of the two resource managers publishes to the peers."""
         self._ctx = ctx
@@ -33,7 +33,7 @@ class ResourceManagers:
         self._reports = {name: ResourceReported("", 0) for name in names}
         self._services = ServicesReported()
         self._fenced = self._promoted = 0
-        """The last terms in which fencing and promotion finished; used only with two managers."""
+        """The last epochs in which fencing and promotion finished; used only with two managers."""
         self._promote_by_ns = 0
 
     def reported(self, event: ResourceReported, now: Instant) -> None:
@@ -62,7 +62,7 @@ class ResourceManagers:
 
     @property
     def ready_epoch(self) -> int:
-        """The election term for which every resource manager is ready; 0 if they differ."""
+        """The epoch for which every resource manager is ready; 0 if they differ."""
         epochs = {report.consent for report in self._reports.values()}
         return epochs.pop() if len(epochs) == 1 else 0
 

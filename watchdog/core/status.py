@@ -74,7 +74,7 @@ class StatusSummary(NamedTuple):
     has_quorum: bool
     is_on: bool
     armed_epoch: int
-    """The term in which this node took over, once its hook and services are up; otherwise 0."""
+    """The epoch in which this node took over, once its hook and services are up; otherwise 0."""
     states: tuple[str | None, ...]
     """The last known state of each peer, in member order; None if it is unreachable."""
     is_ready: bool = False

@@ -44,7 +44,7 @@ class Eligibility:
         self.elsewhere_prepared: Reason | None = None
         """Why the VIP would belong on another node even after the coordinator's workloads stop."""
         self.ready_epoch = 0
-        """The election term for which all resource managers allow this node to add the VIPs."""
+        """The epoch for which all resource managers allow this node to add the VIPs."""
         self._healthy_since_ns = -HEALTHY_FOR_NS
         self._standdown_until_ns = 0
         self._penalty_until_ns = 0
@@ -137,7 +137,7 @@ class Eligibility:
         return self.elsewhere.text if self.elsewhere else ""
 
     def is_ready_for(self, epoch: int) -> bool:
-        """Return True if the resource managers, if any, allow adding the VIPs in term `epoch`."""
+        """Return True if the resource managers, if any, allow adding the VIPs in `epoch`."""
         return self.ready_epoch == epoch or not self._ctx.settings.has_keeper
 
     @property

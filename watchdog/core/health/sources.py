@@ -31,7 +31,7 @@ ALWAYS: Final = 0
 @dataclass(slots=True)
 class _Source:
     dead: dict[str, tuple[str, int]] = field(default_factory=dict)
-    """For each node that is reported dead: the reason, and the leadership term it applies to."""
+    """For each node that is reported dead: the reason, and the epoch it applies to."""
     handicap: int = 0
     veto: str = ""
 
