@@ -186,7 +186,9 @@ class Handover:
 
     def transfer_asked(self, peer: str, tenure: Tenure, now: Instant) -> None:
         """Handle an offer of leadership: refuse it, or check that the VIPs could be added here."""
-        if not (self._eligibility.is_eligible(now) or self._eligibility.is_heir(now)):
+        if not (
+            self._eligibility.is_eligible(now) or self._eligibility.is_eligible_after_stop(now)
+        ):
             unfit = self._eligibility.ineligibility_reason(now)
             reason = unfit.text if unfit else "its guardian is not off"
             self._ctx.send(peer, Ready(tenure, ok=False, reason=reason[:200]), now)

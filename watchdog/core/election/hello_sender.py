@@ -86,7 +86,7 @@ class HelloSender:
             parts.leadership is not None and not parts.resources.is_ready(parts.leadership),
             parts.resources.payloads,
             parts.maintenance.announced,
-            eligibility.is_waiting and eligibility.is_heir(now),
+            eligibility.is_waiting and eligibility.is_eligible_after_stop(now),
             None if parts.store.old_members else parts.roster.membership,
         )
 

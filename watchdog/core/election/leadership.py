@@ -169,7 +169,7 @@ class Leadership:
             return
         if self.lease.left_ns(now) < timing.min_left_ns or not self.has_beacon_quorum():
             return
-        if not self._eligibility.is_fit(now) or not self._eligibility.is_ready_for(self.epoch):
+        if not self._eligibility.may_lead(now) or not self._eligibility.is_ready_for(self.epoch):
             return
         if not self._probe.allows_escalation(now):
             return

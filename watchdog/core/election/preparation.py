@@ -59,7 +59,7 @@ class HandoverPreparation:
         return self._reports[KEEPER].is_needed
 
     @property
-    def is_heir(self) -> bool:
+    def awaits_handover(self) -> bool:
         """True if the resource manager lets this node lead once the coordinator has stopped."""
         return self._reports[KEEPER].is_heir
 
@@ -136,7 +136,7 @@ class HandoverPreparation:
         failure = report.failure if report.done == plan.no else ""
         if self._has_stopped(manager, plan):
             plan.successor, plan.is_done = report.successor or None, True
-            if plan.successor is None or self._is_fit(plan.successor, now):
+            if plan.successor is None or self._may_lead(plan.successor, now):
                 return self._end(plan)
         if manager not in self._connected:
             failure = f"its {manager} has ended"
@@ -160,7 +160,7 @@ class HandoverPreparation:
         self._paused_until_ns, self._pause_ns = 0, PAUSE_MIN_NS
         return plan
 
-    def _is_fit(self, name: str, now: Instant) -> bool:
+    def _may_lead(self, name: str, now: Instant) -> bool:
         roster = self._ctx.roster
         hello = roster.peers[name].hello if name in roster.peers else None
         return hello is not None and hello.eligible and roster.is_candidate(name, now)

@@ -170,16 +170,16 @@ class Eligibility:
             return self._ctx.roster.me.priority
         return max(0, self._ctx.roster.me.priority - self.handicap)
 
-    def is_fit(self, now: Instant) -> bool:
+    def may_lead(self, now: Instant) -> bool:
         """Return True if this node may become or remain leader, whether or not it holds VIPs."""
         return not self.ineligibility_reason(now)
 
     def is_eligible(self, now: Instant) -> bool:
         """Return True if this node may stand for election now."""
         guardian = self._ctx.guardian
-        return guardian.is_connected and guardian.is_off and self.is_fit(now)
+        return guardian.is_connected and guardian.is_off and self.may_lead(now)
 
-    def is_heir(self, now: Instant) -> bool:
+    def is_eligible_after_stop(self, now: Instant) -> bool:
         """Return True if this node will be eligible once the coordinator's workloads stop."""
         guardian = self._ctx.guardian
         is_off = self.is_waiting and guardian.is_connected and guardian.is_off

@@ -20,7 +20,7 @@ def test_a_healthy_node_has_no_ineligibility_reason() -> None:
     """Each of the other tests changes one thing."""
     eligibility = fit_parts().eligibility
     assert eligibility.ineligibility_reason(READY) is None
-    assert eligibility.is_fit(READY)
+    assert eligibility.may_lead(READY)
     assert eligibility.is_eligible(READY)
 
 
@@ -51,13 +51,13 @@ def test_an_unhealthy_node_does_not_lead_until_it_was_healthy_for_a_second() -> 
     just_now = eligibility.ineligibility_reason(ready(100 + HEALTHY_FOR_NS / MS - 1))
     assert just_now.code is ReasonCode.RECOVERING
     assert eligibility.next_change_ns(ready(100)) == ready(100).boot_ns + HEALTHY_FOR_NS
-    assert eligibility.is_fit(ready(100 + HEALTHY_FOR_NS / MS))
+    assert eligibility.may_lead(ready(100 + HEALTHY_FOR_NS / MS))
 
 
 def test_health_that_never_failed_does_not_wait() -> None:
     eligibility = fit_parts().eligibility
     eligibility.report_health(healthy=True, reason="", now=READY)
-    assert eligibility.is_fit(READY)
+    assert eligibility.may_lead(READY)
 
 
 def test_a_failed_escalation_makes_ineligible_for_a_time_that_doubles() -> None:
@@ -73,7 +73,7 @@ def test_a_failed_escalation_makes_ineligible_for_a_time_that_doubles() -> None:
         assert eligibility.ineligibility_reason(ready(now_ms)).code is ReasonCode.ESCALATION_FAILED
         now_ms = (end_ns - READY.boot_ns) / MS
         hear_all(parts, ready(now_ms))
-        assert eligibility.is_fit(ready(now_ms))
+        assert eligibility.may_lead(ready(now_ms))
     assert lengths == [1, 2, 4, 8, 16, 32, 60, 60]
     assert PENALTY_MAX_NS == 60_000 * MS
     eligibility.start_penalty(ready(now_ms + 60_001))
@@ -121,7 +121,7 @@ def test_a_healthy_node_is_not_eligible_until_its_guardian_is_off(field: str) ->
     """It may go on leading, but not campaign."""
     parts = fit_parts()
     setattr(parts.guardian, field, False)
-    assert parts.eligibility.is_fit(READY)
+    assert parts.eligibility.may_lead(READY)
     assert not parts.eligibility.is_eligible(READY)
 
 
@@ -133,7 +133,7 @@ def test_a_node_that_has_resigned_ranks_last_for_a_second() -> None:
     eligibility.stand_down(READY)
     assert eligibility.is_standing_down(READY)
     assert eligibility.order(READY) == (False, 9, 0)
-    assert eligibility.is_fit(READY)
+    assert eligibility.may_lead(READY)
     end = ready(TIMING.standdown_ns / MS)
     assert eligibility.next_change_ns(READY) == end.boot_ns
     assert not eligibility.is_standing_down(end)

@@ -330,7 +330,7 @@ def test_a_dead_service_does_not_count_against_a_standby_or_a_later_tenure() -> 
     assert phase(rig) == "escalated"
     rig = standby()
     rig.step(ev.LifecheckReported("a", DEAD, "x", epoch=7))
-    assert rig.parts.eligibility.is_fit(rig.now)
+    assert rig.parts.eligibility.may_lead(rig.now)
 
 
 def test_a_dead_service_does_not_count_before_the_hook_has_succeeded() -> None:
@@ -434,7 +434,7 @@ def test_a_switch_that_is_dead_for_all_nodes_moves_nothing() -> None:
     rig.advance(SETTLES_MS - 2 * BEACON_MS)
     rig.said_by = {name: {"vetoed": True, "vips_down": 1} for name in "bc"}
     rig.advance(10_000)
-    assert rig.parts.eligibility.is_fit(rig.now)
+    assert rig.parts.eligibility.may_lead(rig.now)
     rig.said_by = {}
     rig.advance(SETTLES_MS - 2 * BEACON_MS)
     rig.step(FINE)
