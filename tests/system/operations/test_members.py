@@ -131,7 +131,12 @@ def test_two_nodes_grow_to_three_and_an_old_file_takes_nothing_back() -> None:
             site.write("gamma", said)
             cluster.start("gamma")
             site.wait_voters("gamma", *cluster.names)
-            assert "than the cluster on: alpha, beta." in site.run("gamma", "status", 1)
+            site.wait(
+                "gamma",
+                "both peers report their files",
+                lambda body: len(body["membership"]["file_differs"]) == 2,
+            )
+            assert "is outdated on: alpha, beta." in site.run("gamma", "status", 1)
             restart(cluster, standby)
             site.wait_voters(standby, *cluster.names)
             assert site.correct(said, *cluster.names) == site.leader
