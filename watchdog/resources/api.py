@@ -1,11 +1,12 @@
-"""The interface between the election and the resource managers. Pure.
+"""The interface between the election and the resource managers. No I/O.
 
 A resource manager is a process that runs a workload on the coordinator: the keeper manages
 PostgreSQL, and the service runner manages services and fencing. The node process sends each manager
 a `ClusterView` whenever it changes, and the manager answers with a `ResourceReport`.
 `watchdog.core.resources` combines the reports.
 
-The managers of one kind exchange a payload through the election's messages. Only they parse it.
+The managers of one kind exchange their state (the *payload*) inside the election's messages. Only
+they parse it.
 """
 
 from collections.abc import Collection, Mapping
@@ -17,13 +18,13 @@ from watchdog.status.reasons import Reason
 
 KEEPER: Final = "keeper"
 RUNNER: Final = "runner"
-"""The names under which the managers register. A runner that has no keeper beside it registers as
-KEEPER, because a node process of 0.2.0 knows only that name."""
+"""The names under which the managers of PostgreSQL and of services register. Without PostgreSQL,
+the latter registers as KEEPER, because a node process of 0.2.0 knows only that name."""
 VIEW_EVENT: Final = "council"
 
 
 class PeerView(NamedTuple):
-    """A reachable member, and the payload of its manager."""
+    """A reachable member. `note` is the state that its resource manager sends to its peers."""
 
     node: str
     weight: int
@@ -56,31 +57,32 @@ class ClusterView(NamedTuple):
     coming: tuple[tuple[str, int], ...] = ()
     """During a membership change: the names and weights of the next voters."""
     eligible: bool = True
-    """Nothing but the keeper's own report makes this node ineligible."""
+    """This node could be coordinator, leaving aside what the PostgreSQL manager itself reports."""
     escalated: bool = False
-    """The guardian has accepted the lease of `epoch`."""
+    """The privileged guardian process has accepted this node's lease for `epoch`."""
     armed: bool = False
     """The VIPs are up, and the escalation hook has succeeded."""
     blocked: bool = False
-    """The manager must not start its workload yet: the keeper waits for fencing, and the service
-    runner for the promotion."""
+    """The manager must not start its workload yet: PostgreSQL waits for fencing, and the services
+    wait for PostgreSQL's promotion."""
     released: int = 0
     """The last epoch whose coordinator has confirmed that it stopped everything; 0: none."""
     off: bool = True
-    """Only with two managers: the guardian has confirmed that it holds and runs nothing."""
+    """Only with two managers: the guardian process confirms that no VIP or workload is left."""
     fit: tuple[str, ...] = ()
-    """Only for the runner: the peers that could become coordinator."""
+    """Only for the manager of services: the peers that could become coordinator."""
     witnesses: tuple[str, ...] = ()
-    """Only for the runner: the peers that are witnesses."""
+    """Only for the manager of services: the peers that vote but never become coordinator."""
     servers: tuple[tuple[str, str], ...] = ()
     """Names and addresses of the members that are not witnesses; empty if unknown."""
     commands: tuple[tuple[Any, ...], ...] = ()
-    """Only for the runner: the service commands in the store, as `MaintenanceEntry` rows."""
+    """Only for the manager of services: the replicated commands, as `MaintenanceEntry` rows."""
     stores: tuple[tuple[str, bool], ...] = ()
-    """Only for the runner: each peer that stores such commands, and whether it has all of them."""
+    """Only for the manager of services: each peer that stores `quorumdog service` commands, and
+    whether it has all of them."""
 
     def voters(self, own: str) -> Weights:
-        """Return the weights of this node, called `own`, and of its reachable peers."""
+        """Return the voting weights of this node, called `own`, and of its reachable peers."""
         weights = {own: self.weight} | {peer.node: peer.weight for peer in self.others}
         coming = Weights(dict(self.coming)) if self.coming else None
         return Weights(weights, coming, total=2 * self.need - 1)
@@ -94,7 +96,7 @@ class ClusterView(NamedTuple):
 
     @classmethod
     def from_message(cls, message: Mapping[str, Any]) -> "ClusterView":
-        """Decode `to_message`, ignoring keys that this version does not know."""
+        """Decode a view from an IPC message, ignoring keys that this version does not know."""
         values = {key: _frozen(message[key]) for key in cls._fields if key in message}
         rows = message["others"]
         values["others"] = tuple(PeerView(*(row[key] for key in PeerView._fields)) for row in rows)
@@ -106,18 +108,19 @@ NO_VIEW: Final = ClusterView()
 
 
 class HandoverProgress(NamedTuple):
-    """A manager's part in a planned handover."""
+    """A resource manager's progress in stopping its workload for a planned handover."""
 
     needed: bool = False
     """A workload runs here, and must be stopped cleanly before the node steps down."""
     heir: bool = False
     """This node will be eligible once the coordinator has stopped its workload."""
     done: int = 0
-    """The last `ClusterView.preparation` that has finished; 0: none."""
+    """The number (`ClusterView.preparation`) of the last handover that this manager has finished
+    preparing; 0: none."""
     successor: str = ""
     """The node that has everything it needs to take over; "" if any node may."""
     failure: str = ""
-    """Why the handover `done` failed; "" if it succeeded."""
+    """Why the handover with the number `done` failed; "" if it succeeded."""
 
 
 class ResourceReport(NamedTuple):
@@ -128,17 +131,17 @@ class ResourceReport(NamedTuple):
     unsuitable: str = ""
     """Why another eligible node would be a better coordinator; "" if there is no such reason."""
     ready_epoch: int = 0
-    """The last epoch in which the node may ask its guardian for the VIPs."""
+    """The last epoch in which this manager allows the node to begin acquiring the VIPs."""
     completed_epoch: int = 0
-    """The epoch in which the step that the other manager waits for is complete: fencing for the
-    service runner, a confirmed primary for the keeper."""
+    """The epoch in which this manager completed the step that the other one waits for: fencing (for
+    services), or a primary that a quorum has confirmed (for PostgreSQL)."""
     handover: HandoverProgress = HandoverProgress()
     payload: str = ""
-    """Sent to the managers of the same kind on all other nodes."""
+    """The state that this manager sends to the managers of the same kind on all other nodes."""
     record: str | None = ""
     """Identifies the state that a quorum of the voters must have on disk.
 
-    The payload of every manager that has stored this state begins with these words. "" if there is
+    Every manager that has stored this state begins its `payload` with this string. "" if there is
     no such state. None while the local state may be incomplete, which delays membership changes.
     """
     warning: str = ""
@@ -149,7 +152,7 @@ class ResourceReport(NamedTuple):
         return self.ineligible.text if self.ineligible else ""
 
     def to_message(self) -> dict[str, object]:
-        """Return the object `own` of the IPC request `report`."""
+        """Encode this report for the field `own` of a `report` request to the node process."""
         code = self.ineligible.code if self.ineligible else ""
         return {
             "verdict": "alive",
@@ -164,20 +167,20 @@ class ResourceReport(NamedTuple):
 
 
 class NodeChannel(Protocol):
-    """A manager's connection to the node process."""
+    """A resource manager's connection to the node process, which runs the election."""
 
     def publish(self) -> None:
         """Send the manager's report if it has changed."""
 
     def send_status(self, body: Mapping[str, object]) -> None:
-        """Send the manager's part of `status` if it has changed."""
+        """Send the manager's part of `quorumdog status` to the node process, if it changed."""
 
     def reply(self, command: Mapping[str, Any], text: str, *, ok: bool) -> None:
         """Answer an operator's command."""
 
 
 class ResourceManager(Protocol):
-    """Implemented by the keeper and the service runner. Only `run` may wait."""
+    """The interface of the PostgreSQL and service managers. Only `run` may block or await."""
 
     async def run(self, node: NodeChannel) -> None:
         """Manage the workload until cancelled. Cancellation leaves the workload running."""
@@ -185,13 +188,13 @@ class ResourceManager(Protocol):
     def update_cluster(self, view: ClusterView) -> None: ...
 
     def report(self) -> ResourceReport | None:
-        """Return the current report; None while the manager has not evaluated the latest view."""
+        """Return the manager's report; None until it has evaluated the latest cluster view."""
 
     def execute(self, command: Mapping[str, Any]) -> None:
         """Begin an operator's command, and answer it with `NodeChannel.reply`."""
 
     def apply_plan(self, plan: Plan) -> None:
-        """Use the configuration of a reload."""
+        """Apply a reloaded configuration."""
 
 
 def _frozen(value: Any) -> Any:  # noqa: ANN401 - any JSON value

@@ -35,7 +35,7 @@ class ManagerContext(NamedTuple):
 
 
 class ManagerLink:
-    """Connects a resource manager to the node process; implements `NodeChannel`."""
+    """Sends a resource manager's reports to the election process, and passes on its messages."""
 
     def __init__(self, manager: ResourceManager, name: str, ipc: IpcPlan, log: LogWriter) -> None:
         self._manager = manager
@@ -44,7 +44,7 @@ class ManagerLink:
         self._sent: dict[str, object] = {}
 
     async def run(self) -> None:
-        """Run the manager and keep it registered, until cancelled."""
+        """Run the manager and keep it connected to the election process, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._link.run())
             await self._manager.run(self)
@@ -86,7 +86,7 @@ class ManagerLink:
 
 
 def argument_parser(name: str) -> argparse.ArgumentParser:
-    """Return a parser for the descriptors that every manager inherits."""
+    """Return a parser for the `--*-fd` options that pass a manager its inherited descriptors."""
     parser = argparse.ArgumentParser(prog=name)
     for kind in DESCRIPTORS:
         parser.add_argument(f"--{kind}-fd", dest=kind, type=int, required=kind != "reload")

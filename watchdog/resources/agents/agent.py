@@ -57,7 +57,7 @@ class Agent:
 
     async def start(self) -> AgentResult:
         """Start the service. A promotable service starts unpromoted."""
-        if self.unit:  # only `restarts` should apply, not systemd's start rate limit
+        if self.unit:  # only the `restarts` option may limit starts, not systemd
             await self._run(systemctl("reset-failed", self.unit, self.service.start_timeout_ms))
         return await self._act("start")
 
@@ -77,17 +77,17 @@ class Agent:
         return await self._act("demote")
 
     async def follow(self, node: str) -> AgentResult:
-        """Notify the agent that the service is promoted on `node`. The agent may wait for it."""
+        """Send the agent a post-promote notification for `node`. The agent may block."""
         if not self.service.notify_timeout_ms:
             return AgentResult(True, "running", "the agent has no notify action")
         return await self._act("notify", promoted_on=node)
 
     async def monitor(self, monitor: MonitorPlan | None = None) -> AgentResult:
-        """Run a monitor. Without `monitor`, run a probe, which expects no particular state."""
+        """Run the monitor action; without `monitor` settings, as a one-time OCF probe."""
         return await self._act("monitor", monitor)
 
     async def processes(self) -> ServiceProcesses:
-        """Return the main process, and the cgroup of a unit, which is known before its start."""
+        """Return the service's main pid and its unit's cgroup, even before the unit starts."""
         properties: dict[str, str] = {}
         if self.unit:
             call = systemctl("show", self.unit, self.service.monitors[0].timeout_ms)
@@ -133,7 +133,7 @@ def unit_of(service: ServicePlan) -> str:
 
 def _provide_tools(directory: Path) -> None:
     """Create symlinks from Pacemaker's tool names to the stub; /run may be mounted noexec."""
-    with contextlib.suppress(OSError):  # only root can, and only some agents need it
+    with contextlib.suppress(OSError):  # only root can create it, and few agents need it
         OCF_STATE.mkdir()
         OCF_STATE.chmod(0o1755)
     for name in ("tools", "attributes"):

@@ -47,7 +47,7 @@ def call_for(
     monitor: MonitorPlan | None = None,
     promoted_on: str = "",
 ) -> AgentCall:
-    """Return the call for an action.
+    """Return the command line, environment and timeout for one action of a service's agent.
 
     A `monitor` action without `monitor` settings is a one-time check, which OCF calls a probe. For
     `notify`, `promoted_on` is the node on which the service was promoted.
@@ -82,12 +82,12 @@ def call_for(
 
 
 def meta_data_call(name: str, file: str) -> AgentCall:
-    """Return the call that makes an OCF agent describe itself, for the service `name`."""
+    """Return the command that runs `meta-data` of the OCF agent `file`, for service `name`."""
     return AgentCall((file, "meta-data"), ENVIRONMENT | _ocf(name, file), META_DATA_MS)
 
 
 def systemctl(verb: str, unit: str, timeout_ms: int) -> AgentCall:
-    """Return a call of systemctl; `show` requests `UNIT_PROPERTIES`."""
+    """Return the command `systemctl VERB UNIT`; `show` asks for the state, pid and cgroup."""
     option = f"--property={UNIT_PROPERTIES}" if verb == "show" else "--no-ask-password"
     return AgentCall(("systemctl", verb, option, "--", unit), ENVIRONMENT, timeout_ms)
 
@@ -107,7 +107,7 @@ def _ocf(name: str, file: str) -> dict[str, str]:
 
 
 def _tools(context: AgentContext) -> dict[str, str]:
-    """Return the variables that make an agent use the stubs, even if Pacemaker is installed."""
+    """Return environment variables that replace Pacemaker's tools (`crm_*`) by our stubs."""
     return {
         "HA_SBIN_DIR": f"{context.directory}/tools",
         "PATH": f"{context.directory}/tools:{PATH}",

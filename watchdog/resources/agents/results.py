@@ -57,11 +57,12 @@ class AgentResult(NamedTuple):
     is_hard: bool = False
     """Another attempt on this node would fail in the same way."""
     advice: str = ""
-    """A hint on how to fix the agent; set only the first time."""
+    """A hint on how to fix the agent's exit codes; set only in the first result that shows the
+    error."""
 
 
 def result_of(service: ServicePlan, action: Action, exited: CallExit) -> AgentResult:
-    """Derive an action's result from its exit code or, for a unit's monitor, its state."""
+    """Interpret an agent's exit code or, when a systemd unit is monitored, its ActiveState."""
     code, is_ocf = exited.code, service.kind == "ocf"
     meaning = styles.CODES["ocf"][code].meaning if is_ocf and 0 < code < 10 else ""
     text = describe_exit(exited, (service.params[name] for name in service.secrets), meaning)

@@ -23,12 +23,12 @@ from watchdog.timing.duration import format_ms
 
 Run = Callable[[AgentCall], Awaitable[CallExit]]
 HEAD_MAX: Final = 256 << 10
-"""Enough for the longest meta-data."""
+"""Bytes kept from the start of an agent's output; enough for the longest OCF meta-data."""
 TAIL_MAX: Final = 16 << 10
 
 
 async def run(call: AgentCall, cgroup: str = "", readers: str = "") -> CallExit:
-    """Run a call, inside the cgroup directory `cgroup` if one is given.
+    """Run an agent command with its timeout, in the cgroup directory `cgroup` if one is given.
 
     `readers` is the cgroup for the `cat` that drains the output of the call's daemons.
     """

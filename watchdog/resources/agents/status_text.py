@@ -45,7 +45,7 @@ class StatusText:
     def read(self, exited: CallExit, result: AgentResult) -> AgentResult:
         """Correct `result`, which is based on the exit code, using the script's output."""
         text = exited.output[:TEXT_MAX]
-        is_from_systemd = " Loaded: " in text  # it quotes journal lines of earlier runs
+        is_from_systemd = " Loaded: " in text  # systemctl quotes old journal lines
         if self._mode == "exit" or exited.error or not 0 <= exited.code < 126 or is_from_systemd:
             return result
         runs = bool(_runs(_DENIAL.sub("", text)))

@@ -1,7 +1,7 @@
 """Runs an agent through all its actions and reports violations of the OCF and LSB conventions.
 
-A service that is already running is left alone. One that the trial has started is always stopped
-again, even after a failed step or an interrupt.
+A service that is already running is left alone. A service that this test has started is always
+stopped again, even after a failed step or an interrupt.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ class AgentTrial:
         """The main process while the service ran; 0 if none was found."""
 
     async def run(self) -> None:
-        """Run the steps, skipping those that an earlier failure makes pointless."""
+        """Start, monitor and stop the service, skipping steps that a failure makes pointless."""
         agent = self._agent
         if not self._expect(self._status, await agent.monitor(), "stopped", NOT_STOPPED):
             return

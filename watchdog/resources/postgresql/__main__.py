@@ -1,4 +1,4 @@
-"""Entry point of the keeper. Only the guardian starts it, as the owner of the data directory."""
+"""Entry point of the PostgreSQL manager, which the guardian process starts as the data's owner."""
 
 import os
 import pwd

@@ -1,4 +1,4 @@
-"""Asks the guardian for work on the server that the keeper lacks the privileges for.
+"""Asks the privileged guardian process to start, rewind or re-clone the local server.
 
 The guardian runs `watchdog.resources.postgresql.admin`, which reports its progress in a file.
 """
@@ -14,12 +14,12 @@ from watchdog.child.guardian_client import GuardianClient
 from watchdog.child.packets import ServerWanted
 
 REPORT: Final = "server.report"
-"""File in the run directory."""
+"""The file in the run directory to which an admin job writes its progress or error."""
 REPORT_SIZE_MAX: Final = 4096
 
 
 class AdminRequests:
-    """Sends admin jobs to the guardian, one at a time."""
+    """Asks the privileged guardian process to run root-only jobs on the server, one at a time."""
 
     def __init__(
         self,

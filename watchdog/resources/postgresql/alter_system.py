@@ -1,4 +1,4 @@
-"""Changes settings of the running server, without a secret in its log.
+"""Changes settings of the running server, without letting a secret appear in its log.
 
 The keeper cannot write to the data directory under systemd, so the server writes all files.
 """
@@ -28,7 +28,7 @@ SELECT current_setting('allow_alter_system', true), current_setting('data_direct
 
 
 async def apply(session: PgSession, values: Mapping[str, str | None]) -> None:
-    """Store the values and wait until they are loaded. None removes a value.
+    """Change server settings durably and wait until they are reloaded. None removes a setting.
 
     Raises OSError, PgRefusedError, PgProtocolError, ValueError.
     """
@@ -53,9 +53,10 @@ async def apply(session: PgSession, values: Mapping[str, str | None]) -> None:
 
 
 async def _apply_unlogged(session: PgSession, values: Mapping[str, str | None]) -> None:
-    """`sslpassword` has no file of its own, so the log level is raised for one reload.
+    """Apply settings that contain a secret, with `log_min_messages = fatal` for one reload.
 
-    The server applies the lines in order, and `fatal` ranks above its "parameter changed" message.
+    Unlike a password, `sslpassword` cannot be moved to a file. The server applies the lines in
+    order, and `fatal` ranks above its "parameter changed" message.
     """
     present = await stored_values(session)
     saved = present.get(SAVED_LOG_LEVEL, present.get(LOG_LEVEL, ""))
@@ -65,7 +66,7 @@ async def _apply_unlogged(session: PgSession, values: Mapping[str, str | None]) 
 
 
 async def restore_log_level(session: PgSession) -> None:
-    """Undo the raised log level, also after an interruption."""
+    """Restore `log_min_messages` if it was raised to hide a secret, even by an earlier process."""
     saved = (await stored_values(session)).get(SAVED_LOG_LEVEL)
     if saved is not None:
         await session.ask(PRIVATE)

@@ -23,7 +23,8 @@ def major_version(data: Path) -> str:
 def last_start(data: Path, uid: int) -> list[str]:
     """Return the command line of the last start; empty if it is unknown.
 
-    It chooses programs that will run as `uid`, so only a file of that user is trusted.
+    The command line determines programs that will run as `uid`, so only a file of that user is
+    trusted.
     """
     try:
         descriptor = os.open(data / LAST_START, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
@@ -36,7 +37,7 @@ def last_start(data: Path, uid: int) -> list[str]:
 
 
 def directory(version: str, *executables: str) -> Path:
-    """Return the directory of the first executable that is still installed, or a packaged one."""
+    """Return PostgreSQL's bin directory: that of one of `executables`, else a packaged one."""
     paths = [Path(name).parent for name in executables if name.startswith("/")]
     paths += [Path(path.format(version)) for path in PACKAGED]
     paths += [Path(found).resolve().parent for found in [shutil.which("postgres")] if found]

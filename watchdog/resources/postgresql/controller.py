@@ -1,4 +1,4 @@
-"""Executes the keeper's actions on the local PostgreSQL server, each within a time limit."""
+"""Executes actions such as promote, follow and shut down on the local server, with time limits."""
 
 import asyncio
 from collections.abc import Callable
@@ -38,7 +38,7 @@ class ServerController:
         self._admin = admin
         self._progress = ""
         self._registered_pid = 0
-        """The postmaster that the guardian expects to be promoted."""
+        """The pid of the postmaster that the guardian process expects to be promoted."""
 
     async def poll(self) -> ServerState:
         """Poll the server after an action, without waiting for the next regular poll."""
@@ -53,13 +53,14 @@ class ServerController:
         return self._progress or self._admin.progress
 
     async def allow_vips(self, epoch: int) -> None:
-        """Let the guardian add the VIPs that it held back during a promotion."""
+        """Let the privileged guardian process add the VIPs, held back during a promotion."""
         await self._registration.allow_vips(epoch)
 
     async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:
-        """Execute `action`. Raises OSError, PgRefusedError, PgProtocolError, ValueError.
+        """Run `action` against the local server and wait for it to finish.
 
-        `is_wanted` returns False once the action's epoch or switchover is over.
+        `is_wanted` returns False once the action's epoch or switchover is over. Raises OSError,
+        PgRefusedError, PgProtocolError, ValueError.
         """
         match action:
             case actions.ShutDown(_, drain_ms):
@@ -109,7 +110,8 @@ class ServerController:
             async with asyncio.timeout(limit_s):
                 session = await PgSession.log_in(self._running(), self._user)
                 try:
-                    # The postmaster is looked up again, so the session cannot be of a later one.
+                    # The postmaster is looked up after the login, so the session cannot belong to a
+                    # newer postmaster.
                     return await self._perform(session, self._running(), action)
                 finally:
                     session.close()

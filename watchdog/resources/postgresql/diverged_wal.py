@@ -1,4 +1,4 @@
-"""Locates and reports the diverged or unarchived WAL that a rejoin has saved."""
+"""Locates and reports the diverged or unarchived WAL that was saved from a former primary."""
 
 import os
 from collections.abc import Iterator
@@ -52,7 +52,7 @@ def notices(data: Path) -> Iterator[str]:
 
 
 class DivergedWalLog:
-    """Logs each saved set of diverged WAL once, including sets older than the keeper process."""
+    """Logs each directory of saved diverged WAL once, including those from before this process."""
 
     def __init__(self, data: Path, log: LogWriter) -> None:
         self._data = data

@@ -1,7 +1,7 @@
-"""The keeper's main loop: polls the server, stores the primary record, and reports to the node.
+"""The PostgreSQL manager's main loop: polls the server, runs actions and reports to the election.
 
-`PrimaryValidator` makes the decisions; this module does the I/O and the waiting. A primary record
-is always on disk before a payload announces it.
+`PrimaryValidator` makes the decisions; this module does the I/O and the waiting. The record of
+which node is the primary is always on disk before it is announced to the peers.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ LONG_ACTIONS: Final = (
 """Actions that may take long, or may need an operator after a failure."""
 LOG_REMEDY: Final = "it is retried; see the logs of quorumdog and PostgreSQL"
 ANSWER_S: Final = 2.0
-"""How long a failover waits for a reachable keeper to report its WAL position."""
+"""How long a failover waits for a reachable node to report its WAL position."""
 
 
 class Monitor(Protocol):
@@ -58,10 +58,10 @@ class Controller(Protocol):
         """Poll the server outside the regular schedule."""
 
     async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:
-        """Execute `action`. Raises OSError, PgRefusedError, PgProtocolError, ValueError."""
+        """Run `action`. Raises OSError, PgRefusedError, PgProtocolError or ValueError."""
 
     async def allow_vips(self, epoch: int) -> None:
-        """Let the guardian add the VIPs that it held back during a promotion."""
+        """Let the privileged guardian process add the VIPs, held back during a promotion."""
 
     @property
     def progress(self) -> str:
@@ -74,7 +74,7 @@ class StatsSource(Protocol):
 
 
 class BackgroundTask(Protocol):
-    """Work that runs for as long as the keeper does."""
+    """A task that runs for as long as the PostgreSQL manager does."""
 
     async def run(self) -> None: ...
 
@@ -82,7 +82,8 @@ class BackgroundTask(Protocol):
 class Keeper:
     """The resource manager for PostgreSQL.
 
-    `monitor` is None on a witness, and `controller` is None if this node never promotes a server.
+    `monitor` is None on a witness (a node without a server), and `controller` is None if this node
+    never promotes a server.
     """
 
     def __init__(
@@ -117,7 +118,7 @@ class Keeper:
         self._may_allow_vips = asyncio.Event()
         self._confirmed = 0
         self._polling = asyncio.Lock()
-        """Keeps a slow poll from overwriting the result of a later one."""
+        """A lock that keeps a slow poll from overwriting the result of a later one."""
         self._sleep_timeout: asyncio.Timeout | None = None
         """The wait for the next poll, which an urgent change cuts short."""
 
@@ -143,7 +144,7 @@ class Keeper:
 
     def report(self) -> ResourceReport | None:
         if not self._has_polled:
-            return None  # the last report of an earlier keeper stays valid until then
+            return None  # the previous keeper process's report stays valid until then
         report = self._validator.decide(self._state.published)
         if self._validator.confirmed_epoch != self._confirmed:
             self._confirmed = self._validator.confirmed_epoch
@@ -174,7 +175,7 @@ class Keeper:
             await self._sleep(monitor)
 
     async def _sleep(self, monitor: Monitor) -> None:
-        """Wait for the next poll; briefly if other nodes wait for its result."""
+        """Wait for the next poll of the server, which comes sooner if other nodes wait for it."""
         if self._validator.is_urgent:
             await monitor.sleep(URGENT_INTERVAL_S)
             return
@@ -233,7 +234,7 @@ class Keeper:
             self._on_change()
 
     async def _execute(self, controller: Controller, action: Action) -> bool:
-        """Execute `action`, then poll; pass both results to the validator. True on success."""
+        """Run `action`, poll the server, and record both results. Return True on success."""
         before, result, failure = self._validator.cluster, None, ""
 
         def is_wanted() -> bool:

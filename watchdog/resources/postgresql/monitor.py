@@ -77,7 +77,7 @@ class ServerMonitor:
     def __init__(
         self, data: str, user: str, registration: PostmasterRegistration | None = None
     ) -> None:
-        """`registration` is None if the guardian never kills this server."""
+        """`registration` is None if the server is not killed when the lease expires."""
         self._registration = registration
         self._data = Path(data)
         self._user = user
@@ -90,7 +90,7 @@ class ServerMonitor:
         try:
             async with asyncio.timeout(POLL_TIMEOUT_S):
                 if self._session is not None:
-                    # It may have been closed since the last poll. If so, reconnect.
+                    # The session may have been closed since the last poll. If so, reconnect.
                     with contextlib.suppress(OSError):
                         return await self._poll()
                     self.close()
@@ -130,7 +130,7 @@ class ServerMonitor:
         self._login_due, self._refusal = now + LOGIN_EVERY_S, ""
         if self._session is None:
             if self._registration is not None and not (self._data / SIGNAL).exists():
-                # A primary must stop with the lease, also if it recovers or refuses the login.
+                # A primary must be killed when the lease expires, even one that refuses logins.
                 await self._registration.register(running.pid, is_primary=True)
             self._session = await PgSession.log_in(running, self._user)
             return self._session
@@ -172,7 +172,7 @@ def _server(facts: dict[str, Any], data: Path) -> ServerState:
         "cluster_name": facts.get("cluster_name", ""),
         "synchronous_standby_names": facts["names"],
     }
-    name = ""  # stands for the node name
+    name = ""  # "" means that the node name is used
     with contextlib.suppress(ValueError):
         name = topology.application_name(settings, name)
     server = ServerState(
@@ -201,7 +201,7 @@ def _server(facts: dict[str, Any], data: Path) -> ServerState:
 
 
 def _absent(data: Path) -> ServerState:
-    """Describe a server that is down. Its files tell whether it was shut down cleanly."""
+    """Return the state of a stopped server, with its final position after a clean shutdown."""
     server = ServerState(ServerRole.ABSENT, "it does not run")
     with contextlib.suppress(OSError, ValueError):
         found = files.control_of(data)

@@ -49,7 +49,7 @@ def find(data: Path) -> Postmaster | None:
         data.stat()  # a missing data directory is an error, unlike a stopped server
         return None
     if len(lines) < LINES:
-        return None  # it is being written
+        return None  # the file is still being written
     pid, port, directory, host = lines[0], lines[3], lines[4], lines[5]
     if not pid.isdecimal() or not port.isdecimal() or not _works_in(int(pid), data):
         return None
@@ -94,7 +94,7 @@ def _works_in(pid: int, data: Path) -> bool:
 
 
 def memory_of(pid: int) -> int:
-    """Return the bytes of shared memory of a server. 0 if only root may see that."""
+    """Return a postmaster's shared memory in bytes, without huge pages; 0 if it cannot be read."""
     size = 0
     with contextlib.suppress(OSError), Path(f"/proc/{pid}/maps").open(encoding="utf-8") as file:
         for line in file:

@@ -16,7 +16,7 @@ from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, 
 
 POLL_S: Final = 0.005
 REPLAY_S: Final = 1.0
-"""How long Detach waits for a restarted standby to find the end of its WAL."""
+"""How long to wait for a restarted standby to find the end of its WAL before a failover."""
 STALL_S: Final = 3.0
 """How long a transfer between two standbys may make no progress."""
 RECEIVER: Final = "SELECT pid FROM pg_stat_wal_receiver"
@@ -44,7 +44,7 @@ async def stop_receiver(session: PgSession) -> None:
 
 
 async def final_position(session: PgSession, data: Path) -> ServerState:
-    """Stop the WAL receiver and return the final state.
+    """Stop the WAL receiver, and return the standby's state with its last WAL position.
 
     `primary_conninfo` must already point to an unreachable host.
     """

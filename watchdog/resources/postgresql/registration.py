@@ -1,4 +1,4 @@
-"""Registers the running server with the guardian, which kills it when the lease expires.
+"""Registers the server with the guardian process, which kills a primary when the lease expires.
 
 The guardian must know a primary before the VIPs may be added. So every poll of a primary includes
 its registration, and fails if the guardian does not reply.
@@ -18,19 +18,19 @@ CGROUP: Final = "0::"
 
 
 class PostmasterRegistration:
-    """Keeps the guardian informed of the postmaster's pid and role, sending only changes."""
+    """Reports changes of the postmaster's pid and role to the privileged guardian process."""
 
     def __init__(self, guard: GuardianClient, *, may_be_promoting: bool = False) -> None:
-        """`may_be_promoting`: the previous keeper may have asked the running server to promote."""
+        """`may_be_promoting`: a previous manager process may have called `pg_promote()`."""
         self._may_be_promoting = may_be_promoting
         self._lock = asyncio.Lock()
         self._guard = guard
         self._known = ServerFound(0, 0, is_primary=False, is_alone=False)
         self._is_left = False
-        """The server keeps running after the daemon exits."""
+        """The server was unregistered, so that it keeps running after the daemon exits."""
 
     async def register(self, pid: int, *, is_primary: bool) -> None:
-        """Register the postmaster `pid` with the guardian. Raises OSError.
+        """Send the postmaster's pid and role to the guardian process. Raises OSError.
 
         A postmaster that was registered as a primary stays one until it exits.
         """
@@ -39,11 +39,11 @@ class PostmasterRegistration:
             self._may_be_promoting = False
 
     async def may_promote(self, epoch: int) -> bool:
-        """Ask the guardian to hold back the VIPs; True once the server is bound to the lease."""
+        """Ask to hold back the VIPs; True once lease expiry is sure to kill the server."""
         return not await self._guard.ask(PromotionWanted(0, epoch))
 
     async def allow_vips(self, epoch: int) -> None:
-        """Let the guardian add the VIPs of `epoch`."""
+        """Let the privileged guardian process add the VIPs for `epoch`."""
         await self._guard.ask(VipsWanted(0, epoch))
 
     async def _register(self, pid: int, *, is_primary: bool) -> None:
@@ -61,7 +61,7 @@ class PostmasterRegistration:
         self._known = found
 
     async def leave(self, pid: int) -> None:
-        """Unregister the server, so that the guardian no longer kills it. Raises OSError."""
+        """Unregister the server, so that lease expiry no longer kills it. Raises OSError."""
         self._is_left = True
         why = await self._guard.ask(ServerFound(0, pid, is_primary=False, is_alone=False))
         if why:

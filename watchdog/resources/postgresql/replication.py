@@ -44,7 +44,8 @@ class Replication:
         self.info = MemberInfo()
         self._lock = asyncio.Lock()
         self._frozen_start: str | None = None
-        """The start time of the server that was disconnected, or prepared for a promotion."""
+        """The start time of the postmaster that was disconnected or prepared for a promotion.
+        Background tasks must not reconnect it."""
         self._interrupted_pid = 0
         """A backend whose statement may still be running after a timeout."""
         self._followed = ""
@@ -63,7 +64,7 @@ class Replication:
             return wanted != local
 
     async def disconnect(self, session: PgSession, server: Postmaster) -> None:
-        """Configure an unreachable host. The caller stops a WAL receiver that is still running."""
+        """Point `primary_conninfo` at an unreachable host. The caller stops the WAL receiver."""
         async with self.locked(session) as local:
             self._frozen_start = local.started_at
             nowhere = topology.ServerRoute(conninfo.STOPPED, "", str(server.port))
@@ -72,7 +73,7 @@ class Replication:
             await self.change(session, local.after({"primary_conninfo": ""}), wanted)
 
     async def prepare_promotion(self, session: PgSession) -> None:
-        """Create the slots of the other members. `SlotMaintainer` repeats and reports a failure."""
+        """Create the other nodes' replication slots. A background task retries any failure."""
         with contextlib.suppress(PgRefusedError, ValueError):
             async with self.locked(session) as local:
                 self._frozen_start = local.started_at
@@ -110,7 +111,7 @@ class Replication:
 
     @contextlib.asynccontextmanager
     async def locked(self, session: PgSession) -> AsyncIterator[LocalState]:
-        """Yield the state of the server, which no other task changes meanwhile."""
+        """Lock the server's settings and slots against other tasks, and yield their state."""
         async with self._lock:
             if self._interrupted_pid:
                 await session.ask(TERMINATE.format(self._interrupted_pid))
@@ -123,14 +124,14 @@ class Replication:
                 raise
 
     async def change(self, session: PgSession, local: LocalState, wanted: LocalState) -> None:
-        """Apply the changes from `local` to `wanted`, the topology first. Call within `locked`."""
+        """Write the settings in which `wanted` differs from `local`. Call within `locked`."""
         names = sorted(wanted.settings, key=lambda name: name != topology.SETTING)
         changed = [name for name in names if wanted.settings[name] != local.settings[name]]
         if changed:
             await alter_system.apply(session, {name: wanted.settings[name] for name in changed})
 
     def upstream(self, local: LocalState) -> str | None:
-        """Return the node that this standby follows; None while only `follow` may reconnect it."""
+        """Return the primary's node; None if there is none or this server must not reconnect."""
         is_disconnected = topology.route_of(local.conninfo).host == conninfo.STOPPED
         if not local.is_standby or is_disconnected or local.started_at == self._frozen_start:
             return None
@@ -139,7 +140,7 @@ class Replication:
 
     @property
     def peers(self) -> dict[str, MemberInfo]:
-        """What the other members have published."""
+        """The replication details (port, addresses, slots) that each other node has published."""
         return {
             node: info
             for node in self.servers

@@ -33,10 +33,10 @@ SHORT_S: Final = 0.1
 """A busy server always has open transactions. After this time only long ones are waited for."""
 POLL_S: Final = 0.01
 LATE_CHECKPOINT_S: Final = 5.0
-"""After a longer wait there is another checkpoint."""
+"""If open transactions delay the shutdown for longer than this, a second checkpoint is run."""
 LINGER_S: Final = 10.0
-"""How long the server waits for standbys and its archive after the shutdown checkpoint. One that
-was cut off would hold it for a minute (`wal_sender_timeout`)."""
+"""How long the server waits for standbys and its archive after the shutdown checkpoint. A standby
+that was cut off would hold it for a minute (`wal_sender_timeout`)."""
 STOP_S: Final = 300.0
 """Time limit of the whole stop."""
 IMMEDIATE_S: Final = 7.0
@@ -118,7 +118,7 @@ async def _stop(
         if not written and files.control_of(data).state == SHUT_DOWN:
             written = loop.time()
         if written and loop.time() - written > LINGER_S:
-            # Nothing is written any more, so nothing is lost.
+            # The shutdown checkpoint is written, so an immediate shutdown loses nothing.
             with suppress(ProcessLookupError):
                 os.kill(server.pid, signal.SIGQUIT)
         if passed > STOP_S:

@@ -1,4 +1,4 @@
-"""The keeper's state file, in the two-slot format of `watchdog.system.slot_format`.
+"""The PostgreSQL manager's state file, which is crash-safe by alternating between two copies.
 
 The guardian opens the file, because the keeper has no access to quorumdog's data directory.
 """
@@ -29,7 +29,7 @@ def _read(payload: bytes | None) -> KeeperRecord:
     if payload is None:
         return KeeperRecord()
     values: dict[str, Any] = json.loads(payload)
-    known = {key: values[key] for key in KeeperRecord._fields if key in values}  # old files: fewer
+    known = {key: values[key] for key in KeeperRecord._fields if key in values}  # may be missing
     known["policy"] = policy_of(values.get("policy"))
     known["line"] = PrimaryRecord(*values["line"]) if values["line"] else None
     return KeeperRecord(**known)

@@ -1,4 +1,4 @@
-"""Entry point of the service runner. Only the guardian starts it."""
+"""Entry point of the process that manages services. Only the privileged guardian starts it."""
 
 import asyncio
 import os

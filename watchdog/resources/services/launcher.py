@@ -1,4 +1,4 @@
-"""Starts the service runner in a separate systemd unit.
+"""Starts quorumdog's service manager process (the runner) in a separate systemd unit.
 
 Inside the daemon's unit, agents could not open devices, and their mounts would be private. This
 process stays in that unit as the guardian's child, and passes its file descriptors to the runner
@@ -31,7 +31,7 @@ PROPERTIES: Final = (
 
 
 def main(args: list[str]) -> int:
-    """Start the runner with these arguments, and wait until it exits."""
+    """Start quorumdog's service runner in a transient systemd unit, and wait until it exits."""
     die_with_the_guardian("runner")
     options = dict(zip(args[::2], args[1::2], strict=True))
     descriptors = [int(value) for name, value in options.items() if name.endswith("-fd")]
@@ -59,10 +59,13 @@ def main(args: list[str]) -> int:
 
 
 def receive(path: str, peer: int) -> tuple[socket.socket, dict[int, int]]:
-    """Connect to the launcher `peer`. Return the socket, and a map from its descriptors to ours."""
+    """Receive file descriptors from the launcher process, whose pid is `peer`.
+
+    Return the socket, and a map from the launcher's descriptor numbers to the local ones.
+    """
     link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     link.connect(path)
-    # The run directory belongs to the node's user, who must not choose the plan.
+    # The run directory belongs to the node's user, who must not supply the configuration.
     if _peer_of(link) != (peer, os.geteuid()):
         raise PermissionError(f"an unexpected process listens at {path}")
     numbers, descriptors, _, _ = socket.recv_fds(link, DESCRIPTORS_MAX, DESCRIPTORS_MAX)

@@ -1,4 +1,4 @@
-"""The resource manager for services and fencing: runs the jobs that the planner decides on."""
+"""The resource manager for services and fencing: runs the agent actions that are due."""
 
 import asyncio
 import contextlib
@@ -123,7 +123,7 @@ class ServiceRunner:
         self._changed.clear()
 
     def _observe(self) -> None:
-        """Update the planner. The guardian's permit overrides a view that may be out of date."""
+        """Pass the election state to the planner, with epoch 0 if the lease has since ended."""
         configured = {x.name: x.address for x in self._node.file_members if not x.is_witness}
         election = self._election._replace(servers=self._addresses, configured=configured)
         if not self._groups.is_permitted(election.epoch):
@@ -267,7 +267,7 @@ class ServiceRunner:
         self._channel.reply(push, text, ok=is_accepted)
 
     async def _await_replication(self) -> str:
-        """Wait until all commands are stored and replicated. Return a suffix for the reply."""
+        """Wait until operator commands are replicated; return a text naming unconfirmed nodes."""
         until_ms = clock.now_ms() + REPLICATION_TIMEOUT_MS
         while True:
             await asyncio.sleep(REPLICATION_POLL_S)

@@ -45,7 +45,7 @@ class UnitDropIns:
         self._bound.add(unit)
 
     async def release(self) -> None:
-        """Remove all drop-ins, also those of an earlier runner."""
+        """Remove quorumdog's drop-ins from all units, including those of an earlier process."""
         found = list(UNIT_DIRECTORY.glob(f"*.d/{self._file}"))
         with contextlib.suppress(OSError):
             for path in found:

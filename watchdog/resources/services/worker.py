@@ -1,7 +1,7 @@
 """Runs the agent actions of one service, and watches its main process.
 
-A service is placed where the guardian can kill it before its start or promotion begins. The result
-of every action is confirmed with the agent's monitor.
+Before its start or promotion begins, a service is placed in a cgroup that the guardian process can
+kill. The result of every action is confirmed with the agent's monitor.
 """
 
 import asyncio
@@ -86,7 +86,7 @@ class ServiceWorker:
             return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
 
     def has_emptied(self) -> bool:
-        """Return True once after all processes have exited, if no main process is known."""
+        """Return True, once, when a service without a known main pid has no process left."""
         if not self._had_processes or self.pid or self._has_processes():
             return False
         self._had_processes = False
@@ -95,7 +95,7 @@ class ServiceWorker:
     # --- actions
 
     async def _run(self, call: AgentCall) -> CallExit:
-        if call.leaves_daemons:  # in the service's cgroup, a reader would count as its process
+        if call.leaves_daemons:  # the `cat` draining their output must not count as the service
             service_groups.make(self._readers)
         return await running.run(call, self._call_cgroup, self._readers)
 
@@ -187,7 +187,7 @@ class ServiceWorker:
                 raise OSError(f"systemd reports no cgroup for {self.agent.unit}")
         if plan.where == "promoted":
             groups.link(plan.name, groups.kept(plan.name))
-        groups.owe(plan.name)  # until a kill is known to be sufficient
+        groups.owe(plan.name)  # require the agent's stop until a kill is known to suffice
         return groups.hold(plan.name, epoch)
 
     async def _stop(self, epoch: int, pid: int, *, is_up: bool) -> Outcome:
@@ -228,7 +228,7 @@ class ServiceWorker:
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
 
     async def _poll(self, is_reached: Callable[[AgentResult], bool], until_ms: int) -> AgentResult:
-        """Monitor until `is_reached` or `until_ms`; give up early if no process is running."""
+        """Repeat the monitor until `is_reached` or `until_ms`; stop early if no process runs."""
         soon_ms, pause_s = clock.now_ms() + SETTLE_MS, PAUSE_MIN_S
         while not is_reached(result := await self._monitor()):
             is_alive = result.ok or self._has_processes() or is_populated(self._readers)
@@ -244,7 +244,7 @@ class ServiceWorker:
         return any(map(is_populated, self._groups.all_of(self._plan.name)))
 
     def _is_killable(self) -> bool:
-        """Return True if the service's cgroups contain its main process (if unknown, any)."""
+        """Return True if a cgroup kill reaches the main process or, if that is unknown, any."""
         if self._plan.beyond_kill:
             return False
         if not self.pid:
@@ -337,7 +337,10 @@ def _is_inside(path: str, cgroups: list[str]) -> bool:
 
 
 def _has_stopped(stop: AgentResult, found: AgentResult, *, needs_proof: bool) -> bool:
-    """Check a stop. A failed monitor proves nothing, nor does "not installed" after a bad stop."""
+    """Return True if the results of `stop` and of the following monitor show a stopped service.
+
+    With `needs_proof`, a failed monitor is not enough, nor is "not installed" after a failed stop.
+    """
     if needs_proof:
         return found.state == "stopped" and (stop.ok or not found.is_hard)
     return found.state == "stopped" or (stop.ok and not found.ok)
@@ -358,7 +361,7 @@ async def _wait_for_exit(pid: int) -> None:
 
 
 async def _wait_until(is_done: Callable[[], bool]) -> bool:
-    """Poll `is_done` for up to SETTLE_MS. Return False on timeout."""
+    """Poll `is_done` for up to two seconds. Return False on timeout."""
     until_ms = clock.now_ms() + SETTLE_MS
     while not is_done():
         if clock.now_ms() >= until_ms:

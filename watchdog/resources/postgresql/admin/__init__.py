@@ -1,1 +1,1 @@
-"""Privileged operations on the local PostgreSQL server, which the keeper cannot perform itself."""
+"""Operations on the local PostgreSQL server that need root: start, stop, rewind and re-clone."""

@@ -22,7 +22,8 @@ from watchdog.resources.postgresql.admin.owner import AdminError, as_root
 from watchdog.resources.postgresql.admin.state import AdoptionFile
 
 HEALTHY_S: Final = 30.0
-"""How long a server may take to follow, after an operator has replaced half-rewound data."""
+"""How long a server may take to start streaming, after an operator has replaced half-rewound
+data."""
 POLL_S: Final = 0.5
 IS_HEALTHY: Final = """
 SELECT NOT pg_is_in_recovery()
@@ -37,7 +38,7 @@ class AdminJob:
         self._report = Path(options.report).absolute()
 
     def execute(self) -> None:
-        """Run the job. Raises AdminError, OSError, ValueError."""
+        """Run the job that the command line names. Raises AdminError, OSError, ValueError."""
         options, state = self._options, self._state
         if options.work == "release":
             self._release()
@@ -61,7 +62,7 @@ class AdminJob:
                 rejoin.remove_leftovers(instance.data)
 
     def write_report(self, text: str) -> None:
-        """Replace the report file atomically, without following symbolic links."""
+        """Replace the job's progress or error file atomically, without following symlinks."""
         new = self._report.with_name(f"{self._report.name}.{os.getpid()}")
         with as_root(), suppress(OSError):  # stopping quorumdog removes its directory
             new.unlink(missing_ok=True)
@@ -78,7 +79,7 @@ class AdminJob:
         adoption.undo(self._state)
 
     def _accept_replaced_data(self, instance: Installation) -> None:
-        """Clear `half_done` if an operator has started a server that works."""
+        """Forget an interrupted `pg_rewind` if an operator has since started a working server."""
         end = time.monotonic() + HEALTHY_S
         while self._state.changes.half_done and postmaster.find(instance.data):
             if instance.query(IS_HEALTHY) == "t":
@@ -89,7 +90,7 @@ class AdminJob:
                 time.sleep(POLL_S)
 
     def _resume(self, instance: Installation) -> None:
-        """Start a cleanly stopped primary as a primary. Only a keeper of 0.2.0 asks for this."""
+        """Restart a cleanly stopped primary as a primary; used only by version 0.2.0."""
         self.write_report("starts the server again")
         if postmaster.find(instance.data) is None:
             standby.unmark(instance.data)

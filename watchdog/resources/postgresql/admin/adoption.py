@@ -1,4 +1,4 @@
-"""Adopts the server: only quorumdog starts it from then on, so no boot revives an old primary.
+"""Takes control of how the server is started ("adoption"), so that no boot revives an old primary.
 
 A running server is not interrupted. Every change is recorded, and undone when the configuration no
 longer has `failover = "auto"`.
@@ -35,12 +35,13 @@ _not_inherited: Final = re.compile(
     r"PG(DATA|HOST|HOSTADDR|SERVICE|LOCALEDIR|_GRANDPARENT_PID|_OOM_.*)|(OLD)?PWD|HOME|SHLVL|_"
     r"|NOTIFY_SOCKET|INVOCATION_ID|JOURNAL_STREAM|(SYSTEMD|WATCHDOG|LISTEN|XDG|SSH|SUDO)_.*"
 )
-"""Variables that describe one start or login, or that would redirect a connection."""
+"""Environment variables not passed to the next start: they describe one start or login, or would
+redirect a connection."""
 
 
 @contextmanager
 def opened(data: Path, state: AdoptionFile) -> Iterator[Installation]:
-    """Work as the owner of the data, after finishing what an interrupted run has left."""
+    """Yield the installation, acting as the data's owner, after repairing an interrupted job."""
     owner = pinned_owner(data, state)
     os.chdir("/")
     with owner.privileges():
@@ -51,7 +52,7 @@ def opened(data: Path, state: AdoptionFile) -> Iterator[Installation]:
 
 
 def _cancel_exclusive_backup(data: Path, state: AdoptionFile) -> None:
-    """Do what a clean shutdown of version 13 or 14 does with the label of a running backup.
+    """Rename a leftover exclusive `backup_label`, as a clean shutdown of version 13 or 14 does.
 
     With that label a standby waits for the end of the backup, and never accepts a connection.
     """
@@ -80,9 +81,10 @@ def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
 
 
 def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
-    """Adopt the server, recording each change before making it. Raises AdminError, OSError.
+    """Disable the server's automatic starts, recording each change first.
 
-    A server that is down at the first adoption is left alone: it may be the only one.
+    A server that is down the first time is left alone: it may be the only one. Raises AdminError,
+    OSError.
     """
     found = postmaster.find(instance.data)
     if found is None:
@@ -92,7 +94,7 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
             units.forget_failure(state.changes.unit)
         return
     label = files.backup_label_id(instance.data)
-    is_own_label = label and starting.is_up(instance)  # a restored label is gone by then
+    is_own_label = label and starting.is_up(instance)  # a restored label is gone once it is up
     state.update(data=str(instance.data), node=node, backup_label=label if is_own_label else "")
     standby.override(instance, {})
     command = binaries.last_start(instance.data, instance.owner.uid)
@@ -136,7 +138,7 @@ def _take_unit(state: AdoptionFile, pid: int) -> None:
 
 
 def _guard_boot(instance: Installation, state: AdoptionFile) -> None:
-    """Guard the unit against a start at boot, for example as a dependency of another unit."""
+    """Keep the server's unit from starting it as a primary at boot, even as a dependency."""
     unit = state.changes.guarded or state.changes.unit or units.configured_for(instance)
     if unit:
         state.update(guarded=unit)
@@ -144,7 +146,7 @@ def _guard_boot(instance: Installation, state: AdoptionFile) -> None:
 
 
 def undo(state: AdoptionFile) -> None:
-    """Undo the adoption, so that the next boot starts the server. Raises AdminError, OSError."""
+    """Restore the server's own start at boot and its restarts. Raises AdminError, OSError."""
     changes = state.changes
     uid = changes.owner.partition(":")[0]
     if uid or changes.start_conf:
@@ -161,7 +163,7 @@ def undo(state: AdoptionFile) -> None:
         units.unguard(changes.guarded)
     if changes.unit:
         units.allow_restarts(changes.unit)
-    if changes.half_done:  # a later adoption must still see `half_done`
+    if changes.half_done:  # a later adoption must still know of the unfinished pg_rewind
         state.update(start_conf="", disabled="", guarded="")
     else:
         state.remove()
@@ -172,4 +174,4 @@ def _replace(file: Path, old: re.Pattern[str], new: str) -> None:
     if old.search(text):
         durable.write(file, old.sub(rf"\g<1>{new}", text))
         if units.SYSTEMD.exists():
-            run("systemctl", "daemon-reload")  # its generator reads this file
+            run("systemctl", "daemon-reload")  # Debian's unit generator reads start.conf

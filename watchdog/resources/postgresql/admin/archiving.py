@@ -1,7 +1,7 @@
 """Archives the WAL that a former primary had not archived yet.
 
-No other server does: a standby marks what it has streamed as archived, and runs no archiver itself.
-The gap would end every point-in-time recovery from an earlier base backup.
+No other server archives that WAL: a standby marks what it has streamed as archived, and runs no
+archiver itself. The gap would end every point-in-time recovery from an earlier base backup.
 """
 
 import stat
@@ -31,7 +31,10 @@ IS_STREAMING: Final = "SELECT true FROM pg_stat_wal_receiver WHERE status = 'str
 def before_start(
     instance: Installation, source: SourceServer, fork: int | None, on_progress: ProgressCallback
 ) -> None:
-    """Archive the files that the server shares with the primary. Raises AdminError, OSError."""
+    """Archive the pending WAL files that have not diverged from the primary's WAL.
+
+    `fork` is the position of the divergence, if there is one. Raises AdminError, OSError.
+    """
     ready = files.unarchived_wal(instance.data)
     if ready and instance.setting("archive_mode") != "off":
         shared = _shared_files(LocalWal(instance), source, fork)
@@ -46,13 +49,13 @@ def while_streaming(instance: Installation, on_progress: ProgressCallback) -> No
 
 
 def forget_inherited(data: Path) -> None:
-    """Remove the markers that `pg_rewind` has copied: the primary archives those files itself."""
+    """Remove the `.ready` files that `pg_rewind` copied: the primary archives that WAL itself."""
     for name in files.unarchived_wal(data):
         (data / f"pg_wal/archive_status/{name}.ready").unlink()
 
 
 def _archive(instance: Installation, names: Collection[str], on_progress: ProgressCallback) -> None:
-    """Run `archive_command` on each file, and copy those for which that fails."""
+    """Run `archive_command` on each WAL file, and save a copy of those that stay unarchived."""
     status, kept = instance.data / "pg_wal/archive_status", diverged_wal.unarchived(instance.data)
     pending = sorted(name for name in names if not (kept / name).exists())
     command, end = instance.setting("archive_command"), time.monotonic() + BUDGET_S
@@ -72,7 +75,7 @@ def _archive(instance: Installation, names: Collection[str], on_progress: Progre
             durable.rename(status / f"{name}.ready", status / f"{name}.done")
             del pending[0]
     if pending:
-        with suppress(AdminError, OSError):  # the standby matters more than the copy
+        with suppress(AdminError, OSError):  # starting the standby matters more
             _keep(instance, pending)
 
 
@@ -92,7 +95,7 @@ def _shared_files(wal: LocalWal, source: SourceServer, diverged_at: int | None) 
 
 
 def _keep(instance: Installation, names: Sequence[str]) -> None:
-    """Copy as many unarchived files as fit into the workspace, oldest first."""
+    """Save unarchived WAL files beside the data directory, oldest first, as far as they fit."""
     wal = LocalWal(instance)
     instance.make_workspace()
     target = diverged_wal.unarchived(instance.data)

@@ -48,7 +48,10 @@ def _entries(directory: Path) -> set[str]:
 
 
 def fetch(instance: Installation, source: SourceServer, on_progress: Callable[[str], None]) -> None:
-    """Stage a clone and write the journal. After a failure the data is as it was."""
+    """Run `pg_basebackup` into a staging directory, and record the renames that will install it.
+
+    A failure leaves the existing data unchanged.
+    """
     data = instance.data
     remove_stage(data)
     free = shutil.disk_usage(data).free
@@ -95,7 +98,7 @@ def is_staged(data: Path) -> bool:
 
 
 def install(data: Path, on_installed: Callable[[], None]) -> None:
-    """Apply the journal's renames. One whose target exists was done before an interruption."""
+    """Swap the staged base backup with the old data, skipping renames that an earlier run did."""
     for origin, target in json.loads(durable.read(data / JOURNAL)):
         if not os.path.lexists(data / target):
             durable.rename(data / origin, data / target)

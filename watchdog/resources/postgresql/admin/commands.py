@@ -13,7 +13,8 @@ from watchdog.resources.postgresql.admin.owner import AdminError, as_root
 from watchdog.system import procfs
 
 MARK: Final = "QUORUMDOG_WORKS_ON"
-"""In the environment of the programs that work on a data directory, so that orphans are found."""
+"""An environment variable that marks the programs working on a data directory, so that orphans can
+be found."""
 LIMIT_S: Final = 60.0
 STALL_S: Final = 120.0
 """How long a program may go without being scheduled at all."""
@@ -24,7 +25,8 @@ TEXT_MAX: Final = 300
 OUTPUT_MAX: Final = 1 << 20
 
 Watcher = Callable[[str, float], None]
-"""Gets the error output and the seconds without progress. It may raise to cancel the program."""
+"""A callback that gets a program's stderr and the seconds without progress. It may raise to cancel
+the program."""
 
 
 class ExitStatusError(AdminError):
@@ -35,7 +37,7 @@ class ExitStatusError(AdminError):
 
 
 class RunningProgram:
-    """A program started by `spawn`. It writes to files, since a daemon would keep a pipe open."""
+    """A child process whose output goes to memory files, as a daemon would keep a pipe open."""
 
     def __init__(self, name: str, process: "subprocess.Popen[bytes]", out: int, err: int) -> None:
         self.name, self.process = name, process
@@ -66,7 +68,7 @@ def _tail(descriptor: int) -> str:
 def spawn(
     argv: Sequence[str], popen_args: Mapping[str, Any] | None = None
 ) -> Iterator[RunningProgram]:
-    """Start a program, as root by default. On exit, kill its process group unless it succeeded."""
+    """Run a program, by default as root. Leaving the block kills its group unless it succeeded."""
     name = Path(argv[0]).name
     with os.fdopen(os.memfd_create("out")) as out, os.fdopen(os.memfd_create("err")) as err:
         streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": err}
@@ -122,7 +124,7 @@ def _activity(pid: int) -> list[object]:
 
 
 def processes(matches: Callable[[Path], bool]) -> list[int]:
-    """Return the live processes whose directory in /proc matches."""
+    """Return the pids of the live processes for whose /proc directory `matches` is true."""
     found = []
     for pid in procfs.pids():
         with suppress(OSError):

@@ -1,4 +1,4 @@
-"""How a server that is down reaches the primary: for a rejoin, and as a standby after its start."""
+"""Derives the connection to the primary from the settings of a server that may be down."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -37,13 +37,16 @@ def read_settings(instance: Installation) -> dict[str, str]:
 
 
 def login(settings: Mapping[str, str], address: str, owner: DataOwner) -> RemoteLogin:
-    """Return the login with which `owner` reaches `address`. Raises OSError, ValueError."""
+    """Return the client login with which `owner` reaches the server at `address`.
+
+    It is derived from `primary_conninfo` in `settings`. Raises OSError, ValueError.
+    """
     with owner.privileges():
         return RemoteLogin(topology.routed(settings["primary_conninfo"], _route(settings, address)))
 
 
 def standby_settings(settings: Mapping[str, str], address: str, node: str) -> dict[str, str]:
-    """Return the settings with which `node` streams from `address`; from no server if it is ""."""
+    """Return the settings that make `node` stream from `address`, or from nowhere if that is ""."""
     route = _route(settings, address or conninfo.STOPPED)
     stored = topology.read(settings.get(topology.SETTING, ""), node)
     return {

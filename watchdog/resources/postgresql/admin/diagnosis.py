@@ -15,15 +15,16 @@ class RebuildCause(NamedTuple):
 
     text: str
     diverged_at: int | None = None
-    """From here on the local WAL may exist nowhere else."""
+    """The WAL position from which the local WAL may exist nowhere else; None if there is no such
+    WAL."""
     is_rewindable: bool = False
 
 
 def divergence(wal: LocalWal, source: SourceServer) -> RebuildCause | None:
-    """Compare the timeline histories.
+    """Return why the local WAL has diverged from the primary's, by timeline history; or None.
 
-    WAL beyond the fork counts although it is not replayed yet: a standby that lacks the new
-    timeline's first segment reads on in the old one.
+    WAL past the branch point counts even if it is not replayed yet: a standby that lacks the new
+    timeline's first segment continues to read the old timeline.
     """
     shared = timelines.last_shared(wal.lineage, source.lineage)
     _, position = timelines.replayed(wal.control)
@@ -76,13 +77,13 @@ def _same_number(timeline: int, position: int) -> RebuildCause:
 
 
 def missing_wal(wal: LocalWal, source: SourceServer, position: int | None) -> RebuildCause | None:
-    """Return a cause if the standby's next segment is gone from the primary and the archive.
+    """Return a reason to re-clone if the next WAL segment is gone from the primary and archive.
 
     `position` is the standby's WAL position, or None if it cannot be queried.
     """
     number = wal.first_missing(position or wal.replay_start())
     if position and number == position // wal.size + 1:
-        number -= 1  # it has only a part of that one
+        number -= 1  # the standby has only a part of that segment
     if number >= source.position // wal.size:
         return None
     name = source.name_of(number, wal.size)

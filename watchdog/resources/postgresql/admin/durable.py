@@ -17,7 +17,7 @@ def sync(path: Path) -> None:
 
 
 def read(file: Path) -> str:
-    """Return text that `write` reproduces whatever its encoding; empty if the file is missing."""
+    """Read a file so that `write` can restore its exact bytes; "" if the file is missing."""
     try:
         return file.read_text(encoding="utf-8", errors="surrogateescape")
     except FileNotFoundError:
@@ -38,7 +38,6 @@ def write(file: Path, content: str | bytes, mode: int = 0) -> None:
 
 
 def rename(old: Path, new: Path) -> None:
-    """Rename, and flush both directories."""
     old.replace(new)
     for parent in dict.fromkeys((new.parent, old.parent)):
         sync(parent)
@@ -61,7 +60,7 @@ def remove(path: Path) -> None:
 
 
 def copy(source: Path, target: Path, *, may_link: bool = False) -> None:
-    """Copy a file, a link or a tree to a free name. The caller flushes the parent."""
+    """Copy a file, link or tree to the new path `target`. The caller fsyncs its parent."""
     if source.is_symlink():
         target.symlink_to(source.readlink())
         return

@@ -13,7 +13,8 @@ from watchdog.resources.postgresql.rules.server import text_of
 from watchdog.resources.postgresql.rules.timelines import segment_number
 
 SIZE_MAX: Final = 1 << 30
-"""The size limit of one saved set. A set also uses at most half of the free space."""
+"""The size limit of the WAL saved for one divergence, which also uses at most half of the free
+space."""
 SETS_MAX: Final = 3
 TEXT: Final = """\
 This server's WAL (timeline {timeline}) diverged from the primary's at or after {lsn}.
@@ -26,13 +27,13 @@ quorumdog does not need these files, and keeps only the newest {sets} directorie
 
 
 def directory_for(instance: Installation, wal: LocalWal, position: int) -> Path:
-    """Return the directory for WAL that diverged at `position`. Retries get the same one."""
+    """Return where to save WAL that diverged at `position`; the same directory on every retry."""
     name = f"timeline-{wal.timeline}-from-{text_of(position).replace('/', '-')}"
     return diverged_wal.directory(instance.data) / name
 
 
 def save(instance: Installation, wal: LocalWal, position: int) -> None:
-    """Copy the segments from `position` on. The oldest come first, as replay needs them."""
+    """Save a copy of the diverged WAL from `position` on; only the oldest if space is short."""
     present = {segment_number(name, wal.size) for name in wal.segments}
     first = position // wal.size
     numbers = sorted(n for n in present if n >= first and wal.name_of(n) in wal.segments)
@@ -73,7 +74,7 @@ def capacity(directory: Path, segment_size: int) -> int:
 
 
 def update_copy(file: Path, copy: Path) -> None:
-    """Copy a file atomically, unless an earlier attempt has done so."""
+    """Copy `file` to `copy` atomically, unless `copy` exists with the same modification time."""
     if not copy.exists() or copy.stat().st_mtime_ns != file.stat().st_mtime_ns:
         unfinished = copy.with_name("unfinished")
         durable.remove(unfinished)

@@ -37,7 +37,8 @@ TARGET: Final = "recovery_target_timeline"
 TARGET_ACTION: Final = "recovery_target_action"
 LATEST: Final = "latest"
 CONSISTENT_S: Final = 300.0
-"""How long the old data waits for a clone to replay its WAL. After that a later run removes it."""
+"""How long to wait for a re-cloned server to become consistent before the old data is removed.
+After a timeout, a later job removes it."""
 STATUS: Final = f"""
 SELECT json_build_object(
     'streams', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
@@ -50,7 +51,7 @@ FROM pg_settings WHERE name LIKE 'max%' OR name IN ('{TARGET}', 'restore_command
 class StandbyStarter:
     """Starts or repairs the local server as a standby of the address `primary` ("" for none).
 
-    `allowed` is the configured value of `rejoin`.
+    `allowed` is the `rejoin` option: which of `pg_rewind` and `pg_basebackup` may be used.
     """
 
     def __init__(
@@ -80,7 +81,7 @@ class StandbyStarter:
             self._repair_running()
 
     def rejoin(self) -> None:
-        """Rejoin a server that was asked to promote. Success proves that it has no diverged WAL."""
+        """Make a possibly promoted server a standby; on success it has no diverged WAL left."""
         instance = self._instance
         if self._state.changes.half_done:
             self._replace_half_rewound()
@@ -152,7 +153,7 @@ class StandbyStarter:
         cause = diagnosis.hidden_fork(wal, source, was_promoted=False) if status else None
         cause = cause or diagnosis.divergence(wal, source)
         missing = None if cause else diagnosis.missing_wal(wal, source, status.get("position"))
-        if wal.restore_command == archive.SUSPENDED:  # a restart tries the archive again
+        if wal.restore_command == archive.SUSPENDED:  # a restart re-enables the command
             needs_archive = missing is not None
         else:  # version 13 does not reload the command
             needs_archive = running.get("restore_command") == archive.SUSPENDED
@@ -167,7 +168,7 @@ class StandbyStarter:
             self._stop_standby()
             self._start_stopped()
         elif not status and (server := postmaster.find(instance.data)):
-            self._point()  # the keeper cannot, while the server refuses connections
+            self._point()  # the keeper cannot do this while the server refuses connections
             os.kill(server.pid, signal.SIGHUP)
 
     def _require_standby(self) -> None:
@@ -189,7 +190,8 @@ class StandbyStarter:
             diagnosis.require_matching_archive(LocalWal(instance), source)
             DataRebuild(instance, source, self._state, self._allowed, self._on_progress).run(cause)
         wal = LocalWal(instance)
-        # The WAL receiver never replaces a history file, and a pinned timeline needs its own.
+        # The WAL receiver never replaces a history file, and a numeric recovery_target_timeline
+        # needs that timeline's file.
         for count, span in enumerate(source.lineage[1:], 2):
             is_known = wal.lineage_of(span.timeline)[:-1] == source.lineage[: count - 1]
             if span.timeline > wal.timeline and not is_known:
@@ -244,12 +246,13 @@ class StandbyStarter:
 
 
 def _can_reach(wal: LocalWal, source: SourceServer, target: str) -> bool:
-    """Return False if a standby that was started with `target` needs a restart to follow."""
+    """Return False if a standby with `recovery_target_timeline = target` must restart to follow."""
     if target.isdecimal():
         return int(target) == source.timeline
     if target == "current":
         return wal.timeline == source.timeline
-    # It keeps the history of each timeline that it has aimed at, and never turns back from one.
+    # A standby keeps the history file of each timeline that it has targeted, and never returns to
+    # an earlier one.
     known = (int(file.stem, 16) for file in wal.directory.glob("????????.history"))
     ahead = (wal.lineage_of(timeline)[-1] for timeline in known if timeline > wal.timeline)
     wanted = {(span.timeline, span.begin) for span in source.lineage}

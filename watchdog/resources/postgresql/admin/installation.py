@@ -42,7 +42,7 @@ class Installation(NamedTuple):
 
     @property
     def location_args(self) -> tuple[str, ...]:
-        """The options with which `postgres` finds data and configuration."""
+        """The `postgres` options for the data directory and config file, plus the last start's."""
         return "-D", str(self.data), "-c", f"config_file={self.config}", *self.options
 
     def popen_args(self, extra: Mapping[str, str] | None = None) -> dict[str, Any]:
@@ -57,7 +57,7 @@ class Installation(NamedTuple):
         extra: Mapping[str, str] | None = None,
         limit_s: float = commands.LIMIT_S,
     ) -> str:
-        """Return the output of a short program. Raises AdminError."""
+        """Run a short PostgreSQL program as the data's owner; return stdout. Raises AdminError."""
         popen_args = self.popen_args(extra)
         return commands.run(self.program(program), *args, popen_args=popen_args, limit_s=limit_s)
 
@@ -79,7 +79,7 @@ class Installation(NamedTuple):
             return ""
 
     def make_workspace(self) -> None:
-        """Create the directory beside the data. The parent of a mount point often needs root."""
+        """Create `DATADIR.quorumdog` beside the data directory, as root if the owner cannot."""
         workspace = diverged_wal.workspace(self.data)
         try:
             durable.make_directory(workspace)
@@ -113,7 +113,7 @@ def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
     except (OSError, ValueError) as error:
         raise AdminError(f"{data} has no database server: {error}") from None
     args = binaries.last_start(data, owner.uid)
-    if not args and adopted.command:  # a clone has no such file, and the keeper needs it too
+    if not args and adopted.command:  # a clone lacks postmaster.opts; the keeper needs it too
         args = adopted.command
         durable.write(data / binaries.LAST_START, command_line.join(args))
     options = command_line.options_of(args[1:])

@@ -22,7 +22,7 @@ SEGMENT_S: Final = 120.0
 OPEN_MAX: Final = 512
 """Well below the usual limit of open files."""
 NOT_FOUND: Final = range(1, 126)
-"""The exit statuses of a `restore_command` that PostgreSQL takes for a missing file."""
+"""The exit statuses of a `restore_command` that PostgreSQL interprets as a missing file."""
 _segment: Final = re.compile(r"[0-9A-F]{24}")
 _backup_start: Final = re.compile(r"START WAL LOCATION: (\S+)")
 
@@ -70,7 +70,7 @@ class LocalWal:
         return position_of(label[1]) if label else self.control.redo
 
     def first_missing(self, position: int) -> int:
-        """Return the first segment from `position` on that `pg_wal` lacks."""
+        """Return the number of the first WAL segment from `position` on that `pg_wal` lacks."""
         number = position // self.size
         while self.has_record_from(number * self.size):
             number += 1
@@ -78,9 +78,10 @@ class LocalWal:
 
     @contextmanager
     def preserving(self, fork: int) -> Iterator[None]:
-        """Put back the segments before `fork` that `pg_rewind` deletes although replay needs them.
+        """Restore the WAL before position `fork` that `pg_rewind` deletes but replay needs.
 
-        Version 13, and the others before November 2024, delete all that the source lacks.
+        In version 13, and in other versions' releases before November 2024, it deletes all segments
+        that the source server lacks.
         """
         end = fork // self.size
         names = {number: self.name_of(number) for number in range(max(0, end - OPEN_MAX), end)}
@@ -121,7 +122,7 @@ class LocalWal:
         return True
 
     def archived(self, name: str, history_s: float = archive.HUNG_S) -> bytes | None:
-        """Fetch a file; None if the archive lacks it. Raises AdminError if that is unknown."""
+        """Fetch a file from the WAL archive; None if absent. Raises AdminError on a failure."""
         if not self.restore_command:
             return None
         with TemporaryDirectory(prefix="quorumdog-") as scratch:

@@ -20,15 +20,16 @@ SERVER: Final = (
     *("backup_label*", "backup_manifest", "tablespace_map*", "postmaster.pid", "promote"),
     *("lost+found", "core", "core.[0-9]*", ".s.PGSQL.*"),
 )
-"""Entries that are never the node's own."""
+"""Data directory entries that are never node-specific, and so are not backed up for `pg_rewind`."""
 CONFIGURATION: Final = ("*.conf", "*.crt", "*.key", "*.pem", "*.crl", "*.keytab", "*pgpass*")
-"""Another directory is the node's if it has such a file. If not, it may be an extension's data."""
+"""A directory that contains such a file is node-specific. Any other unknown directory may be an
+extension's data."""
 DIRECTORIES: Final = ("conf.d", "log", "pg_log")
 PATH_SETTINGS: Final = ("log_directory", "hba_file", "ssl_cert_file", "ssl_key_file")
 
 
 def names(instance: Installation) -> set[str]:
-    """Return the node's entries in the data directory."""
+    """Return the node-specific entries of the data directory: configuration, keys, links, logs."""
     configured = {_entry_of(instance, setting) for setting in PATH_SETTINGS}
     return {
         entry.name
@@ -60,12 +61,12 @@ def _entry_of(instance: Installation, setting: str) -> str:
 
 
 def backup_of(data: Path) -> Path:
-    """Return the directory that holds the node's files during a rewind."""
+    """Return the directory in which configuration, keys and logs are saved during `pg_rewind`."""
     return diverged_wal.workspace(data) / "node-files"
 
 
 def save(instance: Installation) -> None:
-    """Back the files up, and leave them in a state that `pg_rewind` can overwrite."""
+    """Back up the node's configuration, keys and logs, and make them safe to overwrite."""
     instance.make_workspace()
     backup = backup_of(instance.data)
     own = [instance.data / name for name in sorted(names(instance))]
@@ -106,7 +107,7 @@ def _make_plain(path: Path) -> None:
 
 
 def restore(data: Path) -> None:
-    """Put the backup back, if there is one, and remove what came from the primary."""
+    """Restore the configuration, keys and logs saved before `pg_rewind`; remove the primary's."""
     backup = backup_of(data)
     if not backup.exists():
         return

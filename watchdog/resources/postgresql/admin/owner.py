@@ -33,7 +33,7 @@ class DataOwner:
         self._is_other = os.getuid() == 0 != uid
 
     def privileges(self) -> AbstractContextManager[None]:
-        """Access files as this user."""
+        """Return a context in which the effective user and groups are those of this owner."""
         return _acting_as(self.uid, self.gid, self._groups) if self._is_other else nullcontext()
 
     def popen_args(self, extra: Mapping[str, str]) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """Rebuilds the data of a server that cannot follow: with `pg_rewind`, or else from a new clone.
 
-Each step leaves enough on the disk for `finish_interrupted`, which runs before any other work. At
+Each step leaves enough on the disk for the next job to finish or undo it first. At
 no moment can the server be started as a primary, or on half-written data.
 """
 
@@ -35,12 +35,13 @@ OLD: Final = ".quorumdog-old"
 HALF_DONE: Final = "an earlier pg_rewind did not finish, so the data must be re-cloned"
 BY_HAND: Final = "replace the data directory with pg_basebackup -R, and start the server"
 ALL_WAL: Final = "1000GB"
-"""`pg_rewind` reads the WAL back to the last common checkpoint."""
+"""The `wal_keep_size` during crash recovery: `pg_rewind` reads the WAL back to the last common
+checkpoint."""
 NO_POSTMASTER: Final = {
     "hba_file": "/nonexistent/quorumdog-is-rewinding-this-server",
     "superuser_reserved_connections": "262143",
 }
-"""Each is fatal to a postmaster, and ignored in single-user mode."""
+"""Settings that each keep a postmaster from starting, and that single-user mode ignores."""
 CONFIG_OPTION_SINCE: Final = 15
 
 
@@ -49,7 +50,7 @@ def beside(data: Path, suffix: str) -> Path:
 
 
 def finish_interrupted(data: Path, state: AdoptionFile) -> None:
-    """Finish or undo an interrupted rejoin, leaving the data usable or marked as `half_done`."""
+    """Finish or undo an interrupted rewind or re-clone; half-rewound data stays blocked."""
     commands.kill_orphans(data)
     if not data.exists():
         durable.rename(beside(data, OLD), data)
@@ -70,7 +71,7 @@ def has_leftovers(data: Path) -> bool:
 
 
 def remove_leftovers(data: Path) -> None:
-    """Remove the old data, once the server has reached a consistent state on the new."""
+    """Remove the data that a re-clone replaced. Call once the server is consistent again."""
     clone.remove_stage(data)
     node_files.discard(data)
     for suffix in (OLD, NEW):
@@ -78,7 +79,7 @@ def remove_leftovers(data: Path) -> None:
 
 
 class DataRebuild:
-    """One attempt to rewind or re-clone the data. `allowed` is the configured value of `rejoin`."""
+    """One attempt to rewind or re-clone the data. `allowed`, the `rejoin` option, limits which."""
 
     def __init__(
         self,
@@ -95,7 +96,7 @@ class DataRebuild:
         self._on_progress = on_progress
 
     def run(self, cause: RebuildCause) -> None:
-        """Stop the server, and leave data that can follow. Raises AdminError, OSError."""
+        """Stop the server, then rewind or re-clone its data. Raises AdminError, OSError."""
         instance = self._instance
         if self._allowed == "off":
             raise AdminError(f'{cause.text}, and rejoin = "off"; {BY_HAND}')
@@ -120,7 +121,7 @@ class DataRebuild:
         finish_interrupted(instance.data, self._state)
 
     def _require_tablespace_directories(self) -> None:
-        """Require the primary's tablespace directories, before `pg_rewind` changes any data."""
+        """Raise AdminError if a new tablespace of the primary has no writable directory here."""
         for oid, directory in self._source.tablespaces().items():
             is_new = not os.path.lexists(self._instance.data / "pg_tblspc" / oid)
             if is_new and not os.access(directory, os.W_OK, effective_ids=True):

@@ -1,4 +1,4 @@
-"""The primary that this node is to follow, queried with the login of its own WAL receiver."""
+"""Queries the primary that this node must follow, using the login in `primary_conninfo`."""
 
 import os
 import re
@@ -37,7 +37,7 @@ class SourceServer:
     def __init__(
         self, instance: Installation, settings: Mapping[str, str], address: str, system: int
     ) -> None:
-        """Raises AdminError unless the server at `address` is such a primary."""
+        """Raises AdminError unless `address` has a primary with the system identifier `system`."""
         self._instance = instance
         self.login = connection.login(settings, address, instance.owner)
         # Version 13 has no in_hot_standby, but a standby's transactions are always read-only.
@@ -66,7 +66,7 @@ class SourceServer:
         return timelines.segment_name(timeline, number, size)
 
     def read_wal(self, end: int, size: int) -> bytes | None:
-        """Stream a segment from its beginning to `end`; None if the primary has removed it.
+        """Fetch the primary's WAL segment that contains `end`, up to `end`; None if removed.
 
         This needs no privilege beyond those of a standby. Without a slot `pg_receivewal` reports no
         flush position, so it cannot confirm a synchronous commit. Raises AdminError.
@@ -74,7 +74,8 @@ class SourceServer:
         number = (end - 1) // size
         name = self.name_of(number, size)
         with TemporaryDirectory(prefix="quorumdog-") as scratch:
-            # It continues after the newest file that it finds, but never after segment 0.
+            # pg_receivewal continues after the newest file that it finds, but never after segment
+            # 0.
             previous = Path(scratch) / timelines.segment_name(int(name[:8], 16), number - 1, size)
             if number == 1:
                 previous = Path(scratch) / f"{name}.partial"
@@ -85,7 +86,8 @@ class SourceServer:
             try:
                 self._instance.run("pg_receivewal", *args, extra=self.login.environment)
             except ExitStatusError as error:
-                # In every language the server names a removed segment, and other files by a path.
+                # In every locale, the error has a removed segment's bare name, but other files'
+                # paths.
                 if re.search(rf"(?<!/){name}(?!\.partial)", error.output):
                     return None
                 raise
@@ -111,7 +113,7 @@ class SourceServer:
         return {oid: Path(target) for oid, _, target in rows if target.startswith("/")}
 
     def wait_for_checkpoint(self) -> None:
-        """Wait for a checkpoint on the new timeline, without which `pg_rewind` sees the old one."""
+        """Wait until the primary has checkpointed on its new timeline, as `pg_rewind` needs."""
         end = time.monotonic() + CHECKPOINT_S
         while int(self._psql(self.login.database, CHECKPOINT_TIMELINE)) < self.timeline:
             if time.monotonic() > end:
@@ -119,7 +121,7 @@ class SourceServer:
             time.sleep(PAUSE_S)
 
     def transfer(self, program: str, *args: str, on_output: Callable[[str], object] = len) -> None:
-        """Run a program that copies from the primary, and kill it if that stops responding."""
+        """Run `pg_rewind` or `pg_basebackup`; kill it if the primary stops responding."""
 
         def watch(output: str, idle_s: float) -> None:
             on_output(output)

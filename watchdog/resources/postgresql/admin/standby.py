@@ -41,14 +41,14 @@ def mark(data: Path) -> None:
 
 
 def unmark(data: Path) -> None:
-    """Let a primary that was shut down cleanly start as one again. Raises AdminError."""
+    """Remove `standby.signal`. Raises AdminError unless the server shut down cleanly as primary."""
     if files.control_of(data).state != SHUT_DOWN:
         raise AdminError("it was not shut down cleanly as a primary")
     (data / SIGNAL).unlink(missing_ok=True)
 
 
 def block_starts(data: Path) -> None:
-    """Make every start fail, through the directory's mode: `pg_rewind` would replace a file."""
+    """Keep PostgreSQL from starting, by a directory mode that it rejects and `pg_rewind` keeps."""
     data.chmod(data.stat().st_mode | BLOCKED)
     durable.sync(data)
     if postmaster.find(data) is not None:
@@ -57,7 +57,7 @@ def block_starts(data: Path) -> None:
 
 
 def allow_starts(data: Path) -> None:
-    """Undo `block_starts`."""
+    """Make a blocked data directory startable again, as a standby."""
     if data.stat().st_mode & BLOCKED:
         mark(data)
         data.chmod(data.stat().st_mode & ~BLOCKED)
@@ -70,7 +70,7 @@ def change(instance: Installation, values: Mapping[str, str]) -> None:
 
 
 def override(instance: Installation, values: Mapping[str, str]) -> None:
-    """Replace the settings that apply to the next start only. Other lines are preserved."""
+    """Replace the lines in `postgresql.auto.conf` that are marked as valid for one start only."""
     file = instance.data / CHANGED
     lines = [f"{line}\n" for line in durable.read(file).splitlines()]
     kept = [line for line in lines if not line.endswith(ONE_START)]

@@ -33,7 +33,7 @@ DPKG_LOCK: Final = Path("/var/lib/dpkg/lock")
 
 
 def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> None:
-    """Start the server, and wait until it accepts connections or has been in recovery for UP_S.
+    """Start the server; wait until it accepts connections, or has been recovering for a while.
 
     `unit` is the unit that last ran it, if any. `overrides` are settings for this start only; they
     are removed as soon as the postmaster has read them. After an exception the server is stopped.
@@ -51,7 +51,7 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
             standby.override(instance, {})
             wait_until_up(instance, UP_S)
             if unit and is_up(instance):
-                launcher.has_exited(EXIT_S)  # so that the adoption finds the unit's main process
+                launcher.has_exited(EXIT_S)  # so that systemd knows the unit's main process
     except (AdminError, OSError):
         if unit:
             units.cancel(unit)
@@ -97,7 +97,7 @@ def _has_manual_options(instance: Installation) -> bool:
 
 
 def _wait_for_last_server(instance: Installation, unit: str) -> None:
-    """Wait until the old postmaster has exited and systemd has noticed; a start fails before."""
+    """Wait until the old postmaster has exited and its unit is down, or a new start would fail."""
     stopping.kill_remains(instance.data)
     pid = durable.read(instance.data / postmaster.FILE).partition("\n")[0].lstrip("-")
     end = time.monotonic() + EXIT_S
@@ -135,8 +135,8 @@ def _launch(instance: Installation, unit: str) -> AbstractContextManager[Running
 
 
 def _leave_the_daemon() -> None:
-    """Reset the RLIMIT_LOCKS marker by which the next guardian would find and kill the server."""
-    with as_root(), suppress(OSError, ValueError):  # else the OOM score protects it
+    """Reset RLIMIT_LOCKS, which marks quorumdog's processes, so the server is not killed as one."""
+    with as_root(), suppress(OSError, ValueError):  # on failure, its OOM score protects it
         resource.setrlimit(RLIMIT_LOCKS, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
 
 

@@ -1,4 +1,4 @@
-"""Records what the adoption of the server has changed on this host, so that it can be undone.
+"""Records what quorumdog changed on this host to control the server's starts, so it can be undone.
 
 Only root may write the file, because it names the unit to start. The file's lock keeps a second
 admin job from working on the server.
@@ -15,13 +15,13 @@ from watchdog.guardian.storage.ledger import open_own
 from watchdog.resources.postgresql.admin.owner import AdminError, as_root
 
 FILE: Final = "guardian.server"
-"""In the data directory of quorumdog."""
+"""The name of the file, in quorumdog's `data_dir`."""
 SIZE_MAX: Final = 1 << 20
 POLL_S: Final = 0.1
 
 
 class AdoptionRecord(NamedTuple):
-    """The stored state of an adopted server. The field names are the keys in the file."""
+    """What quorumdog has changed to control the server. The field names are the file's keys."""
 
     data: str = ""
     unit: str = ""
@@ -49,12 +49,13 @@ class LastStart(NamedTuple):
 
 
 class AdoptionFile:
-    """The locked file that holds the `AdoptionRecord`. Create it with `open`."""
+    """The locked file that records quorumdog's changes to the server. Create it with `open`."""
 
     def __init__(self, path: str, descriptor: int) -> None:
         self._path = path
         self._start_path = f"{path}.start"
-        """A separate file: it spans many sectors, and a torn write must not lose `half_done`."""
+        """The last command line and environment have their own file: they span many sectors, and a
+        torn write must not lose `half_done`."""
         self._fd = descriptor
         found = _load(descriptor)
         values = {key: str(found.get(key, "")) for key in AdoptionRecord._fields}
@@ -76,13 +77,13 @@ class AdoptionFile:
                 return cls(path, descriptor)
 
     def update(self, **fields: str) -> None:
-        """Change fields durably. Raises OSError."""
+        """Change fields of the record, and fsync the file. Raises OSError."""
         changes = self.changes._replace(**fields)
         _store(self._fd, changes._asdict())
         self.changes = changes
 
     def last_start(self) -> LastStart:
-        """Return how the postmaster was last started; empty before the first adoption."""
+        """Return the postmaster's last recorded command line and environment; empty if none."""
         with as_root(), os.fdopen(open_own(self._start_path)) as file:
             found = _load(file.fileno())
         return LastStart(found.get("command", []), found.get("environment", {}))
@@ -102,7 +103,7 @@ def _load(descriptor: int) -> dict[str, Any]:
     try:
         return dict(json.loads(os.pread(descriptor, SIZE_MAX, 0)))
     except ValueError:
-        return {}  # it is new
+        return {}  # the file is new
 
 
 def _store(descriptor: int, values: dict[str, Any]) -> None:

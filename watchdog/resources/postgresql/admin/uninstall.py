@@ -25,7 +25,11 @@ LOCK_S: Final = 60.0
 
 
 def release(path: Path, addresses: list[str]) -> None:
-    """Undo the adoption that `path` records. Raises AdminError, OSError, ValueError."""
+    """Return the server recorded in `path` to its own unit, starting it as a standby if down.
+
+    `addresses` are the nodes on which to look for a primary. Raises AdminError, OSError,
+    ValueError.
+    """
     file = AdoptionFile.open(str(path), LOCK_S)
     if not file.changes.data:
         return
@@ -79,7 +83,7 @@ def _print(text: str) -> None:
 
 
 def main() -> None:
-    """Release all adopted servers. A failure is printed, and does not prevent the removal."""
+    """Stop managing all servers. A failure is printed, and does not stop the package's removal."""
     os.umask(0o077)
     for data_dir, addresses in _clusters().items():
         try:

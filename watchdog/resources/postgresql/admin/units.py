@@ -34,7 +34,7 @@ def is_down(unit: str) -> bool:
 
 
 def cancel(unit: str) -> None:
-    """Replace a start job by a stop job. Killing `systemctl start` would leave it queued."""
+    """Stop and kill the unit, cancelling its start job, which outlives `systemctl start`."""
     end = time.monotonic() + KILL_S
     while not is_down(unit):
         if time.monotonic() > end:
@@ -62,7 +62,7 @@ def keep_down(unit: str, state: Mapping[str, str]) -> None:
 
 
 def allow_restarts(unit: str) -> None:
-    """Undo `keep_down`."""
+    """Remove the drop-in that disabled the unit's Restart=."""
     with as_root():
         if _drop_in(unit).exists():
             _drop_in(unit).unlink()
@@ -88,7 +88,10 @@ def configured_for(instance: Installation) -> str:
 
 
 def guard(unit: str, data: Path) -> None:
-    """Let the unit start the server after a boot only as a standby, until it is adopted again."""
+    """Install a drop-in so that, after a boot, the unit starts the server only as a standby.
+
+    The restriction ends when this function runs again after that boot.
+    """
     file, adopted = _guard_files(unit)
     signal = str(data / standby.SIGNAL).replace("%", "%%")
     text = f"[Unit]\nConditionPathExists=|{signal}\nConditionPathExists=|{adopted}\n"
@@ -101,7 +104,7 @@ def guard(unit: str, data: Path) -> None:
 
 
 def unguard(unit: str) -> None:
-    """Undo `guard`."""
+    """Remove the drop-in that lets the unit start the server after a boot only as a standby."""
     file, _ = _guard_files(unit)
     with as_root():
         if file.exists():
@@ -115,7 +118,7 @@ def _guard_files(unit: str) -> tuple[Path, Path]:
 
 
 def stop_after_quorumdog(unit: str) -> None:
-    """Keep the server running at a shutdown until quorumdog has switched over.
+    """Order the units so that a system shutdown stops quorumdog first, and it can switch over.
 
     An idle unit between the two orders them only when it is stopped as well. With a direct Before=,
     a restart of quorumdog would wait for a starting server, which may be waiting for quorumdog.
@@ -131,12 +134,12 @@ def stop_after_quorumdog(unit: str) -> None:
 
 
 def own_unit(instance: Installation) -> str:
-    """Return the transient unit for a server that has none."""
+    """Return the name of the transient unit that runs a server without a unit of its own."""
     return f"{OWN_UNIT}-{zlib.crc32(bytes(instance.data)):08x}.service"
 
 
 def own_unit_command(instance: Installation) -> list[str]:
-    """Return the `systemd-run` command. The environment may hold secrets, so it goes in a file."""
+    """Return the `systemd-run` command that starts the server; secrets go in an EnvironmentFile."""
     unit = own_unit(instance)
     file = Path(f"/run/{unit}.environment")
     escaped = {name: re.sub(r'[\\"`$]', r"\\\g<0>", v) for name, v in instance.environment.items()}

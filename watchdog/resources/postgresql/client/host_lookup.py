@@ -29,7 +29,8 @@ def resolve(host: str) -> list[str]:
 def names_for(address: str, known: Iterable[str], passfile: Path) -> dict[str, list[str]]:
     """Return names that `address` may have, each with the addresses that it resolves to.
 
-    A name of the password file must resolve to it, or the password of another server would be sent.
+    A name from `passfile` counts only if it resolves to `address`; otherwise the password of
+    another server would be sent.
     """
     names, listed = list(known), []
     with contextlib.suppress(OSError):
@@ -44,7 +45,10 @@ def names_for(address: str, known: Iterable[str], passfile: Path) -> dict[str, l
 
 
 def own_addresses(listen_addresses: str, address: str, vips: Collection[str]) -> tuple[str, ...]:
-    """Return where the server listens, apart from the node's `address`. Raises OSError."""
+    """Return the addresses on which the server listens, except `address`, localhost and `vips`.
+
+    Raises OSError.
+    """
     hosts = [host.strip(' "') for host in listen_addresses.split(",")]
     if any(host in WILDCARDS for host in hosts):
         found = _other_networks(address)
@@ -55,7 +59,7 @@ def own_addresses(listen_addresses: str, address: str, vips: Collection[str]) ->
 
 
 def _other_networks(address: str) -> list[str]:
-    """Return the local addresses in other subnets.
+    """Return this machine's addresses that are outside the subnet of `address`.
 
     Another address in the node's own subnet may be a floating one.
     """

@@ -38,7 +38,7 @@ class PgErrorResponse(NamedTuple):
 def start_up(
     user: str, database: str, settings: Mapping[str, str], *, replication: bool = False
 ) -> bytes:
-    """Return the first message of a connection."""
+    """Return the StartupMessage that opens a connection."""
     options = {"user": user, "database": database, "application_name": "quorumdog", **settings}
     if replication:
         options["replication"] = "true"

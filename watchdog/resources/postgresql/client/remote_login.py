@@ -17,7 +17,7 @@ SESSION_OPTIONS: Final = " ".join(
     f"-c {name}=" + value.replace(" ", "\\ ")
     for name, value in session_settings.FOR_ANY_ROLE.items()
 )
-"""Overrides what the owner of a database or a role may have set. Also valid as PGOPTIONS."""
+"""Session settings that override any database or role defaults, in the format of PGOPTIONS."""
 KEEPALIVES: Final = {"keepalives_idle": "10", "keepalives_interval": "5", "keepalives_count": "4"}
 REWIND_FUNCTIONS: Final = (
     "pg_ls_dir(text, boolean, boolean)",
@@ -37,7 +37,7 @@ class RemoteLogin:
     """
 
     def __init__(self, options: Mapping[str, str], timeout_s: int = 10) -> None:
-        """`options`: those of `primary_conninfo`, with the target. Raises OSError."""
+        """`options` are libpq parameters, including the peer's host and port. Raises OSError."""
         account = pwd.getpwuid(os.geteuid())
         public = {**KEEPALIVES, **options, "connect_timeout": str(timeout_s)}
         public["application_name"] = "quorumdog"
@@ -53,15 +53,15 @@ class RemoteLogin:
         if secrets:
             service = public.setdefault("service", "quorumdog")
             self._write_service(service, secrets, Path(account.pw_dir))
-        public["dbname"] = "replication"  # as a standby looks itself up in a password file
+        public["dbname"] = "replication"  # the name that a standby looks up in a password file
         self.base_backup = conninfo.write(public)
         self.replication = conninfo.write(public | {"replication": "true"})
-        """For replication commands in psql."""
+        """The connection string for replication commands in psql."""
         self.database = conninfo.write(public | {"dbname": "postgres"})
-        """For SQL in psql, and for pg_rewind."""
+        """The connection string for SQL in psql, and for pg_rewind."""
 
     def _write_service(self, service: str, secrets: Mapping[str, str], home: Path) -> None:
-        """libpq has no environment variable for `sslpassword`, so it goes into a service file."""
+        """Write `secrets` to a libpq service file: `sslpassword` has no environment variable."""
         header, own = f"[{service}]\n", home / ".pg_service.conf"
         rest = own.read_text(encoding="utf-8").partition(header)[2] if own.exists() else ""
         descriptor, name = tempfile.mkstemp(prefix="quorumdog-service-")

@@ -65,7 +65,7 @@ class PgSession:
         return await self._answer()
 
     async def begin(self, command: str) -> None:
-        """Send a command without waiting for its end. The server completes it after `close`."""
+        """Send a command without waiting for its result. It completes even after `close`."""
         await self._send(protocol.query(command))
 
     async def _send(self, data: bytes) -> None:

@@ -19,9 +19,10 @@ _preamble: Final = re.compile(r"psql: error: |connection to server at .*? failed
 
 
 async def query(server: Postmaster, login: RemoteLogin, target: str, statement: str) -> str:
-    """Return the output of `statement`. `target` is one of the connection strings of `login`.
+    """Run `statement` on another node with `psql`, and return its output.
 
-    `server` is the local one. Raises OSError.
+    `target` is a connection string of `login`. `server` is the local postmaster, whose `psql` and
+    credentials are used. Raises OSError.
     """
     environment = {"PATH": PATH, "LC_ALL": "C", **_libpq_environment(server), **login.environment}
     argv = [str(_psql_of(server)), "-XAtqw", "-c", statement, "-d", target]

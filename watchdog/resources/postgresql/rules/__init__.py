@@ -1,1 +1,1 @@
-"""The keeper's decision logic. It performs no I/O and reads no clock."""
+"""The PostgreSQL manager's decision logic. It performs no I/O and reads no clock."""

@@ -1,4 +1,4 @@
-"""The actions that the keeper can perform on the local PostgreSQL server.
+"""The actions that the PostgreSQL manager (keeper) can perform on the local server.
 
 The rules decide when an action is due, and `ServerController` executes it. An action may be
 repeated after a failure or a keeper restart, so each must be idempotent. A failed action raises an
@@ -17,7 +17,7 @@ class Detach(NamedTuple):
 
 
 class Fetch(NamedTuple):
-    """Stream from the standby of `node` up to `position`. Another Detach must follow."""
+    """Stream from the standby on `node` up to `position`. Streaming must then be stopped again."""
 
     node: str
     position: int
@@ -32,19 +32,19 @@ class ResumeReplay(NamedTuple):
 
 
 class SetApplyDelay(NamedTuple):
-    """Set `recovery_min_apply_delay` to `value`, in the format of `ServerState.apply_delay`."""
+    """Set `recovery_min_apply_delay`: "0" suspends the delay, any other `value` restores it."""
 
     value: str
 
 
 class RegisterPromotion(NamedTuple):
-    """Register the standby with the guardian as about to be promoted."""
+    """Announce a promotion to the privileged guardian process, so that it holds back the VIPs."""
 
     epoch: int
 
 
 class AwaitLease(NamedTuple):
-    """Wait until the guardian has bound the registered server to the lease."""
+    """Wait until the guardian process guarantees to kill the server when the lease expires."""
 
     epoch: int
 
@@ -91,7 +91,7 @@ class ReleaseServer(NamedTuple):
 
 
 class RestartPrimary(NamedTuple):
-    """Restart the server after ShutDown in this epoch, as a standby without an upstream.
+    """Restart the server after a failed switchover, as a standby without an upstream.
 
     A promotion follows. A start as a primary could complete after the lease has expired.
     """
@@ -145,9 +145,10 @@ class DetachResult(NamedTuple):
     position: int
     """The end of the WAL on its disk."""
     synchronous: SynchronousStandbys
-    """The local `synchronous_standby_names`, which the keepers keep equal on all servers."""
+    """The local `synchronous_standby_names`, which quorumdog keeps equal on all servers."""
     is_end_known: bool = True
-    """False if `position` is only a lower bound; see `ServerState.is_end_known`."""
+    """False if `position` is only a lower bound, as the standby has not replayed all local WAL
+    since its start."""
 
 
 def describe_action(action: Action) -> str:

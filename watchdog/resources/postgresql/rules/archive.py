@@ -12,7 +12,7 @@ from typing import Final
 from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
 
 SLOW_S: Final = 3.0
-"""With slower calls a promotion may exceed its time limit."""
+"""If `restore_command` takes longer than this, a promotion may exceed its time limit."""
 HUNG_S: Final = 10.0
 ABSENT_FILE: Final = "FFFFFFFF.history"
 """A file that no archive contains. Probes request it to time `restore_command`."""
@@ -28,7 +28,7 @@ UNRESPONSIVE: Final = ReadinessProblem(
 
 def expand_command(command: str, values: Mapping[str, str]) -> str:
     """Replace the placeholders of `restore_command` or `archive_command`."""
-    # %r lets the command delete older files, so it names the very first segment.
+    # %r lets the command delete older files, so it is set to the very first segment.
     known = {"%": "%", "r": "0" * 24, **values}
     return re.sub(r"%(.)", lambda found: known.get(found[1], found[0]), command)
 

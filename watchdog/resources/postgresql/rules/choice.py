@@ -1,4 +1,4 @@
-"""Chooses the standby to promote after the primary is lost, or names the node to wait for.
+"""Chooses the standby to promote after the primary is lost, or the nodes to wait for.
 
 Only standbys that have stopped receiving WAL in this epoch are considered: any other standby could
 still advance and acknowledge a commit of the old primary. Standbys are compared by the end of the
@@ -39,7 +39,8 @@ WORTH_A_TRANSFER: Final = {
     Drawback.DELAYED: "is a delayed standby",
     Drawback.FAILED: "could not be promoted",
 }
-"""A standby with such a drawback is not promoted; another standby fetches its WAL instead."""
+"""If another standby lacks such a drawback, it fetches this standby's WAL and is promoted
+instead."""
 
 
 class CandidateProfile(NamedTuple):
@@ -67,13 +68,13 @@ class Candidate(NamedTuple):
     is_fork: bool = False
     """The server has started a timeline that no quorum has confirmed."""
     was_there: bool = True
-    """The node's keeper saw the last primary running, and so knows how far its WAL advanced."""
+    """The node saw the last primary running, and so knows how far its WAL advanced."""
     profile: CandidateProfile | None = None
-    """None from a keeper of version 0.2.0."""
+    """None if the node runs version 0.2.0."""
 
 
 class LastPrimary(NamedTuple):
-    """What is known of the last primary."""
+    """What is known of the last primary: its identity, WAL position and synchronous standbys."""
 
     record: PrimaryRecord
     synchronous: SynchronousStandbys = SynchronousStandbys()
@@ -81,7 +82,8 @@ class LastPrimary(NamedTuple):
     position: int = 0
     """The highest WAL position that the primary has reported."""
     policies: Collection[CommitPolicy] = ()
-    """The primary's commit policy as stored by each reachable keeper. If they differ, all apply."""
+    """The primary's synchronous replication settings, as each reachable node has stored them. If
+    they differ, all apply."""
 
     @property
     def is_synchronous(self) -> bool:
@@ -159,7 +161,11 @@ def choose(
 
 
 def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:
-    """Return True if `promoted` succeeded the last primary and no other standby can replace it."""
+    """Return True if the interrupted promotion of `promoted` must be completed on that node.
+
+    That holds if it came after the last primary, unless the node is ineligible and a standby has
+    all the WAL that it had before (`end` is the standbys' highest position).
+    """
     profile = _profile(promoted)
     is_replaceable = promoted.node != record.node and 0 < profile.promoted_at <= end
     is_passed_over = is_replaceable and Drawback.INELIGIBLE in profile.drawbacks
@@ -167,7 +173,7 @@ def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:
 
 
 def _without_unreachable_wal(on_timeline: list[Candidate], last: LastPrimary) -> list[Candidate]:
-    """With asynchronous replication, give up WAL that cannot be fetched from an ineligible node."""
+    """Drop the ineligible standbys if replication is asynchronous and a WAL fetch was tried."""
     eligible = [a for a in on_timeline if Drawback.INELIGIBLE not in _profile(a).drawbacks]
     has_tried = any(_profile(answer).has_fetched for answer in eligible)
     return (
@@ -178,7 +184,7 @@ def _without_unreachable_wal(on_timeline: list[Candidate], last: LastPrimary) ->
 def _with_last_primary(
     own: Candidate, on_timeline: Sequence[Candidate], lost: int | None
 ) -> CandidateChoice:
-    """Choose without waiting for other nodes: the last primary has answered, with all commits."""
+    """Choose a server without waiting for other nodes, as the last primary (`own`) is back."""
     itself = CandidateChoice(own.node, "it was the last primary", lost)
     if not own.position or not all(answer.profile for answer in on_timeline):
         return itself
@@ -187,7 +193,7 @@ def _with_last_primary(
 
 
 def _best_of(on_timeline: Sequence[Candidate], lost: int | None) -> CandidateChoice:
-    """Prefer the most WAL, then the fewest drawbacks, then the configured order."""
+    """Choose the standby with the most WAL, then the least drawbacks, then by configured order."""
     why = f"it is ahead on timeline {on_timeline[0].timeline}"
     if not all(answer.profile for answer in on_timeline):
         # Choose as version 0.2.0 does. Otherwise two keepers could each wait for the other.

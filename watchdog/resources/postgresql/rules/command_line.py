@@ -26,7 +26,7 @@ def join(args: Sequence[str]) -> str:
 
 
 def options_of(arguments: Sequence[str]) -> StartOptions:
-    """Keep the last value of each option, so that restarts do not lengthen the command line."""
+    """Parse postmaster arguments, keeping each option's last value so that none accumulates."""
     short = [f"-c{arg[2:]}" if arg.startswith("--") else arg for arg in arguments]
     try:
         pairs, _ = getopt.getopt(short, FLAGS)

@@ -82,7 +82,7 @@ def passfile_with(password: str) -> str:
 
 
 def password_in(passfile: str) -> str:
-    """Extract the password from a file that `passfile_with` has produced."""
+    """Return the password from the text of a one-line password file that quorumdog wrote."""
     return _escaped.sub(r"\1", passfile.removeprefix(_ANY_SERVER).removesuffix("\n"))
 
 

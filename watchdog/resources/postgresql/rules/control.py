@@ -36,7 +36,8 @@ FILE_HEAD: Final = 40
 class ControlData(NamedTuple):
     system: int
     state: int
-    """An index into STATES. Other than SHUT_DOWN(_IN_RECOVERY), the server runs or has crashed."""
+    """An index into STATES. Unless it is one of the two "shut down" states, the server runs or has
+    crashed."""
     timeline: int
     end: int
     """The end of the last checkpoint. After SHUT_DOWN no WAL follows."""
@@ -50,7 +51,7 @@ class ControlData(NamedTuple):
     min_recovery_timeline: int = 0
     segment_size: int = 16 << 20
     limits: tuple[tuple[str, int], ...] = ()
-    """The primary's values of LIMITS, as of the last replayed record."""
+    """The primary's `max_connections` and similar limits, as of the last replayed record."""
 
 
 def read(output: str) -> ControlData:

@@ -24,18 +24,19 @@ AWAITS_REPLAY: Final = """(
              WHERE item ~* '^synchronous_commit=remote_apply$'))"""
 """SQL: true if a server, database or role default makes commits wait for replay on a standby."""
 NAMES_SIZE_MAX: Final = 1500
-"""A longer commit policy is neither sent to the other keepers nor stored."""
+"""Synchronous replication settings longer than this are neither sent to peers nor stored."""
 
 
 class CommitPolicy(NamedTuple):
     names: str = ""
     """`synchronous_standby_names`."""
     waits: bool = True
-    """The value of COMMITS_WAIT. Also false while non-members can confirm a commit alone."""
+    """Commits wait for a standby's flush by default. False while non-members can confirm a commit
+    alone."""
     application_name: str = ""
     """The name that this primary would have as a standby."""
     awaits_replay: bool = False
-    """The value of AWAITS_REPLAY."""
+    """A server, database or role default sets `synchronous_commit = remote_apply`."""
     aliases: tuple[tuple[str, str], ...] = ()
     """Node and `application_name` of each member for which the two differ."""
 
@@ -45,7 +46,7 @@ class CommitPolicy(NamedTuple):
         return self.waits and synchronous.read(self.names).need > 0
 
     def with_members(self, standbys: Mapping[str, str], senders: Collection[str]) -> "CommitPolicy":
-        """Return the policy with the members' names, adjusted for the connected `senders`.
+        """Add the members' `application_name`s, and check the connected `senders` for outsiders.
 
         A non-member can confirm commits if it matches `*` or uses a member's `application_name`. A
         failover never queries it, so the policy then counts as asynchronous.
@@ -56,14 +57,17 @@ class CommitPolicy(NamedTuple):
         return self._replace(waits=self.waits and not is_bypassed, aliases=tuple(aliases))
 
     def lacks_standbys(self, senders: Collection[str], held_back: Collection[str]) -> bool:
-        """Return True if commits hang. `held_back`: standbys with paused or delayed replay."""
+        """Return True if commits hang because too few synchronous standbys can confirm them.
+
+        `senders` are the connected standbys; `held_back` are those with paused or delayed replay.
+        """
         useless = Counter(map(str.lower, held_back if self.awaits_replay else ()))
         confirming = Counter(map(str.lower, senders)) - useless
         return confirming.total() < synchronous.read(self.names).need
 
 
 def policy_of(value: object) -> CommitPolicy | None:
-    """Decode a policy from JSON; None if it is not valid."""
+    """Decode a primary's synchronous replication settings from JSON; None if they are invalid."""
     match value:
         case [str(names), bool(waits), str(name), bool(awaits_replay), [*pairs], *_]:
             aliases = tuple(filter(None, map(_alias_of, pairs)))

@@ -30,7 +30,7 @@ RESUME_MS: Final = 30_000
 
 
 class PrimaryHandover:
-    """Tracks a switchover away from `node`. `members`: the nodes with a server, best first."""
+    """Tracks a switchover away from `node`. `members` are the nodes with a server, best first."""
 
     def __init__(self, node: str, members: Collection[str], drain_ms: int) -> None:
         self._node = node
@@ -47,7 +47,8 @@ class PrimaryHandover:
         self._is_asked_stale = False
         """`_asked` was polled before the switchover began, up to a second earlier."""
         self._stopped_in = 0
-        """The epoch in which this keeper began to stop the server; 0 once it is a primary again."""
+        """The epoch in which this process began to stop the server; 0 once it is a primary
+        again."""
         self._is_acting = False
         """A ShutDown or RestartPrimary action is in progress."""
         self._result = HandoverProgress()
@@ -77,12 +78,12 @@ class PrimaryHandover:
 
     @property
     def _is_coordinator(self) -> bool:
-        """True if this node is the coordinator and has stored its primary record for this epoch."""
+        """True if this node is the coordinator and has recorded itself as this epoch's primary."""
         return self._record is not None and 0 < self._cluster.epoch == self._record.epoch
 
     @property
     def _is_down(self) -> bool:
-        """True if this keeper has shut the server down cleanly for a successor."""
+        """True if this process has shut the server down cleanly for a switchover."""
         is_ours = 0 < self._stopped_in == self._cluster.epoch
         return is_ours and self._server.is_shut_down and not self._is_acting
 
@@ -170,7 +171,7 @@ class PrimaryHandover:
 
     @property
     def is_excused(self) -> bool:
-        """True if the server may be down because this keeper stopped it for a switchover."""
+        """True if the server is down for a switchover, which must not count as a failure."""
         if not (self._is_coordinator and self._stopped_in == self._cluster.epoch):
             return False
         if self._is_acting or self._is_down:
@@ -181,13 +182,13 @@ class PrimaryHandover:
 
     @property
     def is_resumed(self) -> bool:
-        """True if the server is back as a standby after a failed switchover, to be promoted."""
+        """True if the server was restarted as a standby after a failed switchover."""
         is_ours = self._is_coordinator and self._stopped_in == self._cluster.epoch
         return is_ours and self._server.role is ServerRole.STANDBY
 
     @property
     def wal_position(self) -> WalPosition | None:
-        """The position to publish: the one that standbys must reach, or the end of the WAL."""
+        """The WAL position that standbys must reach before the switchover continues; or None."""
         if self._record is None or not (self._is_coordinator and self._cluster.preparation):
             return None
         if self._is_down:

@@ -1,4 +1,4 @@
-"""The replication state of the local server, and what its keeper publishes of it."""
+"""The replication state of the local server, and the part of it that is sent to the peers."""
 
 import json
 import re
@@ -10,7 +10,7 @@ from watchdog.resources.postgresql.rules import conninfo, topology
 from watchdog.resources.postgresql.rules.topology import Topology
 
 KEY: Final = "replication"
-"""The key under which a keeper publishes its `MemberInfo`."""
+"""The key under which a node publishes its `MemberInfo` to its peers."""
 SETTINGS: Final = (
     "primary_conninfo",
     "primary_slot_name",
@@ -32,12 +32,12 @@ SELECT (SELECT json_object_agg(name, coalesce(current_setting(name, true), ''))
 """  # noqa: S608 constants only
 SHARED_OPTIONS: Final = ("user", "sslmode", "channel_binding")
 SHARED_FILES: Final = ("passfile", "sslrootcert", "sslcert", "sslkey")
-"""A primary without `primary_conninfo` takes these options over from a standby."""
+"""A primary without `primary_conninfo` copies these options from a standby."""
 _slot_name: Final = re.compile(r"[a-z0-9_]{0,63}")
 
 
 class LocalState(NamedTuple):
-    """The local server's replication settings and role, as returned by QUERY."""
+    """The local server's replication settings and role, as read in one query."""
 
     node: str
     settings: Mapping[str, str]
@@ -52,7 +52,7 @@ class LocalState(NamedTuple):
 
     @property
     def stored(self) -> Topology:
-        """The topology stored in the server's `quorumdog.replication` setting."""
+        """The peers' routes and slot names, from the server setting `quorumdog.replication`."""
         return topology.read(self.settings[topology.SETTING], self.node)
 
     @property
@@ -70,14 +70,14 @@ class LocalState(NamedTuple):
 
 
 def parse(node: str, row: tuple[str | None, ...]) -> LocalState:
-    """Parse the result row of QUERY. Raises ValueError."""
+    """Parse the row with the server's replication settings and role. Raises ValueError."""
     settings, standby, streaming, started_at, pid = (value or "" for value in row)
     flags = standby == "t", streaming == "t"
     return LocalState(node, json.loads(settings), *flags, started_at, int(pid))
 
 
 class MemberInfo(NamedTuple):
-    """What the other keepers need to know about a server."""
+    """What a node publishes about its server, so that its peers can replicate from or to it."""
 
     is_up: bool = False
     is_streaming: bool = False
@@ -90,7 +90,7 @@ class MemberInfo(NamedTuple):
     application_name: str = ""
     slot: str = ""
     free_slots: tuple[str, ...] = ()
-    """Member slots that exist on this primary and are not in use."""
+    """The other nodes' replication slots that exist on this primary and are not in use."""
     failover_slots: tuple[str, ...] = ()
     awaited_slots: tuple[str, ...] = ()
     """The primary's `synchronized_standby_slots`, including those that it has yet to add."""
@@ -114,7 +114,7 @@ class MemberInfo(NamedTuple):
 
 
 def member_info(published: Mapping[str, object]) -> MemberInfo | None:
-    """Validate what a peer has published. None for a keeper that publishes nothing."""
+    """Parse a peer's published replication details; None if they are missing or invalid."""
     found = published.get(KEY)
     if not isinstance(found, dict):
         return None

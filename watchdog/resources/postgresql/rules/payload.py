@@ -1,8 +1,8 @@
-"""The text format of the payload that each keeper sends to the others in every heartbeat.
+"""The text format of the state that each PostgreSQL manager (keeper) sends in every heartbeat.
 
-The payload holds the sender's newest primary record and, during a failover, the state of its server
-in that epoch. The coordinator publishes its state first, which prompts the other keepers to publish
-theirs.
+This payload holds the sender's newest record of which node is the primary and, during a failover,
+the state of its server in that epoch. The coordinator publishes its state first, which prompts the
+other keepers to publish theirs.
 """
 
 import json
@@ -23,7 +23,7 @@ _MANUAL: Final = r"( off)?"
 _read: Final = re.compile(rf"{_RECORD}{_ANSWER}{_POSITION}{_REACHED}{_MANUAL}(?: (.*))?")
 """The first word is the version. Keepers of 0.2.0 ignore the JSON object at the end."""
 NO_RECORD: Final = "1"
-"""The payload of a running keeper that has not stored a primary record yet."""
+"""The payload of a running PostgreSQL manager that has not recorded any primary yet."""
 _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
 EVERY_MS: Final = 1000
 COARSE: Final = 1 << 20
@@ -49,7 +49,7 @@ class WalPosition(NamedTuple):
 
 
 class KeeperPayload(NamedTuple):
-    """The state that one keeper sends to the others. `line` is its newest primary record."""
+    """The state that a PostgreSQL manager sends to its peers. `line` names the latest primary."""
 
     line: PrimaryRecord
     answered: DetachedState | None = None
@@ -59,12 +59,12 @@ class KeeperPayload(NamedTuple):
     is_manual: bool = False
     """The node has a server that only an operator promotes: `failover = "off"`."""
     published: Mapping[str, object] | None = None
-    """Values for the background tasks of the other keepers (`ClusterState`)."""
+    """Values for the background tasks of the peers, such as addresses, slots and problems."""
     profile: CandidateProfile | None = None
     policy: CommitPolicy | None = None
-    """The commit policy of the recorded primary."""
+    """The synchronous replication settings of the recorded primary."""
     is_confirmed: bool = False
-    """The sender is the coordinator, and a quorum has stored its primary record."""
+    """The sender is the coordinator, and a quorum has recorded its server as the primary."""
     lacks_standbys: bool = False
     """The sender's commits wait, because too few synchronous standbys confirm them."""
 
@@ -75,7 +75,7 @@ class KeeperPayload(NamedTuple):
 
 
 def header(record: PrimaryRecord) -> str:
-    """Return the prefix of every payload whose sender has stored `record`."""
+    """Return the text with which a node's peer message begins once it has stored `record`."""
     return f"1 {record.epoch} {record.system:x} {record.timeline} {record.node}"
 
 
@@ -123,7 +123,7 @@ def _profile(value: object) -> CandidateProfile | None:
 
 
 def read(text: str, node: str) -> KeeperPayload | None:
-    """Decode the payload of `node`; None if it is empty or this version cannot parse it."""
+    """Decode the PostgreSQL state that `node` has sent; None if it is empty or unparsable."""
     found = _read.fullmatch(text)
     if found is None:
         return None
@@ -153,7 +153,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
 
 
 class WalProgress:
-    """The primary's last known WAL position, as tracked by the keeper of `node`.
+    """The primary's last known WAL position, as tracked on `node`.
 
     The primary publishes its position at most once a second, so the loss of a failover is known
     only to within a second. After the primary fails, all keepers relay the highest position that
@@ -174,7 +174,7 @@ class WalProgress:
         payloads: Iterable[KeeperPayload],
         now_ms: int,
     ) -> None:
-        """Update the position from the local server or from the peers' payloads."""
+        """Update the primary's WAL position from the local server or from the peers' reports."""
         if record is None or not is_same(record, self._record):
             self._reported_ms, self.reached = None, 0
         self._record = record
@@ -188,6 +188,6 @@ class WalProgress:
         self.reached = max(self.reached, *known, 0)
 
     def to_report(self, server: ServerState, *, is_asked: bool) -> int:
-        """Return the position to publish: exact on the primary or in a failover, else rounded."""
+        """Return the primary's WAL position for the peers; rounded on a standby unless asked."""
         is_exact = server.role is ServerRole.PRIMARY or is_asked
         return self.reached if is_exact else self.reached - self.reached % COARSE

@@ -4,9 +4,9 @@ PostgreSQL cannot cancel `pg_promote()`: a request that has timed out may comple
 time. So a server that was asked to promote counts as a primary until it has been seen stopped.
 
 1. The keeper stores the new timeline as unconfirmed (`KeeperRecord.fork`).
-2. It registers the server with the guardian, and lets the node process escalate.
+2. It registers the server with the guardian, and lets the node ask for the VIPs.
 3. The guardian accepts the lease and holds the VIPs back. From now on it kills the server when the
-   lease expires, whatever happens to the keeper (docs/election.md, G15).
+   lease expires, whatever happens to the keeper (docs/election.md, rule G15).
 4. With `fence`, the service runner fences the former coordinator.
 5. The keeper calls `pg_promote()`. The VIPs follow when a quorum has confirmed the new primary.
 
@@ -32,7 +32,8 @@ FAILURE_MS: Final = 60_000
 class Promotion:
     """Tracks a promotion of the local standby.
 
-    A guardian of version 0.2.0 lacks step 3; `has_guardian_support` is then False.
+    `has_guardian_support` is False under a guardian process of version 0.2.0, which cannot bind the
+    server to the lease before the promotion.
     """
 
     def __init__(self, *, has_guardian_support: bool) -> None:
@@ -48,10 +49,10 @@ class Promotion:
         self.requested_in = 0
         """The epoch of a pending `pg_promote()`; 0 once it is confirmed or the server is down."""
         self.registered_in = 0
-        """The last epoch in which the node process may escalate before there is a primary."""
+        """The last epoch in which the node may ask for the VIPs before there is a primary."""
 
     def update(self, server: ServerState, stored: KeeperRecord, epoch: int, now_ms: int) -> None:
-        if not self._is_initialized:  # the previous keeper may have sent the request
+        if not self._is_initialized:  # the previous process may have called pg_promote()
             self._is_initialized, self.requested_in = True, stored.promoted_in
         is_confirmed = server.role is ServerRole.PRIMARY and not stored.fork
         if server.role is ServerRole.ABSENT or is_confirmed:
@@ -62,12 +63,12 @@ class Promotion:
 
     @property
     def has_failed(self) -> bool:
-        """True if the request failed in this epoch, so that the node must resign."""
+        """True if `pg_promote()` failed in this epoch, so that the node must resign."""
         return 0 < self._epoch == self._failed_in
 
     @property
     def has_failed_recently(self) -> bool:
-        """True for FAILURE_MS after a failure, so that standbys that have all failed take turns."""
+        """True for a minute after a failed promotion, so that other standbys are tried first."""
         return self._failed_ms is not None and self._now_ms - self._failed_ms < FAILURE_MS
 
     @property
@@ -76,7 +77,7 @@ class Promotion:
         return self.requested_in > 0 and (self.requested_in != self._epoch or self.has_failed)
 
     def next_step(self, promote: Promote) -> Action | None:
-        """Return the next action of `promote`. Its new timeline must be stored already."""
+        """Return the next step toward `promote`, whose new timeline must be on disk already."""
         self.chosen = promote
         steps: list[Action] = [RegisterPromotion(promote.epoch), AwaitLease(promote.epoch)]
         steps = [*steps, promote] if self._has_guardian_support else [promote]

@@ -1,6 +1,6 @@
 """Finds what would prevent a failover, from one sample of the local server.
 
-Each keeper checks its own server. The primary's keeper adds what only it can see: standbys that are
+Each node checks its own server. The primary's node adds what only it can see: standbys that are
 disconnected or far behind, and `synchronous_standby_names`. The texts contain no changing figures,
 because every change is sent to all nodes and logged.
 """
@@ -16,12 +16,13 @@ LIMITS_KEY: Final = "limits"
 NEXT_LIMITS_KEY: Final = "next_limits"
 NAME_KEY: Final = "standby_name"
 DELAY_KEY: Final = "awaits_delay"
-"""A delayed standby connects only after it has replayed the WAL on its disk."""
+"""Published while a delayed standby is disconnected: it connects only after it has replayed the WAL
+on its disk."""
 BRIEF_MS: Final = 3000
 RECONNECT_MS: Final = 7000
-"""Longer than the default `wal_retrieve_retry_interval`."""
+"""The grace period for a lost connection; longer than the default `wal_retrieve_retry_interval`."""
 STALL_MS: Final = 35_000
-"""Longer than the default `max_standby_streaming_delay`."""
+"""The grace period for stalled WAL; longer than the default `max_standby_streaming_delay`."""
 NO_SUCH_DATABASE: Final = "3D000"
 UNAVAILABLE: Final = "unavailable"
 """One condition for down, starting and not streaming, between which a crash loop alternates."""
@@ -103,7 +104,8 @@ class ObservedProblem(NamedTuple):
     node: str
     problem: ReadinessProblem
     grace_ms: int = 0
-    """0 for a configuration error, which is reported immediately, even during a pause."""
+    """How long the problem must last to be reported. 0 for a configuration error, which is reported
+    even during a cluster pause."""
     condition: str = ""
     """What must persist for the grace period, if that is not the problem's code."""
 
@@ -129,7 +131,7 @@ class GraceFilter:
         *,
         is_paused: bool,
     ) -> list[ObservedProblem]:
-        """Take the findings of one poll and return those to report."""
+        """Record one poll's problems, and return those that have outlasted their grace period."""
         if self._situation != (primary, is_paused):
             self._situation, self._settled_ms = (primary, is_paused), now_ms + SETTLE_MS
         current: dict[tuple[str, str], list[ObservedProblem]] = {}
@@ -155,7 +157,7 @@ class ServerSettings(NamedTuple):
 
     running: Mapping[str, str] = {}
     in_files: Mapping[str, str] = {}
-    """What the next start would use."""
+    """The values in the configuration files, which the next start would use."""
     is_superuser: bool = True
     start_problems: tuple[ReadinessProblem, ...] = ()
 
@@ -172,7 +174,7 @@ def login_refused(sqlstate: str, reason: str) -> ReadinessProblem:
 
 
 def limits_of(settings: Mapping[str, str]) -> list[int | None]:
-    """Return the values of `control.LIMITS`, as they are published."""
+    """Return `max_connections` and the other limits that a standby must match, for the peers."""
     return [requirements.number(settings.get(name, "")) for name in control.LIMITS]
 
 
@@ -210,13 +212,13 @@ class ReadinessRules:
     def findings(
         self, facts: Mapping[str, Any], settings: ServerSettings, failure: ReadinessProblem | None
     ) -> Iterator[ObservedProblem]:
-        """Yield the current problems. `facts` is from `stats.facts`, or empty without a sample."""
+        """Yield what would prevent a failover. `facts` is empty if the server did not answer."""
         node, primary, role = self._node, self._state.primary, facts.get("role")
         for problem in self._configuration(settings, is_primary=role == "primary"):
             yield ObservedProblem(node, problem)
         if failure is not None:
             yield ObservedProblem(node, failure, RECONNECT_MS, UNAVAILABLE)
-        if primary is None or not settings.is_superuser:  # others cannot see replication
+        if primary is None or not settings.is_superuser:  # only a superuser sees replication
             return
         if role == "standby":
             yield from self._standby(facts)
@@ -250,9 +252,10 @@ class ReadinessRules:
         if not settings.is_superuser:
             yield NOT_SUPERUSER
         yield from settings.start_problems
-        # A timeline that was pinned for one start is unpinned by a restart when that is needed.
+        # A recovery_target_timeline that was set for one start is cleared by a restart when
+        # necessary.
         running = {k: v for k, v in settings.running.items() if k != "recovery_target_timeline"}
-        if is_primary:  # it restarts before its recovery settings matter again
+        if is_primary:  # a primary restarts before its recovery settings matter again
             running = {name: value for name, value in running.items() if name in control.LIMITS}
         for values in (running, settings.in_files):
             yield from requirements.setting_problems(values, len(self._members))
@@ -276,7 +279,8 @@ class ReadinessRules:
     def _senders(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
         """Yield the standbys' problems as seen from the primary.
 
-        A frozen WAL receiver still reports itself as streaming, and older keepers report nothing.
+        A frozen WAL receiver still reports itself as streaming, and nodes of version 0.2.0 report
+        nothing.
         """
         connected = {row["node"]: row for row in facts["standbys"]}
         names = self.standby_names()
@@ -296,7 +300,7 @@ class ReadinessRules:
                 yield ObservedProblem(node, NOT_STREAMING, STALL_MS, row["flush_lsn"])
 
     def _synchronous(self, facts: Mapping[str, Any]) -> Iterator[ReadinessProblem]:
-        """Check `synchronous_standby_names`. Disconnected standbys are reported separately."""
+        """Yield the ways in which `synchronous_standby_names` would break a failover."""
         need, written = synchronous.read(facts["synchronous"])
         if not need:
             return

@@ -1,8 +1,8 @@
 """The primary record: which node accepts writes on which timeline, and since which epoch.
 
-Every keeper stores one. A coordinator claims its record before the VIPs are added, and every other
-keeper checks the claim against its own stored record. A server with stale data therefore cannot
-obtain a quorum.
+Every node stores one. A coordinator proposes (claims) its own record before the VIPs are added, and
+every other node checks it against the record that it has stored. A server with stale data therefore
+cannot obtain a quorum.
 """
 
 from typing import NamedTuple
@@ -15,17 +15,18 @@ class PrimaryRecord(NamedTuple):
     """The primary on `node` writes on `timeline` of the database cluster `system`."""
 
     epoch: int
-    """The election epoch of the latest claim. A record with a higher epoch supersedes this one."""
+    """The epoch (fencing token) in which `node` last claimed the primary. A record with a higher
+    epoch supersedes this one."""
     system: int
     timeline: int
     node: str
 
 
 class KeeperRecord(NamedTuple):
-    """The keeper's durable state. It is written atomically; the field names are the stored keys."""
+    """The PostgreSQL manager's state on disk. It is written atomically, with these field names."""
 
     line: PrimaryRecord | None = None
-    """The primary record with the highest epoch that this keeper has accepted."""
+    """The newest record of which node is the primary, by epoch, that this node has accepted."""
     fork: int = 0
     """The first unconfirmed timeline of the local server, or 0. Such a timeline may lack another
     node's commits: the server became a primary, or was about to, and no quorum has confirmed it."""
@@ -33,14 +34,14 @@ class KeeperRecord(NamedTuple):
     """The epoch of the last primary record under which the local server was the primary or a
     standby; 0 if unknown. A second primary is stopped only if this proves its data outdated."""
     promoted_in: int = 0
-    """The epoch in which this keeper promoted the server to timeline `fork`; 0 if it did not. If no
+    """The epoch in which this node promoted the server to timeline `fork`; 0 if it did not. If no
     other node has had the primary since, the server has all commits."""
     policy: CommitPolicy | None = None
-    """The commit policy that the recorded primary last reported."""
+    """The synchronous replication settings that the recorded primary last reported."""
     suspended_delay: str = ""
-    """The `ServerState.apply_delay` that must be restored; "" if none is suspended."""
+    """The `recovery_min_apply_delay` that must be restored; "" if none is suspended."""
     promoted_at: int = 0
-    """The end of the server's WAL before that promotion; 0 if it is unknown."""
+    """The end of the server's WAL before the promotion in epoch `promoted_in`; 0 if unknown."""
 
 
 def describe_record(record: PrimaryRecord | None) -> str:
@@ -48,7 +49,7 @@ def describe_record(record: PrimaryRecord | None) -> str:
 
 
 def record_of(server: ServerState, node: str, epoch: int) -> PrimaryRecord | None:
-    """Return the primary record for `server`; None unless it is a primary."""
+    """Return a record that names `server` as the primary in `epoch`; None unless it is one."""
     if server.role is not ServerRole.PRIMARY:
         return None
     return PrimaryRecord(epoch, server.system, server.timeline, node)

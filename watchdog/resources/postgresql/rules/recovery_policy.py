@@ -21,7 +21,8 @@ RIVAL_POLLS: Final = 5
 """Consecutive polls that must show a second primary before it is stopped."""
 STUCK_MS: Final = 3_000
 STUCK_MAX_MS: Final = 30_000
-"""How long a server may fail to stream before it is compared with the primary. The time doubles."""
+"""How long a server may fail to stream before its WAL is compared with the primary's. The time
+doubles after each attempt."""
 
 
 class RecoveryPolicy:
@@ -45,11 +46,11 @@ class RecoveryPolicy:
         *,
         is_led: bool,
     ) -> Action | None:
-        """Return the start or rejoin that is due, if any.
+        """Return the action that starts, rewinds or re-clones the local server, if one is due.
 
-        `is_led` means that a quorum has stored the latest primary record and that primary is
-        running. A server on an unconfirmed timeline must rejoin: PostgreSQL does not notice the
-        divergence if both timelines have the same ID.
+        `is_led` means that a quorum has confirmed the latest primary and that primary is running. A
+        server on an unconfirmed timeline must rejoin: PostgreSQL does not notice the divergence if
+        both timelines have the same ID.
         """
         record = stored.line
         if is_led and is_rival(server, stored, cluster) and is_outdated(server, stored):
@@ -90,7 +91,7 @@ class RecoveryPolicy:
         return False
 
     def done(self, action: Action) -> None:
-        """Give a server that was just started or diagnosed time to connect."""
+        """Restart and double the wait for streaming after a start or repair of the standby."""
         if isinstance(action, StartStandby | Rejoin):
             self._stuck_ms, self._patience_ms = None, min(2 * self._patience_ms, STUCK_MAX_MS)
 

@@ -28,9 +28,9 @@ class Urgency(IntEnum):
 
 
 class ReplayControl:
-    """Overrides blocked, paused or delayed replay.
+    """Decides when to override blocked, paused or delayed WAL replay on the local standby.
 
-    `suspended` is always the stored `KeeperRecord.suspended_delay`.
+    In all methods, `suspended` is the `recovery_min_apply_delay` saved on disk; "" if none is.
     """
 
     def __init__(self) -> None:
@@ -38,7 +38,7 @@ class ReplayControl:
         """The delay is in effect again, and its stored copy has yet to be removed."""
 
     def to_store(self, server: ServerState, urgency: Urgency, suspended: str) -> str:
-        """Return the next value of `KeeperRecord.suspended_delay`."""
+        """Return the `recovery_min_apply_delay` to save on disk while it is suspended, or ""."""
         if self._is_restored:
             return ""
         if urgency is Urgency.REQUIRED and server.replay is ReplayState.DELAYED:

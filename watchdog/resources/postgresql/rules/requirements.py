@@ -1,4 +1,4 @@
-"""What failover requires of a server's version and settings. Shared by `check` and the keeper."""
+"""What a failover requires of a server's version and settings; also used by `quorumdog check`."""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
@@ -123,7 +123,7 @@ def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, l
 def rejoin_problems(
     rejoin: str, unreadable: Collection[str], *, can_rewind: bool, has_tablespaces: bool
 ) -> Iterator[ReadinessProblem]:
-    """Yield what would prevent a rejoin. `unreadable`: entries that the data owner cannot read."""
+    """Yield what would prevent a rewind or re-clone; the data's owner cannot read `unreadable`."""
     if rejoin == "off":
         return
     if unreadable:

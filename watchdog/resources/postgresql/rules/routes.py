@@ -1,4 +1,4 @@
-"""Derives the route to each member from the one connection that the operator has configured.
+"""Derives how to connect to each node's server from the operator's one `primary_conninfo`.
 
 A route always ends at an address of that member, never at a VIP, a proxy or a host list: a standby
 must stream from the node that the cluster has chosen, and only from that one.
@@ -56,7 +56,7 @@ def depends_on_host(error: str) -> bool:
 
 
 def pointed(local: LocalState, route: ServerRoute) -> LocalState:
-    """Return `local` with `route` in `primary_conninfo`; unchanged if the two are equivalent."""
+    """Return `local` with `primary_conninfo` pointing to `route`; unchanged if it already does."""
     wanted = topology.primary_conninfo(local.settings, route, local.node)
     present = topology.routed(local.conninfo, topology.route_of(local.conninfo))
     present["application_name"] = topology.effective_name(local.settings)

@@ -1,8 +1,8 @@
-"""One keeper's part in selecting the next primary: it reports a position and collects the others.
+"""Selects the next primary: each node reports its WAL position and collects those of its peers.
 
-The elected node detaches its standby and publishes the WAL position, which asks all other keepers
-to do the same. Once they have answered, every keeper computes the same result (`choice`). A planned
-switchover skips this, because the successor has proved that it has all WAL.
+The elected node stops its standby's streaming and publishes the WAL position, which asks all other
+nodes to do the same. Once they have answered, every node computes the same result (`choice`). A
+planned switchover skips this, because the successor has proved that it has all WAL.
 """
 
 from collections.abc import Collection
@@ -26,7 +26,7 @@ from watchdog.resources.postgresql.rules.view import KeeperView
 
 
 class Selection:
-    """Collects WAL positions for a failover. `members`: the nodes with a server, best first."""
+    """Collects WAL positions for a failover from `members`, the nodes with a server, best first."""
 
     def __init__(
         self, view: KeeperView, members: Collection[str], lag_max: int | None, promotion: Promotion
@@ -40,14 +40,14 @@ class Selection:
         self.detached_in = 0
         """The epoch for which the local standby has stopped receiving; 0 if it has not."""
         self._last_asked = 0
-        """The last epoch in which positions were asked for."""
+        """The last epoch in which a coordinator asked for WAL positions."""
         self._timed_out_in = 0
         """The epoch in which members that have not answered are no longer awaited."""
         self._has_fetched = False
         self._accepted: PrimaryRecord | None = None
         """The primary whose unreplicated commits an operator has agreed to lose."""
         self.seen_leading: PrimaryRecord | None = None
-        """The last primary that this keeper process saw running on the coordinator."""
+        """The last primary that this process saw running on the coordinator."""
 
     def update(self, view: KeeperView) -> None:
         self._view, record = view, view.stored.line
@@ -58,7 +58,7 @@ class Selection:
             self._forget_position()
 
     def begun(self, action: Action) -> None:
-        """Record that `action` has started. The server may receive WAL again even if it fails."""
+        """Discard the reported WAL position if `action` may make the server stream again."""
         if isinstance(action, actions.Follow | actions.StartStandby | actions.Rejoin):
             self._forget_position()
             self._has_fetched = False
@@ -95,7 +95,7 @@ class Selection:
 
     @property
     def asked(self) -> int:
-        """The epoch in which the coordinator asks for positions; 0 if it does not."""
+        """The epoch of the failover for which WAL positions are being collected; 0 if none."""
         cluster, record = self._view.cluster, self._view.stored.line
         if self.is_successor:
             return 0
@@ -109,7 +109,7 @@ class Selection:
         return payload.answered.epoch if payload.answered.epoch > payload.line.epoch else 0
 
     def _open_question(self) -> int:
-        """Return the epoch of an unfinished selection whose coordinator has resigned, or 0."""
+        """Return the epoch of an unfinished failover whose coordinator has resigned, or 0."""
         view, record = self._view, self._view.last_record
         if record is None or view.has_primary(record):
             return 0
@@ -121,7 +121,7 @@ class Selection:
 
     @property
     def detach(self) -> Detach | None:
-        """The Detach that the local standby needs before it can report a position, if any."""
+        """The action that stops streaming so that the WAL position can be reported, if due."""
         asked = self.asked
         is_provisional = self._stopped is not None and not self._stopped.is_end_known
         is_due = asked and is_provisional and self._view.server.is_end_known
@@ -129,7 +129,7 @@ class Selection:
 
     @property
     def profile(self) -> CandidateProfile:
-        """What the other keepers must know in order to rank the local server."""
+        """What the peers need besides the WAL position to rank this server in a failover."""
         node, server, stored, cluster, *_ = self._view
         facts = {
             Drawback.BACKLOG: not server.has_caught_up,
@@ -146,7 +146,7 @@ class Selection:
 
     @property
     def answered(self) -> DetachedState | None:
-        """The local server's state to publish; None while the standby may still receive WAL."""
+        """The local server's reply in a failover; None while it may still receive WAL."""
         view, at = self._view, self._stopped
         server, record = view.server, view.stored.line
         epoch = max(self._last_asked, 0 if record is None else record.epoch)
@@ -178,7 +178,7 @@ class Selection:
 
     @property
     def may_settle_choice(self) -> bool:
-        """False if the failover would wait for another node whatever WAL the local standby has."""
+        """True if this standby's WAL position could end a failover's wait for other nodes."""
         view = self._view
         if synchronous.read(view.policy.names).need:
             return self.may_acknowledge
@@ -189,7 +189,7 @@ class Selection:
 
     @property
     def choice(self) -> CandidateChoice | None:
-        """The result of the last epoch in which positions were asked for; None if unfinished."""
+        """The server chosen for promotion, or why none is; None while positions are missing."""
         view, record = self._view, self._view.last_record
         if record is not None and record == self._accepted:
             return CandidateChoice(view.node, "an operator has accepted the loss", self.lag or None)
@@ -207,13 +207,13 @@ class Selection:
         return choose(answers, last, self._members, self.lag_max)
 
     def _answers(self) -> list[Candidate] | None:
-        """Return the reported candidates; None while a reachable keeper has yet to report."""
+        """Return the servers that could be promoted; None while a reachable node's is awaited."""
         view, answers = self._view, []
         for name in self._members:
             payload = view.payloads.get(name)
             answered = self.answered if name == view.node else payload and payload.answered
             if payload is None and name != view.node:
-                continue  # its node or its keeper is lost
+                continue  # the node or its PostgreSQL manager is unreachable
             if answered is None or answered.epoch < self.detached_in:
                 if self._timed_out_in == self.detached_in:
                     continue
@@ -223,9 +223,9 @@ class Selection:
         return answers
 
     def _members_without_record(self) -> list[str]:
-        """Return the members that may have been promoted unknown to all reachable keepers.
+        """Return the members that may have been promoted without any reachable node knowing.
 
-        A keeper whose state file is new or was lost cannot vouch for the latest primary record.
+        A node whose state file is new or was lost cannot confirm which primary was the latest.
         """
         view = self._view
         informed = {*view.payloads, *([view.node] if view.stored.line else [])}

@@ -21,7 +21,8 @@ class ServerRole(Enum):
     STARTING = "starting"
     """The postmaster runs, but does not accept connections yet or does not respond."""
     REFUSING = "refusing"
-    """The server runs but rejects the keeper, because of connection limits or pg_hba.conf."""
+    """The server runs but rejects quorumdog's login, because of connection limits or
+    pg_hba.conf."""
     ABSENT = "absent"
 
 
@@ -60,7 +61,7 @@ class ServerState(NamedTuple):
     replay: ReplayState = ReplayState.IDLE
     is_streaming: bool = False
     apply_delay: str = ""
-    """`recovery_min_apply_delay` or INHERITED; "" if there is no delay."""
+    """`recovery_min_apply_delay`; "default" if set outside postgresql.auto.conf; "" if no delay."""
     policy: CommitPolicy = CommitPolicy()
     senders: tuple[str, ...] = ()
     """The `application_name` of each client of a primary that can confirm commits now."""
@@ -82,7 +83,7 @@ class ServerState(NamedTuple):
 
     @property
     def is_known(self) -> bool:
-        """True if the server has answered."""
+        """True if the server has answered the poll, as a primary or as a standby."""
         return self.role in (ServerRole.PRIMARY, ServerRole.STANDBY)
 
 

@@ -1,8 +1,8 @@
-"""The settings of the keeper's sessions.
+"""The settings of quorumdog's own database sessions.
 
 They are sent in the start-up message, so they override the defaults of the server, the database and
 the role before the first statement, and survive a reload. `synchronous_commit` is left out on
-purpose: the keeper reads its default to learn whether commits wait for a standby.
+purpose: quorumdog reads its default to learn whether commits wait for a standby.
 """
 
 from typing import Final
@@ -44,7 +44,7 @@ FOR_SUPERUSER: Final = {
 
 
 def for_version(major: int, *, is_superuser: bool) -> dict[str, str]:
-    """Return the session settings that this version supports. An unknown one fails the login."""
+    """Return the session settings for PostgreSQL `major`; an unknown one would fail the login."""
     found = FOR_ANY_ROLE | (FOR_SUPERUSER if is_superuser and major >= 13 else {})
     if major >= 14:
         found["idle_session_timeout"] = "0"

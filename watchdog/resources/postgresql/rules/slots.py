@@ -48,7 +48,10 @@ def learning(
     peers: Mapping[str, MemberInfo],
     existing: Collection[str],
 ) -> LocalState:
-    """Return `local` with the other members' slot names; if they use slots, a primary gets one."""
+    """Return `local` updated with the slot names that the other members use.
+
+    If they use slots, a primary also gets a `primary_slot_name`, for when it becomes a standby.
+    """
     stored = local.stored
     known = {**stored.slots, **{node: info.slot for node, info in peers.items() if info.is_up}}
     used = {node: slot for node, slot in known.items() if slot and node in members}
@@ -57,7 +60,7 @@ def learning(
     local = local.storing(stored._replace(slots=used, retired_slots=tuple(sorted(retired))))
     default = default_name(local.node)
     if local.slot in (default_name(node) for node in members if node != local.node):
-        # A base backup has brought it from that node.
+        # A base backup has copied this slot name from another node.
         local = local.storing(local.stored._replace(suspended_slot=default))
         local = local.after({"primary_slot_name": ""})
     if local.is_standby or local.slot not in ("", default, *used.values()):
@@ -67,7 +70,10 @@ def learning(
 
 
 def using_free_slot(local: LocalState, primary: MemberInfo | None) -> LocalState:
-    """Use the slot only if it is free on the primary: commits may be waiting for this standby."""
+    """Return `local` with `primary_slot_name` set only if that slot is free on the primary.
+
+    Otherwise the standby streams without a slot, because commits may be waiting for it.
+    """
     is_free = primary is not None and local.slot in primary.free_slots
     used, suspended = (local.slot, "") if is_free else ("", local.slot)
     stored = local.stored._replace(suspended_slot=suspended)
@@ -93,22 +99,26 @@ def obsolete_on_primary(local: LocalState, slot: ReplicationSlot, limit_mib: int
 
 
 def obsolete_on_standby(local: LocalState, slot: ReplicationSlot, primary: MemberInfo) -> bool:
-    """Return True if the slot is left over from the time as a primary."""
+    """Return True if this standby must drop `slot`, a leftover from its time as the primary."""
     is_stale_copy = slot.is_failover and not slot.is_synced and slot.name in primary.failover_slots
     return not slot.is_active and (is_member_slot(local, slot) or is_stale_copy)
 
 
 def inheriting_awaited(local: LocalState, primary: MemberInfo) -> LocalState:
-    """Store the primary's `synchronized_standby_slots`, with its slot in place of the local one."""
+    """Return `local` with the `synchronized_standby_slots` to use after its own promotion.
+
+    These are the primary's, with the primary's own slot in place of the local one.
+    """
     turned = {primary.slot if name == local.slot else name for name in primary.awaited_slots}
     awaited = sorted(turned & {*local.stored.slots.values()})
     return local.storing(local.stored._replace(awaited_slots=tuple(awaited)))
 
 
 def awaiting(local: LocalState, kept: Iterable[str], available: Collection[str]) -> LocalState:
-    """Let logical decoding wait for `kept`, and for the inherited slots that are `available`.
+    """Return `local` with `synchronized_standby_slots` set to `kept` plus inherited slots.
 
-    The others are added when their standby is back, or decoding would wait for the lost primary.
+    A slot inherited from the former primary is added only once it is `available`. Otherwise logical
+    decoding would wait for a node that is down.
     """
     pending = local.stored.awaited_slots
     wanted = tuple(dict.fromkeys([*kept, *(name for name in pending if name in available)]))

@@ -57,7 +57,7 @@ class LeaseTimes(NamedTuple):
     """The lease deadlines, in ms after the last renewal that a quorum acknowledged."""
 
     soft: int
-    """When the node begins to de-escalate."""
+    """When the node begins to release the VIPs and stop its workloads."""
     slack: int
     hard: int
     """When all resources must have stopped."""
@@ -70,7 +70,7 @@ class SynchronousSince:
         self.position: int | None = None
 
     def update(self, found: Mapping[str, Any]) -> None:
-        """Update the position from the result of `facts`."""
+        """Note the flush position when commits become synchronous; clear it when they are not."""
         if not (found["flush_lsn"] and _is_synchronous(found)):
             self.position = None
         elif self.position is None:
@@ -88,7 +88,7 @@ def facts(
     names: Mapping[str, str],
     since: SynchronousSince | None = None,
 ) -> dict[str, Any]:
-    """Return a sample of QUERY, extended by the members' standbys and the loss of a failover.
+    """Return the replication statistics in `sample`, plus what a failover would lose.
 
     `members` maps the other nodes with a server to their addresses, and `names` to their
     `application_name` where known. A loss of None is unknown.
@@ -149,7 +149,7 @@ def standby_name(settings: Mapping[str, str], node: str, *, is_standby: bool) ->
 
 
 def hard_needed(memory: int, limits: LeaseTimes) -> int:
-    """Return the `hard` deadline in ms that a killed server needs to free `memory` bytes."""
+    """Return the `hard` timing option, in ms, that lets a killed server free `memory` bytes."""
     least = limits.soft + limits.slack + memory * FREE_MS // GIB
     return -(-least // STEP_MS) * STEP_MS
 

@@ -1,4 +1,4 @@
-"""Decides the next action of a keeper with `failover = "auto"`, and if its standby is eligible.
+"""Decides the next action on a server with `failover = "auto"`, and whether its node is eligible.
 
 It combines `selection` and `promotion` for a failover, `handover` for a planned switchover,
 `replay` for a standby whose replay is held up, and `recovery_policy` for a server that is down or
@@ -24,11 +24,12 @@ from watchdog.resources.postgresql.rules.view import KeeperView
 LACKING_MS: Final = 3_000
 """How long commits wait for other standbys before a paused or delayed one is made to catch up."""
 UNKILLED_MS: Final = 3_000
-"""How long a primary may outlive its lease before the keeper stops it in place of the guardian."""
+"""How long a primary may outlive its lease before this process stops it in place of the
+guardian."""
 
 
 class Takeover:
-    """The automatic failover logic of one node. `members`: the nodes with a server, best first."""
+    """One node's automatic failover logic. `members` are the nodes with a server, best first."""
 
     def __init__(
         self,
@@ -57,7 +58,7 @@ class Takeover:
         self._is_released = False
 
     def update(self, view: KeeperView, seen: ServerState) -> None:
-        """Update all parts from `view`. `seen` is the latest poll, even if it was inconclusive."""
+        """Advance failover and switchover. `seen` is the latest poll, even if inconclusive."""
         self._view = view
         self.handover.update(seen, view.stored.line, view.cluster, view.payloads, view.now_ms)
         self.promotion.update(seen, view.stored, view.cluster.epoch, view.now_ms)
@@ -102,7 +103,7 @@ class Takeover:
         _, server, stored, cluster, *_ = view
         if cluster == NO_VIEW:
             return None
-        # While that primary runs, no standby is eligible, so no node would fence this one.
+        # While an old primary runs here, no standby is eligible, so no node would fence this one.
         is_unkilled = view.now_ms - (self._unkilled_ms or view.now_ms) >= UNKILLED_MS
         if self.promotion.is_abandoned or is_unkilled:
             return actions.StopServer()
@@ -131,7 +132,7 @@ class Takeover:
         record = view.stored.line
         if asked or record is None or record.node != view.cluster.coordinator:
             return None
-        # Only a confirmed timeline is followed: the number of another one may be used again.
+        # Only a timeline that a quorum has confirmed is followed: another one's ID may be reused.
         follow = Follow(record.node, record.epoch)
         return follow if view.is_led and not view.is_fork and follow != self._followed else None
 
@@ -188,7 +189,7 @@ class Takeover:
 
     @property
     def suspended_delay(self) -> str:
-        """The value that `KeeperRecord.suspended_delay` must have."""
+        """The `recovery_min_apply_delay` to keep on disk while it is suspended, or ""."""
         view = self._view
         return self._replay.to_store(view.server, self._urgency(), view.stored.suspended_delay)
 
@@ -216,7 +217,7 @@ class Takeover:
 
     @property
     def preparation(self) -> HandoverProgress:
-        """What the node process must know for planned switchovers."""
+        """The progress of a switchover, and whether the local standby could take over in one."""
         view, record = self._view, self._view.stored.line
         can_succeed = False
         if record is not None and record.node == view.cluster.coordinator != view.node:
@@ -298,7 +299,8 @@ class Takeover:
         choice = selection.choice if epoch == selection.detached_in else None
         if choice is None or choice.node != view.node:
             return None
-        # If its last promotion was never confirmed, the loss of that one takes effect now.
+        # If the server's last promotion was never confirmed, that promotion's loss takes effect
+        # now.
         lost = None if is_fork(view.server, view.stored) else choice.lost
         return Promote(epoch, choice.why, lost, self._names())
 

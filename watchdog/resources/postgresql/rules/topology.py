@@ -24,28 +24,29 @@ class ServerRoute(NamedTuple):
 
 
 class Topology(NamedTuple):
-    """The routes and slots that a server stores in the setting `quorumdog.replication`."""
+    """The connection targets and slot names of the peers, stored in `quorumdog.replication`."""
 
     node: str = ""
     origin: ServerRoute = ServerRoute()
-    """The operator's own connection, from which the routes to other members are derived."""
+    """The target of the operator's `primary_conninfo`, from which the other routes are derived."""
     routes: Mapping[str, ServerRoute] = MappingProxyType({})
-    """Keyed by the member's address in `[nodes]`, which is all that the guardian passes on."""
+    """How to reach each member, keyed by its address in `[nodes]`, which is all that an admin job
+    gets."""
     application_name: str = ""
     """The name of this standby if `primary_conninfo` has none."""
     slots: Mapping[str, str] = MappingProxyType({})
     """The physical slot of each other member that uses one, by node."""
     awaited_slots: tuple[str, ...] = ()
-    """To be added to `synchronized_standby_slots` when this server is the primary."""
+    """The slots to add to `synchronized_standby_slots` when this server is the primary."""
     retired_slots: tuple[str, ...] = ()
     """Slots on this server that a member no longer uses."""
     suspended_slot: str = ""
     """`primary_slot_name`, while this standby must stream without it."""
     is_limit_checked: bool = False
-    """`max_slot_wal_keep_size` is known to be the operator's own."""
+    """`max_slot_wal_keep_size` is known to be set by the operator, not by version 0.2.0."""
 
     def route_to(self, address: str, port: str, present: str) -> ServerRoute:
-        """Return the stored route to `address`, or else `address` with the current host name."""
+        """Return the stored route to `address`, else one derived from the conninfo `present`."""
         if address == conninfo.STOPPED:
             return ServerRoute(address, "", port)
         names = filter(is_host_name, (route_of(present).host, self.origin.host))
@@ -59,7 +60,7 @@ class Topology(NamedTuple):
 
 
 def read(text: str, node: str = "") -> Topology:
-    """Parse the setting. A value that a base backup has brought from another node is ignored."""
+    """Parse `quorumdog.replication`; ignore a value that was cloned from another node."""
     try:
         found = json.loads(text)
         stored = Topology(
@@ -136,7 +137,7 @@ def effective_name(settings: Mapping[str, str]) -> str:
 
 
 def application_name(settings: Mapping[str, str], node: str, primary_names: str = "") -> str:
-    """Return the name that the standby must have: that of its node, unless it has one that matters.
+    """Return the standby's `application_name`: its node's name, unless it has one configured.
 
     PostgreSQL's fallback is `cluster_name`, which is `15/main` on every Debian. It is kept only
     if `synchronous_standby_names` refers to it, here or on the primary (`primary_names`).

@@ -1,9 +1,9 @@
 """Decides whether the VIPs may point to the local server.
 
-The coordinator claims a primary record in its payload. Every other keeper stores and echoes the
-claim, unless it conflicts with the record that it has stored. The coordinator reports the epoch as
-ready once a quorum echoes the claim. Every later claim therefore meets a voter that has stored this
-one.
+In its heartbeats, the coordinator claims that its server is the primary. Every other node stores
+and echoes the claim, unless it conflicts with the record that it has stored. The coordinator
+reports the epoch as ready once a quorum echoes the claim. Every later claim therefore meets a voter
+that has stored this one.
 """
 
 from collections.abc import Mapping
@@ -38,7 +38,7 @@ NOT_POLLED: Final = ServerState(ServerRole.STARTING, "not polled yet")
 
 
 class PrimaryValidator:
-    """The state machine of one keeper. `takeover` is None if this node never promotes a server."""
+    """The PostgreSQL manager's state machine. `takeover` is None if this node never promotes."""
 
     def __init__(
         self, node: str, stored: KeeperRecord, *, has_server: bool, takeover: Takeover | None = None
@@ -60,15 +60,15 @@ class PrimaryValidator:
         self._rival_polls = 0
         """Consecutive polls that showed a local primary while another node was coordinator."""
         self._was_paused = False
-        """A pause has ended since the last poll, so the server may have been started meanwhile."""
+        """A cluster pause has ended since the last poll, so the server may have been started."""
         self.cluster = ClusterView()
         self._payloads: dict[str, KeeperPayload] = {}
-        """The payloads of the other reachable keepers."""
+        """The state that each reachable peer's PostgreSQL manager has sent."""
         self._confirmed: PrimaryRecord | None = None
-        """The last claim of this node that a quorum has stored."""
+        """The last record that names this node as the primary and that a quorum has stored."""
         self._progress = WalProgress(node)
         self._is_rejoined = False
-        """The server was rewound or re-cloned, and its fork is still stored."""
+        """The server was rewound or re-cloned, but its unconfirmed timeline is still on disk."""
 
     # --- inputs
 
@@ -126,7 +126,7 @@ class PrimaryValidator:
         if self._takeover is None or self._is_rejoined:
             return None
         action = self._takeover.next_action()
-        # A write that is still in progress must not erase the fork of this promotion.
+        # A write in progress must not erase the stored unconfirmed timeline of this promotion.
         return None if isinstance(action, Promote) and not self._saving.fork else action
 
     def begun(self, action: Action) -> None:
@@ -146,13 +146,13 @@ class PrimaryValidator:
 
     @property
     def is_urgent(self) -> bool:
-        """True if a poll is due soon: peers wait for the WAL position, or a pause has ended."""
+        """True if a poll is due soon: peers await the WAL position, or a cluster pause ended."""
         is_asked = self._takeover is not None and self._takeover.is_urgent
         return is_asked or self._was_paused
 
     @property
     def primary(self) -> str | None:
-        """The coordinator, once it has claimed its primary; None during a failover."""
+        """The coordinator's name once its server is the primary; None during a failover."""
         record, cluster = self._stored.line, self.cluster
         if record is None or record.node != cluster.coordinator:
             return None
@@ -162,17 +162,17 @@ class PrimaryValidator:
 
     @property
     def published(self) -> dict[str, Mapping[str, object]]:
-        """What each reachable keeper has published for the background tasks of its peers."""
+        """The values that each reachable peer has published for the background tasks."""
         return {node: payload.published or {} for node, payload in self._payloads.items()}
 
     def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
-        """Handle `quorumdog takeover`; see `Takeover.take_over`."""
+        """Handle `quorumdog takeover`: return whether it is possible, and the loss or refusal."""
         if self._takeover is None:
             return False, 'quorumdog promotes only with failover = "auto" in [postgresql]'
         return self._takeover.take_over(is_accepted=is_accepted)
 
     def wait_no_longer(self, epoch: int) -> None:
-        """Choose a primary among the servers that have answered in this epoch."""
+        """Stop waiting for nodes that have not reported a WAL position in `epoch`."""
         if self._takeover is not None:
             self._takeover.selection.wait_no_longer(epoch)
 
@@ -182,7 +182,7 @@ class PrimaryValidator:
         return 0 if self._confirmed is None else self._confirmed.epoch
 
     def decide(self, published: Mapping[str, object] | None = None) -> ResourceReport:
-        """Confirm the local primary if a quorum has stored it, and return the keeper's report."""
+        """Return the report for the election, first noting if a quorum confirms the primary."""
         reason, epoch, record = self._ineligibility_reason(), self.cluster.epoch, self._stored.line
         is_primary = self._last_poll.role is ServerRole.PRIMARY
         if epoch and not reason and is_primary and self._is_agreed():
@@ -229,7 +229,7 @@ class PrimaryValidator:
     # --- the stored state
 
     def _record_to_store(self) -> PrimaryRecord | None:
-        """Return the coordinator's claim if it is acceptable, otherwise the stored record."""
+        """Return the primary to record: the coordinator's if acceptable, else the stored one."""
         cluster, known = self.cluster, self._stored.line
         if cluster.epoch:
             claim = None if self._ineligibility_reason() else self._own_record()
@@ -237,7 +237,7 @@ class PrimaryValidator:
             payload = self._payloads.get(cluster.coordinator or "")
             claim = None if payload is None else payload.line
             if payload and payload.is_confirmed and known and known.system == payload.line.system:
-                # It replaces a stored claim that never reached a quorum, whatever its timeline.
+                # A confirmed claim replaces one that never reached a quorum, whatever its timeline.
                 return newest(claim, known)
             is_backed = payload and (payload.is_manual or payload.has_primary(payload.line))
             if payload and not known and not is_backed:
@@ -247,9 +247,10 @@ class PrimaryValidator:
         return newest(claim, known)
 
     def _fork(self) -> int:
-        """Return the unconfirmed timeline to store, or 0.
+        """Return the local server's first timeline that no quorum has confirmed, or 0.
 
-        It is cleared only once it is confirmed, rewound, or known never to have started.
+        The stored value is cleared only once it is confirmed, rewound, or known never to have
+        started.
         """
         stored, server, takeover = self._stored, self._server, self._takeover
         if self._is_confirmed or self._is_rejoined:
@@ -259,7 +260,8 @@ class PrimaryValidator:
         if takeover is not None and takeover.next_timeline:
             return stored.fork or takeover.next_timeline
         if server.role is ServerRole.STANDBY:
-            # The keeper never points a fork at a primary, so an operator has repaired this one.
+            # quorumdog never lets a server on an unconfirmed timeline stream, so if it streams, an
+            # operator has repaired it.
             is_repaired = takeover is None or server.is_streaming
             is_intact = server.is_end_known and not is_fork(server, stored)
             return 0 if is_repaired or is_intact else stored.fork
@@ -279,7 +281,7 @@ class PrimaryValidator:
         return max(stored, end) if self._promoted_in(fork) else 0
 
     def _policy(self, record: PrimaryRecord | None) -> CommitPolicy | None:
-        """Return the commit policy to store together with `record`."""
+        """Return the synchronous replication settings of the primary that `record` names."""
         if record is None:
             return None
         if is_same(record, self._own_record()):
@@ -352,7 +354,7 @@ class PrimaryValidator:
 
     @property
     def _is_excused(self) -> bool:
-        """True if the coordinator's server may be down, because of a pause or a switchover."""
+        """True if a cluster pause or a switchover allows the coordinator's server to be down."""
         cluster, record = self.cluster, self._stored.line
         leads = record is not None and 0 < cluster.epoch == record.epoch
         is_paused = cluster.paused or self._was_paused
@@ -361,7 +363,7 @@ class PrimaryValidator:
         return self._takeover is not None and self._takeover.handover.is_excused
 
     def _was_promoted_after(self, known: PrimaryRecord | None) -> bool:
-        """Return True if this keeper promoted the server and no later primary is recorded."""
+        """Return True if this node promoted its server and `known` is not a later primary."""
         epoch = self._stored.promoted_in
         return epoch > 0 and (known is None or known.epoch <= epoch)
 
@@ -371,7 +373,7 @@ class PrimaryValidator:
         return self._server.why
 
     def _is_agreed(self) -> bool:
-        """Return True if a quorum echoes this node's primary record."""
+        """Return True if a quorum has stored that the local server is this epoch's primary."""
         own = self._own_record()
         agreeing = {node for node, payload in self._payloads.items() if payload.line == own}
         if own == self._stored.line:

@@ -1,4 +1,4 @@
-"""A snapshot of everything that one keeper knows, with the facts derived from it."""
+"""A snapshot of everything that one PostgreSQL manager knows, with the facts derived from it."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -25,29 +25,29 @@ class KeeperView(NamedTuple):
 
     @property
     def last_record(self) -> PrimaryRecord | None:
-        """The newest primary record that any reachable keeper has stored."""
+        """The latest primary that this node or any reachable peer has recorded."""
         return newest(self.stored.line, *(payload.line for payload in self.payloads.values()))
 
     @property
     def coordinator_payload(self) -> KeeperPayload | None:
-        """The coordinator's payload; None without a coordinator, or on the coordinator itself."""
+        """The PostgreSQL state that the coordinator has sent; None if no peer is coordinator."""
         return self.payloads.get(self.cluster.coordinator or "")
 
     @property
     def policy(self) -> CommitPolicy:
-        """The last primary's commit policy, or else that of the local server."""
+        """The last primary's synchronous replication settings, or else the local server's."""
         return self.stored.policy or self.server.policy
 
     @property
     def is_fork(self) -> bool:
-        """True if the local server is on a timeline of its own that no keeper has stored."""
+        """True if the local server is on an unconfirmed timeline that no node has accepted."""
         record, own = self.last_record, (self.node, self.server.timeline)
         is_claimed = record is not None and (record.node, record.timeline) == own
         return is_fork(self.server, self.stored) and not is_claimed
 
     @property
     def is_led(self) -> bool:
-        """True if a quorum has stored the latest primary record and that primary accepts writes."""
+        """True if a quorum has confirmed a peer's server as primary, and it accepts writes."""
         record = self.stored.line
         if record is None or (payload := self.payloads.get(record.node)) is None:
             return False
@@ -60,7 +60,7 @@ class KeeperView(NamedTuple):
 
     @property
     def hears_quorum(self) -> bool:
-        """True if a quorum of keepers is running. A minority may not know the latest primary."""
+        """True if a quorum runs the PostgreSQL manager. Fewer may not know the last primary."""
         running = (other.node for other in self.cluster.others if other.note.startswith(NO_RECORD))
         return self.cluster.has_quorum({self.node, *running}, self.node)
 

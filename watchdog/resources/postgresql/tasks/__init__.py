@@ -1,1 +1,1 @@
-"""The keeper's background tasks."""
+"""The PostgreSQL manager's background tasks: probes, statistics, settings and slots."""

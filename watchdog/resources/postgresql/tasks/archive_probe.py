@@ -1,4 +1,4 @@
-"""Regularly times `restore_command`, and ends its suspension (see `rules.archive`).
+"""Regularly times `restore_command`, and re-enables it if it was suspended and responds again.
 
 The server runs the command, so it has the environment that it would have in a failover.
 """
@@ -21,7 +21,7 @@ INTERVAL_S: Final = 60.0
 LIMIT_S: Final = 30.0
 FAILURES_MIN: Final = 2
 TARGET: Final = "pgsql_tmp.quorumdog-probe"
-"""In the data directory. Backups skip names with this prefix."""
+"""The probe's output file in the data directory. Backups skip names with this prefix."""
 COMMAND: Final = f"""
 SELECT coalesce(
          nullif(current_setting('restore_command'), '{archive.SUSPENDED}'),
@@ -56,7 +56,10 @@ class ArchiveProbe:
                     probed, due = server, loop.time() + INTERVAL_S
 
     async def probe(self, server: Postmaster) -> None:
-        """Probe once. Raises OSError, PgRefusedError, PgProtocolError, ValueError."""
+        """Time `restore_command` once, and re-enable it if it responds.
+
+        Raises OSError, PgRefusedError, PgProtocolError, ValueError.
+        """
         async with asyncio.timeout(LIMIT_S):
             with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
                 command, suspended, is_alone = await session.ask(COMMAND)

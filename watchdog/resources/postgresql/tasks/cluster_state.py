@@ -1,6 +1,6 @@
-"""What the keeper's background tasks know about the cluster, and what they share with peers.
+"""What the PostgreSQL manager's background tasks know about the cluster, and share with peers.
 
-Nothing here affects the choice of a primary. Published values travel in the keeper's payload, so
+Nothing here affects the choice of a primary. Published values travel in every heartbeat, so
 they must be small and change rarely. A keeper of version 0.2.0 publishes nothing.
 """
 
@@ -25,14 +25,14 @@ class ClusterState:
         """The node whose running primary a quorum has confirmed; None during a failover."""
         self.is_paused = False
         self.peers: Mapping[str, Mapping[str, object]] = {}
-        """The values that each reachable keeper has published. They are not validated."""
+        """The values that each reachable peer has published. They are not validated."""
         self.published: dict[str, object] = {}
         self.on_publish: Callable[[], None] = lambda: None
         self._problems: dict[str, tuple[ReadinessProblem, ...]] = {}
         self._advice: dict[str, tuple[str, ...]] = {}
 
     def publish(self, key: str, value: object) -> None:
-        """Send a JSON value to the other keepers."""
+        """Send a JSON value to the PostgreSQL managers of the other nodes."""
         if self.published.get(key) != value:
             self.published[key] = value
             self.on_publish()
@@ -55,18 +55,18 @@ class ClusterState:
 
 
 class ServerMembers:
-    """The nodes with a server: initially from the plan, then as the node process reports them."""
+    """The nodes with a server: first as configured, then as the election reports them."""
 
     def __init__(self, members: Iterable[MemberPlan] = ()) -> None:
         self._planned = {m.name: m.address for m in members if not m.is_witness}
         self.addresses = dict(self._planned)
-        """Addresses by node name, in order of preference. The whole keeper shares this object."""
+        """Addresses by node name, in order of preference. The whole process shares this object."""
 
     def use(self, servers: Iterable[tuple[str, str]]) -> None:
         self.addresses.clear()
         self.addresses.update(servers)
 
     def for_guardian(self, node: str) -> str:
-        """Return the node's name if the guardian's plan has its address, else the address."""
+        """Return `node` if the configuration has its current address, otherwise that address."""
         address = self.addresses.get(node)
         return node if address is None or address == self._planned.get(node) else address

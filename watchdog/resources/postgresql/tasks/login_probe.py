@@ -1,7 +1,8 @@
-"""Regularly logs in to every other member as a failover and a rejoin would.
+"""Regularly tests the logins to the other servers that a failover or `pg_rewind` would need.
 
-A route that works is stored, so that `follow` needs neither DNS nor a trial. The login to the
-primary also fetches `synchronous_standby_names`, which a standby needs when it is promoted.
+A route that works is stored, so that following a new primary needs neither DNS nor a test login.
+The login to the primary also fetches `synchronous_standby_names`, which a standby needs when it is
+promoted.
 """
 
 import asyncio
@@ -37,7 +38,7 @@ Findings = dict[tuple[str, str], ReadinessProblem]
 
 
 class LoginProbe:
-    """Tests the logins to the other members. `rejoin` is the configured option."""
+    """Tests the peers' replication logins and, unless `rejoin` is "off", their pg_rewind logins."""
 
     def __init__(
         self, data: str, user: str, replication: Replication, finder: RouteFinder, rejoin: str
@@ -100,7 +101,7 @@ class LoginProbe:
     async def _adopt_connection(
         self, server: Postmaster, local: LocalState
     ) -> tuple[LocalState, ServerRoute | None]:
-        """Store a connection that the operator has configured or changed since the last probe."""
+        """Store the target of `primary_conninfo` if the operator has set or changed it."""
         replication, stored = self._replication, local.stored
         primary = replication.upstream(local)
         address = replication.servers.get(primary or "", "")
@@ -204,7 +205,7 @@ class LoginProbe:
 async def _try_rewind(
     server: Postmaster, local: LocalState, route: ServerRoute
 ) -> tuple[str, str] | None:
-    """Return cause and remedy if pg_rewind could not read from that server."""
+    """Return a cause and a remedy if `pg_rewind` could not read from the server at `route`."""
     login = RemoteLogin(topology.routed(local.conninfo, route), CONNECT_S)
     try:
         if await upstream.query(server, login, login.database, MAY_REWIND) == "t":

@@ -51,7 +51,7 @@ class ReplicationStats:
         self._memory = 0
 
     async def poll(self, now_ms: int) -> dict[str, Any]:
-        """Return `problems` and `advice`, and the server's facts if it answers."""
+        """Return the server's problems, advice and (if it answers) statistics for `status`."""
         sample = await self._sampler.sample(now_ms)
         if now_ms >= self._inspect_due_ms:
             self._inspect_due_ms = now_ms + INSPECT_EVERY_MS

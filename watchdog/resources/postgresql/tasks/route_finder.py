@@ -1,4 +1,4 @@
-"""Finds a route to another member over which a replication login works."""
+"""Finds a host name, address and port at which a replication login to another member works."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ class VerifiedRoute(NamedTuple):
 
 
 class RouteFinder:
-    """Finds and verifies routes to other members. `hosts` is that option of `[postgresql]`."""
+    """Finds working replication connections to peers. `hosts` maps nodes to configured hosts."""
 
     def __init__(
         self, replication: Replication, hosts: Mapping[str, str], vips: Collection[str]
@@ -73,7 +73,7 @@ class RouteFinder:
         return origin._replace(hostaddr=next(iter(addresses), ""))
 
     async def find(self, server: Postmaster, local: LocalState, node: str) -> VerifiedRoute:
-        """Try the stored route, then derived ones. Raises OSError with the first failure."""
+        """Log in to `node` over the stored route, then others. Raises the first OSError."""
         address = self._replication.servers.get(node, "")
         info = self._replication.peers.get(node, MemberInfo())
         stored = local.stored.routes.get(address, ServerRoute())
@@ -121,7 +121,7 @@ class RouteFinder:
         network = local.stored.origin.hostaddr
         if network in (*servers.values(), *self._vips):
             network = ""
-        # Every Docker host has 172.17.0.1.
+        # Skip addresses that this machine has too, such as Docker's 172.17.0.1.
         others = [one for one in info.addresses if one not in self._replication.info.addresses]
         return routes.addresses_to_try(servers[node], others, network, stored.hostaddr)
 

@@ -55,10 +55,11 @@ class ServerSampler:
         self.server: Postmaster | None = None
         self.failure: ReadinessProblem | None = None
         self.settings = ServerSettings()
-        """Kept while the server is down, because they may be the cause."""
+        """The last settings read. They are kept while the server is down, as they may be the
+        cause."""
 
     async def sample(self, now_ms: int) -> dict[str, Any]:
-        """Return the result of `stats.QUERY`; {} if the server does not answer."""
+        """Return the server's replication statistics; {} if the server does not answer."""
         self.failure = self._find()
         found: dict[str, Any] = {}
         if self.server is None or self.failure is not None:
@@ -111,7 +112,7 @@ class ServerSampler:
         return found
 
     async def _log_in(self, server: Postmaster) -> None:
-        """Keep the old session if this fails, so that `status` still has its figures."""
+        """Open a new session and reread the settings; keep the old session if that fails."""
         session = await PgSession.log_in(server, self._user)
         with contextlib.ExitStack() as undo:
             undo.callback(session.close)

@@ -25,7 +25,7 @@ from watchdog.resources.postgresql.tasks.slot_maintainer import SlotMaintainer
 POLL_S: Final = 0.25
 RETRY_S: Final = 5.0
 SETTINGS_S: Final = 5.0
-"""Time between two passes over settings and slots, if nothing changes in the cluster."""
+"""The time between two passes over settings and slots, if nothing changes in the cluster."""
 UNSETTLED_S: Final = 1.0
 """The time between passes while the server is starting or a standby is not streaming."""
 LIMIT_S: Final = 10.0
@@ -34,7 +34,7 @@ USER: Final = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming'
 
 
 class SettingsReconciler:
-    """A background task that adopts the local server and maintains its settings and slots."""
+    """A background task that controls how the server starts, and maintains settings and slots."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class SettingsReconciler:
         self._failures: dict[str, str] = {}
 
     async def run(self) -> None:
-        """Work until cancelled. An adoption may wait behind a rejoin, which needs the slots."""
+        """Run until cancelled, as two tasks: slot upkeep must not wait for a slow admin job."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._adopt())
             group.create_task(self._maintain())
@@ -80,7 +80,7 @@ class SettingsReconciler:
                 if pid != streamed and self._replication.info.is_streaming:
                     streamed = pid
                     if files.unarchived_wal(self._data):
-                        adopted = None  # the adoption of a streaming standby archives it
+                        adopted = None  # the "adopt" job archives a streaming standby's WAL
                 # During a pause an operator may restart the server, which must come back as it was.
                 if present != adopted and (pid or not self._state.is_paused):
                     await self._admin.run("adopt")
@@ -97,7 +97,7 @@ class SettingsReconciler:
         due = 0.0
         while True:
             found = None
-            with contextlib.suppress(OSError):  # the adoption logs it
+            with contextlib.suppress(OSError):  # `_adopt` logs the error
                 found = postmaster.find(self._data)
             inputs = found, self._state.primary, replication.peers
             if found is None or found.is_stopping:

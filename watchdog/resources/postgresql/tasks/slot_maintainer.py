@@ -1,4 +1,4 @@
-"""Creates and drops replication slots as `rules.slots` decides, and reports harmful ones."""
+"""Creates and drops the members' replication slots, and reports harmful slots of other programs."""
 
 import asyncio
 import json
@@ -41,7 +41,7 @@ PUBLISHED_MAX: Final = 100
 
 
 class SlotMaintainer:
-    """Maintains the local replication slots. `is_bounded`: quorumdog limits their WAL retention."""
+    """Maintains the local replication slots; if `is_bounded`, limits the WAL that they retain."""
 
     def __init__(self, replication: Replication, *, is_bounded: bool) -> None:
         self._replication = replication

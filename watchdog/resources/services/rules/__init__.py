@@ -1,1 +1,1 @@
-"""The decisions of the service runner, without I/O and without a clock."""
+"""The decisions about starting, stopping and fencing services, without I/O and without a clock."""

@@ -1,4 +1,4 @@
-"""Validates the commands of `quorumdog service`, and turns them into entries of the store."""
+"""Validates the commands of `quorumdog service`, and turns them into replicated entries."""
 
 from watchdog.core.maintenance import FOREVER_MS, RESET, RESTART, STOP, has_entries
 from watchdog.core.messages import MaintenanceEntry
@@ -10,7 +10,7 @@ from watchdog.resources.services.rules.planner import ServicePlanner
 def execute(
     planner: ServicePlanner, action: str, name: str, wall_ms: int, *, by: str, reason: str
 ) -> tuple[bool, str]:
-    """Execute a command. Return whether it was accepted, and the reply to the operator."""
+    """Execute a `quorumdog service` command. Return whether it was accepted, and the reply."""
     if action == "fenced":
         why = planner.fencing.confirm(name, planner.election)
         return not why, why or f"{name} counts as fenced"

@@ -15,13 +15,14 @@ PAUSE_MIN_MS: Final = 1_000
 PAUSE_MAX_MS: Final = 30_000
 ATTEMPTS_MAX: Final = 3
 BAN_MS: Final = 600_000
-"""After ATTEMPTS_MAX failures another node is preferred this long: it may reach the device."""
+"""After ATTEMPTS_MAX failures, another coordinator is preferred for this long: it may be able to
+reach the fence device."""
 BAN_WITH_DATABASE_MS: Final = 30_000
 """Shorter, because with PostgreSQL the node steps down without knowing that another is eligible."""
 
 
 class Fencing:
-    """Tracks the holders, and selects the one that a new coordinator must fence.
+    """Tracks the nodes that may still run a workload (holders), and selects the next to fence.
 
     `me` is this machine as NAME@ADDRESS, `holders` is the stored state, and `everywhere` names the
     services that run on all nodes and therefore never require fencing.
@@ -45,7 +46,8 @@ class Fencing:
         """Why no service may start; "" if they may."""
         self.failure = ""
         self.banned = ""
-        """The failure because of which another node is preferred; "" if there is none."""
+        """The fencing failure because of which another coordinator is preferred; "" if there is
+        none."""
         self._banned_until_ms = 0
         self._failed: tuple[str, int] | None = None
         self._failures = 0
@@ -65,12 +67,18 @@ class Fencing:
 
     @property
     def payload_prefix(self) -> str:
-        """The first words of the payload. A node process of 0.2.0 parses the epoch in them."""
+        """The start of the state sent to peers: a digest of the stored fencing records.
+
+        An epoch follows the digest, because a node process of version 0.2.0 parses it.
+        """
         epoch = self._informed if self._on_disk == _unreleased(self.holders) else 0
         return f"{self._digest} {epoch} " if self._is_enabled else ""
 
     def record(self, epoch: int) -> str | None:
-        """Return `ResourceReport.record`: None unless the disk has every holder up to `epoch`."""
+        """Return a digest of the fencing records on disk, which a quorum must share.
+
+        Return None unless they are complete up to `epoch`, and "" if fencing is disabled.
+        """
         if not self._is_enabled:
             return ""
         is_complete = self._informed == epoch and self._on_disk == _unreleased(self.holders)
@@ -83,7 +91,10 @@ class Fencing:
     def decide(
         self, election: ElectionState, silent: Collection[str], now: int, *, has_active: bool
     ) -> None:
-        """Update `target` and `waiting`. `silent`: reachable nodes whose runner has timed out."""
+        """Decide which node to fence next, and whether services must wait.
+
+        `silent` are the reachable nodes that have stopped reporting their services.
+        """
         if not self._is_enabled:
             return
         for peer in election.peers:

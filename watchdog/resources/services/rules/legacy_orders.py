@@ -12,7 +12,7 @@ from watchdog.resources.services.rules.payload import ElectionState, LegacyOrder
 
 
 def entries_in(payload: ServicesPayload | None) -> list[MaintenanceEntry]:
-    """Convert the commands in a payload to entries of the store."""
+    """Convert the `service` commands that a peer sent in 0.2.0's format to the current one."""
     entries = []
     for key, (stamp, value, by, reason) in payload.orders.items() if payload else ():
         kind, _, name = key.partition(" ")
@@ -22,7 +22,7 @@ def entries_in(payload: ServicesPayload | None) -> list[MaintenanceEntry]:
 
 
 def orders_of(entries: Iterable[MaintenanceEntry]) -> dict[str, LegacyOrder]:
-    """Convert entries of the store to `ServicesPayload.orders`."""
+    """Convert `service` commands to the format that version 0.2.0 sends and stores."""
     return {
         f"{x.kind} {x.node}": LegacyOrder(x.stamp, "yes" if x.for_ms else x.author, x.by, x.reason)
         for x in entries
@@ -30,7 +30,7 @@ def orders_of(entries: Iterable[MaintenanceEntry]) -> dict[str, LegacyOrder]:
 
 
 def witness_warning(election: ElectionState, me: str) -> str:
-    """Return a warning if a quorum could form without a new command because of an old witness."""
+    """Return a warning if a quorum could miss a new command, as a 0.2.0 witness cannot store it."""
     storing = {peer.name for peer in election.peers if not peer.is_witness or peer.has_store}
     absent = ", ".join(sorted(election.servers.keys() - storing - {me}))
     if not absent or election.is_quorum(storing):

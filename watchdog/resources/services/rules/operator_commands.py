@@ -1,4 +1,4 @@
-"""The service runner's copy of the service commands in the store (`core.maintenance`)."""
+"""This process's copy of the replicated `quorumdog service` commands (stop, restart, reset)."""
 
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -23,7 +23,7 @@ REASON_SIZE_MAX: Final = 100
 
 
 class OperatorCommands:
-    """The latest commands for this node's services. Each restart and reset is executed once."""
+    """The latest operator commands for this node's services. Each restart or reset runs once."""
 
     def __init__(
         self, me: str, services: Mapping[str, ServiceState], stored: Iterable[MaintenanceEntry]
@@ -42,7 +42,7 @@ class OperatorCommands:
         return None if entry is None or has_ended(entry) else entry
 
     def issue(self, entry: MaintenanceEntry) -> None:
-        """Add a new command. It wins even if an earlier one came from a clock that is ahead."""
+        """Add an operator command, with a timestamp that supersedes the one it replaces."""
         if earlier := self.known.get(subject_of(entry)):
             entry = entry._replace(stamp=max(entry.stamp, earlier.stamp + 1))
         by, reason = cut(entry.by, BY_SIZE_MAX), cut(entry.reason, REASON_SIZE_MAX)
@@ -50,7 +50,7 @@ class OperatorCommands:
         self.merge(self.latest)
 
     def merge(self, entries: Iterable[MaintenanceEntry]) -> None:
-        """Merge entries, and execute the restarts and resets that are new."""
+        """Merge replicated operator commands, and execute new restarts and resets."""
         for entry in entries:
             service = self._services.get(entry.node or "") if entry.kind in SERVICE_KINDS else None
             if service is None or not supersedes(entry, self.known.get(subject_of(entry))):
@@ -62,6 +62,6 @@ class OperatorCommands:
                 service.must_restart = service.status not in ("stopped", "unknown")
 
     def missing_from(self, store: Iterable[MaintenanceEntry]) -> list[MaintenanceEntry]:
-        """Return the commands that the node process has yet to add to its store."""
+        """Return the operator commands that the replicated `store` does not have yet."""
         stored = {subject_of(entry): entry for entry in store}
         return [one for key, one in self.known.items() if supersedes(one, stored.get(key))]

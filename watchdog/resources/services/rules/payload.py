@@ -1,4 +1,4 @@
-"""The payload that service runners exchange in heartbeats, and their view of the election."""
+"""The service state that the nodes exchange in heartbeats, and their view of the election."""
 
 import json
 import re
@@ -44,12 +44,13 @@ class StorageHolder(NamedTuple):
 
 
 class ServicesPayload(NamedTuple):
-    """What a runner sends to its peers. Later versions may add keys, and append items to rows."""
+    """The service state that a node sends to its peers. Later versions may add keys and items."""
 
     rows: Mapping[str, ServiceRow] = {}
     orders: Mapping[str, LegacyOrder] = {}
     holders: Mapping[str, StorageHolder] = {}
-    """Keyed by NAME@ADDRESS, because after `node replace` another machine has the same name."""
+    """The last epoch in which each node could run services, keyed by NAME@ADDRESS: after `node
+    replace`, another machine has the same name."""
     stored: int = 0
     """The highest epoch in `holders` that has been written to disk."""
     is_barred: bool = False
@@ -62,7 +63,7 @@ class ServicesPayload(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The payload as JSON in printable ASCII; `read` decodes it."""
+        """This state as JSON in printable ASCII."""
         return json.dumps(self._asdict(), separators=(",", ":"))
 
 
@@ -80,7 +81,8 @@ class RunnerPeer(NamedTuple):
 
 class ElectionState(NamedTuple):
     epoch: int = 0
-    """The epoch in which the guardian permits services here; 0: it does not."""
+    """The epoch in which this node holds the lease and may run exclusive services; 0: it may
+    not."""
     coordinator: str | None = None
     peers: tuple[RunnerPeer, ...] = ()
     voters: Weights = Weights({})
@@ -95,9 +97,10 @@ class ElectionState(NamedTuple):
     is_blocked: bool = False
     """PostgreSQL is not the confirmed primary yet."""
     is_off: bool = True
-    """The guardian has confirmed that it holds nothing, so a managed primary is gone."""
+    """The guardian process confirms that no VIP or workload is left, including a managed
+    primary."""
     commands: tuple[MaintenanceEntry, ...] = ()
-    """The service commands in the store of the node process."""
+    """The replicated `quorumdog service` commands that the node process has stored."""
     servers: Mapping[str, str] = {}
     """The addresses of the members, without witnesses."""
     configured: Mapping[str, str] = {}
@@ -109,7 +112,7 @@ class ElectionState(NamedTuple):
 
 
 def election_state_of(me: str, view: ClusterView) -> ElectionState:
-    """Parse the peers' payloads, and return what the planner needs of `view`."""
+    """Convert the election's `view` for service scheduling, decoding each peer's service state."""
     stores = dict(view.stores)
     peers = tuple(
         RunnerPeer(
@@ -139,7 +142,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
 
 
 def read(text: str) -> ServicesPayload | None:
-    """Decode a payload, skipping `Fencing.payload_prefix`. Return None if it is invalid."""
+    """Decode a peer's service state from the JSON after its prefix; None if it is invalid."""
     try:
         found = json.loads(text[text.index("{") :])
         if not all(map(is_machine, found["holders"])):

@@ -1,8 +1,8 @@
-"""Decides which action each service needs, and sets `ServiceState.job` for the runner to execute.
+"""Decides which agent action (start, stop, promote, demote, monitor) each service needs next.
 
-Services start in configuration order and stop in reverse order; exclusive ones do so one at a time.
-An exclusive service is started or promoted only after every reachable node has probed it and
-confirmed that it is not active there.
+Services start in configuration order and stop in reverse order; exclusive ones, which only the
+coordinator may run or promote, do so one at a time. An exclusive service is started or promoted
+only after every reachable node has probed it and confirmed that it is not active there.
 """
 
 from collections.abc import Sequence
@@ -16,7 +16,8 @@ from watchdog.resources.services.rules.state import AgentJob, ServiceState, Verb
 from watchdog.status.reasons import Reason, ReasonCode
 
 SILENT_MS: Final = 10_000
-"""How long to wait for a reachable node's runner. Its guardian restarts a runner sooner."""
+"""How long to wait for a reachable node to report its services; longer than its process takes to
+restart."""
 QUORUM_WAIT_MS: Final = 5_000
 """How long a new runner waits for a quorum before it starts the services that run on every node.
 The quorum may have a `service stop` that this node has missed."""
@@ -59,7 +60,8 @@ class ServicePlanner:
         """The last epoch in which all needed services have started."""
         self._silent_ms: dict[str, int] = {}
         self._informed_ms: int | None = None
-        """The time from which the stored commands count as current; None before the first view."""
+        """The time from which the stored commands count as current; None before the first election
+        state."""
         self._probe_count = 0
         self._needed = {name for name, service in self.services.items() if service.is_exclusive}
         for service in reversed(services):
@@ -67,7 +69,11 @@ class ServicePlanner:
                 self._needed.update(service.plan.after)
 
     def observe(self, election: ElectionState, now: int) -> None:
-        """Apply the election state. Call before recording a result: lease expiry is no failure."""
+        """Apply the election state, and interrupt the services whose lease has ended.
+
+        Call this before recording a job's result, so that a lease expiry does not count as a
+        failure.
+        """
         self.election, self.now = election, now
         is_stopping = not election.epoch and not election.is_off
         self._stopping_since_ms = (self._stopping_since_ms or now) if is_stopping else None
@@ -113,12 +119,12 @@ class ServicePlanner:
 
     @property
     def needed(self) -> list[ServiceState]:
-        """The services that a coordinator must run: the exclusive ones and their dependencies."""
+        """The services that only the coordinator runs or promotes, and their dependencies."""
         return [service for name, service in self.services.items() if name in self._needed]
 
     @property
     def banned(self) -> ServiceState | None:
-        """The first needed service that is banned from this node after failures, if any."""
+        """The first service that a coordinator needs but failures have banned here, if any."""
         found = (service for service in self.needed if self.now < service.banned_until_ms)
         return next((service for service in found if not self.is_disabled(service)), None)
 
@@ -130,7 +136,7 @@ class ServicePlanner:
 
     @property
     def ineligible(self) -> Reason | None:
-        """Why this node must not be coordinator. A ban counts only if some peer has none."""
+        """Why this node must not be coordinator; a failure ban counts only if a peer has none."""
         for service in self.services.values():
             if service.is_exclusive and service.state == "stop_failed":
                 text = f"service {service.plan.name} could not be stopped: {service.why}"
@@ -163,7 +169,7 @@ class ServicePlanner:
 
     @property
     def _prerequisite(self) -> str:
-        """What must finish before any service starts; "" if nothing."""
+        """What all services wait for, fencing or PostgreSQL's promotion; "" if nothing."""
         promotion = "waiting until PostgreSQL is the primary" if self.election.is_blocked else ""
         return self.fencing.waiting or promotion
 
@@ -209,7 +215,10 @@ class ServicePlanner:
         service.job = AgentJob(verb, service.epoch, probe_request=service.probe_request)
 
     def _update_probe_request(self, service: ServiceState) -> None:
-        """Issue a probe request before a start or promotion; on a standby, copy the request."""
+        """Before a start or promotion, ask all nodes to confirm that the service is inactive.
+
+        The coordinator creates the request, and the other nodes copy it.
+        """
         if not service.is_exclusive:
             return
         if not self._is_coordinator:
@@ -274,7 +283,7 @@ class ServicePlanner:
         return waiting
 
     def _start_next(self, silent: Sequence[str]) -> str:
-        """Start or promote the next exclusive service. Return what is being waited for, or ""."""
+        """Start or promote the next coordinator-only service. Return what is awaited, or ""."""
         if reason := self.ineligible:
             return reason.text
         if self._prerequisite:
@@ -324,7 +333,7 @@ class ServicePlanner:
         return "" if is_confirmed else f"waiting for the monitor of {name}"
 
     def _schedule_local_job(self, service: ServiceState) -> None:
-        """Schedule a job that needs no lease: a monitor, a notification or a clone's start."""
+        """Schedule a job that needs no lease: monitor, notify, or start an every-node service."""
         due_ms, monitor = service.next_monitor
         request, leader = service.probe_request, self._promoted_on(service)
         must_probe = request not in ("", service.confirmed_probe) and not service.is_active

@@ -40,7 +40,7 @@ class AgentJob:
 
 
 class ServiceState:
-    """One service on this node. `epoch`: when an earlier runner activated it; 0 if none did."""
+    """One service on this node. `epoch` is nonzero if an earlier process had activated it."""
 
     def __init__(self, plan: ServicePlan, epoch: int = 0) -> None:
         self.plan = plan

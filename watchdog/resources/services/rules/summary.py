@@ -1,4 +1,4 @@
-"""Builds the runner's output: its payload, its report, its alarms and its part of `status`."""
+"""Summarizes this node's services for its peers, the election, the alarms and `status`."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -15,7 +15,7 @@ WAITING_SIZE_MAX: Final = 300
 
 
 def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
-    """Return this node's payload. `boot_ms` is the wall-clock time at which BOOTTIME was 0."""
+    """Return the service state for the peers. `boot_ms` is the wall-clock time of the boot."""
     rows = {
         name: ServiceRow(
             service.status,
@@ -41,7 +41,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
 
 
 def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) -> ResourceReport:
-    """Return the report for the election, after the planner has decided on `view`."""
+    """Return this node's eligibility and handover progress for the election, based on `view`."""
     fencing = planner.fencing
     return ResourceReport(
         ineligible=planner.ineligible,
@@ -93,7 +93,7 @@ def status_of(
     wall_ms: int,
     local: Mapping[str, Mapping[str, object]],
 ) -> dict[str, Any]:
-    """Return the object `services` of `status`. `local` adds fields for this node's services."""
+    """Return the `services` section of `status`. `local` adds fields for this node's services."""
     payloads = {planner.me: own} | {x.name: x.payload for x in planner.election.peers if x.payload}
     leader = planner.election.coordinator or ""
     listed = []
