@@ -252,7 +252,7 @@ class CheckRunner:
         if check.is_counting:
             self._wake(check)
 
-    # --- arming
+    # --- enabling the checks of coordinator-only services
 
     def _arm(self, epoch: int) -> None:
         self._epoch = epoch

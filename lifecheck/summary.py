@@ -76,5 +76,5 @@ def report_body(health: HealthSummary, valid_ms: int) -> dict[str, object]:
     if health.elsewhere is None:
         del own["elsewhere"]
     # Peers on an older release expect lifecheck heartbeats, and the local daemon may be that old if
-    # only the package was upgraded. "mute" makes it announce that none will be sent.
+    # only the package was upgraded. "mute" makes that daemon announce that none will be sent.
     return {"verb": "report", "own": own, "peers": {}, "mute": 1, "valid_ms": valid_ms}

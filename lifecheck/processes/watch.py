@@ -209,7 +209,7 @@ class ProcessWatch:
             self._waiting & self._counter.rules_of(self._counter.short()) if self._waiting else ()
         )
         for index in rules:
-            if index not in waiting:  # a scan is still searching for a successor
+            if index not in waiting:  # while waiting, a scan searches for a replacement process
                 self._changed(index)
 
     # Polls and scans.

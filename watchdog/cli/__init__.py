@@ -128,7 +128,7 @@ class MainGroup(click.Group):
 def _expand_home(word: str) -> str:
     option, equals, value = word.partition("=")
     is_home = option.startswith("--") and value.startswith("~")
-    home = os.path.expanduser(value)  # noqa: PTH111 it is still a text, not a path
+    home = os.path.expanduser(value)  # noqa: PTH111 the value is still a string, not a Path
     return f"{option}{equals}{home}" if is_home else word
 
 

@@ -137,7 +137,7 @@ def _is_live(name: str) -> bool:
 def _differs(name: str, old: Options, new: Options) -> bool:
     """True if an option changed, ignoring added or removed nodes and other versions' options."""
     if name == "cluster.tie_breaker":
-        return False  # it gives the weights, so it belongs to the membership
+        return False  # it determines the weights, so it is part of the membership
     is_comparable = name.startswith(("vip.", "check.", "service.")) or (name in old and name in new)
     return is_comparable and old.get(name) != new.get(name)
 
@@ -150,7 +150,7 @@ def _needs_restart(name: str, running: Mapping[str, Any], wanted: Mapping[str, A
     if table == "cluster":
         return not _is_live(name)
     if name == "ipc.group":
-        return running["postgresql"] is not None  # the keeper reaches the socket by this group
+        return running["postgresql"] is not None  # the keeper needs this group for the socket
     return table in ("timing", "postgresql", "service") or name == "hooks.de_escalation_timeout"
 
 

@@ -202,7 +202,7 @@ class Machine:
         self._restarts.close()
         self._hooks.close()
         if self._vips.present() != 0 or self._server.is_killing or self._services.is_killing:
-            return  # the sentinel removes what is left, and the gate closes by itself
+            return  # the sentinel removes what is left, and the nftables VIP filter expires
         if self._prepared.sentinel:
             self._loop.forget(self._prepared.sentinel.pidfd)
             self._prepared.sentinel.end()

@@ -267,7 +267,7 @@ def _remove_former_vips(plan: Plan) -> bool:
     """Remove the VIPs that a dead guardian recorded. Return True if it left such a list."""
     former = stored_vips.read(plan.node.data_dir)
     left = stored_vips.remove(former or (), {member.address for member in plan.node.members})
-    if left:  # its gate stays closed, and the address expires within seconds
+    if left:  # nftables still blocks that VIP, and its address expires within seconds
         why = f"a VIP of the previous run cannot be removed: {left}; start the daemon again"
         raise GuardianStartError(why, EXIT_FAILURE)
     return former is not None

@@ -81,7 +81,7 @@ class ConnectionResetter:
                 tasks.create_task(self._hand_over())
 
     def observe(self, event: Event) -> None:
-        # Welcome: a daemon that was killed may have left connections.
+        # Also scan at start-up (Welcome): a daemon that was killed may have left connections.
         if self._is_enabled and isinstance(event, (packets.Off, packets.Welcome)):
             self._delivered.clear()
             self._scan_wanted.set()

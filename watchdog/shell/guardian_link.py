@@ -69,7 +69,7 @@ class GuardianLink:
             if isinstance(waiting, _RENEWALS):
                 self._queue.remove(waiting)
                 return True
-        # The queue holds only commands. If the guardian resumes, only a Deescalate matters.
+        # The queue holds only commands. If the guardian resumes, only releasing the VIPs matters.
         if isinstance(packet, packets.Deescalate):
             self._queue.popleft()
             return True

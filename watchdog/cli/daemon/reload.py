@@ -64,7 +64,7 @@ def command(
         _wait_for(daemon.socket)
     fields: dict[str, object] = {"dry_run": dry_run, "node": node}
     body = _ask(daemon, fields | {"file": None if socket else str(Path(config).absolute())})
-    if "code" not in body:  # the daemon knows its file by another name, and has done nothing
+    if "code" not in body:  # the daemon uses another path for its file, and has not reloaded
         if os.path.realpath(config) != os.path.realpath(body["file"]):
             what = f"the daemon at {daemon.socket} reads {printable(body['file'])}, not {config}"
             fail(REFUSED_CODE, what, "put the changes into that file, and pass it with --config")
@@ -139,7 +139,8 @@ def _find(config: str, settings: tuple[str, ...], socket: str | None) -> DaemonS
     tables = _tables(config)
     path = Path(socket) if socket else local.socket_in(tables, config, settings)
     if not socket and not os.access(path, os.F_OK):
-        # The port or run_dir may be new. A daemon of another file refuses the request.
+        # The port or run_dir may be new. A daemon with another configuration file refuses the
+        # request.
         for directory in (str(path.parent), clusters.run_dir_of(Path(config))):
             other = Path(directory, f"{clusters.SOCKET}{clusters.port_in(directory)}")
             if os.access(other, os.F_OK):

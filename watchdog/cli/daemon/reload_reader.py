@@ -89,7 +89,7 @@ def _checked(running: Mapping[str, Any]) -> ConfigReport:
     for validator in RELOAD_VALIDATORS:
         validator(checked)
     if not checked.errors:
-        # `check` only warns of these. Here they would lock out all clients of a running daemon.
+        # `check` only warns about socket key problems. In a reload they would lock out all clients.
         checked.refuse(socket_key_warnings(checked.config, os.environ))
     if checked.errors:
         raise ConfigError(checked.errors)
@@ -165,7 +165,7 @@ def _bad_ports(
 def _least_port() -> int:
     try:
         if os.geteuid() == 0:
-            pwd.getpwnam(USER)  # without this user the helpers run as root
+            pwd.getpwnam(USER)  # without this user, the child processes run as root
         return int(FIRST_FREE_PORT.read_text(encoding="ascii"))
     except (KeyError, OSError):
         return 0

@@ -412,7 +412,7 @@ def _lifecheck(lifecheck: LifecheckStatus, known: Sequence[str]) -> Iterator[str
 def _host_summary(body: StatusReply) -> str:
     fingerprint = body["authkey_fingerprint"]
     key = f"; authkey {fingerprint}" if fingerprint else ""
-    # A witness never holds a VIP, so it has no gate.
+    # A witness never holds a VIP, so it has no nftables VIP filter.
     is_witness = any(n["name"] == body["local"] and n["role"] == "witness" for n in body["nodes"])
     gate = f"; gate {body['gate']}" if body["vips"] and not is_witness else ""
     return f"scheduling {body['scheduling']}{gate}{key}"
@@ -490,7 +490,7 @@ def _data_loss(server: PostgresqlStatus) -> str:
         return "an unknown number of commits"
     if not server["loss_bytes"]:
         return "no commits"
-    # PostgreSQL measures the time only when a standby answers, so a frozen one has none.
+    # PostgreSQL measures the lag only when a standby replies, so a frozen one has no time.
     span = f" ({server['loss_s']:.1f} s)" if round(server["loss_s"] or 0, 1) else ""
     return f"{_size(server['loss_bytes'])} of changes{span}"
 

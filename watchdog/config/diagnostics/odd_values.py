@@ -22,7 +22,7 @@ def odd_values(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
     yield from _shell_words(data)
     for path, text, is_first in _texts(data, ()):
         if {"params", "fence_params"}.intersection(path[1:-1]):
-            continue  # any text is right for an agent, and it may be a password
+            continue  # an agent accepts any text, and it may be a password
         option = lookup(path)
         kind = option.kind if option else ""
         corrected = characters.visible(text) if kind in PROSE else characters.plain(text)

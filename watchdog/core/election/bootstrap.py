@@ -61,7 +61,7 @@ class Bootstrap:
             ctx.store.durable = None
             ctx.store.is_held = True
         elif self.recovery is RecoveryState.ACCEPTING:
-            # Keep the old list on disk until another node relies on the change.
+            # Keep the old member list on disk until another node relies on the change.
             ctx.store.is_held = not self._is_list_stored
             ctx.store.touch()
 
@@ -183,7 +183,7 @@ class Bootstrap:
         """Send `peer` this node's election state, and the newest state version seen from `peer`."""
         ctx = self._ctx
         if self.recovery is RecoveryState.ACCEPTING and not ctx.store.has_written:
-            # The change to the new list must be durable before another node counts on it.
+            # The new member list must be on disk before another node relies on it.
             ctx.store.is_held = ctx.store.is_held and ctx.roster.peers[peer].hello is None
             return
         known = ctx.roster.peers[peer]
@@ -245,7 +245,7 @@ class Bootstrap:
             return
         self._answers.pop(peer, None)
         if self._ctx.roster.membership.number:
-            return  # one of the two nodes will adopt the other's list from its HELLO
+            return  # one node will adopt the other's member list from its status message
         self._with_other_list.add(peer)
         others = ", ".join(sorted(self._with_other_list))
         text = f"other members or weights in the state of {others}; this node waits for agreement"
@@ -281,7 +281,7 @@ class Bootstrap:
             voter.restart_sitout(now)
             return
         store.membership_accepted()
-        # Each election under the old list is known to at least one member that has switched.
+        # Each election under the old member list is known to at least one member that has switched.
         highest = max([reply.term for reply in self._answers.values()], default=0)
         if highest > store.term:
             store.adopt(highest, BLOCKED)
@@ -298,7 +298,7 @@ class Bootstrap:
             self._recover(max(terms), now)
             return
         is_late = now.boot_ns - self._first_asked_ns >= ctx.timing.beacon_ns
-        remembered = remembering and is_late  # rule (i), which keeps the term, had its chance
+        remembered = remembering and is_late  # recovery that keeps the term goes first
         is_enough = (remembered and self._is_list_known()) or self._have_all_answered()
         if weights.has_quorum([ctx.me, *self._answers]) and (is_enough or self._is_forced):
             # A new disk often comes with a new machine, whose clock may be years behind.

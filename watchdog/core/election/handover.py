@@ -204,7 +204,7 @@ class Handover:
             peer, tenure = asked
             self._ctx.send(peer, Ready(tenure, ok=not reason, reason=reason[:ANSWER_MAX]), now)
 
-    # --- the end of a tenure
+    # --- stepping down
 
     def resign(
         self,

@@ -176,7 +176,7 @@ class HelloSender:
 
     def _send_where_due(self, now: Instant) -> None:
         hello = None
-        # With a margin of a quarter: a BEACON leaves only when the guardian has opened its round.
+        # Allow a 25% margin: a heartbeat is sent only after the guardian has begun the renewal.
         since_ns = now.boot_ns - self._parts.ctx.timing.beacon_ns * 5 // 4
         for name, peer in self._parts.roster.peers.items():
             if peer.is_linked and peer.sent_ns <= since_ns:

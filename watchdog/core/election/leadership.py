@@ -71,9 +71,9 @@ class Leadership:
         """The lease renewal with which the privileged process last refused to add the VIPs."""
         self._reelection: Reelection | None = None
         self._reelected: Instant | None = None
-        self.lease.recount()  # votes are promises: the lease starts with them
+        self.lease.recount()  # the votes already count toward the lease
 
-    # --- beacons and grants
+    # --- heartbeats and their acknowledgements
 
     def beacon(self, now: Instant) -> None:
         self._beacon_ns = now.boot_ns

@@ -64,7 +64,7 @@ class Voter:
         self._released: dict[str, OrderedDict[bytes, int]] = {}
         self._granted: dict[str, OrderedDict[bytes, tuple[int, int]]] = {}
 
-    # --- the sit-out: an earlier process may have given a promise, so do not vote yet
+    # --- the wait after a start: an earlier process may have promised its vote to a leader
 
     def is_sitting_out(self, now: Instant) -> bool:
         """Return True while a lease that this node supported before a restart may be valid."""
@@ -89,7 +89,7 @@ class Voter:
         self._is_sitting_out = elapsed_lo(now, self._sitout_since) < self._sitout_ns
         return True
 
-    # --- the promise
+    # --- the promise not to vote for another node
 
     @property
     def needed_ms(self) -> int:
@@ -228,7 +228,7 @@ class Voter:
         self._store.promise(length_ms, now)
         self._remember(self._granted, tenure, (tenure.no, round_no))
 
-    # --- releases
+    # --- a leader gives up its lease
 
     def is_released(self, tenure: Tenure) -> bool:
         """Return True if the leader or candidate has permanently given up this claim to lead."""

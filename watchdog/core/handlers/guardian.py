@@ -94,7 +94,7 @@ class GuardianHandler:
             case _:
                 assert_never(answer)
 
-    # --- standby: would an escalation succeed here?
+    # --- standby: could this node acquire the VIPs?
 
     def tick(self, now: Instant) -> None:
         """On a non-leader, ask the privileged process every 5 s whether it could add the VIPs."""
@@ -112,7 +112,7 @@ class GuardianHandler:
     def _self_checked(self, event: ReadyChecked) -> None:
         parts = self._parts
         if not parts.guardian.is_off or not (event.ok or event.reason):
-            return  # the request predates this node's escalation
+            return  # the request was made before this node acquired the VIPs
         if event.reason:
             parts.eligibility.guardian_error = event.reason
             parts.out.alarm(NOT_READY, event.reason)
@@ -151,7 +151,7 @@ class GuardianHandler:
         if not parts.guardian.went_off(event.n):
             return
         parts.out.clear_alarm(OFF_FAILED)
-        parts.out.clear_alarm("HOOK_NOT_REPEATED")  # the next escalation reruns the hook
+        parts.out.clear_alarm("HOOK_NOT_REPEATED")  # acquiring the VIPs again reruns the hook
         if leadership is None:
             return
         if leadership.phase is LeadershipPhase.RESIGNING:

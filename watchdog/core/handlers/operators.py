@@ -320,7 +320,7 @@ class OperatorHandler:
         self._parts.maintenance.take_changes()
         self._saved = self._parts.maintenance.stored
 
-    # --- maintenance: acting on the store
+    # --- maintenance: executing the stored commands
 
     def _apply_maintenance(self, now: Instant) -> None:
         parts = self._parts
@@ -425,7 +425,7 @@ class OperatorHandler:
         parts.handover.ask_ready(offer, leadership, now)
         return f"{target} was not ready"
 
-    # --- form and stop
+    # --- the `form` and `stop` commands
 
     def _form(self, command: CommandReceived, now: Instant) -> None:
         bootstrap = self._parts.bootstrap

@@ -282,7 +282,8 @@ class PeerHandler:
 
     @staticmethod
     def _own_term(leadership: Leadership, nack: Nack) -> int:
-        # SPLIT_BRAIN answers a beacon of this tenure, which may have been re-elected since.
+        # A SPLIT_BRAIN reply may answer a heartbeat from before a re-election. So compare it with
+        # the epoch, which is the term in which this node became leader.
         return leadership.epoch if nack.reason == SPLIT_BRAIN else leadership.term
 
     def _rival_nacked(self, peer: str, nack: Nack, now: Instant) -> None:

@@ -99,7 +99,7 @@ class Eligibility:
             if elsewhere:
                 return elsewhere
         elif elsewhere and ctx.settings.has_keeper:
-            return elsewhere  # it would be elected, but never allowed to escalate
+            return elsewhere  # it could win an election, but never acquire the VIPs
         if now.boot_ns - self._healthy_since_ns < HEALTHY_FOR_NS:
             return Reason(ReasonCode.RECOVERING, "healthy for less than a second")
         if self.vip_links.is_missing:

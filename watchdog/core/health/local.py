@@ -186,7 +186,7 @@ class LocalHealth:
             if eligibility.elsewhere:
                 return eligibility.elsewhere
         if leadership.phase is LeadershipPhase.ELECTED and self._vetoed is not None:
-            return self._why_replaced(now)  # not escalated yet, so nothing is interrupted
+            return self._why_replaced(now)  # no VIPs yet, so nothing is interrupted
         if leadership.phase is not LeadershipPhase.ESCALATED or not leadership.is_armed:
             return None
         if not self._parts.resources.is_steady:

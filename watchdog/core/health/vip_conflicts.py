@@ -42,7 +42,7 @@ class VipConflicts:
     def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
         if self._foreign_to.get(peer) != hello.foreign:
             self._foreign_to[peer] = hello.foreign
-        # A de-escalated coordinator reports no claims, so its last list stays valid.
+        # A coordinator that has released the VIPs reports no conflicts, so keep its last list.
         if hello.claimants or (peer == self._holder and hello.leader == peer):
             self._store_list(peer, frozenset(hello.claimants), now.boot_ns)
 
@@ -52,7 +52,7 @@ class VipConflicts:
         A second interface of this host in the same network also answers for the VIP.
         """
         others = [claim for claim in claims if claim[:MAC_SIZE] not in (self._own or ())]
-        # While the own addresses are unknown, a claim could be of this machine.
+        # While this machine's MAC addresses are unknown, a reply could be its own.
         self.others = tuple(sorted(others)[:CLAIMS_MAX]) if self._own is not None else ()
         if self.others or self._holder == self._ctx.me:
             self._store_list(self._ctx.me, frozenset(self.others), now_ns)

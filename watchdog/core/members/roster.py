@@ -225,7 +225,7 @@ class Roster:
         """Mark a peer as alive after an authenticated message from its current process."""
         peer = self.peers[name]
         if peer.hello is None and peer.old_hello is not None:
-            peer.hello, peer.old_hello = peer.old_hello, None  # unranked until its next HELLO
+            peer.hello, peer.old_hello = peer.old_hello, None  # unranked until its next peer status
         if peer.hello is not None:
             self._record_alive(peer, now.boot_ns)
 

@@ -73,7 +73,7 @@ class VoteRemoval:
         if not parts.roster.me.weight:
             return NO_VOTE
         if parts.bootstrap.recovery is RecoveryState.ACCEPTING:
-            return ACCEPTING  # nodes with the old list could not follow this one
+            return ACCEPTING  # nodes with the old member list could not follow this node
         if unknown := set(names) - others:
             known = _listed(others) or "none"
             return f"no other node with a vote is called {_listed(unknown)} (there are: {known})"
@@ -95,7 +95,7 @@ class VoteRemoval:
         peer = roster.peers.get(name)
         return peer is not None and (peer.is_linked or roster.is_reachable(name, now))
 
-    # --- the list of another node
+    # --- another node's member list
 
     def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
         """Adopt a peer's member list if it is this node's list without the votes of lost nodes.
@@ -115,7 +115,7 @@ class VoteRemoval:
             return
         is_blank = self._parts.bootstrap.recovery is RecoveryState.AMNESIAC
         if is_blank and self._parts.voter.is_sitting_out(now):
-            return  # its earlier promises are unknown: no vote before the sit-out is over
+            return  # its earlier promises are unknown, so it must not vote before they expire
         is_survivor = self._parts.ctx.me not in hello.left_out
         if is_survivor and any(self._disagrees(name, now) for name in hello.left_out):
             return
@@ -169,7 +169,7 @@ class VoteRemoval:
         parts.candidacy.abandon(now)
         parts.resign(Reason.of(ReasonCode.LEFT_OUT), now)
         if parts.bootstrap.recovery is RecoveryState.AMNESIAC:
-            # This node's promises are unknown, so its next process sits out for the maximum.
+            # This node's promises are unknown, so its next process waits the maximum before voting.
             parts.store.promise(parts.voter.longest_ms, now)
         self._digest = self._digest_without(names)
         parts.store.replace_members(self._without(names, term), term)

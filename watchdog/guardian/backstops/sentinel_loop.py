@@ -113,7 +113,7 @@ def _run_child(context: SentinelContext, log: GuardianLog, problem: str) -> int:
         return EXIT_FAILURE
     guardian = os.pidfd_open(context.guardian)
     if os.getppid() != context.guardian:
-        return EXIT_FAILURE  # the guardian died before it could escalate
+        return EXIT_FAILURE  # the guardian died before it could acquire the VIPs
     loop = SentinelLoop(context, guardian, log)
     os.write(context.ready, READY)
     loop.run()
@@ -223,7 +223,7 @@ class SentinelLoop:
     def _tear_down(self, node: int, *, is_again: bool) -> str:
         """Remove the VIPs and kill hooks, server and services. Return what remains, or ""."""
         vip = self._vips.remove()
-        # A primary may run without a lease, waiting to be adopted, and is then spared.
+        # A primary that quorumdog has not taken over yet may run without a lease, and is spared.
         server = self._killer.end() if self._killer and self._watched.is_on else ""
         services = self._services.end() if self._services and self._watched.is_on else ""
         rest = self._orphans.kill(node, is_again=is_again)

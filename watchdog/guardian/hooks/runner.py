@@ -207,7 +207,8 @@ class HookRunner:
         self.poll()
 
     def _kill_notify(self) -> None:
-        # Without a cgroup its orphans look like any hook's, and the next teardown kills them.
+        # Without a cgroup, the state_change hook's orphans look like those of any other hook, and
+        # the next teardown kills them.
         if self._notify_group.path:
             self._notify_group.kill()
 

@@ -116,7 +116,7 @@ class VipSet:
     def _remove_only(self, vips: tuple[VipPlan, ...]) -> str:
         with self._only(_without(self._vips, vips)):
             staying = self._put_link_locals.intersection(self._configured())
-        # One may share its address with a removed VIP on another interface.
+        # A remaining VIP may have the same address as a removed one on another interface.
         self._put_link_locals -= staying
         with self._only(vips):
             left, gone = self.remove(), self._ours

@@ -229,7 +229,7 @@ class Helper:
     def _begin(self, pid: int, setup: HelperSetup) -> int:
         scheduling.apply_to_hook(pid, setup.scheduling)
         for limit in (resource.RLIMIT_RTPRIO, resource.RLIMIT_NICE):
-            # The unit allows real-time priority, with which a helper could monopolize the CPU.
+            # The unit allows real-time priority, with which a child could monopolize the CPU.
             with contextlib.suppress(OSError):  # the process has already exited
                 resource.prlimit(pid, limit, (0, 0))
         return pid
@@ -257,7 +257,7 @@ class Helper:
         if self.pid:  # the pid cannot be reused, because the child has not been reaped
             os.kill(self.pid, number)
 
-    # --- packets from helpers
+    # --- packets from child processes
 
     def _read(self) -> None:
         if not self._link:
@@ -269,7 +269,7 @@ class Helper:
         except OSError:
             data = b""
         if not data:
-            # The helper is probably exiting; SIGCHLD follows shortly.
+            # The child is probably exiting; SIGCHLD follows shortly.
             self.kill_for("it closed its end of the socketpair and went on", STOP_NS)
             return
         if self._is_flood():
@@ -304,7 +304,7 @@ class Helper:
         except BlockingIOError:
             self.kill_for("it has stopped reading from its socket")
         except OSError:
-            return  # the helper has exited; SIGCHLD follows
+            return  # the child has exited; SIGCHLD follows
 
     def kill_for(self, why: str, grace_ns: int = 0) -> None:
         """Kill the helper after `grace_ns`. It is restarted after the usual backoff."""
@@ -426,7 +426,7 @@ class Helpers:
 
 
 def _prefix(account: users.Account | None, *, has_extra_groups: bool = False) -> list[str]:
-    # PDEATHSIG kills a helper when the guardian dies. setpriv sets it last, because changing the
+    # PDEATHSIG kills a child when the guardian dies. setpriv sets it last, because changing the
     # user clears it.
     if account:
         return users.prefix(

@@ -83,7 +83,7 @@ class ProtectedVips:
         self._update_sentinel(self._targets._replace(vips=vips, had_vips=True))
 
         def on_stored(problem: str) -> None:
-            # Even after an error, the gate must stop blocking an address that is no longer a VIP.
+            # Even after an error, nftables must stop blocking an address that is no longer a VIP.
             self._change_gate(vips, lambda gate_error: on_gated(problem or gate_error))
 
         def on_gated(problem: str) -> None:

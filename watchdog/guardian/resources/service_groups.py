@@ -93,8 +93,8 @@ class ServiceGroups:
         for held in _below(self.root, HELD):
             self.has_killed |= kill(held)
             remove(held)
-        # The runner links a cgroup before it enters `held`, so the links are complete once `held`
-        # is gone.
+        # The service runner registers a cgroup under `also` before it enters `held`, so these links
+        # are complete once `held` is gone.
         is_left = is_open = bool(_below(self.root, HELD))
         for service in _below(f"{self.root}/also"):
             for link in _below(service):

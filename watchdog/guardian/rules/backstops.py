@@ -35,7 +35,7 @@ class Backstops:
         return actions
 
     def _is_past_petting(self, claim: Claim, now: Instant) -> bool:
-        # A reset after `hard` is too late: another node may hold the VIPs by then.
+        # A reset after the `hard` deadline is too late: another node may hold the VIPs by then.
         return elapsed_hi(now, claim.s) + self._policy.watchdog_ns > claim.hard_ns
 
     def disarm(self, *, is_hook_failed: bool = False) -> list[act.Action]:

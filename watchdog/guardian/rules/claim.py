@@ -243,11 +243,11 @@ class ClaimState:
         self._claim, self.phase = None, ClaimPhase.OFF
         self.out += [act.WriteLog("escalate_refused", why), act.SendToNode(Off(self.n))]
         if self.epochs.server or self.epochs.has_services:
-            # The server had no clients under this claim, and no service was permitted.
+            # The server had no clients in this epoch, and no service was permitted.
             self.epochs.server, self.epochs.has_services = "", False
             self.out += self.epochs.save()
 
-    # --- a new plan
+    # --- a reloaded configuration
 
     @property
     def lifetime_s(self) -> int:
@@ -310,7 +310,7 @@ class ClaimState:
         self.epochs.server = self._server
         self.out += self.epochs.save()
 
-    # --- the gate
+    # --- the nftables VIP filter
 
     def on_ticket_opened(self, answer: act.TicketOpened) -> None:
         self.out += self.gating.on_ticket_opened(answer, self._now, self._claim)
@@ -327,7 +327,7 @@ class ClaimState:
         claim = self._claim
         if not claim or self.phase is ClaimPhase.SAVING or no != claim.no:
             return
-        # A newer round may have superseded this one.
+        # A newer lease renewal may have superseded this one.
         is_current = number == claim.round
         if ok:
             self.gating.armed(no, number, self._now, claim.soft_ns)
@@ -367,7 +367,7 @@ class ClaimState:
         if self.phase is ClaimPhase.ON:
             self.out += self._reconciler.reannounce(self._now)
 
-    # --- escalation
+    # --- acquiring the VIPs
 
     def on_ledger_saved(self, *, ok: bool, why: str) -> None:
         self.out += self.epochs.saved(ok=ok)
@@ -397,10 +397,10 @@ class ClaimState:
         self.phase = ClaimPhase.ADDING
         if self._claim.epoch == self._promotion_epoch:
             self._holds.add(VipHold.PROMOTION)
-        # Starting them may take long, so Escalated lets the lease be renewed.
+        # Services may take long to start, so `Escalated` lets the lease be renewed meanwhile.
         if self.policy.has_services:
             self._holds.add(VipHold.SERVICES)
-            self._store_server()  # it may have been replaced while the gate was being armed
+            self._store_server()  # it may have been replaced while nftables was being set up
             self.out += [
                 act.PermitServices(self._claim.epoch),
                 act.SendToNode(Escalated(self._claim.n)),
@@ -438,7 +438,7 @@ class ClaimState:
             self.relinquish("vip_failed")
             return
         if self._holds:
-            return  # a late reply from the previous tenure
+            return  # a late reply from an earlier period of leadership
         if self.phase is ClaimPhase.ADDING:
             self._is_on()
         elif added.put_back:
@@ -584,8 +584,8 @@ class ClaimState:
         self.phase, self._teardown, self._kill_ticket = ClaimPhase.OFF, None, teardown.ticket
         if teardown.hook_error:
             # Local teardown is complete, but the hook may have failed to stop something on another
-            # host. So send neither RELEASE nor an exit release until the voters' promises have
-            # expired.
+            # host. So neither the node process nor the guardian may give up the lease (RELEASE)
+            # before the voters' promises have expired.
             self._no_release_before = teardown.hard
             self._fence(teardown)
             self.out.append(act.RaiseAlarm("de_escalation_failed", teardown.hook_error))

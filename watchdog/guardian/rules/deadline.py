@@ -248,9 +248,9 @@ class Deadline:
             self._on_backstop_lost("the gate is gone")
 
     def _on_backstop_lost(self, why: str) -> None:
-        # A node that merely refused to escalate could keep winning elections and block a healthy
-        # node. A backstop can be set up only at start-up, before threads exist. So exit, and let
-        # the service manager restart the guardian.
+        # A node that merely refused the VIPs could keep winning elections and block a healthy node.
+        # The sentinel and the other safeguards can be set up only at start-up, before threads
+        # exist. So exit, and let the service manager restart the guardian.
         self._claims.backstops.lose(why)
         self._claims.relinquish("backstop_lost")
         self._supervisor.stop(self._now, act.ExitGuardian(EXIT_AGAIN, why))

@@ -97,7 +97,7 @@ class GateState:
         """Switch to reloaded settings. If they add the VIP filter, a retry later opens it."""
         self._policy = policy
 
-    # --- rounds
+    # --- lease renewals
 
     def open_round(self, no: int, number: int, now: Instant) -> list[act.Action]:
         """Let a lease renewal start as soon as nftables has the entry that permits it."""

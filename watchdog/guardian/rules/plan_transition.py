@@ -97,7 +97,8 @@ class PlanTransition:
     def _proceed(self) -> None:
         claims, new = self._claims, self._asked.policy
         # Widen the policy before the switch, because teardown may begin in the very next step. This
-        # is never undone: the gate remains, and so may the processes of a removed hook.
+        # is never undone: the nftables VIP filter remains, and so may the processes of a removed
+        # hook.
         wider = replace(
             claims.policy,
             has_vips=claims.policy.has_vips or new.has_vips,
@@ -116,7 +117,7 @@ class PlanTransition:
 
     def _on_switched(self, switched: act.VipsSwitched) -> None:
         self._refusal = switched.why
-        if switched.is_stuck:  # the guardian exits; until then the backstops cover all VIPs
+        if switched.is_stuck:  # the guardian exits; until then its safeguards cover all VIPs
             self._step = PlanTransitionStep.UNCOVERING
             self._answer()
             return

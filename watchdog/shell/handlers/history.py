@@ -156,7 +156,7 @@ class HistoryHandler:
         query = HistoryQuery(SIZE, message.before, message.until_ms, message.moves)
         self._link.ask(query, partial(self._answer, peer, message.rid))
 
-    # --- inside
+    # --- internals
 
     def _begin(self, name: str, query: HistoryQuery) -> asyncio.Future[Found]:
         future: asyncio.Future[Found] = asyncio.get_running_loop().create_future()

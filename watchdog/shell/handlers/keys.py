@@ -200,8 +200,8 @@ class KeyHandler:
         if store.damage:
             self._log.warning("keys_unreadable", why=store.damage)
         if store.ring.retired:
-            # `authkey_file` may now hold a newer key. Rewrite the ring so older keys cannot open
-            # it.
+            # `authkey_file` may now hold a newer key. Rewrite the key ring so that older keys
+            # cannot decrypt it.
             async with self._changing:
                 await self._change(store.ring)
 

@@ -89,7 +89,7 @@ class ResourceRegistry:
         if manager == self.keeper:
             self.server, self.advice = {}, []
             self.expect_keeper(KEEPER_RESTART_S)
-        else:  # withdraw its payload, so that the other runners do not wait for its answers
+        else:  # withdraw its state, so that the peers do not wait for its answers
             self.services = None
             self._inbox.put_local(ResourceReported("", 0, manager=manager))
 

@@ -198,7 +198,8 @@ class Datagrams:
         if now_ns - self._garbage_ns > GARBAGE_NS:
             self._garbage_ns, self._garbage = now_ns, 0
         self._garbage += cost
-        # After a restart, peers' datagrams for the old process, or ahead of a HELLO, are normal.
+        # After a restart it is normal to get datagrams for the old process, or before the peer's
+        # first status message.
         is_expected = kind is RefusalKind.UNKNOWN_ROUND and address in self._paths.addresses
         self._refusals.record(kind, address, detail, is_expected=is_expected)
 

@@ -65,8 +65,9 @@ def arbitrate(
     if current is None:
         return ArbitrationResult.FIRST
     if newcomer.inc != current.inc:
-        # The old process cannot have opened its connection after the new one did, but its HELLO may
-        # arrive later. A peer that is disconnected by mistake redials, and is then the newer one.
+        # The old process cannot have opened its connection after the new one did, but its first
+        # message may arrive later. A peer that is disconnected by mistake redials, and is then the
+        # newer one.
         is_older = newcomer.opened_ns < current.opened_ns
         return ArbitrationResult.OLD_PROCESS if is_older else ArbitrationResult.NEW_PROCESS
     has_crossed = newcomer.opened_ns - current.up_ns < CROSSING_NS
