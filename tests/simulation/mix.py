@@ -98,6 +98,8 @@ PROFILES: Final = (
     ("fast", True, 2),
     ("extreme", False, 2),
     ("extreme", True, 1),
+    ("relaxed", False, 2),
+    ("relaxed", True, 1),
     ("wan", False, 2),
     ("wan", True, 1),
     ("watchdog", True, 2),

@@ -39,6 +39,8 @@ ENTRY_SIZE_MAX: Final = 11
 WIDEST_IPV4: Final = 8
 WIDEST_IPV6: Final = 32
 """VIP prefix lengths below these limits are implausible for a LAN and cause a warning."""
+SHORT_PROFILES: Final = ("default", "fast", "extreme", "watchdog")
+"""The timing profiles whose lease is shorter than one second."""
 _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 
 
@@ -128,6 +130,30 @@ def notices(partial: PartialConfig) -> Iterator[OptionProblem]:
             "only a machine reset stops it before a failover; the same applies if quorumdog hangs",
             "set `watchdog_device` to use a hardware watchdog",
         )
+    yield from _short_timing(partial)
+
+
+def _short_timing(partial: PartialConfig) -> Iterator[OptionProblem]:
+    """Suggest the `relaxed` profile where an unnecessary failover is expensive."""
+    cluster, overrides = partial.cluster, partial.timing
+    if cluster is None or cluster.timing not in SHORT_PROFILES:
+        return
+    if overrides is None or "soft" in overrides.model_fields_set:
+        return
+    if cluster.fence is not None:
+        cost = "can get the coordinator fenced"
+    elif partial.postgresql is not None:
+        cost = "causes a PostgreSQL failover"
+    elif partial.service:
+        cost = "kills and restarts the services"
+    else:
+        return
+    yield OptionProblem(
+        ("cluster", "timing"),
+        f"with timing `{cluster.timing}`, a pause or network interruption of one second {cost}",
+        "live migration, snapshots and switch restarts cause such pauses",
+        'consider timing = "relaxed": it tolerates 3 s and fails over in about 5 s',
+    )
 
 
 def _wide_networks(vips: dict[str, VipConfig]) -> Iterator[OptionProblem]:

@@ -75,6 +75,11 @@ PROFILES: Final[Mapping[str, TimingProfile]] = {
         slot=40, jitter=5, window=80, reach=100, vote_wait=100, retry_min=10, retry_max=40,
         min_left=50, probe=10,
     ),
+    "relaxed": TimingProfile(
+        beacon=500, repeat=100, soft=4000, deesc=700, drop=100, slack=100, ticket=400,
+        slot=150, jitter=30, window=300, reach=3800, vote_wait=800, retry_min=100, retry_max=300,
+        min_left=1000, rtt_max=20,
+    ),
     "wan": TimingProfile(
         beacon=1000, repeat=250, soft=5000, deesc=1800, drop=100, slack=100, ticket=1500,
         slot=750, jitter=100, window=1500, reach=4000, vote_wait=2000, retry_min=250,

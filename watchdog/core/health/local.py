@@ -22,6 +22,7 @@ from watchdog.core.events import (
     StandingReported,
     VipLinksChanged,
 )
+from watchdog.core.health.vip_links import BACK_NS
 from watchdog.resources.api import KEEPER
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
@@ -202,7 +203,10 @@ class LocalHealth:
         if self._vetoed is None:
             return None
         is_link = self._parts.eligibility.vip_links.down > 0
-        return self._vetoed.boot_ns + (LINK_SETTLES_NS if is_link else VETO_SETTLES_NS)
+        # An interruption that the lease survives must not cause a handover when it ends.
+        tolerated_ns = self._parts.ctx.timing.soft_ns + BACK_NS
+        settles_ns = max(LINK_SETTLES_NS if is_link else VETO_SETTLES_NS, tolerated_ns)
+        return self._vetoed.boot_ns + settles_ns
 
     def _leave(self, leadership: Leadership, reason: Reason, now: Instant) -> None:
         is_on = leadership.phase is LeadershipPhase.ESCALATED

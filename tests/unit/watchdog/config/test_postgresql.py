@@ -158,7 +158,7 @@ def test_debians_start_at_the_boot_is_reported(
 
 def test_the_table_is_a_check_of_the_service(tmp_path: Path) -> None:
     assert "nothing watches" in str(loaded(tmp_path).notices)
-    assert loaded(tmp_path, with_server("/srv/pg")).notices == ()
+    assert "nothing watches" not in str(loaded(tmp_path, with_server("/srv/pg")).notices)
 
 
 def test_programs_and_settings_are_checked_without_a_server(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ NAMES = (
 DEFAULT_TAIL = (100, 30, 200, 700, 400, 50, 150, 360)
 FAST_TAIL = (60, 15, 120, 350, 200, 30, 90, 160)
 EXTREME_TAIL = (40, 5, 80, 100, 100, 10, 40, 50)
+RELAXED_TAIL = (150, 30, 300, 3800, 800, 100, 300, 1000)
 WAN_TAIL = (750, 100, 1500, 4000, 2000, 250, 750, 2000)
 
 ROWS = {
@@ -25,6 +26,8 @@ ROWS = {
     ("fast", False, "nice"): (100, 25, 420, 0, 50, 80, 80, 580, 615, *FAST_TAIL),
     ("extreme", False, "rt"): (25, 8, 130, 0, 10, 20, 30, 180, 205, *EXTREME_TAIL),
     ("extreme", True, "rt"): (25, 8, 130, 50, 10, 20, 60, 210, 235, *EXTREME_TAIL),
+    ("relaxed", False, "rt"): (500, 100, 4000, 0, 100, 100, 400, 4500, 4620, *RELAXED_TAIL),
+    ("relaxed", True, "rt"): (500, 100, 4000, 700, 100, 100, 800, 4900, 5050, *RELAXED_TAIL),
     ("wan", False, "rt"): (1000, 250, 5000, 0, 100, 100, 1500, 6600, 6800, *WAN_TAIL),
     ("wan", True, "rt"): (1000, 250, 5000, 1800, 100, 100, 1900, 7000, 7200, *WAN_TAIL),
     ("watchdog", False, "rt"): (200, 50, 900, 0, 100, 100, 1400, 2400, 2470, *DEFAULT_TAIL),
@@ -39,6 +42,8 @@ OUTAGES = {
     ("fast", True, "rt"): (0.66, 0.73, 0.85),
     ("extreme", False, "rt"): (0.18, 0.21, 0.27),
     ("extreme", True, "rt"): (0.21, 0.24, 0.30),
+    ("relaxed", False, "rt"): (4.13, 4.42, 4.77),
+    ("relaxed", True, "rt"): (4.56, 4.85, 5.2),
     ("wan", False, "rt"): (5.9, 6.7, 7.9),
     ("wan", True, "rt"): (6.3, 7.1, 8.3),
     ("watchdog", False, "rt"): (2.27, 2.40, 2.57),
@@ -189,7 +194,7 @@ def test_timeout_of_a_device_moves_no_other_profile(profile: str) -> None:
 
 
 @pytest.mark.parametrize("scheduling", ["nice", "normal"])
-@pytest.mark.parametrize("profile", ["default", "wan", "watchdog"])
+@pytest.mark.parametrize("profile", ["default", "relaxed", "wan", "watchdog"])
 def test_slow_scheduling_with_a_gate_breaks_no_inequality(profile: str, scheduling: str) -> None:
     """The scheduling class that every process may use must work with the gate."""
     for hook in (False, True):

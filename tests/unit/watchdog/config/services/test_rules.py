@@ -75,7 +75,26 @@ def test_services_start_in_the_order_of_the_file_unless_it_says_otherwise(tmp_pa
 
 def test_a_service_needs_no_separate_check(tmp_path) -> None:
     """The agent monitors the service, so no notice asks for a check."""
-    assert loaded(tmp_path, services(app="")).notices == ()
+    assert "nothing watches" not in str(loaded(tmp_path, services(app="")).notices)
+
+
+@pytest.mark.parametrize(
+    ("options", "tables", "is_suggested"),
+    [
+        ("", "", False),
+        ("", '[service.app]\nagent = "/a"\n', True),
+        ("", '[postgresql]\ndata = "/srv/pg"\n', True),
+        ('fence = "/usr/sbin/fence_dummy"', "", True),
+        ('timing = "relaxed"', '[service.app]\nagent = "/a"\n', False),
+        ('timing = "wan"', '[service.app]\nagent = "/a"\n', False),
+        ("", '[service.app]\nagent = "/a"\n[timing]\nsoft = "3s"\n', False),
+    ],
+)
+def test_the_relaxed_profile_is_suggested_where_a_failover_is_expensive(
+    tmp_path, options, tables, is_suggested
+) -> None:
+    notices = loaded(tmp_path, in_cluster(options) + tables).notices
+    assert ('timing = "relaxed"' in str(notices)) == is_suggested
 
 
 @pytest.mark.parametrize("unit", ["pgbouncer", "postgresql@15-reports"])

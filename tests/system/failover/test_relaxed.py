@@ -1,0 +1,61 @@
+"""The `relaxed` timing profile tolerates interruptions of 3 s and fails over in about 5 s."""
+
+import os
+import signal
+from contextlib import suppress
+
+import pytest
+
+from harness.cluster import own_pids, run_cluster
+from harness.deadlines import expect_in_time
+from tests.system.ipc_clients import unmoved
+from tests.system.observers import MS, scenario
+from watchdog.cli.demo.journal import now_ns
+
+pytestmark = pytest.mark.root
+INTERRUPTION_S = 3.0
+AFTERWARDS_S = 2.5
+"""Long enough for the lease from before the interruption to expire."""
+FAILOVER_MS = 5300
+
+
+def signal_all(cluster, names, number):
+    for name in names:
+        for pid in own_pids(cluster.cluster.running[name]):
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
+
+
+def interruptions(cluster, leader):
+    """Yield a function that begins and one that ends each kind of interruption."""
+    for names in ([leader], set(cluster.names) - {leader}):
+        yield (
+            lambda names=names: signal_all(cluster, names, signal.SIGSTOP),
+            lambda names=names: signal_all(cluster, names, signal.SIGCONT),
+        )
+    yield lambda: cluster.cut(leader), lambda: cluster.heal(leader)
+    yield (
+        lambda: cluster.lab.set_carrier(leader, up=False),
+        lambda: cluster.lab.set_carrier(leader, up=True),
+    )
+
+
+def test_three_seconds_move_nothing_and_a_silent_failure_takes_five():
+    with run_cluster(3, timing="relaxed") as cluster:
+        cluster.wait_healthy()
+        with unmoved(cluster) as leader:
+            for begin, end in interruptions(cluster, leader):
+                begin()
+                try:
+                    cluster.pause(INTERRUPTION_S)
+                finally:
+                    end()
+                cluster.pause(AFTERWARDS_S)
+                assert cluster.wait_healthy() == leader
+        with scenario(cluster) as told:
+            since = now_ns()
+            cluster.cut(leader)
+            successor = cluster.wait_coordinator(other_than=leader)
+            took_ms = (told.came(successor, since).t - since) / MS
+            cluster.heal(leader)
+        expect_in_time(took_ms < FAILOVER_MS, f"the failover took {took_ms:.0f} ms")
