@@ -64,6 +64,25 @@ groups:
           summary: "{{ $labels.job }}: the checks of {{ $labels.instance }} do not run"
           description: "A service failure there would go undetected. See the log of the node (part=lifecheck)."
 
+      # Every node reports the same verdict. Planned maintenance has a state of its own.
+      - alert: QuorumdogFailoverNotReady
+        expr: max by (job) (quorumdog_failover_state{state="not_ready"}) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: no node could take over from the coordinator"
+          description: "`quorumdog status` on any node has cause and remedy."
+
+      - alert: QuorumdogDiskSlowOrFull
+        expr: max by (job, node, code) (quorumdog_failover_problem{code=~"disk_slow|disk_full"}) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: data_dir on {{ $labels.node }}: {{ $labels.code }}"
+          description: "A slow disk delays a failover. `quorumdog status` on any node has details."
+
       # Every node reports the problems of all servers, except those of drained nodes.
       - alert: QuorumdogPostgresqlNotReady
         expr: max by (job, node, code) (quorumdog_postgresql_problem) == 1

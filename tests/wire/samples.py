@@ -167,6 +167,9 @@ FULL: Final[tuple[Message, ...]] = (
 GROWN: Final[dict[str, Message]] = {
     "Hello-vips-down": replace(cast("Hello", FULL[0]), vips_down=2),
     "Hello-claimants": replace(cast("Hello", FULL[0]), claimants=(bytes(range(22)),)),
+    "Hello-findings": replace(
+        cast("Hello", FULL[0]), findings=(("disk_slow", "250 ms"),), unreachable=("gamma",)
+    ),
     "Hello-left-out": replace(cast("Hello", FULL[0]), left_out=("beta", "gamma")),
     "Hello-foreign": replace(cast("Hello", FULL[0]), foreign=(bytes(range(22)), bytes(22))),
     "Hello-hook-runs": replace(cast("Hello", FULL[0]), hook_runs=True),

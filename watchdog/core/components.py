@@ -44,6 +44,8 @@ class NodeComponents:
         self.lateness = LagAccumulator()
         self.hook_digests: tuple[tuple[str, bytes], ...] = ()
         """Digests of the hook programs, for comparison with peers. They can change at run time."""
+        self.self_test: tuple[tuple[str, str], ...] | None = None
+        """The code and text of each problem that the last self-test found; None before any."""
         self.inherited = 0
         """The last epoch whose leader stopped its workloads cleanly for this node; 0 if none."""
         self.last_end: tuple[str, Reason] | None = None

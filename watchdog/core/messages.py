@@ -109,6 +109,10 @@ class Hello:
     """The code for why the sender is ineligible. Versions before 0.3.0 send none."""
     runner_note: tuple[bytes, ...] = ()
     """The state of the sender's service manager if it also manages PostgreSQL, as UTF-8."""
+    findings: tuple[tuple[str, str], ...] | None = None
+    """The code and text of each failover problem of the sender; None before version 0.3.0."""
+    unreachable: tuple[str, ...] = ()
+    """The members that the sender does not hear. Valid only if it reports its failover problems."""
 
 
 @dataclass(frozen=True, slots=True)

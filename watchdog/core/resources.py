@@ -14,7 +14,13 @@ from watchdog.core.messages import Beacon, Hello, Tenure
 from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.timing.instant import Instant
 
-ALARMS: Final = ("SERVICE_FAILED", "SERVICE_STRAY", "SERVICE_STOP_FAILED", "FENCE_FAILED")
+ALARMS: Final = (
+    "SERVICE_FAILED",
+    "SERVICE_STRAY",
+    "SERVICE_STOP_FAILED",
+    "FENCE_FAILED",
+    "AGENT_UNUSABLE",
+)
 SHORT_NOTE_SIZE: Final = 256
 PIECE_SIZE: Final = 1024
 PIECES_MAX: Final = 16

@@ -4,6 +4,7 @@ from typing import Final, NamedTuple, TypedDict, cast
 
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.leadership import LeadershipPhase
+from watchdog.core.health.findings import Findings, own_findings
 from watchdog.core.maintenance import DRAIN, has_entries
 from watchdog.core.members.membership import FILE_OUTDATED, votes_of
 from watchdog.core.members.roster import LostReason
@@ -49,6 +50,10 @@ class CoreNodeStatus(TypedDict):
     vetoed: bool
     alarms: list[str]
     config_differs: list[str]
+    findings: Findings | None
+    """The code and text of each failover problem that it reports; None if it reports none yet."""
+    unreachable: tuple[str, ...] | None
+    """The members that it does not hear; None if that is not known."""
 
 
 class CoreStatus(ElectionStatus):
@@ -58,6 +63,8 @@ class CoreStatus(ElectionStatus):
     hook_runs_ms: int | None
     last_end: tuple[str, Reason] | None
     membership: MembershipStatus
+    votes: list[dict[str, int]]
+    """The weights of the voters by name; during a change, followed by those of the next voters."""
     planned_work: list[MaintenanceEntry]
     alarms: list[list[str]]
     past_alarms: list[tuple[AlarmStatus, int, int]]
@@ -181,6 +188,7 @@ def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
 def report(parts: NodeComponents, uplink_why: str, now: Instant) -> CoreStatus:
     leadership, roster = parts.leadership, parts.roster
     have = roster.reachable_weight(now)
+    lists = roster.membership.before, roster.membership.seats
     lease_left_ns = max(0, leadership.lease.left_ns(now)) if leadership else 0
     unfit = parts.eligibility.ineligibility_reason(now) or NO_REASON
     return {
@@ -211,6 +219,7 @@ def report(parts: NodeComponents, uplink_why: str, now: Instant) -> CoreStatus:
         "unfit_code": unfit.code,
         "uplink": "" if parts.eligibility.has_uplink else uplink_why,
         "membership": _membership(parts, now),
+        "votes": [dict(votes_of(seats)) for seats in lists if seats],
         "planned_work": list(parts.maintenance.valid(now)),
         "alarms": [[name, text] for name, text in sorted(parts.out.alarms.items())],
         "past_alarms": [
@@ -273,6 +282,8 @@ def _own(parts: NodeComponents, now: Instant) -> CoreNodeStatus:
         "vetoed": parts.eligibility.is_vetoed,
         "alarms": sorted(parts.out.alarms),
         "config_differs": [],
+        "findings": own_findings(parts, now),
+        "unreachable": parts.roster.unreachable(now),
     }
 
 
@@ -283,6 +294,7 @@ def _peer(parts: NodeComponents, name: str, now: Instant) -> CoreNodeStatus:
     heard_ms = None if peer.heard_ns is None else (now.boot_ns - peer.heard_ns) // MS
     unfit = legacy.reason(hello.unfit_code, hello.unfit) if hello else NO_REASON
     reason = Reason(LOST_CODES[lost], lost.value) if lost else unfit
+    findings = hello.findings if hello and lost is None else None
     return {
         "name": name,
         "state": hello.state if hello and lost is None else None,
@@ -303,6 +315,8 @@ def _peer(parts: NodeComponents, name: str, now: Instant) -> CoreNodeStatus:
         "vetoed": bool(hello and hello.vetoed),
         "alarms": list(hello.alarms) if hello else [],
         "config_differs": _differing(parts, name),
+        "findings": findings,
+        "unreachable": hello.unreachable if hello and findings is not None else None,
     }
 
 

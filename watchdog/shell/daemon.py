@@ -56,6 +56,7 @@ from watchdog.shell.members import is_outside, with_members
 from watchdog.shell.monitors.hook_digests import HookDigests, hooks_of
 from watchdog.shell.monitors.moves import MoveTracker
 from watchdog.shell.monitors.rtt import RttMonitor
+from watchdog.shell.monitors.self_test import SelfTest
 from watchdog.shell.monitors.uplink import InterfaceWatch
 from watchdog.shell.recorder import Recorder
 from watchdog.shell.settings import MembershipError, reconfigured, settings_for
@@ -145,6 +146,12 @@ class NodeDaemon:
         self._hook_digests = HookDigests(hooks_of(plan), dict(plan.node.hook_marks), self._inbox)
         self._guard = GuardianLink(inputs.guard, self._inbox)
         self._lifecheck = HealthRegistry(plan, self._inbox, log)
+        self._self_test = SelfTest(
+            Path(plan.node.data_dir),
+            self._inbox,
+            is_coordinator=lambda: self._summary().coordinator == plan.node.name,
+            is_runner_missing=self._lifecheck.is_runner_missing,
+        )
         self._history = HistoryLink(inputs.questions)
         routes = MessageRouter(self._peers, self._datagrams, self._paths, _boot_ns)
         history = self._history_handler = HistoryHandler(
@@ -249,6 +256,7 @@ class NodeDaemon:
                     tasks.create_task(self._uplink.run(), name="uplink"),
                     tasks.create_task(self._rtt_monitor.run(), name="rtt monitor"),
                     tasks.create_task(self._hook_digests.run(), name="hook digests"),
+                    tasks.create_task(self._self_test.run(), name="self-test"),
                     tasks.create_task(self._reloads.run(), name="reloads"),
                     tasks.create_task(control.run(), name="control"),
                     tasks.create_task(
@@ -293,6 +301,8 @@ class NodeDaemon:
         self._detect_move()
         vips, uplink = self._plan.vips, self._uplink
         key = self._keys.status(self._plan.node.name)
+        cluster = self._cluster_view(KEEPER)
+        notes = {other.node: other.note for other in cluster.others}
         process = ProcessState(
             absent=frozenset(v.name for v in vips if uplink.lacks(v.interface, v.address)),
             links=self._peers.stats(),
@@ -303,7 +313,10 @@ class NodeDaemon:
             health=self._lifecheck.health(),
             server=self._lifecheck.resources.server,
             problems=self._lifecheck.resources.problems,
-            notes=[other.note for other in self._cluster_view(KEEPER).others],
+            notes=[*notes.values()],
+            primary_note=notes.get(
+                cluster.coordinator or "", self._lifecheck.resources.keeper_note
+            ),
             services=self._lifecheck.resources.services,
             stalls=self._lag_monitor.stats(),
             key=key,

@@ -14,6 +14,8 @@ from watchdog.status.reply import StatusReply
 
 KEY: Final = "problems"
 """The JSON key under which the PostgreSQL manager reports its problems."""
+SYNCHRONOUS_KEY: Final = "confirming"
+"""The JSON key under which the primary's manager publishes which members confirm commits."""
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
 ROWS_MAX: Final = 256
@@ -35,6 +37,16 @@ class NodeProblem(NamedTuple):
 
     def __str__(self) -> str:
         return f"PostgreSQL on {self.node}: {self.cause}; {self.remedy}"
+
+
+class ConfirmingMembers(NamedTuple):
+    """Any `number` of the standbys on `nodes` may be the only ones with an acknowledged commit.
+
+    A failover therefore waits while that many are absent. `number` is 0 for asynchronous commits.
+    """
+
+    number: int = 0
+    nodes: tuple[str, ...] = ()
 
 
 def encode(problems: Iterable[NodeProblem]) -> list[dict[str, str]]:
@@ -60,6 +72,15 @@ def decode(rows: object) -> list[NodeProblem]:
 
 def in_note(note: str) -> list[NodeProblem]:
     return decode(_split(note)[1]["published"].get(KEY))
+
+
+def confirming_in_note(note: str) -> ConfirmingMembers:
+    """Return the synchronous standbys that the primary's manager lists in its published state."""
+    match _split(note)[1]["published"].get(SYNCHRONOUS_KEY):
+        case [int(number), list(nodes)]:
+            return ConfirmingMembers(number, tuple(x for x in nodes if isinstance(x, str)))
+        case _:
+            return ConfirmingMembers()
 
 
 def replace_in_note(note: str, problems: Iterable[NodeProblem]) -> str:

@@ -248,6 +248,24 @@ class PastAlarmStatus(AlarmStatus):
     times: int
 
 
+class FailoverProblem(TypedDict):
+    """An obstacle to a failover. If `blocking`, it keeps a node from voting or taking over."""
+
+    node: str | None
+    code: str
+    text: str
+    remedy: str
+    blocking: bool
+
+
+class FailoverStatus(TypedDict):
+    """Whether one of `candidates` would take over if the coordinator died now."""
+
+    state: str
+    candidates: list[str]
+    problems: list[FailoverProblem]
+
+
 class ElectionStatus(TypedDict):
     """The status fields that the election core computes and the reply includes unchanged."""
 
@@ -281,6 +299,7 @@ class StatusReply(ElectionStatus):
     hook_runs_s: NotRequired[float | None]
     hook_timeout_s: float
     handover_timeout_s: float
+    failover: FailoverStatus | None
     lifecheck: LifecheckStatus
     services: ServicesStatus | None
     postgresql: PostgresqlStatus | None

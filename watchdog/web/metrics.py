@@ -14,6 +14,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from watchdog import __version__
 from watchdog.status import postgresql, services
+from watchdog.status.failover import FailoverState
 from watchdog.status.reply import CheckStatus, HeartbeatStatus, StatusReply
 from watchdog.web.answers import local_node
 from watchdog.web.series import SERIES
@@ -46,6 +47,7 @@ def page(status: StatusReply | None, age_s: float, counts: WebCounters) -> bytes
     found = list(_own(status is not None, counts))
     if status is not None:
         found += [*_node(status, age_s), *_peers(status), *_lifecheck(status)]
+        found += _failover(status)
         found += _server(status)
         found += _services(status)
     registry = CollectorRegistry(auto_describe=False)
@@ -140,6 +142,19 @@ def _operations(body: StatusReply) -> Iterator[Sample]:
     yield Sample("stall_stolen_seconds_total", (), _scaled(stalls.get("stolen_ms"), 0.001))
     for kind, refused in body["refusals"].items():
         yield Sample("refused_total", (kind,), refused["count"])
+
+
+def _failover(body: StatusReply) -> Iterator[Sample]:
+    found = body["failover"]
+    if found is None:
+        return
+    for state in FailoverState:
+        yield Sample("failover_state", (state.value,), state == found["state"])
+    yield Sample("failover_ready", (), found["state"] == FailoverState.READY)
+    yield Sample("failover_candidates", (), len(found["candidates"]))
+    for one in found["problems"]:
+        labels = (one["node"] or "", one["code"], "true" if one["blocking"] else "false")
+        yield Sample("failover_problem", labels, 1)
 
 
 def _server(body: StatusReply) -> Iterator[Sample]:

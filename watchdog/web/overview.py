@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from watchdog.history.causes import Explanation
-from watchdog.status import legacy, postgresql, services
+from watchdog.status import failover, legacy, postgresql, services
 from watchdog.status.health import (
     SETTLED,
     coded_warnings,
@@ -125,6 +125,8 @@ class Overview:
     """Whether the coordinator has its VIPs up and its takeover hook has succeeded."""
     successors: tuple[str, ...]
     """The nodes that could take over now."""
+    failover: str
+    """The failover readiness in one line; "" if the node does not report it."""
     quorum: str
     loss_bytes: float | None
     """The WAL that a PostgreSQL failover would lose now; None if unknown or not applicable."""
@@ -169,6 +171,7 @@ def overview(
         leader=_leader(base),
         is_ready=base is not None and base["coordinator_ready"],
         successors=_successors(base) if base else (),
+        failover=failover.headline(base["failover"]) if base and base["failover"] else "",
         quorum=_quorum(base) if base else "",
         loss_bytes=_loss_bytes(views),
         problems=tuple(sorted(dict.fromkeys(problems), key=lambda one: -one.level)),
@@ -210,7 +213,22 @@ def _problems(
     for one in postgresql.in_status(base):
         yield ProblemRow(Severity.CARE, f"PostgreSQL on {one.node}: {one.cause}", one.remedy)
     yield from _link_problems(links, missing)
+    yield from _failover_problems(base)
     yield from _warnings(views.values())
+
+
+def _failover_problems(base: StatusReply) -> Iterator[ProblemRow]:
+    """Yield why a failover would not work, and the problems that have no other row."""
+    readiness, degrading = base["failover"], failover.degradations(base)
+    if readiness is None:
+        return
+    for one in readiness["problems"]:
+        if one in degrading and one is failover.main_problem(readiness):
+            yield ProblemRow(Severity.CARE, f"Failover is not ready: {one['text']}", one["remedy"])
+        elif one in degrading:
+            yield ProblemRow(Severity.CARE, one["text"], one["remedy"])
+        elif one["code"] in failover.WITHOUT_ALARM:
+            yield ProblemRow(Severity.NOTE, one["text"], one["remedy"])
 
 
 def _warnings(views: Iterable[NodeReport]) -> Iterator[ProblemRow]:
@@ -419,6 +437,8 @@ def _leader(base: StatusReply | None) -> str | None:
 
 
 def _successors(base: StatusReply) -> tuple[str, ...]:
+    if base["failover"] and base["coordinator"]:
+        return tuple(base["failover"]["candidates"])
     eligible = (row["name"] for row in base["nodes"] if row["reachable"] and row["eligible"])
     return tuple(name for name in eligible if name != base["coordinator"])
 

@@ -201,6 +201,7 @@ def _facts(view: Overview) -> Markup | None:
     facts = [
         ("Coordinator", _known(view.leader, "none")),
         *((f"VIP {vip.address}", _known(vip.holder, "on no node")) for vip in view.vips),
+        *([("Failover", view.failover)] if view.failover else []),
         ("Could take over", _listed(view.successors) or "no node"),
         ("Quorum", view.quorum),
     ]

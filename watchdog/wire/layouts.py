@@ -106,6 +106,8 @@ LAYOUTS: Final = (
         commands=added(maybe(COMMANDS)),
         unfit_code=added(TEXT),
         runner_note=added(many(PIECE)),
+        findings=added(maybe(many(pair(NAME, TEXT)))),
+        unreachable=added(many(NAME)),
     ),
     _layout(
         2,

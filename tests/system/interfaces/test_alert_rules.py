@@ -13,6 +13,7 @@ from watchdog.web.series import SERIES
 
 RULES = REPOSITORY / "packaging/prometheus/quorumdog.rules.yml"
 WORK = "quorumdog_planned_work_age_seconds"
+FAILOVER = "quorumdog_failover_state"
 
 
 def series(name: str, values: str, /, **labels: str) -> dict[str, str]:
@@ -75,6 +76,26 @@ CASES = {
         [*up(), series("quorumdog_postgresql_problem", "1x200", node="b", code="replay_paused")],
         "2m",
         "QuorumdogPostgresqlNotReady",
+    ),
+    "no node could take over": (
+        [*up(), series(FAILOVER, "1x200", instance="b", state="not_ready")],
+        "2m",
+        "QuorumdogFailoverNotReady",
+    ),
+    "the former coordinator rejoins": (
+        [*up(), series(FAILOVER, "0x10 1x4 0x100", instance="b", state="not_ready")],
+        "70s",
+        "",
+    ),
+    "a drain prevents a failover": (
+        [*up(), series(FAILOVER, "1x200", instance="b", state="maintenance")],
+        "2m",
+        "",
+    ),
+    "a disk stays slow": (
+        [*up(), series("quorumdog_failover_problem", "1x200", node="b", code="disk_slow")],
+        "16m",
+        "QuorumdogDiskSlowOrFull",
     ),
     "forgotten work": (
         [*up(), series(WORK, "14395+5x200", instance="a", kind="pause", node="")],

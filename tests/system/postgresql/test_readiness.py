@@ -254,9 +254,14 @@ def test_every_node_reports_a_problem_until_its_node_is_drained() -> None:
                 for body in map(cluster.status, cluster.names)
             )
 
+        def failover_is(state: str) -> bool:
+            return {cluster.status(name)["failover"]["state"] for name in cluster.names} == {state}
+
         wait("a healthy cluster", all_report)
+        wait("a ready failover", partial(failover_is, "ready"))
         with frozen(cluster.helper_pid("beta", b"watchdog.resources.postgresql")):
             wait("the hung keeper", partial(all_report, "keeper_down"))
+            wait("a lost failover", partial(failover_is, "not_ready"))
         databases.ask(cluster.lab.places["beta"].address, "select pg_wal_replay_pause()")
         wait("paused replay", partial(all_report, "replay_paused"))
         status = quorumdog(cluster, "gamma", "status")
@@ -268,3 +273,4 @@ def test_every_node_reports_a_problem_until_its_node_is_drained() -> None:
         assert quorumdog(cluster, "gamma", "wait", "--ready").returncode == 0
         assert quorumdog(cluster, "alpha", "drain", "beta", "--for", "1h").returncode == 0
         wait("planned maintenance", all_report)
+        wait("no failover by plan", partial(failover_is, "maintenance"))

@@ -243,3 +243,26 @@ def test_the_sentinel_stops_the_services_of_a_hung_guardian(lab: Managed) -> Non
         for pid in pids:
             os.kill(pid, signal.SIGCONT)
     lab.wait(lambda: f"{old} data stops" in lab.events())
+
+
+def test_a_missing_agent_and_a_hung_runner_are_found_before_a_failover(lab: Managed) -> None:
+    leader = lab.settled()
+    first, second = (name for name in lab.cluster.names if name != leader)
+
+    def reports(state: str, *problems: tuple[str, str]) -> bool:
+        found = lab.status(leader)["failover"]
+        blocking = {(one["node"], one["code"]) for one in found["problems"] if one["blocking"]}
+        return (found["state"], blocking) == (state, {*problems})
+
+    agent, runner = (
+        lab.file(first, "agent"),
+        lab.cluster.helper_pid(second, b"watchdog.resources.services"),
+    )
+    agent.rename(agent.with_name("away"))
+    os.kill(runner, signal.SIGSTOP)
+    try:
+        lab.wait(lambda: reports("not_ready", (first, "agent_unusable"), (second, "runner_down")))
+    finally:
+        os.kill(runner, signal.SIGCONT)
+        agent.with_name("away").rename(agent)
+    lab.wait(lambda: reports("ready"))

@@ -19,7 +19,8 @@ from watchdog.cli.common.stdout import has_reader
 from watchdog.cli.common.table import columns, cut, fitted
 from watchdog.cli.maintenance import options
 from watchdog.cli.services import service_lines
-from watchdog.status import postgresql, services
+from watchdog.status import failover, postgresql, services
+from watchdog.status.failover import FailoverCode
 from watchdog.status.health import (
     SETTLED,
     is_elsewhere,
@@ -62,6 +63,15 @@ DETAIL_WIDTH_MIN: Final = 30
 """The width to which the last column of the check table shrinks before a column is omitted."""
 LIFECHECK: Final = "lifecheck"
 """The source name of the health reports that come from the built-in health-check process."""
+SHOWN_ABOVE: Final = (
+    FailoverCode.UNREACHABLE,
+    FailoverCode.INELIGIBLE,
+    FailoverCode.CANNOT_VOTE,
+    FailoverCode.NOT_FOLLOWING,
+    FailoverCode.STARTING,
+    FailoverCode.DRAINED,
+)
+"""The failover problems that the lines about each node already show."""
 NONE: Final = "-"
 MINUTE_S: Final = 60
 HOUR_S: Final = 60 * MINUTE_S
@@ -138,6 +148,10 @@ def problems(body: StatusReply) -> Iterator[str]:
     yield from map(str, postgresql.in_status(body))
     if not any(row["drained"] for row in body["nodes"] if row["name"] == body["local"]):
         yield from _own_problems(body)
+    if readiness := body["failover"]:
+        for problem in failover.degradations(body):
+            is_lost = problem is failover.main_problem(readiness)
+            yield f"failover: {failover.headline(readiness)}" if is_lost else problem["text"]
 
 
 def _node_problems(row: NodeStatus) -> Iterator[str]:
@@ -289,6 +303,7 @@ def _footer(body: StatusReply) -> Iterator[str]:
         yield f"waiting for: {missing}{_recovery_hint(body)}"
     elif not quorum["ok"] and not body["uplink"]:
         yield "if the missing nodes are permanently down, see `quorumdog form --help`"
+    yield from _failover(body)
     if move := body["last_move"]:
         former = move["from"] or "nobody"
         what = f"{former} -> {move['to']}, seen by {body['local']} at {move['at']}"
@@ -303,6 +318,21 @@ def _footer(body: StatusReply) -> Iterator[str]:
         yield f"refused: {kind} x{refused['count']}, last from {refused['last_address']}"
     for text in body["warnings"]:
         yield f"warning: {text}"
+
+
+def _failover(body: StatusReply) -> Iterator[str]:
+    """Yield the failover readiness with its remedy, and the problems that no other line shows."""
+    readiness = body["failover"]
+    if readiness is None:
+        return
+    yield f"failover: {failover.headline(readiness)}"
+    main = failover.main_problem(readiness)
+    if main and main["remedy"]:
+        yield f"remedy: {main['remedy']}"
+    for one in readiness["problems"]:
+        is_shown = one["code"] in SHOWN_ABOVE or one["code"].startswith(failover.POSTGRESQL_PREFIX)
+        if one is not main and not is_shown:
+            yield f"failover problem: {one['text']}; {one['remedy']}"
 
 
 def _reason(row: NodeStatus) -> str:

@@ -8,6 +8,7 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from watchdog.core.components import NodeComponents
+from watchdog.core.health.findings import Findings, own_findings
 from watchdog.core.maintenance import split_for_0_2
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
@@ -19,6 +20,7 @@ ALWAYS_EVERY: Final = 5
 ALARMS_SENT_MAX: Final = 16
 VERDICTS_SENT_MAX: Final = 16
 UNFIT_SENT_MAX: Final = 200
+UNREACHABLE_SENT_MAX: Final = 16
 GRACE_DIVISOR: Final = 8
 """A status message may be 1/8 of the heartbeat interval early or late, to save a wake-up."""
 
@@ -45,6 +47,8 @@ class Announced(NamedTuple):
     work: tuple[MaintenanceEntry, ...]
     heir: bool
     membership: Membership | None
+    findings: Findings | None
+    unreachable: tuple[str, ...]
 
 
 Facts = tuple[object, ...]
@@ -66,6 +70,7 @@ class HelloSender:
         guardian, eligibility = parts.guardian, parts.eligibility
         leader = parts.coordinator()
         dead, alarms = parts.verdicts.dead, parts.out.alarms
+        findings = own_findings(parts, now)
         return (
             guardian.is_connected
             and (guardian.is_off or parts.leadership is not None)
@@ -88,6 +93,8 @@ class HelloSender:
             parts.maintenance.announced,
             eligibility.is_waiting and eligibility.is_eligible_after_stop(now),
             None if parts.store.old_members else parts.roster.membership,
+            findings,
+            () if findings is None else parts.roster.unreachable(now),
         )
 
     def hello(self, now: Instant) -> Hello:
@@ -144,6 +151,8 @@ class HelloSender:
             heir=announced.heir,
             address=ctx.roster.me.endpoint,
             membership=membership if membership and membership.is_stored else None,
+            findings=announced.findings,
+            unreachable=announced.unreachable[:UNREACHABLE_SENT_MAX],
         )
 
     def renew(self) -> None:

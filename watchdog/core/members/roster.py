@@ -93,6 +93,7 @@ class Roster:
         self._hard_ms = settings.timing.hard_ms
         self._weighed_until_ns = 0
         self._reachable = 0
+        self._unreachable: tuple[str, ...] = ()
         self._is_connected = self._is_covered = False
         self.counts_successors = False
         """Peers that wait only for this leader to stop its workloads count as candidates."""
@@ -268,8 +269,15 @@ class Roster:
             if peer.hello is not None and promise_covers(peer.hello.promise_ms, self._hard_ms):
                 covering.append(peer.member.name)
         self._weighed_until_ns, self._reachable = until_ns, self.weights.sum(reachable)
+        self._unreachable = tuple([name for name in self.peers if name not in reachable])
         self._is_connected = self.weights.has_quorum(reachable)
         self._is_covered = self.weights.has_quorum(covering)
+
+    def unreachable(self, now: Instant) -> tuple[str, ...]:
+        """Return the peers from which no message has arrived within their timeout."""
+        if now.boot_ns >= self._weighed_until_ns:
+            self._weigh(now.boot_ns)
+        return self._unreachable
 
     def is_quorum_connected(self, now: Instant) -> bool:
         if now.boot_ns >= self._weighed_until_ns:

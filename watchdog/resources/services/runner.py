@@ -10,10 +10,12 @@ from typing import Any, Final
 from watchdog.child.packets import VipsWanted
 from watchdog.guardian.resources.service_groups import ServiceGroups
 from watchdog.plan.model import Plan
+from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.fencing import fence
 from watchdog.resources.api import NO_VIEW, ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.process import ManagerContext
+from watchdog.resources.services.installation import InstallationCheck
 from watchdog.resources.services.rules import commands, payload, summary
 from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
@@ -69,6 +71,7 @@ class ServiceRunner:
             name: ServiceWorker(service.plan, *shared, partial(self._on_died, service))
             for name, service in self._planner.services.items()
         }
+        self._installation = InstallationCheck(node, self._inactive_services)
         self._channel: NodeChannel | None = None
         self._running: dict[str, tuple[object, asyncio.Task[None]]] = {}
         self._view = NO_VIEW
@@ -84,6 +87,7 @@ class ServiceRunner:
         try:
             async with self._tasks:
                 self._tasks.create_task(self._store_changes())
+                self._tasks.create_task(self._installation.run())
                 while True:
                     await self._sleep()
                     if self._view != NO_VIEW:
@@ -113,6 +117,11 @@ class ServiceRunner:
     def apply_plan(self, plan: Plan) -> None:
         """Allow the nodes of the reloaded configuration to be fenced."""
         self._node = plan.node
+
+    def _inactive_services(self) -> list[ServicePlan]:
+        """Return the services that this node would have to start if it took over."""
+        planner = self._planner
+        return [x.plan for x in planner.needed if not (x.is_complete or planner.is_disabled(x))]
 
     async def _sleep(self) -> None:
         services, now = self._planner.services.values(), clock.now_ms()
@@ -247,7 +256,7 @@ class ServiceRunner:
             "services": summary.status_of(planner, own, self._boot_ms + planner.now, local),
             "started": planner.started,
             "is_steady": is_steady,
-            "alarms": summary.alarms_of(planner),
+            "alarms": summary.alarms_of(planner) | self._installation.alarms,
             "commands": planner.commands.missing_from(planner.election.commands),
         }
         node.send_status(body)

@@ -460,11 +460,16 @@ class HealthRegistry:
             return [keeper.reason, *advice] if keeper.reason else advice
         return [NO_KEEPER] if self.resources.keeper else []
 
-    def _manager_warnings(self) -> list[str]:
+    def is_runner_missing(self) -> bool:
+        """Return True if the service manager should be reporting by now, but is not."""
         runner = self.resources.runner
+        is_due = clock.now().boot_ns - self._began_ns >= START_S * SECOND
+        return is_due and runner is not None and not self._current(runner)
+
+    def _manager_warnings(self) -> list[str]:
         if clock.now().boot_ns - self._began_ns < START_S * SECOND:
             return []
-        found = [NO_RUNNER] if runner and not self._current(runner) else []
+        found = [NO_RUNNER] if self.is_runner_missing() else []
         return found + self.keeper_warnings()
 
 

@@ -53,6 +53,11 @@ class ResourceRegistry:
         self._keeper_report = ResourceReported("", 0)
         self._keeper_timer: asyncio.TimerHandle | None = None
 
+    @property
+    def keeper_note(self) -> str:
+        """The state that the local PostgreSQL manager last published to its peers."""
+        return self._keeper_report.note
+
     def is_manager(self, name: str, uid: int, *, is_trusted: bool) -> bool:
         """Return True if user `uid` may register as resource manager `name`."""
         if name == self.keeper and self._node.postgresql:

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
+from watchdog.core import failover
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.status import CoreNodeStatus, CoreStatus
@@ -67,6 +68,8 @@ class ProcessState:
     """What would prevent a PostgreSQL failover, as found on this node."""
     notes: Sequence[str] = ()
     """The encoded state that the PostgreSQL manager of each reachable peer has published."""
+    primary_note: str = ""
+    """The encoded state that the coordinator's PostgreSQL manager has published."""
 
 
 def view(
@@ -83,6 +86,16 @@ def view(
     texts = warnings(plan, core, process)
     codes = dict.fromkeys(process.keeper_warnings, "postgresql")
     codes |= dict.fromkeys(_alarm_warnings(plan, core), "alarm")
+    election["quorum"] = failover.voting_quorum(core)
+    server, problems = plan.node.postgresql, _problems(process)
+    workloads = failover.Workloads(
+        problems,
+        bool(server and server.takes_over),
+        has_fence=plan.node.fence is not None,
+        confirming=postgresql.confirming_in_note(process.primary_note),
+    )
+    undrained = {name for name, row in rows.items() if not row["drained"]}
+    working = [one._asdict() for one in problems if one.node in undrained]
     return {
         "schema": SCHEMA,
         "cluster": plan.node.cluster,
@@ -91,12 +104,13 @@ def view(
         "hook_runs_s": None if hook_ms is None else round(hook_ms / 1000, 1),
         "hook_timeout_s": plan.timing.escalation_timeout_ns / SECOND + plan.node.start_ms / 1000,
         "handover_timeout_s": plan.node.handover_ms / 1000,
+        "failover": failover.assess(core, workloads),
         "lifecheck": health_view.lifecheck(
             plan.node.lifecheck, process.health, process.now_s, beats
         ),
         "services": cast("ServicesStatus | None", process.services),
         "postgresql": cast("PostgresqlStatus | None", dict(process.server) or None),
-        "postgresql_problems": _problems(rows, process) if plan.node.postgresql else None,
+        "postgresql_problems": working if server else None,
         "membership": core["membership"],
         "planned_work": [_maintenance(row, process.wall_ms) for row in core["planned_work"]],
         "nodes": [_node(plan, number, rows, process) for number in range(len(plan.node.members))],
@@ -128,11 +142,9 @@ def view(
     }
 
 
-def _problems(nodes: Mapping[str, CoreNodeStatus], process: ProcessState) -> list[dict[str, str]]:
-    """Return the PostgreSQL problems of all nodes that are not drained."""
-    found = set(process.problems).union(*map(postgresql.in_note, process.notes))
-    working = {name for name, row in nodes.items() if not row["drained"]}
-    return [problem._asdict() for problem in sorted(found) if problem.node in working]
+def _problems(process: ProcessState) -> list[NodeProblem]:
+    """Return the PostgreSQL problems of all nodes."""
+    return sorted(set(process.problems).union(*map(postgresql.in_note, process.notes)))
 
 
 def _alarm_warnings(plan: Plan, core: CoreStatus) -> Iterator[str]:

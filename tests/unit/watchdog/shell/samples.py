@@ -61,6 +61,9 @@ def core_status() -> dict[str, Any]:
                 "vetoed": False,
                 "config_differs": [],
                 "alarms": [],
+                "heir": False,
+                "findings": (),
+                "unreachable": (),
             }
             for number, name in enumerate(("alpha", "beta", "gamma"))
         ],
@@ -75,6 +78,7 @@ def core_status() -> dict[str, Any]:
         "past_alarms": [],
         "called_dead": {},
         "planned_work": [],
+        "votes": [{"alpha": 1, "beta": 1, "gamma": 1}],
         "membership": {
             "stored": False,
             "number": 0,

@@ -60,6 +60,13 @@ BODY: Final[dict[str, Any]] = {
         ],
     },
     "postgresql_problems": [{"node": "beta", "code": "replay_paused", "cause": "x", "remedy": "y"}],
+    "failover": {
+        "state": "ready",
+        "candidates": ["beta"],
+        "problems": [
+            {"node": "beta", "code": "hook_failed", "text": "x", "remedy": "y", "blocking": False}
+        ],
+    },
     "last_reload": {"at": "2026-01-01T00:00:00.000Z", "ok": True, "restart": []},
     "services": {
         "waiting": "",

@@ -203,3 +203,18 @@ def test_a_service_that_does_not_run_is_a_problem_unless_it_is_planned_work() ->
     app["stopped"] = {"by": "ann", "reason": "upgrade"}
     assert (titles(overview_of(body)), exit_code(normalize(body))) == ([], 0)
     assert MaintenanceRow("service", "app", "ann", "upgrade", "") in overview_of(body).maintenance
+
+
+def test_a_lost_failover_is_a_problem_and_a_slow_disk_a_note() -> None:
+    problems = [
+        {"node": "beta", "code": code, "text": text, "remedy": "fix it", "blocking": False}
+        for code, text in (("disk_hung", "it hangs"), ("disk_slow", "it is slow"))
+    ]
+    body = well(failover={"state": "not_ready", "candidates": [], "problems": problems})
+    seen = overview_of(body)
+    assert (seen.failover, seen.successors) == ("NOT READY: it hangs", ())
+    assert seen.problems == (
+        (Severity.CARE, "Failover is not ready: it hangs", "fix it"),
+        (Severity.NOTE, "it is slow", "fix it"),
+    )
+    assert exit_code(normalize(body)) == 1

@@ -48,6 +48,8 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "work"): None,
         ("Hello", "commands"): None,
         ("Hello", "runner_note"): (),
+        ("Hello", "findings"): None,
+        ("Hello", "unreachable"): (),
         ("Hello", "hook_runs"): False,
         ("Hello", "left_out"): (),
         ("Hello", "history"): False,

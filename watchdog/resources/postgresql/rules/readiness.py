@@ -229,6 +229,23 @@ class ReadinessRules:
             for problem in self._synchronous(facts):
                 yield ObservedProblem(node, problem, BRIEF_MS)
 
+    def confirming(self, facts: Mapping[str, Any]) -> tuple[int, list[str]] | None:
+        """On a synchronous primary: how many of which members can confirm a commit by themselves.
+
+        A listed standby that is not a member never answers in a failover, so it lowers the number.
+        """
+        need, written = synchronous.read(facts["synchronous"])
+        if not need or facts["role"] != "primary":
+            return None
+        listed, names = {name.lower() for name in written}, self.standby_names()
+        strangers = listed - {ANY_NAME, *self._members, *names.values()}
+        nodes = [
+            node
+            for node in self._members
+            if node != self._node and listed & {ANY_NAME, node, names.get(node, node)}
+        ]
+        return max(1, need - len(strangers)), nodes
+
     def advice(self, settings: ServerSettings) -> Iterator[str]:
         """Yield warnings about settings that are deliberate or not yet harmful."""
         is_delayed = settings.running.get("recovery_min_apply_delay", "0") != "0"

@@ -67,6 +67,8 @@ class ReplicationStats:
         if not self._plan.takes_over:
             advice = [f"{problem.cause}; {problem.remedy}" for problem in self._installation]
             return facts | {"advice": advice, postgresql.KEY: []}
+        if "synchronous" in facts:
+            self._state.publish(postgresql.SYNCHRONOUS_KEY, self._rules.confirming(facts))
         problems = self._publish_problems(facts, now_ms)
         return facts | {"advice": self._advice(facts), postgresql.KEY: problems}
 

@@ -48,6 +48,7 @@ def test_a_healthy_cluster_has_a_short_status() -> None:
         "  gamma  10.0.0.13:9000  STANDBY      witness      1    0.0 s  0.42 ms  -     yes",
         "VIP db 10.0.0.100/24: held here",
         "quorum: 3 present, 2 needed; lease left 812 ms; scheduling rt; gate nft",
+        "failover: ready (beta)",
         "last move: beta -> alpha, seen by alpha at 2026-01-02T03:04:05.678Z: kernel update",
     ]
 
@@ -107,6 +108,7 @@ def test_all_problems_are_listed() -> None:
         "quorum LOST: 1 present, 2 needed; scheduling rt; gate nft",
         "memory: no stored election state; recovering it from the other nodes",
         "waiting for: beta, gamma (new cluster: `quorumdog form`; to join: `quorumdog node add`)",
+        "failover: unknown: this node has no quorum",
         "refused: wrong_key x3, last from 10.0.0.99",
         "warning: SPLIT_BRAIN: two leaders met",
         "warning: running as root",
@@ -285,7 +287,7 @@ def test_every_check_has_its_age() -> None:
     }
     client = {"name": "mine", "uid": 1000, "pid": 42, "builtin": False, "verdicts": {}}
     lines = render(health_body(details=details, clients=[client])).splitlines()
-    assert lines[5:-2] == [
+    assert lines[5:-3] == [
         "  CHECK     VERDICT  FOR     LAST RUN   FAILED  ON FAIL       DETAIL",
         "  postgres  up       2 h     0.4 s ago  0       release       pid 4711 (+2)",
         "  web       down     12.0 s  2.0 s ago  3       priority:-10  http: status 500",
@@ -600,3 +602,42 @@ def test_replay_lag_is_shown_on_both_sides() -> None:
     )
     (line,) = postgresql_text(role="standby", behind_bytes=0, replay_paused=True, **lag)
     assert line.endswith("0 B behind (replay lag 2.0 kB); replay is paused")
+
+
+def with_beta(**changes: Any) -> dict[str, Any]:
+    core = core_status()
+    core["nodes"][1] |= changes
+    return body(nodes=core["nodes"])
+
+
+def test_a_lost_failover_is_followed_by_its_remedy_and_exits_with_1() -> None:
+    said = with_beta(findings=(("vip_link_down", "eth1 is down"), ("disk_full", "")))
+    line = "failover: NOT READY: beta cannot serve a VIP: eth1 is down"
+    assert render(said).splitlines()[-4:-1] == [
+        line,
+        "remedy: check `ip link` on beta, the cable and the switch",
+        "failover problem: the disk of beta is full; free some space there",
+    ]
+    assert (exit_code(said), verdict(said)) == (1, [f"! {line}"])
+
+
+@pytest.mark.parametrize(
+    ("beta", "line", "code"),
+    [
+        ({"drained": True}, "maintenance: beta is drained", 0),
+        ({"findings": (("disk_slow", ""),)}, "ready (beta)", 0),
+        ({"findings": (("starting", ""),)}, "unknown: beta has not checked its services yet", 0),
+        ({"eligible": False, "reason_code": ReasonCode.VETOED}, "ready (beta)", 1),
+    ],
+)
+def test_the_exit_code_follows_the_failover_readiness(beta, line, code) -> None:
+    """A switchover to a vetoed node is refused, so that must not look healthy."""
+    said = with_beta(**beta)
+    assert f"failover: {line}" in render(said).splitlines()
+    assert exit_code(said) == code
+
+
+def test_an_older_daemon_has_no_failover_line() -> None:
+    said = body()
+    del said["failover"]
+    assert ("failover" in render(said), exit_code(said)) == (False, 0)

@@ -38,7 +38,7 @@ def test_reply_has_every_field_that_is_documented() -> None:
         "authkey_fingerprint", "key", "past_alarms", "planned_work",
         "membership",
         "coordinator_ready", "hook_runs_s", "hook_timeout_s",
-        "handover_timeout_s", "postgresql", "postgresql_problems", "services",
+        "handover_timeout_s", "postgresql", "postgresql_problems", "services", "failover",
     }  # fmt: skip
     rows: Any = body["nodes"]
     assert set(rows[0]) == {

@@ -214,3 +214,18 @@ def test_a_delayed_standby_that_does_not_stream_is_a_problem_if_it_is_the_only_o
 def test_a_server_needs_either_a_rewind_or_a_clone(rejoin, has_tablespaces, count) -> None:
     found = rejoin_problems(rejoin, [], can_rewind=False, has_tablespaces=has_tablespaces)
     assert len(list(found)) == count
+
+
+@pytest.mark.parametrize(
+    ("names", "confirming"),
+    [
+        ("", None),
+        ("ANY 1 (a, B, c)", (1, ["b", "c"])),
+        ("2 (*)", (2, ["b", "c", "d"])),
+        ("ANY 2 (b, c, barman)", (1, ["b", "c"])),
+    ],
+)
+def test_the_primary_tells_which_members_a_failover_needs(names, confirming) -> None:
+    observer = Observer("a", "abcd")
+    facts = stats.facts(sample(synchronous=names), observer.others, {})
+    assert observer.rules.confirming(facts) == confirming

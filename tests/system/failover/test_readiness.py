@@ -1,0 +1,44 @@
+"""`status` predicts the next failover, with the same answer on every node."""
+
+import pytest
+
+from harness.cluster import run_cluster
+from tests.system.operator_actions import quorumdog
+
+pytestmark = pytest.mark.root
+
+
+def test_latent_faults_are_reported_by_every_node_until_they_are_repaired() -> None:
+    with run_cluster(3, nodes={"gamma": 'role = "witness"'}) as cluster:
+        leader = cluster.wait_healthy()
+        standby = "beta" if leader == "alpha" else "alpha"
+
+        def expect(state, *codes) -> None:
+            def is_reported(name) -> bool:
+                found = cluster.status(name)["failover"]
+                seen = {one["code"] for one in found["problems"]} - {"disk_slow"}  # a busy machine
+                return (found["state"], seen) == (state, {*codes})
+
+            cluster.cluster.interrupt.wait(state, lambda: all(map(is_reported, cluster.names)), 20)
+
+        expect("ready")
+        cluster.block(standby, "gamma")
+        cluster.block("gamma", standby)
+        expect("not_ready", "link_down")
+        shown = quorumdog(cluster, leader, "status")
+        assert shown.returncode == 1
+        assert f"failover: NOT READY: {standby} and gamma cannot reach each other\n" in shown.stdout
+        cluster.unblock(standby, "gamma")
+        cluster.unblock("gamma", standby)
+        expect("ready")
+
+        state = cluster.cluster.config("gamma").parent / "data" / "state"
+        state.rename(state.with_name("away"))
+        expect("ready", "state_file_unusable")
+        assert quorumdog(cluster, leader, "status").returncode == 1
+        state.with_name("away").rename(state)
+        expect("ready")
+        shown = quorumdog(cluster, "gamma", "status")
+        assert (shown.returncode, f"failover: ready ({standby})\n" in shown.stdout) == (0, True)
+        cluster.cut(leader)
+        assert cluster.wait_coordinator(other_than=leader) == standby

@@ -1,0 +1,233 @@
+"""The failover readiness: every node gives the same verdict, and a failover confirms it."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.scenarios.story import Story
+from watchdog.child.packets import ReadyChecked, Warned
+from watchdog.core import events
+from watchdog.core.failover import Workloads, assess, voting_quorum
+from watchdog.resources.api import KEEPER
+from watchdog.status.failover import headline
+from watchdog.status.postgresql import ConfirmingMembers, NodeProblem
+
+THREE = "nodes 3"
+WITNESSED = "nodes 3; witness c"
+FIVE = "nodes 5"
+NO_WORKLOADS = Workloads()
+
+
+class SelfTestedCluster:
+    """Scripted nodes, led by a, that have passed their self-test unless they are `old`."""
+
+    def __init__(self, shape, old="") -> None:
+        self.story = Story()
+        self.do(shape)
+        self.names = [*self.story.world.machines]
+        self.do(f"start {' '.join(self.names)}; settle; expect-one-coordinator a")
+        for name in self.names:
+            if name not in old:
+                self.finds(name)
+
+    def do(self, commands) -> None:
+        for command in filter(None, commands.split(";")):
+            self.story.tell(command)
+
+    def post(self, name, event) -> None:
+        self.story.machine(name).post(event)
+        self.do("tick 20ms")
+
+    def finds(self, name, *codes) -> None:
+        self.post(name, events.SelfTested(tuple((code, "why") for code in codes)))
+
+    def status(self, name):
+        return self.story.machine(name).node.status()
+
+    def verdict(self, workloads=NO_WORKLOADS):
+        """Return the verdict, which must be the same on all nodes that follow the coordinator."""
+        running = [name for name in self.names if self.story.machine(name).node]
+        following = [x for x in map(self.status, running) if x["coordinator"] == "a"]
+        first, *others = [assess(status, workloads) for status in following]
+        assert others == [first] * len(others)
+        return first
+
+    def line(self, workloads=NO_WORKLOADS) -> str:
+        return headline(self.verdict(workloads))
+
+    def successor(self):
+        self.do("crash a; tick 6s")
+        return next(iter(self.story.world.vip_holders()), None)
+
+    def follow_postgresql(self) -> None:
+        """Make every other node report a standby that follows a."""
+        for name in self.names:
+            why = "" if name == "a" else "PostgreSQL: a standby of a"
+            self.post(name, events.StandingReported(KEEPER, 0, "", why, "postgresql"))
+            self.post(name, events.PreparationReported(is_needed=not why, is_heir=bool(why)))
+
+
+NO_QUORUM = "unavailable: the other members have no quorum without a"
+
+
+@pytest.mark.parametrize(
+    ("shape", "fault", "line"),
+    [
+        (THREE, "", "ready (b, c)"),
+        (WITNESSED, "", "ready (b)"),
+        (THREE, "crash c", "NOT READY: c is not reachable"),
+        (WITNESSED, "crash c", "NOT READY: c is not reachable"),
+        (THREE, "cut b c", "NOT READY: b and c cannot reach each other"),
+        (FIVE, "crash e", "ready (b, c, d)"),
+        (FIVE, "crash e; cut b c", "ready (d)"),
+        (FIVE, "crash e; crash d", "NOT READY: d is not reachable"),
+        (FIVE, "cut b d; cut b e; cut c d; cut c e", "NOT READY: b and d cannot reach each other"),
+        (THREE, "verdict b b dead", "ready (c)"),
+        (WITNESSED, "verdict b b dead", "NOT READY: b is not eligible: "),
+        (WITNESSED, "veto b gateway", "ready (b)"),
+        (WITNESSED, "vip-link b missing", "NOT READY: b cannot serve a VIP: "),
+        (WITNESSED, "freeze-guardian b; tick 11s", "NOT READY: b cannot take over: the guardian"),
+        (WITNESSED, "uplink c down", "NOT READY: c cannot vote: its cluster address"),
+        (WITNESSED, "drain b 100s", "maintenance: b is drained"),
+        (THREE, "drain b 100s", "ready (c)"),
+        (THREE, "drain b 100s; tick 1s; crash b", "maintenance: b is drained"),
+        (WITNESSED, "drain b 100s; tick 1s; crash c", "NOT READY: c is not reachable"),
+        (WITNESSED, "pause 100s", "ready (b)"),
+        (WITNESSED, "service a", "unavailable: the VIPs move only after their service has moved"),
+        (WITNESSED, "service a; crash c", "NOT READY: c is not reachable"),
+        ("nodes 1", "", "unavailable: a is the only member that can be coordinator"),
+        ("nodes 2", "", NO_QUORUM),
+        ("nodes 2; tie-breaker a", "", NO_QUORUM),
+        ("nodes 2; tie-breaker b; priority a 9", "", "ready (b)"),
+    ],
+)
+def test_the_verdict_predicts_the_failover(shape, fault, line) -> None:
+    cluster = SelfTestedCluster(shape)
+    cluster.do(f"{fault}; tick 3s")
+    verdict = cluster.verdict()
+    assert headline(verdict).startswith(line)
+    assert cluster.successor() in (verdict["candidates"] or [None])
+
+
+@pytest.mark.parametrize("code", ["disk_failing", "disk_hung"])
+def test_a_node_that_cannot_write_is_not_counted(code) -> None:
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.finds("c", code)
+    assert cluster.verdict()["state"] == "not_ready"
+    assert cluster.verdict()["problems"][0]["code"] == code
+    assert cluster.status("c")["alarms"] == [["SELF_TEST_FAILED", "why"]]
+    assert voting_quorum(cluster.status("b")) == {"have": 2, "need": 2, "ok": True}
+    cluster.finds("c")
+    assert cluster.verdict() == {"state": "ready", "candidates": ["b"], "problems": []}
+    assert cluster.status("c")["alarms"] == []
+
+
+@pytest.mark.parametrize("code", ["disk_slow", "disk_full", "of_a_later_version"])
+def test_a_harmless_finding_is_named_but_blocks_nothing(code) -> None:
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.finds("b", code)
+    (problem,) = cluster.verdict()["problems"]
+    assert (problem["node"], problem["code"], problem["blocking"]) == ("b", code, False)
+    assert cluster.line() == "ready (b)"
+
+
+def test_the_disk_of_the_coordinator_does_not_matter() -> None:
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.finds("a", "disk_failing")
+    assert cluster.line() == "ready (b)"
+
+
+def test_a_survivor_that_reaches_only_a_node_without_a_vote_has_no_quorum() -> None:
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.do("uplink c down; tick 2s; crash a; tick 3s")
+    assert voting_quorum(cluster.status("b")) == {"have": 1, "need": 2, "ok": False}
+    assert headline(assess(cluster.status("b"), NO_WORKLOADS)) == "unknown: this node has no quorum"
+
+
+def test_the_verdict_agrees_with_a_switchover_after_a_check_has_recovered() -> None:
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.do("verdict b b dead; tick 1s; verdict b b alive; tick 100ms; switchover b; tick 200ms")
+    assert cluster.line() == "NOT READY: b is not eligible: healthy for less than a second"
+    cluster.do("tick 800ms")
+    assert cluster.line() == "ready (b)"
+    cluster.do("switchover b; tick 1s; expect-one-coordinator b")
+
+
+@pytest.mark.parametrize(
+    ("old", "detail"), [("", "hook /up: is missing"), ("b", "alarm NOT_READY")]
+)
+def test_a_broken_hook_is_reported_also_by_an_old_peer(old, detail) -> None:
+    cluster = SelfTestedCluster(WITNESSED, old)
+    cluster.post("b", ReadyChecked(0, ok=False, reason="hook /up: is missing"))
+    assert cluster.line() == f"NOT READY: b cannot take over: {detail}"
+
+
+def test_one_new_peer_is_enough_to_find_a_cut() -> None:
+    cluster = SelfTestedCluster(THREE, old="c")
+    assert cluster.line() == "ready (b, c)"
+    cluster.do("cut b c; tick 2s")
+    assert cluster.line() == "NOT READY: b and c cannot reach each other"
+
+
+def test_an_arp_cache_blocks_every_candidate_but_costs_no_vote() -> None:
+    cluster = SelfTestedCluster(THREE)
+    cluster.post("a", Warned("arp_cache", "a switch answers"))
+    assert cluster.line().startswith("NOT READY: no other node would take the VIPs from a")
+    assert voting_quorum(cluster.status("b"))["have"] == 3
+
+
+def test_a_dead_runner_loses_its_vote_only_with_fencing() -> None:
+    cluster = SelfTestedCluster(THREE)
+    cluster.finds("c", "runner_down")
+    assert cluster.line() == "ready (b)"
+    assert cluster.line(Workloads(has_fence=True)).startswith("NOT READY: c cannot manage")
+
+
+def test_a_joint_member_list_needs_both_quorums() -> None:
+    status = SelfTestedCluster(THREE).status("a")
+    status["votes"].append({"a": 1, "b": 1})
+    assert headline(assess(status, NO_WORKLOADS)) == NO_QUORUM
+
+
+@pytest.mark.parametrize(
+    ("node", "code", "confirming", "line"),
+    [
+        ("b", "login_refused", 0, "ready (c)"),
+        ("b", "slot_missing", 0, "ready (b, c)"),
+        ("b", "keeper_down", 0, "NOT READY: PostgreSQL on b: cause"),
+        ("a", "disk_full", 0, "ready (b, c)"),
+        ("a", "synchronous_blocks_failover", 0, "NOT READY: PostgreSQL on a: cause"),
+        ("b", "server_down", 1, "NOT READY: PostgreSQL on b: cause"),
+        ("b", "server_down", 2, "ready (c)"),
+        ("b", "not_streaming", 1, "ready (c)"),
+    ],
+)
+def test_postgresql_problems_count_by_their_effect(node, code, confirming, line) -> None:
+    cluster = SelfTestedCluster(THREE)
+    cluster.follow_postgresql()
+    workloads = Workloads(promotes=True, confirming=ConfirmingMembers(confirming, ("b", "c")))
+    assert cluster.line(workloads) == "ready (b, c)"
+    problems = [NodeProblem(node, code, "cause", "remedy")]
+    assert cluster.line(workloads._replace(postgresql=problems)) == line
+
+
+def test_a_standby_reports_a_second_reason_for_being_ineligible() -> None:
+    """Otherwise a witness would conclude that another program promotes the server."""
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.follow_postgresql()
+    cluster.do("verdict b b dead; tick 1s; verdict b b alive; tick 100ms")
+    assert cluster.line() == "NOT READY: b is not eligible: healthy for less than a second"
+
+
+@pytest.mark.parametrize(("work", "state"), [("", "not_ready"), ("pause 100s", "maintenance")])
+def test_a_stopped_standby_is_expected_only_during_a_pause(work, state) -> None:
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.follow_postgresql()
+    context = cluster.story.machine("b").node._parts.ctx
+    object.__setattr__(
+        context, "settings", replace(context.settings, consent_wait_ns=1, has_keeper=True)
+    )
+    cluster.do(f"{work}; tick 1s")
+    cluster.post("b", events.PreparationReported())
+    verdict = cluster.verdict()
+    assert (verdict["state"], verdict["problems"][0]["code"]) == (state, "not_following")

@@ -1,0 +1,71 @@
+"""Collects what this node has found that could keep it from voting or taking over.
+
+A finding is a code and a text. The findings are sent to all peers, so that `watchdog.core.failover`
+reaches the same verdict on every node. They never influence an election.
+"""
+
+from typing import Final
+
+from watchdog.core.components import NodeComponents
+from watchdog.core.events import SelfTested
+from watchdog.core.health.sources import NOT_SEEN
+from watchdog.status import legacy
+from watchdog.status.failover import ALARM_CODES, WITHOUT_ALARM, FailoverCode
+from watchdog.status.reasons import ReasonCode
+from watchdog.timing.instant import Instant
+
+SELF_TEST_FAILED: Final = "SELF_TEST_FAILED"
+FINDINGS_MAX: Final = 8
+TEXT_BYTES_MAX: Final = 256
+
+Findings = tuple[tuple[str, str], ...]
+
+
+def record_self_test(parts: NodeComponents, event: SelfTested) -> None:
+    """Store the result of the node's periodic self-test, and raise or clear its alarm."""
+    parts.self_test = event.findings
+    if texts := [text for code, text in event.findings if code not in WITHOUT_ALARM]:
+        parts.out.alarm(SELF_TEST_FAILED, "; ".join(texts))
+    else:
+        parts.out.clear_alarm(SELF_TEST_FAILED)
+
+
+def own_findings(parts: NodeComponents, now: Instant) -> Findings | None:
+    """Return the code and text of each local obstacle to a failover; None before any self-test."""
+    eligibility, alarms = parts.eligibility, parts.out.alarms
+    if parts.self_test is None:
+        return None
+    workload = _workload_finding(parts, now) if eligibility.elsewhere else None
+    if not (parts.self_test or alarms or workload or eligibility.vip_links.down):
+        return ()  # the usual case, and this function runs in every step
+    found = [*parts.self_test, *filter(None, [workload])]
+    if eligibility.vip_links.down:  # its alarm is delayed
+        found.append((FailoverCode.VIP_LINK_DOWN, eligibility.vip_links.why))
+    codes = {code for code, _ in found}
+    found += [
+        (code, alarms[name])
+        for name, code in ALARM_CODES.items()
+        if name in alarms and code not in codes
+    ]
+    return tuple((str(code), _shortened(text)) for code, text in found[:FINDINGS_MAX])
+
+
+def _workload_finding(parts: NodeComponents, now: Instant) -> tuple[str, str] | None:
+    """Return why this node could not lead even if the coordinator's workloads were gone."""
+    eligibility, why = parts.eligibility, parts.eligibility.elsewhere
+    if why is NOT_SEEN:
+        return FailoverCode.STARTING, ""
+    if eligibility.is_waiting:  # peers see only that it is a standby, not what else is wrong
+        why = eligibility.ineligibility_reason(now, is_prepared=True)
+        if why is None:
+            return None
+        is_veto = why.code is ReasonCode.VETOED
+        return FailoverCode.LAST_RESORT if is_veto else FailoverCode.INELIGIBLE, why.text
+    promotes = parts.ctx.settings.consent_wait_ns > 0
+    if promotes and why and why.code is ReasonCode.POSTGRESQL:
+        return FailoverCode.NOT_FOLLOWING, legacy.detail(why.text)
+    return None
+
+
+def _shortened(text: str) -> str:
+    return text.encode(errors="replace")[:TEXT_BYTES_MAX].decode(errors="ignore")

@@ -1,0 +1,210 @@
+"""Periodically tests whether this node could store a vote, and whether its service runner works.
+
+The disk is tested as a vote uses it: by overwriting one block of an open file in `data_dir` and
+flushing it. The test runs in a thread, and at most one such thread exists. A coordinator does not
+write: a process cannot exit while a thread waits for a disk, and a late exit delays a failover.
+"""
+
+import asyncio
+import contextlib
+import errno
+import os
+import tempfile
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from watchdog.core.events import SelfTested
+from watchdog.shell.inbox import Inbox
+from watchdog.shell.storage.state_file import FILE_NAME
+from watchdog.status.failover import FailoverCode
+from watchdog.system.slot_file import DISK, Disk
+from watchdog.timing import clock
+from watchdog.timing.instant import MS
+
+PERIOD_S: Final = 5.0
+RETRY_S: Final = 1.0
+"""The interval while a result needs confirmation, or while a failure lasts."""
+HUNG_RETRIES: Final = 6
+"""The disk counts as hung if a test is still running after this many retry intervals."""
+SLOW_MS: Final = 100
+SLOW_SAMPLES: Final = 3
+"""How many consecutive flushes must be slow. A single one is normal on a busy machine."""
+RUNNER_SAMPLES: Final = 5
+"""How many consecutive tests must miss the service runner, which may only be restarting."""
+BLOCK_SIZE: Final = 512
+NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
+BAD_PATH: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.EISDIR)
+"""Errors that affect only a new process, because this one keeps the state file open."""
+DISK_ERRORS: Final = (errno.EIO, errno.EROFS, errno.EPERM, errno.ESTALE, errno.EUCLEAN)
+
+
+class DiskSample(NamedTuple):
+    """The result of one test of the disk. `flush_ms` is 0 if nothing was written."""
+
+    code: FailoverCode | None = None
+    text: str = ""
+    flush_ms: int = 0
+
+
+class DiskProbe:
+    """Tests the file system of the election state file in `directory`. `sample` may block."""
+
+    def __init__(self, directory: Path, disk: Disk = DISK) -> None:
+        self._directory = directory
+        self._disk = disk
+        self._fd: int | None = None
+        """A nameless file, which needs no space once it is written and leaves nothing behind."""
+
+    def sample(self, *, writes: bool) -> DiskSample:
+        found = self._inspect()
+        if not writes or found.code is FailoverCode.DISK_FAILING:
+            return found
+        is_new = self._fd is None
+        try:
+            return found._replace(flush_ms=self._write())
+        except OSError as error:
+            if error.errno in DISK_ERRORS or not is_new:  # a copy-on-write file system may be full
+                return _failure(FailoverCode.DISK_FAILING, self._directory, error)
+            self._close()
+            if error.errno in NO_SPACE:
+                return _failure(FailoverCode.DISK_FULL, self._directory, error)
+            return found
+
+    def _inspect(self) -> DiskSample:
+        """Check that the state file could be opened for writing, and that some space is free."""
+        path = self._directory / FILE_NAME
+        try:
+            space = os.statvfs(path)
+            if not os.access(path, os.W_OK):  # only opening it gives the reason
+                self._disk.close(self._disk.open(str(path), create=False))
+        except OSError as error:
+            if error.errno in BAD_PATH:
+                return _failure(FailoverCode.STATE_FILE_UNUSABLE, path, error)
+            if error.errno in DISK_ERRORS:
+                return _failure(FailoverCode.DISK_FAILING, path, error)
+            return DiskSample()
+        if space.f_blocks and not space.f_bavail:
+            return DiskSample(FailoverCode.DISK_FULL, f"{self._directory} has no free space")
+        return DiskSample()
+
+    def _write(self) -> int:
+        if self._fd is None:
+            with tempfile.TemporaryFile(dir=self._directory) as file:
+                self._fd = os.dup(file.fileno())
+        began_ns = clock.now().boot_ns
+        self._disk.write(self._fd, began_ns.to_bytes(BLOCK_SIZE), 0)
+        self._disk.sync(self._fd)
+        return (clock.now().boot_ns - began_ns) // MS
+
+    def _close(self) -> None:
+        if self._fd is not None:
+            with contextlib.suppress(OSError):
+                self._disk.close(self._fd)
+        self._fd = None
+
+
+def _failure(code: FailoverCode, path: Path, error: OSError) -> DiskSample:
+    return DiskSample(code, f"{path}: {(error.strerror or str(error)).lower()}")
+
+
+class SelfTestHistory:
+    """Turns consecutive test results into findings, and ignores short disturbances. No I/O."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._sample = DiskSample()
+        self._slow: list[int] = []
+        """The durations in ms of the latest flushes, as long as all of them were slow."""
+        self._shown_ms = 0
+        self._runner_misses = 0
+
+    def sampled(self, sample: DiskSample) -> None:
+        self._sample = sample
+        is_slow = sample.flush_ms >= SLOW_MS
+        self._slow = [*self._slow, sample.flush_ms][-SLOW_SAMPLES:] if is_slow else []
+        least_ms = min(self._slow) if len(self._slow) == SLOW_SAMPLES else 0
+        # Every change is sent to all peers, so the figure follows only large ones.
+        if not self._shown_ms / 2 < least_ms < self._shown_ms * 2:
+            self._shown_ms = round(least_ms, -1)
+
+    def hung(self) -> None:
+        text = f"a write to {self._directory} takes more than {HUNG_RETRIES * RETRY_S:g} s"
+        self.sampled(DiskSample(FailoverCode.DISK_HUNG, text))
+
+    def runner_seen(self, *, is_missing: bool) -> None:
+        self._runner_misses = self._runner_misses + 1 if is_missing else 0
+
+    @property
+    def is_settled(self) -> bool:
+        """False while a result needs confirmation, or a failure should be retested soon."""
+        is_failing = self._sample.code not in (None, FailoverCode.DISK_FULL)
+        return not (is_failing or self._runner_misses or 0 < len(self._slow) < SLOW_SAMPLES)
+
+    @property
+    def findings(self) -> tuple[tuple[str, str], ...]:
+        found = [(self._sample.code, self._sample.text)] if self._sample.code else []
+        if self._shown_ms:
+            text = f"a flush in {self._directory} takes about {self._shown_ms} ms"
+            found.append((FailoverCode.DISK_SLOW, text))
+        if self._runner_misses >= RUNNER_SAMPLES:
+            found.append((FailoverCode.RUNNER_DOWN, "the service runner is not running or hangs"))
+        return tuple((code.value, text) for code, text in found)
+
+
+class SelfTest:
+    """Runs the tests of `directory` and of the service runner, and reports changes to the core."""
+
+    def __init__(
+        self,
+        directory: Path,
+        inbox: Inbox,
+        *,
+        is_coordinator: Callable[[], bool],
+        is_runner_missing: Callable[[], bool],
+        disk: Disk = DISK,
+    ) -> None:
+        self._probe = DiskProbe(directory, disk)
+        self._history = SelfTestHistory(directory)
+        self._inbox = inbox
+        self._is_coordinator = is_coordinator
+        self._is_runner_missing = is_runner_missing
+        self._last: SelfTested | None = None
+
+    async def run(self) -> None:
+        self._publish()
+        await asyncio.sleep(RETRY_S)  # the first writes of the election state come first
+        while True:
+            await self._test_disk()
+            self._publish()
+            await asyncio.sleep(PERIOD_S if self._history.is_settled else RETRY_S)
+
+    async def _test_disk(self) -> None:
+        loop = asyncio.get_running_loop()
+        result: asyncio.Future[DiskSample] = loop.create_future()
+        arguments = (loop, result, not self._is_coordinator())
+        threading.Thread(target=self._work, args=arguments, name="self-test", daemon=True).start()
+        retries = 0  # counted rather than timed, so that a stopped process is not a hung disk
+        while not (await asyncio.wait({result}, timeout=RETRY_S))[0]:
+            retries += 1
+            if retries >= HUNG_RETRIES:
+                self._history.hung()
+            self._publish()
+        if retries < HUNG_RETRIES:
+            self._history.sampled(result.result())
+
+    def _work(
+        self, loop: asyncio.AbstractEventLoop, result: asyncio.Future[DiskSample], writes: bool
+    ) -> None:
+        sample = self._probe.sample(writes=writes)
+        # The loop may have been closed while this thread waited for a slow disk.
+        with contextlib.suppress(RuntimeError):
+            loop.call_soon_threadsafe(result.set_result, sample)
+
+    def _publish(self) -> None:
+        self._history.runner_seen(is_missing=self._is_runner_missing())
+        event = SelfTested(self._history.findings)
+        if event != self._last:
+            self._last = event
+            self._inbox.put_local(event)

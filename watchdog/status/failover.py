@@ -1,0 +1,106 @@
+"""The states and problem codes of the failover readiness in a status reply.
+
+The values are public: they appear in peer messages, status replies and metrics (docs/operations.md,
+"Failover readiness").
+"""
+
+from enum import StrEnum
+from typing import Final
+
+from watchdog.status.reply import FailoverProblem, FailoverStatus, StatusReply
+
+
+class FailoverState(StrEnum):
+    READY = "ready"
+    """If the coordinator died now, one of the candidates would take over."""
+    NOT_READY = "not_ready"
+    MAINTENANCE = "maintenance"
+    """Only a drain or a pause prevents a failover."""
+    UNAVAILABLE = "unavailable"
+    """The configuration allows no automatic failover from the current coordinator."""
+    UNKNOWN = "unknown"
+
+
+class FailoverCode(StrEnum):
+    # Found by the affected node, and sent to its peers.
+    DISK_FAILING = "disk_failing"
+    DISK_HUNG = "disk_hung"
+    DISK_SLOW = "disk_slow"
+    DISK_FULL = "disk_full"
+    STATE_FILE_UNUSABLE = "state_file_unusable"
+    STORAGE_BAD = "storage_bad"
+    GUARDIAN_SILENT = "guardian_silent"
+    CANNOT_ESCALATE = "cannot_escalate"
+    HOOK_FAILED = "hook_failed"
+    VIP_LINK_DOWN = "vip_link_down"
+    RUNNER_DOWN = "runner_down"
+    AGENT_UNUSABLE = "agent_unusable"
+    SERVICE_FAILED = "service_failed"
+    CONFIG_FILE_INVALID = "config_file_invalid"
+    KEY_FILE_OUTDATED = "key_file_outdated"
+    NOT_FOLLOWING = "not_following"
+    STARTING = "starting"
+    ARP_CACHE = "arp_cache"
+    VIP_CONFLICT = "vip_conflict"
+
+    # Derived from the state of the cluster.
+    UNREACHABLE = "unreachable"
+    LINK_DOWN = "link_down"
+    CANNOT_VOTE = "cannot_vote"
+    INELIGIBLE = "ineligible"
+    LAST_RESORT = "last_resort"
+    DRAINED = "drained"
+    STANDBYS_MISSING = "standbys_missing"
+    NO_COORDINATOR = "no_coordinator"
+    NO_OTHER_MEMBER = "no_other_member"
+    NO_QUORUM = "no_quorum"
+    EXTERNAL = "external"
+
+
+POSTGRESQL_PREFIX: Final = "postgresql_"
+"""Precedes the code of a problem that a node's PostgreSQL manager reports."""
+
+ALARM_CODES: Final = {
+    "STORAGE_BAD": FailoverCode.STORAGE_BAD,
+    "GUARDIAN_SILENT": FailoverCode.GUARDIAN_SILENT,
+    "NOT_READY": FailoverCode.CANNOT_ESCALATE,
+    "VIP_LINK_DOWN": FailoverCode.VIP_LINK_DOWN,
+    "ARP_CACHE": FailoverCode.ARP_CACHE,
+    "AGENT_UNUSABLE": FailoverCode.AGENT_UNUSABLE,
+    "SERVICE_FAILED": FailoverCode.SERVICE_FAILED,
+    "HOOK_FAILED": FailoverCode.HOOK_FAILED,
+    "VIP_CONFLICT": FailoverCode.VIP_CONFLICT,
+    "CONFIG_FILE_INVALID": FailoverCode.CONFIG_FILE_INVALID,
+    "KEY_FILE_OUTDATED": FailoverCode.KEY_FILE_OUTDATED,
+}
+"""The alarms that concern a failover, with their problem codes."""
+WITHOUT_ALARM: Final = (FailoverCode.DISK_SLOW, FailoverCode.DISK_FULL)
+"""The results of a node's self-test that raise no alarm, because a failover still works."""
+
+
+def headline(failover: FailoverStatus) -> str:
+    """Return the verdict in one line, such as `ready (b, c)` or `NOT READY: b is not reachable`."""
+    state, cause = failover["state"], main_problem(failover)
+    if state == FailoverState.READY:
+        return f"ready ({', '.join(failover['candidates'])})"
+    words = "NOT READY" if state == FailoverState.NOT_READY else state
+    return f"{words}: {cause['text']}" if cause else words
+
+
+def main_problem(failover: FailoverStatus) -> FailoverProblem | None:
+    """Return the problem that explains why no failover is possible; None if one is."""
+    is_ready = failover["state"] == FailoverState.READY
+    return None if is_ready else next(iter(failover["problems"]), None)
+
+
+def degradations(body: StatusReply) -> list[FailoverProblem]:
+    """Return the failover problems that make `quorumdog status` exit with 1 by themselves.
+
+    These are the cause of a lost failover, and failed checks that would make a switchover fail.
+    """
+    failover = body["failover"]
+    if failover is None:
+        return []
+    if failover["state"] == FailoverState.NOT_READY:
+        return failover["problems"][:1]
+    return [one for one in failover["problems"] if one["code"] == FailoverCode.LAST_RESORT]
