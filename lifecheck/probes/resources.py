@@ -30,11 +30,13 @@ class UsageLimit:
 
 class UsageProbe:
     def __init__(
-        self, doing: str, limit: UsageLimit, read: Callable[[], tuple[float, str]]
+        self, verb: str, subject: str, limit: UsageLimit, read: Callable[[], tuple[float, str]]
     ) -> None:
-        self.doing = doing
+        """`verb` and `subject` describe the probe in messages, such as "checking" and a path."""
+        self.doing = f"{verb} {subject}"
+        self._subject = subject
         self._limit, self._read = limit, read
-        self._offload: ThreadRunner[tuple[float, str]] = ThreadRunner(doing)
+        self._offload: ThreadRunner[tuple[float, str]] = ThreadRunner(self.doing)
 
     async def run(self) -> ProbeOutcome:
         try:
@@ -42,9 +44,7 @@ class UsageProbe:
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except OSError as error:
-            return ProbeOutcome(
-                False, messages.describe_error(error, self.doing.removeprefix("checking "))
-            )
+            return ProbeOutcome(False, messages.describe_error(error, self._subject))
         except ValueError as error:
             return ProbeOutcome(False, messages.clean(f"{self.doing}: {error}"))
         return self._limit.evaluate(value, text)
@@ -90,18 +90,18 @@ def _disk(path: str) -> tuple[float, str]:
 
 def _make_load(options: Mapping[str, Any]) -> UsageProbe:
     limit = UsageLimit(options["max"], _clear(options, "clear", "max"))
-    return UsageProbe("reading the load", limit, _load)
+    return UsageProbe("reading", "the load", limit, _load)
 
 
 def _make_memory(options: Mapping[str, Any]) -> UsageProbe:
     limit = UsageLimit(options["max_percent"], _clear(options, "clear_percent", "max_percent"))
-    return UsageProbe(f"reading {MEMINFO}", limit, _memory)
+    return UsageProbe("reading", MEMINFO, limit, _memory)
 
 
 def _make_disk(options: Mapping[str, Any]) -> UsageProbe:
     path: str = options["path"]
     limit = UsageLimit(options["max_percent"], _clear(options, "clear_percent", "max_percent"))
-    return UsageProbe(f"checking {messages.clean(path, 100)}", limit, lambda: _disk(path))
+    return UsageProbe("checking", messages.clean(path, 100), limit, lambda: _disk(path))
 
 
 def _clear(options: Mapping[str, Any], key: str, instead: str) -> float:

@@ -43,7 +43,14 @@ class ScanResult(NamedTuple):
 
 
 class ProcessCounter:
-    def __init__(self, rules: Sequence[ProcessRule], forget: Callable[[int], None]) -> None:
+    def __init__(
+        self,
+        rules: Sequence[ProcessRule],
+        forget: Callable[[int], None],
+        exited: Callable[[TrackedProcess], None] = lambda _: None,
+    ) -> None:
+        """`exited` is called for each process that has exited, while its pidfd is still open."""
+        self._exited = exited
         self.rules = list(rules)
         self.matcher = Matcher(rules)
         self.table = TrackedProcesses(len(self.matcher.targets))
@@ -164,6 +171,8 @@ class ProcessCounter:
 
     def drop(self, process: TrackedProcess) -> set[int]:
         """Stop tracking a process; return the indexes of the patterns that it matched."""
+        if process.has_exited():
+            self._exited(process)
         self.table.drop(process)
         self._forget(process.pid)
         self._newcomers.expect(
@@ -204,17 +213,20 @@ class ProcessCounter:
         members, wanted = self.table.members[target], self.rules[index].min_count
         what = self.matcher.targets[target].what
         parts = []
-        if members:
-            more = f" (+{len(members) - 1})" if len(members) > 1 else ""
-            parts.append(f"pid {next(iter(members))}{more}")
+        living = self._living(target)
+        if living:
+            first = next(pid for pid, process in members.items() if not process.exiting)
+            parts.append(f"pid {first} (+{living - 1})" if living > 1 else f"pid {first}")
         if exiting:
-            parts.append(f"{exiting} dying" if len(members) > 1 else "dying")
-        if self._living(target) < wanted:
-            if members:
-                parts.append(f"wanted {wanted}: {what}")
+            first = next(pid for pid, process in members.items() if process.exiting)
+            more = f", and {exiting - 1} more" if exiting > 1 else ""
+            parts.append(f"pid {first} is exiting{more}")
+        if living < wanted:
+            if living:
+                parts.append(f"{living} of {wanted} required processes: {what}")
             else:
-                parts.append(f"no process: {what}")
-            if last := self._last_ended[target]:
+                parts.append(f"no {'other ' if exiting else ''}process: {what}")
+            if not exiting and (last := self._last_ended[target]):
                 parts.append(f"pid {last} ended")
             parts += self._obstacles(index)
         if self.table.polled:

@@ -8,11 +8,9 @@ exec or the exit of the main thread.
 """
 
 import errno
-import fcntl
 import os
 import resource
 import select
-import struct
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -21,23 +19,20 @@ NO_PIDFD: Final = -1
 NO_SUCH_PROCESS: Final = (errno.ESRCH, errno.EINVAL, errno.ENOENT)
 """pidfd_open errors for an exited process or a thread ID; they vary by kernel version."""
 ENDED_MAX: Final = 512
-_GET_INFO: Final = 3 << 30 | 64 << 16 | 0xFF << 8 | 11
-"""PIDFD_GET_INFO with a struct pidfd_info of 64 bytes (linux/pidfd.h)."""
-_WITH_EXIT: Final = 1 << 3
-_INFO: Final = struct.Struct("=Q52xi")
-"""The `mask` and `exit_code` (a wait(2) status) fields of struct pidfd_info."""
 RESERVE: Final = 128
 """Number of file descriptors kept free for probes and connections."""
 
 
 class TrackedProcess:
-    __slots__ = ("exiting", "fd", "pid", "targets")
+    __slots__ = ("exiting", "fd", "pid", "status", "targets")
 
     def __init__(self, pid: int, fd: int, targets: frozenset[int]) -> None:
         self.pid = pid
         self.fd = fd
         self.targets = targets
         self.exiting = False
+        self.status: int | None = None
+        """The wait(2) status, if the process connector has reported it."""
 
     def has_exited(self) -> bool:
         return self.fd != NO_PIDFD and _is_readable(self.fd)
@@ -52,20 +47,6 @@ def _is_readable(fd: int) -> bool:
     poll = select.poll()
     poll.register(fd, select.POLLIN)
     return bool(poll.poll(0))
-
-
-def exit_status(fd: int) -> str:
-    """Describe how a pidfd's process exited; "" until it is reaped, and before Linux 6.15."""
-    info = bytearray(_INFO.pack(_WITH_EXIT, 0))
-    try:
-        fcntl.ioctl(fd, _GET_INFO, info)
-    except OSError:
-        return ""
-    mask, status = _INFO.unpack(info)
-    if not mask & _WITH_EXIT:
-        return ""
-    code = os.waitstatus_to_exitcode(status)
-    return f"signal {-code}" if code < 0 else f"exit code {code}"
 
 
 def track(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | None:

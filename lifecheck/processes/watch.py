@@ -8,16 +8,16 @@ and after lost events. It runs in a thread, because reading a hung process can b
 
 import asyncio
 import functools
-import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol, TypeVar
 
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.processes.accelerators.sources import AcceleratorSet
 from lifecheck.processes.counter import MatchCounts, ProcessCounter, ScanResult
+from lifecheck.processes.exit_status import ExitStatusReader
 from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.new_pids import YOUNG_MAX
-from lifecheck.processes.pidfds import exit_status
+from lifecheck.processes.pidfds import TrackedProcess
 from watchdog.system import procfs
 from watchdog.timing import clock
 
@@ -39,10 +39,6 @@ A busy machine starts hundreds, and the report cannot wait for them; the next po
 """
 POLLS_MAX: Final = 4
 """Maximum number of searches for a replacement process, which may itself be replaced."""
-EXPLAINED_MAX: Final = 16
-"""Maximum number of pidfds kept open briefly to read the exit status of their processes."""
-REAPED_S: Final = 0.2
-"""Delay before reading an exit status, by which time the parent has usually reaped the process."""
 T = TypeVar("T")
 
 
@@ -67,9 +63,12 @@ class ProcessWatch:
         self._changed = changed
         self._log = log
         self._sources = AcceleratorSet(
-            accelerators, self._renamed, self._exiting, self._events_lost
+            accelerators, self._renamed, self._exiting, self._events_lost, self._failed
         )
-        self._counter = ProcessCounter(rules, self._sources.forget)
+        self._counter = ProcessCounter(rules, self._sources.forget, self._exited)
+        self._exit_statuses = ExitStatusReader(
+            lambda pid, how: self._log.info("process_ended", pid=pid, how=how)
+        )
         self._has_scanned = False
         self._waiting: set[int] = set()
         """Indexes of the rules whose counts are reported only after the next /proc scan."""
@@ -82,8 +81,6 @@ class ProcessWatch:
         self._step = len(FAST_POLL_S)
         self._lost_ms = clock.now_ms() - SHORT_MS
         self._limited = asyncio.Event()
-        self._unexplained: dict[int, int] = {}
-        """Maps the pidfds of exited processes whose status is still to be logged to their pids."""
 
     def counts(self, index: int) -> MatchCounts | None:
         """Return the process counts of a rule, or None before the first scan has finished."""
@@ -122,6 +119,7 @@ class ProcessWatch:
         finally:
             loop.remove_reader(table.epoll.fileno())
             self._sources.close()
+            self._exit_statuses.close()
             table.close()
 
     def _log_accelerators(self) -> None:
@@ -133,26 +131,19 @@ class ProcessWatch:
 
     def _ended(self) -> None:
         lost: set[int] = set()
-        ended = self._counter.table.ended()
-        room = EXPLAINED_MAX - len(self._unexplained)
-        kept = {os.dup(process.fd): process.pid for process in ended[:room]}
-        for process in ended:
+        for process in self._counter.table.ended():
             lost |= self._counter.drop(process)
         self._lost(lost)
-        if kept and self._counter.short(lost):
-            self._unexplained |= kept
-            asyncio.get_running_loop().call_later(REAPED_S, self._log_exit_status, kept)
-            return
-        for fd in kept:
-            os.close(fd)
 
-    def _log_exit_status(self, kept: Iterable[int]) -> None:
-        """Log the exit status of the processes behind the pidfds `kept`, for `quorumdog why`."""
-        for fd in kept:
-            pid = self._unexplained.pop(fd)
-            if how := exit_status(fd):
-                self._log.info("process_ended", pid=pid, how=how)
-            os.close(fd)
+    def _exited(self, process: TrackedProcess) -> None:
+        """Have the exit status logged for `quorumdog why`, if too few processes remain."""
+        self._exit_statuses.follow(process, lambda: bool(self._counter.short(process.targets)))
+
+    def _failed(self, pid: int, status: int) -> None:
+        self._exit_statuses.note(pid, status)
+        process = self._counter.table.by_pid.get(pid)
+        if process is not None and (process.has_exited() or procfs.is_exiting(pid)):
+            process.status = status
 
     def _exiting(self, pids: Iterable[int]) -> None:
         lost: set[int] = set()

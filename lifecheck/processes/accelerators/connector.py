@@ -1,9 +1,9 @@
-"""The netlink process connector, which reports each exec, process rename and core dump.
+"""The netlink process connector, which reports each exec, rename, core dump and failure.
 
-A kernel-side filter drops all other events, so that frequent forks cause no wake-ups. Exits are
-filtered because a pidfd reports them just as early. Forks are filtered because a child still has
-its parent's command line; the next poll finds it. If the socket's queue overflows, events are lost
-and all processes are rescanned.
+A kernel-side filter drops all other events, so that frequent forks cause no wake-ups. A pidfd
+reports exits just as early, so only those with a non-zero status pass, for the sake of that status.
+Forks are filtered because a child still has its parent's command line; the next poll finds it. If
+the socket's queue overflows, events are lost and all processes are rescanned.
 """
 
 import contextlib
@@ -16,13 +16,15 @@ from typing import Final
 EXEC: Final = 0x2
 COMM: Final = 0x200
 COREDUMP: Final = 0x40000000
-_WANTED: Final = (EXEC, COMM, COREDUMP)
+EXIT: Final = 0x80000000
 _EVENT_AT: Final = 36
 """Offset of the event, after the netlink (16 bytes) and connector (20 bytes) headers.
 
 The pids follow 16 bytes later.
 """
 _EVENT: Final = struct.Struct("=I12xII")
+_STATUS: Final = struct.Struct("=I")
+"""The wait(2) status in an exit event, which follows the pids."""
 _SO_ATTACH_FILTER: Final = 26
 _SO_RCVBUFFORCE: Final = 33
 _LOAD_WORD: Final = 0x20
@@ -48,6 +50,8 @@ class Connector:
             self._socket.close()
             raise
         self.lost = 0
+        self.failures: list[tuple[int, int]] = []
+        """The pid and non-zero wait(2) status of each exit that the last `drain` has read."""
 
     def fileno(self) -> int:
         return self._socket.fileno()
@@ -57,6 +61,7 @@ class Connector:
         changed: set[int] = set()
         dumping: set[int] = set()
         is_lost = False
+        self.failures = []
         for _ in range(EVENTS_MAX):
             try:
                 data = self._socket.recv(512)
@@ -75,6 +80,9 @@ class Connector:
                 dumping.add(leader)
             elif what in {EXEC, COMM}:
                 changed.add(leader)
+            elif what == EXIT and len(data) >= _EVENT_AT + _EVENT.size + _STATUS.size:
+                (status,) = _STATUS.unpack_from(data, _EVENT_AT + _EVENT.size)
+                self.failures.append((leader, status))
         return changed, dumping, is_lost
 
     def close(self) -> None:
@@ -85,14 +93,16 @@ class Connector:
 
 
 def program() -> list[tuple[int, int, int, int]]:
-    """Return a BPF filter that passes only core dumps and a main thread's exec or rename events."""
-    kinds = [socket.htonl(kind) for kind in _WANTED]
+    """Return a BPF filter that passes core dumps, and a main thread's exec, rename or failure."""
     at = _EVENT_AT + 16
     return [
         (_LOAD_WORD, 0, 0, _EVENT_AT),
-        (_JUMP_IF_EQUAL, 7, 0, kinds[2]),
-        (_JUMP_IF_EQUAL, 1, 0, kinds[0]),
-        (_JUMP_IF_EQUAL, 0, 4, kinds[1]),
+        (_JUMP_IF_EQUAL, 10, 0, socket.htonl(COREDUMP)),
+        (_JUMP_IF_EQUAL, 4, 0, socket.htonl(EXEC)),
+        (_JUMP_IF_EQUAL, 3, 0, socket.htonl(COMM)),
+        (_JUMP_IF_EQUAL, 0, 6, socket.htonl(EXIT)),
+        (_LOAD_WORD, 0, 0, at + 8),
+        (_JUMP_IF_EQUAL, 4, 0, 0),
         (_LOAD_WORD, 0, 0, at + 4),
         (_TO_X, 0, 0, 0),
         (_LOAD_WORD, 0, 0, at),

@@ -29,7 +29,9 @@ class AcceleratorSet:
         renamed: Callable[[Iterable[int]], None],
         begun: Callable[[Iterable[int]], None],
         lost: Callable[[], None],
+        failed: Callable[[int, int], None] = lambda _pid, _status: None,
     ) -> None:
+        self._failed = failed
         self.accelerators = accelerators
         self._renamed = renamed
         self._begun = begun
@@ -127,6 +129,8 @@ class AcceleratorSet:
             self._begun(dumping)
         if changed:
             self._renamed(changed)
+        for pid, status in connector.failures:
+            self._failed(pid, status)
         if is_lost:
             self._lost()
 

@@ -26,8 +26,8 @@ NETLINK_CONNECTOR: Final = 11
 CN_IDX_PROC: Final = 1
 """Index of the process connector, which is also its multicast group."""
 PROC_CN_MCAST_LISTEN: Final = 1
-PROC_EVENTS: Final = 0x2 | 0x200 | 0x40000000
-"""The process connector events to subscribe to: exec, comm and coredump."""
+PROC_EVENTS: Final = 0x2 | 0x200 | 0x20000000 | 0x40000000
+"""The process connector events to subscribe to: exec, comm, non-zero exit and coredump."""
 NLMSG_DONE: Final = 3
 SO_RCVBUFFORCE: Final = 33
 QUEUE_SIZE: Final = 4 << 20

@@ -2,7 +2,6 @@
 
 import os
 import resource
-import subprocess
 import threading
 from collections.abc import Iterator
 
@@ -14,7 +13,6 @@ from lifecheck.processes.pidfds import (
     NO_PIDFD,
     TrackedProcess,
     TrackedProcesses,
-    exit_status,
     raise_limit,
     track,
 )
@@ -136,14 +134,3 @@ def test_the_soft_limit_is_raised_to_the_hard_one() -> None:
         assert resource.getrlimit(resource.RLIMIT_NOFILE) == (hard, hard)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-
-
-def test_the_exit_status_is_known_once_the_parent_has_reaped_the_process() -> None:
-    """Older kernels do not provide it."""
-    for command, how in (("kill -9 $$", "signal 9"), ("exit 3", "exit code 3")):
-        child = subprocess.Popen(["/bin/sh", "-c", f"read go; {command}"], stdin=subprocess.PIPE)
-        fd = os.pidfd_open(child.pid)
-        assert exit_status(fd) == ""
-        child.communicate(b"go\n")
-        assert exit_status(fd) in ("", how)
-        os.close(fd)

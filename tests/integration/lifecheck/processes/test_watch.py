@@ -307,7 +307,7 @@ def test_each_prefix_must_reach_the_minimum_count(names: Names) -> None:
                 os.kill(ones[0], signal.SIGKILL)
                 os.kill(twos[0], signal.SIGKILL)
                 await watched.until_alive(1)
-                assert "wanted 2" in watched.counts().detail
+                assert "1 of 2 required processes" in watched.counts().detail
                 assert second in watched.counts().detail
                 parent.spawn(1, second)
                 await watched.until_alive(2)

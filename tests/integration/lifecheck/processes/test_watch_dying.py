@@ -62,7 +62,7 @@ def test_a_slow_exit_is_reported_when_it_begins(signum: int, cores: Path) -> Non
                 await watched.until_alive(0)
                 seen = [seen for _, seen in watched.history]
                 assert [(s.alive, s.exiting) for s in seen] == [(1, 0), (1, 1), (0, 0)]
-                assert "dying" in seen[1].detail
+                assert f"pid {child.pid} is exiting; no other process: " in seen[1].detail
 
     asyncio.run(story())
 
