@@ -66,10 +66,7 @@ def read_moment(text: str, now: datetime | None = None) -> int:
         return int(_ms(now) - ago_ms)
     try:
         if _clock(text):
-            # The latest occurrence. When daylight saving time ends, an hour occurs twice (`fold`).
-            days = _time_today(text, now), _time_today(text, now) - timedelta(days=1)
-            times_ms = [_ms(day.replace(fold=fold)) for day in days for fold in (0, 1)]
-            return max(ms for ms in times_ms if ms <= _ms(now))
+            return max(ms for ms in _occurrences_ms(text, now) if ms <= _ms(now))
         found = datetime.fromisoformat(text)
         zone = now.tzinfo if 1 < found.year < 9999 else UTC  # local time overflows in those years
         at_ms = _ms(found if found.tzinfo else found.replace(tzinfo=zone))
@@ -102,12 +99,11 @@ def read_coming(text: str, now: datetime) -> int:
     """
     text = text.strip()
     try:
+        now_ms = _ms(now)
         if _clock(text):
-            found = _time_today(text, now)
-            found = found if found > now else found + timedelta(days=1)
+            at_ms = min(ms for ms in _occurrences_ms(text, now) if ms > now_ms)
         else:
-            found = datetime.fromisoformat(text)
-        at_ms, now_ms = _ms(found), _ms(now)
+            at_ms = _ms(datetime.fromisoformat(text))
     except (ValueError, OverflowError):
         raise click.BadParameter(f"{text[:40]!r}: {COMING_FORMS}") from None
     if at_ms < now_ms + SPAN_MIN_MS:
@@ -121,16 +117,34 @@ def short_moment(at: datetime, now: datetime) -> str:
     """Format `at` as local time, with the date unless it is today. Both need a time zone."""
     here = at.astimezone()
     is_today = here.date() == now.astimezone().date()
-    return f"{here:%H:%M}" if is_today else f"{here:%Y-%m-%d %H:%M}"
+    return (f"{here:%H:%M}" if is_today else f"{here:%Y-%m-%d %H:%M}") + _offset_if_repeated(here)
 
 
 def moment(ms: int) -> str:
     """Format ms since 1970 as the local date and time, with milliseconds."""
     try:
-        found = datetime.fromtimestamp(ms / 1000)  # noqa: DTZ006 the time of this machine
+        found = datetime.fromtimestamp(ms // 1000, UTC).astimezone()
+        offset = _offset_if_repeated(found)
     except (ValueError, OverflowError, OSError):
         return "at an impossible time"
-    return f"{found:%Y-%m-%d %H:%M:%S}.{ms % 1000:03}"
+    return f"{found:%Y-%m-%d %H:%M:%S}.{ms % 1000:03}{offset}"
+
+
+def _offset_if_repeated(local: datetime) -> str:
+    """Return the UTC offset if this time occurs twice, as daylight saving time ends; else ""."""
+    first, second = (local.replace(tzinfo=None, fold=fold).timestamp() for fold in (0, 1))
+    offset = f"{local:%z}"
+    return "" if first == second else f"{offset[:3]}:{offset[3:5]}"
+
+
+def _occurrences_ms(text: str, now: datetime) -> list[int]:
+    """Return when the clock shows the time of day `text`, from yesterday until tomorrow.
+
+    A time that the start of daylight saving time skips counts by the offset before the change.
+    """
+    days = [_time_today(text, now) + timedelta(days=count) for count in (-1, 0, 1)]
+    folds = [[_ms(day.replace(fold=fold)) for fold in (0, 1)] for day in days]
+    return [ms for first, second in folds for ms in (first, max(first, second))]
 
 
 def _time_today(text: str, now: datetime) -> datetime:

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import click
 import pytest
 
-from watchdog.cli.common.times import read_moment
+from watchdog.cli.common.times import moment, read_coming, read_moment, short_moment
 from watchdog.cli.keys import rotation
 from watchdog.cli.maintenance.options import duration_fields
 from watchdog.cli.members import node
@@ -84,3 +84,37 @@ def central_europe():
 def test_a_past_time_has_the_utc_offset_of_its_own_date(now, text, expected):
     local = datetime.fromtimestamp(datetime.fromisoformat(now).timestamp())  # noqa: DTZ006
     assert read_moment(text, local) == datetime.fromisoformat(expected).timestamp() * 1000
+
+
+@pytest.mark.usefixtures("central_europe")
+@pytest.mark.parametrize(
+    ("at", "shown"),
+    [
+        ("2026-10-25 01:59:59+02", "2026-10-25 01:59:59.000"),
+        ("2026-10-25 02:30+02", "2026-10-25 02:30:00.000+02:00"),
+        ("2026-10-25 02:30+01", "2026-10-25 02:30:00.000+01:00"),
+        ("2026-10-25 03:00+01", "2026-10-25 03:00:00.000"),
+        ("2026-03-29 03:00+02", "2026-03-29 03:00:00.000"),
+    ],
+)
+def test_a_displayed_time_is_unambiguous_and_can_be_typed_again(at, shown):
+    time_at = datetime.fromisoformat(at)
+    at_ms = int(time_at.timestamp() * 1000)
+    assert moment(at_ms) == shown
+    assert read_moment(shown, datetime(2027, 1, 1)) == at_ms  # noqa: DTZ001
+    assert short_moment(time_at, time_at) == shown[11:16] + shown[23:]
+
+
+@pytest.mark.usefixtures("central_europe")
+@pytest.mark.parametrize(
+    ("now", "expected"),
+    [
+        ("2026-10-25 02:10+02", "2026-10-25 02:30+02"),
+        ("2026-10-25 02:40+02", "2026-10-25 02:30+01"),
+        ("2026-10-25 02:40+01", "2026-10-26 02:30+01"),
+        ("2026-03-29 01:00+01", "2026-03-29 03:30+02"),
+    ],
+)
+def test_a_coming_time_of_day_is_its_next_occurrence(now, expected):
+    local = datetime.fromtimestamp(datetime.fromisoformat(now).timestamp())  # noqa: DTZ006
+    assert read_coming("02:30", local) == datetime.fromisoformat(expected).timestamp() * 1000
