@@ -97,7 +97,7 @@ class HistoryProcess:
             return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         gc.enable()
         file = HistoryFile(plan.node.data_dir, plan.node.history_mib << 20)
-        HistoryWriter(file, self._written, self._asked, plan.node.outage_ms).run()
+        HistoryWriter(file, self._written, self._asked, plan.node.outage_ms, plan.node.name).run()
         os._exit(0)
 
 

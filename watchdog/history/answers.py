@@ -8,8 +8,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from watchdog.history.causes import Explanation
-from watchdog.history.moves import Move, NodeEvent, NodeHistory
+from watchdog.history.moves import CurrentState, Move, NodeEvent, NodeHistory
 from watchdog.history.page import PageError, unpacked
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing import clock
 
 SCHEMA: Final = 1
@@ -22,7 +23,41 @@ def histories_in(body: Mapping[str, Any]) -> list[NodeHistory]:
     nodes = body.get("nodes")
     if not isinstance(nodes, dict):
         return []
-    return [_history(str(name), answer) for name, answer in nodes.items()]
+    histories = [_history(str(name), answer) for name, answer in nodes.items()]
+    current, is_offline = _current(body.get("current")), body.get("offline") is True
+    return [
+        one._replace(current=current, is_offline=is_offline)
+        if one.name == body.get("local")
+        else one
+        for one in histories
+    ]
+
+
+def _current(value: object) -> CurrentState | None:
+    match value:
+        case {"at_ms": int(at_ms), "votes": int(votes), "quorum": int(quorum), **rest}:
+            unfit, lost = (_reasons(rest.get(key)) for key in ("ineligible", "unreachable"))
+            leader = str(rest.get("coordinator") or "")
+            return CurrentState(
+                at_ms, leader, votes, quorum, unfit, lost, _alarms(rest.get("alarms"))
+            )
+    return None
+
+
+def _alarms(value: object) -> tuple[tuple[str, str], ...]:
+    rows = value.items() if isinstance(value, dict) else ()
+    return tuple(
+        (node, str(one)) for node, names in rows if isinstance(names, list) for one in names
+    )
+
+
+def _reasons(value: object) -> tuple[tuple[str, Reason], ...]:
+    rows = value.items() if isinstance(value, dict) else ()
+    return tuple(
+        (name, Reason(ReasonCode(str(row.get("reason_code"))), str(row.get("reason"))))
+        for name, row in rows
+        if isinstance(row, dict)
+    )
 
 
 def before_in(body: Mapping[str, Any], name: str) -> int:
@@ -59,17 +94,22 @@ def why_json(found: Explanation) -> dict[str, object]:
         "besides": list(found.besides),
         "unknown": list(found.unknown),
         "look_at": found.hint,
+        "away_bound": found.away_bound or None,
+        "ready_after_ms": found.ready_after_ms,
+        "now": list(found.now),
+        "since": list(found.since),
     }
 
 
 def move_json(move: Move) -> dict[str, object]:
     return {
         "at": clock.timestamp(move.at_ms),
-        "term": move.term,
+        "term": move.term if move.winner else None,
         "from": move.former or None,
-        "to": move.winner,
+        "to": move.winner or None,
         "reason": move.reason.text,
         "reason_code": move.reason.code,
+        "state": move.state,
     }
 
 

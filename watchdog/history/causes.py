@@ -5,14 +5,18 @@ other nodes have recorded the reason that it sent, or that it stopped responding
 that reason is then looked up. Unrelated events and missing information are listed separately.
 """
 
-import re
+import math
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.history.entry import HistoryEntry
-from watchdog.history.findings import ending, finding
+from watchdog.history.findings import ending, failed_handover, finding, is_cpu_steal
 from watchdog.history.moves import (
+    AT_START,
     CHANGED,
+    LOST,
+    OPENED,
     WON,
     Move,
     NodeEvent,
@@ -32,9 +36,22 @@ CLOCK_STEP_MAX_MS: Final = 30_000
 """A computed boot time that shifts by more than this indicates a reboot, not a clock step."""
 CLOCK_OFFSET_MAX_MS: Final = 1_000
 """An explanation mentions a node's clock offset if the offset exceeds this."""
-OPENED: Final = "history_opened"
-AT_START: Final = "start"
-"""The `why` field logged when a starting daemon removes the VIPs that its predecessor left."""
+SKEW_MS: Final = 100
+"""The error that remains in comparing the corrected times of two nodes."""
+STARTUP_MS: Final = 5_000
+"""Stalls this soon after the start of a node process are normal: its modules are being loaded."""
+LINES_MAX: Final = 20
+"""The maximum number of failed elections, and of other events, that an explanation lists."""
+LATER_MAX: Final = 3
+SILENT_MIN_MS: Final = 1_000
+"""After a silent failure, a lower bound of the outage below this would mislead."""
+EXIT_MS: Final = 60_000
+"""How far the exit of a process may be from the failure of its check, as with a large core dump."""
+NOTICEABLE_MS: Final = 100
+"""A hook or service that is ready sooner than this after the VIPs is not mentioned as a delay."""
+ABOUT: Final = "about"
+AT_LEAST: Final = "at_least"
+AT_MOST: Final = "at_most"
 
 
 KILLED: Final = "the guardian of {former} was killed or crashed; the machine kept running"
@@ -52,7 +69,8 @@ class ResignationReason(NamedTuple):
 _SERVICE: Final = "the service on {former}, and `quorumdog status` there"
 _GUARDIAN: Final = "the guardian's messages in the log of {former}"
 _NETWORK: Final = "the network between {former} and the other nodes"
-_CLOCK: Final = "what the machine {former} was doing, or its hypervisor: `scheduling` in its status"
+_CLOCK: Final = "the load on {former}, what may have stopped its processes, and its CPU steal"
+_STEAL: Final = "the load on the hypervisor of {former}"
 REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ReasonCode.UNHEALTHY: ResignationReason(
         ("check_down", "inform_received"), "{former} was reported as unhealthy: {rest}", _SERVICE
@@ -162,6 +180,16 @@ class Explanation(NamedTuple):
     """Descriptions of what could not be determined about the failover, and why."""
     hint: str
     """Where the operator should investigate."""
+    away_bound: str = ""
+    """How `away_ms` relates to the outage that clients saw: `about`, `at_least` or `at_most`."""
+    ready_after_ms: int | None = None
+    """How long after the VIPs the escalation hook and the services were ready, if noticeably."""
+    now: tuple[str, ...] = ()
+    """While no node holds the VIPs: descriptions of what prevents a takeover."""
+    since: tuple[str, ...] = ()
+    """Descriptions of later handovers that failed or whose result is unknown."""
+    is_certain: bool = True
+    """False during an outage if a node that did not answer could hold the VIPs."""
 
 
 class _Cause(NamedTuple):
@@ -172,6 +200,8 @@ class _Cause(NamedTuple):
     used: tuple[HistoryEntry, ...] = ()
     node: str = ""
     """The node whose log entries are quoted in `text`; "" if none are quoted."""
+    had_service: bool = False
+    """Whether clients had service until the VIPs were removed, and not just until some failure."""
 
 
 class _MoveContext(NamedTuple):
@@ -189,19 +219,43 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
     by_name = {history.name: history for history in histories}
     former = by_name.get(move.former, NodeHistory(move.former))
     winner = by_name.get(move.winner, NodeHistory(move.winner))
-    since_ms = max((one.at_ms for one in find(histories) if one.term < move.term), default=0)
-    context = _MoveContext(move, former, winner, histories, tenure(former, move.term), since_ms)
+    moves = find(histories)
+    earlier = [one for one in moves if one.term < move.term]
+    entries = tenure(former, move.tried[0][0] if move.tried else move.term)
+    since_ms = max((one.at_ms for one in earlier), default=0)
+    context = _MoveContext(move, former, winner, histories, entries, since_ms)
     result = _cause(context)
+    if earlier and _is_failed_switchover(context, earlier[-1]):
+        result = result._replace(text=f"the switchover to {move.former} failed: {result.text}")
+    away_ms, bound = _away(context, result)
+    is_newest = len(earlier) + 1 >= len(moves)
     return Explanation(
         move,
         result.text,
         _then(context),
-        _away_ms(context),
+        away_ms,
         _allowed_ms(histories),
         _besides(context, result),
         _unknown(context, result),
         result.hint,
+        bound,
+        _ready_after_ms(context),
+        obstacles(histories[0]) if move.delay_ms is None else (),
+        _since(context) if is_newest else (),
+        _is_certain(context),
     )
+
+
+def away_text(found: Explanation) -> str:
+    """Return the length of the outage with its bound, such as `at least 0.04 s`; "" if unknown."""
+    if found.away_ms is None:
+        return ""
+    return f"{found.away_bound.replace('_', ' ')} {found.away_ms / 1000:.2f} s"
+
+
+def outage_text(found: Explanation) -> str:
+    """Return the headline for an outage without a coordinator."""
+    return "no node has the VIPs" if found.is_certain else "no reachable node has the VIPs"
 
 
 # --- the cause
@@ -221,10 +275,10 @@ def _cause(context: _MoveContext) -> _Cause:
             case "node_exited":
                 text = f"on {move.former}, {finding(entry)}"
                 hint = f"`event=crashed` or the kernel's log on {move.former}: why did it exit?"
-                return _Cause(text, hint, (entry,), move.former)
+                return _Cause(text, hint, (entry,), move.former, had_service=True)
             case "sentinel_acted" if reason_of(entry, "why").code is ReasonCode.GUARDIAN_LOST:
                 hint = KILLED_HINT.format(former=move.former)
-                return _Cause(KILLED.format(former=move.former), hint, (entry,))
+                return _Cause(KILLED.format(former=move.former), hint, (entry,), had_service=True)
             case "guardian_started" if _last_before(context.entries, index) is not None:
                 return _restarted(context, index)
     return _observed_by_peers(context)
@@ -238,7 +292,7 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
         return _Cause(text, "", (command.entry,) if command else ())
     if command:
         text = f"on {command.history.name}, {finding(command.entry)}"
-        return _Cause(text, "", (command.entry,), command.history.name)
+        return _Cause(text, "", (command.entry,), command.history.name, had_service=True)
     if reason.code in SERVICE_CODES:
         failures = tuple(entry for entry in context.entries if entry.event == "service_failed")
         hint = f"the log of the service on {former}; after the repair: `quorumdog service reset`"
@@ -253,6 +307,8 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
             "",
             _maintenance_entries(context, "switchover"),
         )
+    if reason.code is ReasonCode.LEASE_LOST and (stopped := _stopped_voters(context)):
+        return stopped
     why = REASONS.get(reason.code)
     if why is None:
         return _Cause(f"{former} stepped down: {reason.text}", f"the log of {former}")
@@ -260,22 +316,72 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
     if reason.code in REPORT_DELAYS and not delay:
         events = tuple(name for name in events if not name.endswith("_stalled"))
     near = [e for e in _near(context) if e.entry.event in events and finding(e.entry)]
+    if end is not None and context.move.at_ms - context.move.lost_ms > AFTER_MS:
+        near = [event for event in near if event.at_ms <= context.move.lost_ms + AFTER_MS]
     near.sort(key=lambda event: (why.events.index(event.entry.event), -event.entry.no))
     own = [event for event in near if event.history.name == former]
     best = next(iter(own or (near if reason.code is ReasonCode.CALLED_DEAD else [])), None)
     hint = why.hint.format(former=former)
     if best is not None:
         node, is_late = best.history.name, best.entry.event.endswith("_stalled")
-        text = f"on {node}, {finding(best.entry)}{_last_output(best)}{_exit_status(best)}"
-        return _Cause(text, _CLOCK.format(former=former) if is_late else hint, (best.entry,), node)
+        text = f"on {node}, {_exit_status(best) or finding(best.entry)}{_last_output(best)}"
+        if is_late:
+            hint = (_STEAL if is_cpu_steal(best.entry) else _CLOCK).format(former=former)
+        return _Cause(text, hint, (best.entry,), node)
     if delay:
         return _Cause(
             f"{former} did not run in time: it woke {delay}", _CLOCK.format(former=former)
         )
-    votes = next((e.text("why") for e in context.entries if e.event == "lease_lost"), "")
+    votes = _lease_report(context)
+    votes = "; ".join(map(_reply_text, legacy.voter_replies(votes))) or votes
     votes = f" ({votes})" if votes else ""
     text = why.text.format(former=former, rest=legacy.detail(reason.text), votes=votes)
     return _Cause(text, hint, (end,) if end else ())
+
+
+def _lease_report(context: _MoveContext) -> str:
+    return next((e.text("why") for e in context.entries if e.event == "lease_lost"), "")
+
+
+def _reply_text(reply: legacy.VoterReply) -> str:
+    if reply.refusal:
+        return f"{reply.name} refused its vote: {reply.refusal}"
+    if reply.is_stopped:
+        return f"the daemon of {reply.name} was stopped"
+    age = "" if reply.age_ms is None else f" for {reply.age_ms} ms"
+    return f"no reply from {reply.name}{age}"
+
+
+def _stopped_voters(context: _MoveContext) -> _Cause | None:
+    """Blame a lost quorum on stopped daemons, if one of them was among the last to reply."""
+    replies = legacy.voter_replies(_lease_report(context))
+    ages = [reply.age_ms for reply in replies if reply.age_ms is not None]
+    newest_ms = min(ages, default=0) + NOTICEABLE_MS
+    if not any(r.is_stopped and r.age_ms is not None and r.age_ms <= newest_ms for r in replies):
+        return None
+    names = " and ".join(reply.name for reply in replies if reply.is_stopped)
+    others = "; ".join(_reply_text(reply) for reply in replies if not reply.is_stopped)
+    text = f"{context.move.former} lost its quorum, because the daemon was stopped on {names}"
+    used = tuple(event.entry for event in _near(context) if event.entry.event == "stop_requested")
+    hint = f"who stopped it: `journalctl -u quorumdog` on {names}"
+    return _Cause(f"{text} ({others})" if others else text, hint, used, had_service=True)
+
+
+def _is_failed_switchover(context: _MoveContext, previous: Move) -> bool:
+    """Return whether `previous` was a switchover whose target failed while it was taking over."""
+    planned = (ReasonCode.SWITCHOVER, ReasonCode.SCHEDULED_SWITCHOVER)
+    before = context._replace(move=previous, since_ms=0)
+    return (
+        previous.winner == context.move.former
+        and _end_code(context) is ReasonCode.HOOK_FAILED
+        and (previous.reason.code in planned or bool(_command_with(before, previous.reason.text)))
+    )
+
+
+def _end_code(context: _MoveContext) -> ReasonCode:
+    """Return why the former coordinator stepped down, by its own history if possible."""
+    own = (reason_of(entry) for entry in context.entries if entry.event == "resigns")
+    return next(own, context.move.reason).code
 
 
 def _maintenance_entries(context: _MoveContext, kind: str) -> tuple[HistoryEntry, ...]:
@@ -299,14 +405,15 @@ def _last_output(event: NodeEvent) -> str:
 
 
 def _exit_status(event: NodeEvent) -> str:
-    """Return a clause on how a monitored process exited, if `event` is its failed check."""
+    """Describe a failed check by how its process exited; "" if the kernel did not report that."""
     if event.entry.event != "check_down":
         return ""
-    numbers = re.findall(r"\d+", event.entry.text("reason"))
-    for entry in event.history.entries:
-        is_near = abs(entry.at_ms - event.entry.at_ms) < BEFORE_MS
-        if entry.event == "process_ended" and entry.text("pid") in numbers and is_near:
-            return f"; pid {entry.text('pid')} {ending(entry.text('how'))}"
+    pid = legacy.exited_process(event.entry.text("reason"))
+    exits = (e for e in event.history.entries if e.event == "process_ended") if pid else ()
+    for entry in exits:
+        if entry.text("pid") == pid and abs(entry.at_ms - event.entry.at_ms) < EXIT_MS:
+            how = f"process {pid} {ending(entry.text('how'))}"
+            return f"the check {event.entry.text('check')} went down: {how}"
     return ""
 
 
@@ -364,6 +471,8 @@ def _command_with(context: _MoveContext, reason: str) -> NodeEvent | None:
     """Find the log entry of the `switchover` command that was given `reason`, on any node."""
     for event in reversed(_near(context)):
         entry = event.entry
+        if not reason or event.at_ms > context.move.began_ms + SKEW_MS:
+            continue
         is_command = entry.event == "command_received" and entry.text("command") == "switchover"
         if is_command and entry.text("reason")[: len(reason)] == reason:
             return event
@@ -375,17 +484,19 @@ def _command_with(context: _MoveContext, reason: str) -> NodeEvent | None:
 
 def _is_near(context: _MoveContext, entry: HistoryEntry) -> bool:
     at_ms = context.former.at_ms(entry)
-    return context.move.at_ms - BEFORE_MS <= at_ms <= context.move.at_ms + AFTER_MS
+    return context.move.began_ms - BEFORE_MS <= at_ms <= context.move.at_ms + AFTER_MS
 
 
 def _near(context: _MoveContext) -> list[NodeEvent]:
     """Return all nodes' log entries around the change of coordinator, in chronological order."""
-    since_ms = max(context.since_ms, context.move.at_ms - BEFORE_MS)
+    move = context.move
+    since_ms = max(context.since_ms, move.began_ms - BEFORE_MS)
+    until_ms = math.inf if move.delay_ms is None else move.at_ms + AFTER_MS
     result = [
-        NodeEvent(history, entry, context.move.term)
+        NodeEvent(history, entry, move.term)
         for history in context.histories
         for entry in history.entries
-        if since_ms <= history.at_ms(entry) <= context.move.at_ms + AFTER_MS
+        if since_ms <= history.at_ms(entry) <= until_ms
     ]
     return sorted(result, key=lambda event: event.at_ms)
 
@@ -398,13 +509,15 @@ def _then(context: _MoveContext) -> tuple[str, ...]:
     texts = []
     if _teardown(context) is not None:
         texts.append(f"{move.former} gave up the VIPs")
-    by_name = {history.name: history for history in context.histories}
-    for term, name in move.tried:
-        entries = tenure(by_name.get(name, NodeHistory(name)), term + 1)
-        reason = next((reason_of(e) for e in entries if e.event == "resigns"), NO_REASON)
-        texts.append(
-            f"{name} was elected, but did not take the VIPs{_step_down_suffix(reason, name)}"
-        )
+    attempts: Counter[str] = Counter()
+    for term, name in move.tried[-LINES_MAX:]:
+        suffix = _step_down_suffix(_failure(context, term, name), name)
+        attempts[f"{name} was elected, but did not take the VIPs{suffix}"] += 1
+    texts += [text if count == 1 else f"{text} ({count} times)" for text, count in attempts.items()]
+    if len(move.tried) > LINES_MAX:
+        texts.append(f"{len(move.tried) - LINES_MAX} earlier elections had failed too")
+    if not move.winner:
+        return (*texts, "no node has taken over")
     won = next((e for e in _winner_entries(context) if e.event == "elected"), None)
     votes = won.text("votes").replace(",", " and ") if won else ""
     texts.append(f"{move.winner} was elected{f' with the votes of {votes}' if votes else ''}")
@@ -423,6 +536,17 @@ def _then(context: _MoveContext) -> tuple[str, ...]:
             f"its escalation hook ended after {_seconds(hook.integer('ms'))}: {hook.text('why')}"
         )
     return (*texts, *_services(context))
+
+
+def _failure(context: _MoveContext, term: int, name: str) -> Reason:
+    """Return why the node `name`, elected in `term`, stepped down without taking the VIPs."""
+    for history in context.histories:
+        for entry in tenure(history, term + 1) if history.name == name else ():
+            if entry.event == "resigns" and entry.integer("term") >= term:
+                return reason_of(entry)
+    entries = (entry for history in context.histories for entry in history.entries)
+    seen = (e for e in entries if e.event == LOST and e.integer("epoch") == term)
+    return next(map(reason_of, seen), NO_REASON)
 
 
 def _takeover_steps(context: _MoveContext) -> Iterator[tuple[int, str]]:
@@ -506,29 +630,66 @@ def _teardown(context: _MoveContext) -> HistoryEntry | None:
     return next((entry for entry in off if _is_near(context, entry)), None)
 
 
-def _away_ms(context: _MoveContext) -> int | None:
-    """Return how long no node held the VIPs, or None if unknown.
+def _away(context: _MoveContext, cause: _Cause) -> tuple[int | None, str]:
+    """Return how long the VIPs were unavailable (None if unknown), and which bound that is.
 
-    After a silent failure, the time is measured from the last message of the failed node.
+    A node that fell silent served its clients at least until its last message, which gives an
+    upper bound. Any other start is the latest possible one, which gives a lower bound unless
+    clients are known to have been served until then.
     """
-    up = _vips_up(context)
-    off = _teardown(context)
-    if up is None or (_has_left(context) and context.move.reason.code is not ReasonCode.SILENT):
-        return None
-    off_ms = _last_heard_ms(context) if off is None else context.former.at_ms(off)
-    return None if off_ms is None else max(0, context.winner.at_ms(up) - off_ms)
+    move, up, off = context.move, _vips_up(context), _teardown(context)
+    is_silent = move.reason.code is ReasonCode.SILENT or _end_code(context) in _CUT_OFF
+    if move.delay_ms is None or not move.former or (_has_left(context) and not is_silent):
+        return None, ""
+    up_ms = move.at_ms if up is None else context.winner.at_ms(up)
+    off_ms = None if off is None else context.former.at_ms(off)
+    heard_ms = _last_heard_ms(context)
+    if is_silent and heard_ms is not None and (off_ms is None or heard_ms < off_ms):
+        if up is not None and not (cause.had_service and off_ms is not None and off_ms <= up_ms):
+            return max(0, up_ms - heard_ms), AT_MOST
+        heard_ms = None
+    if off_ms is not None and off_ms <= up_ms + SKEW_MS:
+        is_planned = _end_code(context) in _PLANNED
+        is_exact = up is not None and move.began_ms == move.lost_ms
+        is_exact = is_exact and (cause.had_service or is_planned)
+        return max(0, up_ms - off_ms), ABOUT if is_exact else AT_LEAST
+    if is_silent and up_ms - move.lost_ms < SILENT_MIN_MS:
+        return None, ""  # most of the outage passed before the failure was noticed
+    if move.lost_ms < move.at_ms and not _is_time_unknown(context):
+        return up_ms - move.lost_ms, AT_LEAST
+    if heard_ms is not None and up is not None:
+        return max(0, up_ms - heard_ms), AT_LEAST
+    return None, ""
+
+
+_CUT_OFF: Final = (ReasonCode.LEASE_LOST, ReasonCode.NETWORK_LOST)
+_PLANNED: Final = (
+    *(ReasonCode.SWITCHOVER, ReasonCode.SCHEDULED_SWITCHOVER),
+    *(ReasonCode.DRAINED, ReasonCode.STOP, ReasonCode.FAILBACK),
+)
 
 
 def _last_heard_ms(context: _MoveContext) -> int | None:
-    """Return the last time that any node received a message from the former coordinator."""
-    heard = [
-        event.at_ms - event.entry.integer("silent_ms")
+    """Return when a node last heard the former coordinator before it stopped following it."""
+    events = [
+        event
         for event in _near(context)
-        if event.entry.event == CHANGED
-        and event.entry.text("was") == context.move.former
-        and event.entry.text("silent_ms")
+        if event.entry.text("was") == context.move.former and event.entry.text("silent_ms")
     ]
-    return max(heard, default=None)
+    first_term = context.move.tried[0][0] if context.move.tried else context.move.term
+    lost = [e for e in events if e.entry.event == LOST and e.entry.integer("epoch") < first_term]
+    seen = lost or [event for event in events if event.entry.event == CHANGED]
+    return max((event.at_ms - event.entry.integer("silent_ms") for event in seen), default=None)
+
+
+def _ready_after_ms(context: _MoveContext) -> int | None:
+    up = _vips_up(context)
+    first: dict[tuple[str, str], int] = {}
+    for entry in _winner_entries(context):
+        if entry.event in ("service_started", "service_promoted", "hook_ended"):
+            first.setdefault((entry.event, entry.text("service")), entry.at_ms)
+    after_ms = 0 if up is None else max(first.values(), default=0) - up.at_ms
+    return after_ms if after_ms >= NOTICEABLE_MS else None
 
 
 def _allowed_ms(histories: Sequence[NodeHistory]) -> int:
@@ -543,12 +704,75 @@ def _besides(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
     """Describe the notable events around a failover other than its cause, without duplicates."""
     texts: dict[str, None] = {}
     for event in _near(context):
-        text = finding(event.entry)
+        text = _exit_status(event) or finding(event.entry)
+        if _is_startup_stall(context, event):
+            continue
         if event.entry.text("on") not in ("", event.history.name):
             continue  # every node logs maintenance; report it only where it was issued
         if text and event.entry not in result.used and not _is_same(event, result):
             texts.setdefault(f"on {event.history.name}, {text}")
+    if len(texts) > LINES_MAX:
+        more = f"{len(texts) - LINES_MAX} more events: see `quorumdog history`"
+        return (*list(texts)[:LINES_MAX], more)
     return tuple(texts)
+
+
+def _is_startup_stall(context: _MoveContext, event: NodeEvent) -> bool:
+    entry = event.entry
+    if not entry.event.endswith("_stalled"):
+        return False
+    if entry in context.entries and event.at_ms <= context.move.lost_ms:
+        return False  # it was the coordinator, so the stall may have mattered
+    return any(
+        start.event == "node_started" and 0 <= entry.at_ms - start.at_ms <= STARTUP_MS
+        for start in event.history.entries
+    )
+
+
+def obstacles(local: NodeHistory) -> tuple[str, ...]:
+    """Describe what prevents a takeover, as the queried node sees it now."""
+    if local.current is None:
+        return ()
+    state = local.current
+    texts = [f"{name} is unreachable: {reason.text}" for name, reason in state.unreachable]
+    if state.votes < state.quorum:
+        votes = f"{state.votes} of the {state.quorum} votes that it needs"
+        texts.insert(0, f"{local.name} has no quorum: it reaches {votes}")
+    implied = (ReasonCode.WITNESS, ReasonCode.NO_QUORUM) if texts else (ReasonCode.WITNESS,)
+    texts += [
+        f"{name} cannot take over: {reason.text}"
+        for name, reason in state.ineligible
+        if reason.code not in implied
+    ]
+    texts += [f"{node} has the alarm {name}" for node, name in state.alarms]
+    return tuple(texts)
+
+
+def _is_certain(context: _MoveContext) -> bool:
+    """Return whether it is known that no node that did not answer can have been elected."""
+    state = context.histories[0].current
+    if context.move.winner or not any(history.error for history in context.histories):
+        return True
+    if state is None:
+        return False
+    stopped = {name for name, reason in state.unreachable if reason.code is ReasonCode.STOPPED}
+    silent = {history.name for history in context.histories if history.error}
+    return state.votes >= state.quorum or silent <= stopped
+
+
+def _since(context: _MoveContext) -> tuple[str, ...]:
+    """Describe the newest handovers after a move that failed, or whose result is not recorded."""
+    move = context.move
+    if move.delay_ms is None:
+        return ()
+    texts = []
+    for entry in tenure(context.winner, move.term + 1):
+        text = failed_handover(entry)
+        if entry.event == "resigns":
+            text = f"the coordinator stepped down{_step_down_suffix(reason_of(entry), move.winner)}"
+        if text and (after_ms := context.winner.at_ms(entry) - move.at_ms) > 0:
+            texts.append(f"{_seconds(after_ms)} later, on {move.winner}, {text}")
+    return tuple(texts[-LATER_MAX:])
 
 
 def _is_same(event: NodeEvent, result: _Cause) -> bool:
@@ -564,6 +788,8 @@ def _unknown(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
         texts.append(
             f"why {context.move.former} is no longer the coordinator: no history records it"
         )
+    if _is_time_unknown(context):
+        texts.append("when it happened: the time shown is when a starting node first noticed it")
     if _has_left(context):
         texts.append(f"what happened on {context.move.former}: it is no longer a member")
     for history in context.histories:
@@ -586,6 +812,20 @@ def _unknown(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
     return tuple(texts)
 
 
+def _is_time_unknown(context: _MoveContext) -> bool:
+    """Return whether the move is dated only by a node that started after it."""
+    move = context.move
+    if not move.former or _winner_entries(context):
+        return False
+    entries = [event.entry for event in _near(context) if event.at_ms == move.at_ms]
+    return any(
+        entry.event == OPENED
+        or entry.text("why") == AT_START
+        or (entry.event == CHANGED and not entry.text("was"))
+        for entry in entries
+    )
+
+
 def _has_left(context: _MoveContext) -> bool:
     """Return whether the former coordinator is no longer a member, and so was not queried."""
     return bool(context.move.former) and all(
@@ -596,8 +836,10 @@ def _has_left(context: _MoveContext) -> bool:
 def _reaches_back(context: _MoveContext) -> bool:
     """Return whether the former coordinator's stored history begins before the failover."""
     entries = context.former.entries
-    return bool(entries) and context.former.at_ms(entries[0]) <= context.move.at_ms
+    return bool(entries) and context.former.at_ms(entries[0]) <= context.move.lost_ms
 
 
 def _seconds(ms: int) -> str:
+    if ms >= 7_200_000:
+        return f"{ms / 3_600_000:.1f} h"
     return f"{ms / 1000:.2f} s" if ms < 10_000 else f"{ms / 1000:.0f} s"

@@ -25,15 +25,27 @@ def ending(how: str) -> str:
         return f"ended ({how})"
     code = -int(number) if word == "signal" else int(number)
     name = _SIGNALS.get(-code, f"signal {-code}")
-    return f"ended with exit code {code}" if code >= 0 else f"was killed by {name}"
+    return f"exited with status {code}" if code >= 0 else f"was killed by {name}"
 
 
 _SIGNALS: Final = {
+    1: "SIGHUP",
+    2: "SIGINT",
+    3: "SIGQUIT",
+    4: "SIGILL",
+    5: "SIGTRAP",
     6: "SIGABRT",
     7: "SIGBUS",
+    8: "SIGFPE",
     9: "SIGKILL",
+    10: "SIGUSR1",
     11: "SIGSEGV",
+    12: "SIGUSR2",
+    13: "SIGPIPE",
+    14: "SIGALRM",
     15: "SIGTERM",
+    24: "SIGXCPU",
+    25: "SIGXFSZ",
     31: "SIGSYS",
 }
 """The names of common fatal signals, whose numbers are the same on all supported architectures."""
@@ -67,15 +79,38 @@ def _stalled(entry: HistoryEntry) -> str:
     late_ms, stolen_ms = entry.integer("late_ms"), entry.integer("stolen_ms")
     what = "guardian" if entry.part == "guardian" else "node process"
     text = f"the {what} did not run for {late_ms} ms"
-    if stolen_ms:
+    if is_cpu_steal(entry):
         return f"{text}, because the hypervisor withheld the CPU for {stolen_ms} ms"
-    return f"{text}: the machine was busy, or the process was stopped"
+    if stolen_ms >= STEAL_PERIOD_MS // 2:
+        return f"{text} (CPU steal: at least {stolen_ms} ms)"
+    steal = f" (CPU steal: {stolen_ms} ms)" if stolen_ms else ""
+    return f"{text}{steal}: the machine was busy, or the process was stopped"
+
+
+STEAL_PERIOD_MS: Final = 1_000
+"""CPU steal is measured over at most this much of a stall."""
+
+
+def is_cpu_steal(entry: HistoryEntry) -> bool:
+    """Return whether CPU steal accounts for at least half of a logged stall."""
+    return 0 < entry.integer("late_ms") <= 2 * entry.integer("stolen_ms")
+
+
+def failed_handover(entry: HistoryEntry) -> str:
+    """Describe an attempt to hand over that left the VIPs in place; "" for any other entry."""
+    if entry.event == "transfer_refused":
+        return f"a handover to {entry.text('to')} was refused: {entry.text('reason')}"
+    if entry.event == "alarm" and entry.text("name") in ("HANDOVER_FAILED", "SWITCHOVER_FAILED"):
+        return f"a switchover failed: {entry.text('text')}"
+    return ""
 
 
 def _command(entry: HistoryEntry) -> str:
     if entry.text("command") in ("drain", "pause"):
         return ""  # described by the `planned_work` event
     target, reason = entry.text("to"), entry.text("reason")
+    if entry.text("command") == "change_members":
+        return f"{reason} changed the members with `quorumdog node`"
     to = f" to {target}" if target else ""
     why = f', with the reason "{reason}"' if reason not in ("", "operator") else ""
     return f"user {entry.integer('uid')} ran the command {entry.text('command')}{to}{why}"
@@ -133,6 +168,7 @@ _DESCRIBERS: Final[Mapping[str, Callable[[HistoryEntry], str]]] = {
     "node_exited": _node_exited,
     "network_lost": _network_lost,
     "alarm": _alarm,
+    "transfer_refused": failed_handover,
     "hook_ended": _hook_ended,
     "guardian_stalled": _stalled,
     "node_stalled": _stalled,

@@ -4,16 +4,40 @@ Moves are ordered by election term. Wall clocks may differ between nodes, so the
 display times and to find nearby events.
 """
 
+from bisect import bisect_right, insort
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Final, NamedTuple
 
 from watchdog.history.entry import HistoryEntry
-from watchdog.history.page import MOVES
 from watchdog.status import legacy
 from watchdog.status.reasons import NO_REASON, Reason
 
-WON, ESCALATED, CHANGED = MOVES
+OPENED: Final = "history_opened"
+WON: Final = "election_won"
+ESCALATED: Final = "escalated"
+CHANGED: Final = "coordinator_changed"
+LOST: Final = "coordinator_lost"
+RETURNED: Final = "coordinator_returned"
+AT_START: Final = "start"
+"""The `why` field logged when a starting daemon removes the VIPs that its predecessor left."""
+
+
+class CurrentState(NamedTuple):
+    """The cluster as the queried node saw it when it answered."""
+
+    at_ms: int
+    coordinator: str
+    """Empty if the node knows no coordinator."""
+    votes: int
+    quorum: int
+    ineligible: tuple[tuple[str, Reason], ...] = ()
+    """The reachable members that cannot be coordinator."""
+    unreachable: tuple[tuple[str, Reason], ...] = ()
+    alarms: tuple[tuple[str, str], ...] = ()
+    """The (node, name) of each active alarm on a reachable member."""
 
 
 class NodeHistory(NamedTuple):
@@ -25,6 +49,10 @@ class NodeHistory(NamedTuple):
     """Why the node's history is unavailable; "" if it is available."""
     damaged: int = 0
     newer: int = 0
+    current: CurrentState | None = None
+    """Set only for the queried node, and not by daemons before 0.3.0."""
+    is_offline: bool = False
+    """Whether the entries were read from the files of a daemon that is not running."""
 
     def at_ms(self, entry: HistoryEntry) -> int:
         """Return the time of the entry, corrected to the wall clock of the queried node."""
@@ -32,7 +60,11 @@ class NodeHistory(NamedTuple):
 
 
 class Move(NamedTuple):
-    """A change of coordinator from `former` ("" if there was none) to `winner`."""
+    """A change of coordinator from `former` ("" if there was none) to `winner`.
+
+    During an outage without a coordinator, `winner` is "", `at_ms` is the start of the outage, and
+    `term` is the lowest term that the next election can have.
+    """
 
     term: int
     former: str
@@ -44,6 +76,15 @@ class Move(NamedTuple):
     """The (term, winner) of intermediate elections whose winner never took the VIPs."""
     delay_ms: int | None = 0
     """The time from the election until the VIPs were up; None if they never were, 0 if unknown."""
+    lost_ms: int = 0
+    """When `former` lost the VIPs; the time of the next election if no history records it."""
+    began_ms: int = 0
+    """When `former` began to stop its resources for a handover; otherwise `lost_ms`."""
+
+    @property
+    def state(self) -> str:
+        """`done`, `pending` (the winner has not taken the VIPs) or `outage` (no winner)."""
+        return "outage" if not self.winner else "pending" if self.delay_ms is None else "done"
 
 
 class NodeEvent(NamedTuple):
@@ -57,11 +98,25 @@ class NodeEvent(NamedTuple):
         return self.history.at_ms(self.entry)
 
 
-class _Election(NamedTuple):
+@dataclass(slots=True)
+class _Tenure:
+    """What the histories record about one coordinator, from its election until it stepped down."""
+
+    term: int
+    winner: str
     at_ms: int
     delay_ms: int | None
-    formers: Counter[str]
-    reasons: Counter[Reason]
+    is_own_record: bool
+    """Whether the winner's own history has the election."""
+    formers: dict[str, list[Reason]] = field(default_factory=dict)
+    """The previous coordinator that the nodes logged, with each one's reason for the change."""
+    prepared_ms: int = 0
+    ended_ms: int = 0
+    """When the winner logged that it stepped down or removed the VIPs; 0 if it did not."""
+    restarted_ms: int = 0
+    end_reason: Reason = NO_REASON
+    lost: dict[str, tuple[int, Reason]] = field(default_factory=dict)
+    """When and why each other node stopped following the winner."""
 
 
 def reason_of(entry: HistoryEntry, field: str = "reason") -> Reason:
@@ -78,61 +133,192 @@ def is_vips_up(entry: HistoryEntry) -> bool:
 
 
 def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
-    """Return all coordinator changes in term order, skipping winners that never took the VIPs."""
-    elections: dict[tuple[int, str], _Election] = {}
-    for history in histories:
-        for entry, delay_ms in _won(history):
-            key = entry.integer("term"), history.name
-            elections[key] = _Election(history.at_ms(entry), delay_ms, Counter(), Counter())
-    for history in histories:
-        for entry in history.entries:
-            if entry.event == CHANGED:
-                _add_observation(elections, history, entry)
+    """Return all moves in term order. While no node is coordinator, the last one is that outage.
+
+    An election whose winner never took the VIPs is part of the next move.
+    """
+    tenures = _tenures(histories)
+    if tenures and _is_over(tenures[-1], histories):
+        last = tenures[-1]
+        at_ms = last.ended_ms or _lost_ms(last) or last.restarted_ms or _noticed_ms(histories)
+        tenures.append(_Tenure(last.term + 1, "", at_ms, None, is_own_record=False))
     moves: list[Move] = []
-    for (term, winner), (at_ms, delay_ms, formers, reasons) in sorted(elections.items()):
-        seen = max(formers, key=lambda name: formers[name], default="")
-        former = seen or (moves[-1].winner if moves else "")
-        reason = max(reasons, key=lambda one: reasons[one], default=NO_REASON)
+    for previous, one in zip((None, *tenures), tenures, strict=False):
+        move = _move(previous, one)
         if moves and moves[-1].delay_ms is None:
             failed = moves.pop()
-            tried = (*failed.tried, (failed.term, failed.winner))
-            moves.append(Move(term, failed.former, winner, at_ms, failed.reason, tried, delay_ms))
-        else:
-            moves.append(Move(term, former, winner, at_ms, reason, (), delay_ms))
+            move = failed._replace(
+                term=move.term,
+                winner=move.winner,
+                at_ms=move.at_ms if move.winner else failed.lost_ms,
+                tried=(*failed.tried, (failed.term, failed.winner)),
+                delay_ms=move.delay_ms,
+            )
+        if one.at_ms:
+            moves.append(move)
     return tuple(moves)
 
 
-def _won(history: NodeHistory) -> Iterator[tuple[HistoryEntry, int | None]]:
-    """Yield each election that the node won, with the ms until its VIPs were up (None: never)."""
-    won: HistoryEntry | None = None
-    delay_ms: int | None = None
+def _move(previous: _Tenure | None, one: _Tenure) -> Move:
+    former = max(one.formers, key=lambda name: len(one.formers[name]), default="")
+    reason = NO_REASON
+    lost_ms = began_ms = one.at_ms
+    # A node that was away logs an older coordinator as the former one. Only if no node names the
+    # previous winner, and elections may be missing in between, are the nodes believed instead.
+    if previous is not None and (
+        previous.winner in one.formers or not former or previous.term + 1 == one.term
+    ):
+        former = previous.winner
+        ends_ms = (previous.ended_ms, _lost_ms(previous), previous.restarted_ms)
+        lost_ms = next((ms for ms in ends_ms if 0 < ms <= one.at_ms), one.at_ms)
+        began_ms = min(previous.prepared_ms or lost_ms, lost_ms)
+        reason = max(previous.lost.values(), default=(0, previous.end_reason))[1]
+    if seen := Counter(one.formers.get(former, ())).most_common(1):
+        reason = seen[0][0]
+    return Move(
+        one.term, former, one.winner, one.at_ms, reason, (), one.delay_ms, lost_ms, began_ms
+    )
+
+
+def _lost_ms(one: _Tenure) -> int:
+    """Return when the last of the other nodes stopped following a coordinator; 0 if none did."""
+    return max((at_ms for at_ms, _ in one.lost.values()), default=0)
+
+
+def _is_over(last: _Tenure, histories: Sequence[NodeHistory]) -> bool:
+    """Return whether the newest known coordinator has stepped down, and no successor is known."""
+    local = histories[0]
+    if local.is_offline:
+        return False  # the other nodes may have elected any number of coordinators since
+    if local.current is not None and local.current.coordinator:
+        return local.current.coordinator == last.winner and bool(last.ended_ms)
+    if last.is_own_record:
+        return bool(last.ended_ms or last.restarted_ms)
+    return local.current is not None or bool(_quorum_lost_ms(local))
+
+
+def _quorum_lost_ms(history: NodeHistory) -> int:
+    """Return since when a node has had no quorum; 0 if it has one."""
+    events = ("quorum_lost", "quorum_found", CHANGED, WON)
+    last = next((entry for entry in reversed(history.entries) if entry.event in events), None)
+    return history.at_ms(last) if last is not None and last.event == "quorum_lost" else 0
+
+
+def _noticed_ms(histories: Sequence[NodeHistory]) -> int:
+    """Return the latest possible start of an outage that no node logged as it began."""
+    local = histories[0]
+    starts = (e for e in reversed(local.entries) if e.event == OPENED)
+    started_ms = next((local.at_ms(entry) for entry in starts), 0)
+    followed_ms = max((local.at_ms(e) for e in local.entries if e.event == CHANGED), default=0)
+    if started_ms > followed_ms:
+        return started_ms
+    return _quorum_lost_ms(local) or (local.current.at_ms if local.current else 0)
+
+
+def _tenures(histories: Sequence[NodeHistory]) -> list[_Tenure]:
+    """Return the tenures in term order, from each winner's history or else from its peers'."""
+    own = {one.term: one for history in histories for one in _own_tenures(history)}
+    tenures = [own[term] for term in sorted(own)]
+    events = [
+        NodeEvent(history, entry, entry.integer("epoch") or entry.integer("term"))
+        for history in histories
+        for entry in history.entries
+        if entry.event in (CHANGED, LOST, RETURNED)
+    ]
+    events.sort(key=lambda event: (event.term, event.at_ms))
+    for event in events:
+        if (one := _observed_tenure(tenures, event)) is not None:
+            _add_observation(one, event)
+    for one, following in pairwise(tenures):
+        texts = [reason.text for reason in following.formers.get(one.winner, ())]
+        is_unused = all(legacy.is_release_without_vips(text, one.winner) for text in texts)
+        if texts and is_unused and not one.is_own_record:
+            one.delay_ms = None
+    return tenures
+
+
+def _own_tenures(history: NodeHistory) -> list[_Tenure]:
+    found: list[_Tenure] = []
+    one: _Tenure | None = None
     for entry in history.entries:
+        at_ms = history.at_ms(entry)
         if entry.event == WON:
-            if won is not None:
-                yield won, delay_ms
-            won, delay_ms = entry, None
-        elif won is not None and delay_ms is None and is_vips_up(entry):
-            delay_ms = max(0, entry.at_ms - won.at_ms)
-    if won is not None:
-        yield won, delay_ms
+            one = None
+            if not _is_foreign(history, entry):
+                one = _Tenure(entry.integer("term"), history.name, at_ms, None, is_own_record=True)
+                found.append(one)
+        elif one is None or one.restarted_ms:
+            continue
+        elif is_vips_up(entry) and one.delay_ms is None:
+            one.delay_ms = max(0, at_ms - one.at_ms)
+        elif entry.event == "prepares" and not one.ended_ms:
+            one.prepared_ms, one.end_reason = at_ms, reason_of(entry)
+        elif entry.event == "going_off" and entry.text("why") == AT_START:
+            one.restarted_ms = at_ms
+        elif entry.event in ("going_off", "sentinel_acted", "resigns"):
+            text = entry.text("reason") or entry.text("why")
+            if not one.ended_ms and text != one.end_reason.text:
+                one.prepared_ms, one.end_reason = 0, NO_REASON  # that handover had failed
+            one.ended_ms = one.ended_ms or at_ms
+            if entry.event == "resigns":
+                one.end_reason = reason_of(entry)
+    return found
 
 
-def _add_observation(
-    elections: dict[tuple[int, str], _Election], history: NodeHistory, entry: HistoryEntry
-) -> None:
-    """Record an election that a node observed, because the winner's history may be unavailable."""
-    winner, former, term = entry.text("coordinator"), entry.text("was"), entry.integer("term")
-    known = [key for key in elections if key[1] == winner and key[0] <= term]
-    if known:
-        election = elections[max(known)]
-    elif former:
-        election = _Election(history.at_ms(entry), 0, Counter(), Counter())
-        elections[term, winner] = election
-    else:
-        return  # the node has just started and found an existing coordinator
-    if former:
-        election.formers[former] += 1
-        election.reasons[reason_of(entry)] += 1
+def _observed_tenure(tenures: list[_Tenure], event: NodeEvent) -> _Tenure | None:
+    """Return the tenure that a peer's entry is about, and insert it into `tenures` if it is new.
+
+    The epoch is the term of the election. Entries of 0.2.0 have only the node's own term, which
+    may be higher; they are about the newest tenure up to that term, if it has the same winner.
+    """
+    entry = event.entry
+    winner = entry.text("was" if entry.event == LOST else "coordinator")
+    index = bisect_right(tenures, event.term, key=lambda one: one.term)
+    newest = tenures[index - 1] if index else None
+    if newest is not None and (newest.term == event.term or not entry.integer("epoch")):
+        if newest.winner == winner:
+            return newest
+        if newest.term == event.term:
+            return None  # a term has only one winner
+    if entry.event == LOST or not winner:
+        return None
+    one = _Tenure(event.term, winner, event.at_ms, 0, is_own_record=False)
+    if newest is None and not entry.text("was"):
+        one.at_ms = 0  # a starting node found this coordinator, which is not a move
+    insort(tenures, one, key=lambda other: other.term)
+    return one
+
+
+def _add_observation(one: _Tenure, event: NodeEvent) -> None:
+    entry, node = event.entry, event.history.name
+    if entry.event == LOST:
+        one.lost[node] = event.at_ms, reason_of(entry)
+        had_vips = entry.text("had_vips").lower()
+        if had_vips == "false" and not one.is_own_record:
+            one.delay_ms = None
+        elif had_vips == "true" and one.delay_ms is None:
+            one.delay_ms = 0  # the winner lost its last entries
+        return
+    one.lost.pop(node, None)
+    if former := entry.text("was"):
+        one.at_ms = one.at_ms or event.at_ms
+        one.formers.setdefault(former, []).append(reason_of(entry))
+
+
+def _is_foreign(history: NodeHistory, entry: HistoryEntry) -> bool:
+    """Return whether the entry shows that a node of another name wrote it."""
+    key = {WON: "coordinator", OPENED: "node"}.get(entry.event)
+    return key is not None and entry.text(key) not in ("", history.name)
+
+
+def without_foreign(history: NodeHistory) -> NodeHistory:
+    """Drop the entries that were copied from another node, as when a machine is cloned."""
+    entries = history.entries
+    last = max((n for n, entry in enumerate(entries) if _is_foreign(history, entry)), default=-1)
+    if last < 0:
+        return history
+    starts = (n for n in range(last + 1, len(entries)) if entries[n].event == OPENED)
+    return history._replace(entries=entries[next(starts, last + 1) :])
 
 
 def tenure(history: NodeHistory, term: int) -> tuple[HistoryEntry, ...]:
@@ -161,13 +347,14 @@ def _with_terms(history: NodeHistory) -> Iterator[tuple[tuple[int, int], NodeEve
 
 
 def joined(pages: Sequence[NodeHistory]) -> NodeHistory:
-    """Merge pages of one node's history, dropping duplicate entries."""
+    """Merge pages of one node's history, dropping duplicate entries and those of other nodes."""
     good = [page for page in pages if not page.error]
     if not good:
         return pages[0]
     entries = {entry.no: entry for page in good for entry in page.entries}
-    return good[0]._replace(
+    merged = good[0]._replace(
         entries=tuple(entries[no] for no in sorted(entries)),
         damaged=sum(page.damaged for page in good),
         newer=sum(page.newer for page in good),
     )
+    return without_foreign(merged)

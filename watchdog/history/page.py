@@ -21,7 +21,11 @@ RATIO: Final = 4
 """The compression ratio that a history page must reach; otherwise it is shortened."""
 PACKED_MAX: Final = SIZE // RATIO
 LEVEL: Final = 6
-MOVES: Final = ("election_won", "escalated", "coordinator_changed")
+MOVES: Final = (
+    *("election_won", "escalated", "coordinator_changed"),
+    *("prepares", "resigns", "going_off", "sentinel_acted"),
+    *("coordinator_lost", "coordinator_returned"),
+)
 """The names of the log events from which changes of coordinator are reconstructed."""
 
 

@@ -9,7 +9,9 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from watchdog.history.answers import before_in, histories_in
-from watchdog.history.moves import Move, NodeHistory, find, joined
+from watchdog.history.findings import failed_handover
+from watchdog.history.moves import Move, NodeHistory, find, joined, without_foreign
+from watchdog.history.page import MOVES
 
 PAGES_MAX: Final = 4000
 """The maximum number of pages to request, in case a faulty node never reports the last one."""
@@ -50,24 +52,56 @@ def last_move(last: int = 1) -> Steps[MoveDetails]:
     """Fetch the `last`-th most recent change of coordinator and the log entries around it."""
     first = PageCache()
     first.add((yield {}))
-    if len(first.moves) >= last and not first.older(first.moves[-last].at_ms - BEFORE_MS):
+    if len(first.moves) >= last and not first.older(first.moves[-last].began_ms - BEFORE_MS):
         return MoveDetails(first.moves[-last], len(first.moves), False, first.all)
-    index = yield from _index(lambda found: len(found.moves) >= last, first.all)
+    if not first.older(0):
+        return MoveDetails(None, len(first.moves), False, first.all)
+
+    def is_enough(found: PageCache) -> bool:
+        # The move before it is needed too: only that shows when the former coordinator was lost.
+        return len(found.moves) > last and not found.older(found.moves[-last - 1].at_ms)
+
+    index = yield from _index(is_enough, first.all)
     move = index.moves[-last] if len(index.moves) >= last else None
     return (yield from _with_context(move, index))
 
 
 def nearest_move(at_ms: int) -> Steps[MoveDetails]:
-    """Fetch the change of coordinator nearest to `at_ms` and the log entries around it."""
-    index = yield from _index(
-        lambda found: not found.older(at_ms) and any(one.at_ms <= at_ms for one in found.moves), ()
-    )
-    move = min(index.moves, key=lambda one: abs(one.at_ms - at_ms), default=None)
+    """Fetch the move that was under way at `at_ms`, or else the nearest, with its log entries."""
+
+    def is_enough(found: PageCache) -> bool:
+        earlier = [one.at_ms for one in found.moves if one.at_ms <= at_ms]
+        return len(earlier) > 1 and not found.older(earlier[-2])
+
+    index = yield from _index(is_enough, (yield from newest()))
+    move = min(index.moves, key=lambda one: _distance_ms(one, at_ms), default=None)
     return (yield from _with_context(move, index))
 
 
+def _distance_ms(move: Move, at_ms: int) -> int:
+    after_ms = 0 if move.delay_ms is None else at_ms - move.at_ms - move.delay_ms
+    return max(0, move.began_ms - at_ms, after_ms)
+
+
 def newest() -> Steps[list[NodeHistory]]:
-    return histories_in((yield {}))
+    return [without_foreign(one) for one in histories_in((yield {}))]
+
+
+def all_moves(since_ms: int) -> Steps[list[NodeHistory]]:
+    """Read every entry since `since_ms`, and as many earlier ones as explain the first move."""
+    index = yield from _index(
+        lambda found: (
+            any(one.at_ms < since_ms and one.delay_ms is not None for one in found.moves)
+            and not found.older(since_ms)
+        ),
+        (yield from newest()),
+    )
+    moves = [one for one in index.moves if one.at_ms >= since_ms or one.delay_ms is None]
+    start_ms = min((one.began_ms for one in moves), default=since_ms)
+    pages = PageCache()
+    for node in (*(yield from everything(start_ms - BEFORE_MS)), *index.all):
+        pages.keep(node._replace(damaged=0, newer=0))
+    return pages.all
 
 
 def everything(since_ms: int) -> Steps[list[NodeHistory]]:
@@ -85,8 +119,9 @@ def near(histories: list[NodeHistory], move: Move) -> list[NodeHistory]:
     found = []
     for history in histories:
         entries = history.entries
-        start = bisect_left(entries, move.at_ms, key=history.at_ms)
+        start = bisect_left(entries, move.began_ms, key=history.at_ms)
         end = bisect_left(entries, _end_ms(move), lo=start, key=history.at_ms)
+        end = len(entries) if move.delay_ms is None else end
         found.append(history._replace(entries=entries[max(0, start - NEAR) : end]))
     return found
 
@@ -96,18 +131,19 @@ def _end_ms(move: Move) -> int:
 
 
 def _index(
-    is_enough: "Callable[[PageCache], bool]", replies: Sequence[NodeHistory]
+    is_enough: "Callable[[PageCache], bool]", latest: Sequence[NodeHistory]
 ) -> "Steps[PageCache]":
     """Fetch all nodes' entries on coordinator changes, newest first, until `is_enough` is true.
 
-    Nodes that have failed in `replies` are not queried again, because each would cost a timeout.
+    The result includes the newest pages `latest`. Nodes that failed to send theirs are not queried
+    again, because each would cost a timeout.
     """
     pages = PageCache()
-    if any(node.error for node in replies):
-        for node in replies:
-            if node.error:
-                pages.keep(node)
-            else:
+    for node in latest:
+        pages.keep(node)
+    if any(node.error for node in latest):
+        for node in latest:
+            if not node.error:
                 pages.add((yield {"node": node.name, "moves": True}))
     else:
         pages.add((yield {"moves": True}))
@@ -118,19 +154,27 @@ def _index(
 
 
 def _with_context(move: Move | None, index: "PageCache") -> Steps[MoveDetails]:
-    """Read the entries near the time of `move` from every reachable node."""
+    """Read the entries near the start and the end of `move` from every reachable node."""
     if move is None:
         return MoveDetails(None, len(index.moves), False, index.all)
     pages = PageCache()
     for node in index.all:
-        if node.error:
-            pages.keep(node)
-            continue
-        until_ms = _end_ms(move) + node.ahead_ms
-        pages.add((yield {"node": node.name, "until_ms": until_ms}))
-        while fields := pages.older(move.at_ms - BEFORE_MS, node.name):
-            pages.add((yield fields[0]))
+        if not node.error:
+            for since_ms, until_ms in _periods(move):
+                pages.add((yield {"node": node.name, "until_ms": until_ms + node.ahead_ms}))
+                while fields := pages.older(since_ms, node.name):
+                    pages.add((yield fields[0]))
+        kept = (e for e in node.entries if e.event in MOVES or failed_handover(e))
+        entries = node.entries if move.delay_ms is None else tuple(kept)
+        pages.keep(node._replace(entries=entries, damaged=0, newer=0))
     return MoveDetails(move, len(index.moves), move == index.moves[0], pages.all)
+
+
+def _periods(move: Move) -> list[tuple[int, int]]:
+    """Return the periods whose entries explain a move. The middle of a long outage is omitted."""
+    first = move.began_ms - BEFORE_MS, move.lost_ms + MARGIN_MS
+    second = move.at_ms - BEFORE_MS, _end_ms(move)
+    return [(first[0], second[1])] if second[0] <= first[1] else [first, second]
 
 
 class PageCache:

@@ -42,9 +42,12 @@ class HistoryWriter:
         entries: socket.socket,
         requests: socket.socket,
         outage_ms: int = 0,
+        node: str = "",
     ) -> None:
-        """`outage_ms` is the worst-case failover time, noted in the history at start-up."""
+        """The worst-case failover time `outage_ms` and the node's name are noted at start-up."""
         self._first: dict[str, Value] = {"version": __version__, "outage_ms": outage_ms}
+        if node:
+            self._first["node"] = node
         self._file = file
         self._entries = entries
         self._requests = requests

@@ -21,7 +21,7 @@ from ipc import binding
 from ipc import server as ipc_server
 from ipc.key import clean
 from watchdog.child import packets
-from watchdog.core.effects import Effect, StateChanged
+from watchdog.core.effects import Effect
 from watchdog.core.events import (
     Command,
     CommandReceived,
@@ -32,7 +32,7 @@ from watchdog.core.events import (
     UplinkChanged,
 )
 from watchdog.core.members.membership import Membership
-from watchdog.core.messages import INC_SIZE, Beacon
+from watchdog.core.messages import INC_SIZE
 from watchdog.core.status import CoreStatus, StatusSummary
 from watchdog.history.recording import RecordedStart
 from watchdog.log.writer import LogWriter
@@ -160,6 +160,7 @@ class NodeDaemon:
             routes.send,
             self._peers.no_history_of,
             tuple(peer.name for peer in plan.node.peers),
+            self._core_status,
         )
         self._peers.on_history = history.received
         self._key_store = KeyStore(plan, inputs.authkey)
@@ -365,24 +366,33 @@ class NodeDaemon:
             left_s = (deadline_ns - clock.now().boot_ns) / SECOND
             await self._inbox.wait(min(max(left_s, SLEEP_MIN_S), SLEEP_MAX_S), deadline_ns)
 
-    def _after_step(self, event: Event, outcome: tuple[Effect, ...]) -> None:
+    def _after_step(self, event: Event, _outcome: tuple[Effect, ...]) -> None:
         self._subscribers.notify()
         self._resetter.observe(event)
-        if self._may_have_moved(event, outcome):
-            self._detect_move()
+        if isinstance(event, MessageReceived):
+            self._moves.observe(event.peer, event.message)
+        self._detect_move()
         if isinstance(event, UplinkChanged) and event.up:
             self._peers.wake()
 
-    def _may_have_moved(self, event: Event, outcome: tuple[Effect, ...]) -> bool:
-        """Return whether the coordinator may have changed, without building a full status."""
-        match event:
-            case MessageReceived(peer=peer, message=Beacon()):
-                return peer != self._moves.coordinator
-            case _:
-                return any(isinstance(effect, StateChanged) for effect in outcome)
-
     def _detect_move(self) -> None:
+        local = self._plan.node.name
+        coordinator = self._moves.confirmed(self._election.node.coordinator(), local)
+        if not self._moves.is_outdated(coordinator):
+            return
         status = self._election.node.status()
+        status["coordinator"] = coordinator
+        end = self._moves.ended(status)
+        if end is not None and end.coordinator != local:
+            self._log.info(
+                "coordinator_lost",
+                was=end.coordinator,
+                epoch=end.epoch,
+                reason=end.reason.text,
+                reason_code=end.reason.code.value,
+                had_vips=end.had_vips,
+                silent_ms=self._paths.silent_ms(end.coordinator),
+            )
         move = self._moves.update(status, clock.timestamp)
         if move is not None:
             self._log.info(
@@ -393,6 +403,14 @@ class NodeDaemon:
                 term=status["term"],
                 silent_ms=self._paths.silent_ms(move.former or ""),
                 reason_code=move.reason.code.value,
+                epoch=self._moves.epoch,
+            )
+        elif coordinator not in (None, local):
+            self._log.info(
+                "coordinator_returned",
+                coordinator=coordinator,
+                term=status["term"],
+                epoch=self._moves.epoch,
             )
 
     def _load(self) -> RecordedStart:

@@ -7,8 +7,9 @@ replies. The public constants below list that text. It must not be reworded whil
 contain such a node; whatever follows a prefix may be.
 """
 
+import re
 from collections.abc import Collection
-from typing import Final
+from typing import Final, NamedTuple
 
 from watchdog.status.reasons import Reason, ReasonCode
 
@@ -24,6 +25,8 @@ IS_LOST: Final = " is lost: "
 NODE_DIED: Final = "its node process died"
 LEAVES_CLUSTER: Final = " leaves the cluster"
 """The text after the node's name in the reason of a switchover that precedes its removal."""
+HANDED_OVER: Final = " handed over"
+"""The text after the name of a coordinator that neither released any VIPs nor fell silent."""
 WOKE_LATE: Final = "; it woke "
 """The separator between a reason's text and the scheduling delay that may explain it."""
 GUARDIAN_DEAD: Final = "the guardian is dead"
@@ -86,6 +89,37 @@ def scheduling_delay(text: str) -> str:
 def is_member_removal(text: str, node: str) -> bool:
     """Return whether `text` is the reason of a switchover that precedes the removal of `node`."""
     return text == node + LEAVES_CLUSTER
+
+
+class VoterReply(NamedTuple):
+    """The last reply of a voter before a coordinator's lease expired."""
+
+    name: str
+    age_ms: int | None
+    """None if the voter never replied."""
+    is_stopped: bool
+    refusal: str
+
+
+def voter_replies(text: str) -> list[VoterReply]:
+    """Parse the `why` field of a `lease_lost` log event."""
+    grant = r"; (\S+): granted (?:none|one of (\d{1,15}) ms ago)"
+    pattern = grant + r"(?:, (stopped)|, refuses \((\w+))?"
+    return [
+        VoterReply(name, int(age) if age else None, bool(stopped), refusal)
+        for name, age, stopped, refusal in re.findall(pattern, text)
+    ]
+
+
+def exited_process(text: str) -> str:
+    """Return the pid whose exit is the logged reason of a failed process check; "" if none."""
+    found = re.search(r"\bpid (\d+)(?: ended| is exiting|; dying)", text)
+    return found[1] if found else ""
+
+
+def is_release_without_vips(text: str, node: str) -> bool:
+    """Return whether a node's reason for a move implies that `node` never held the VIPs."""
+    return text == node + HANDED_OVER
 
 
 def is_promotion(action: str, text: str) -> bool:

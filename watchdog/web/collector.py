@@ -19,6 +19,8 @@ from watchdog.web.page import render
 
 FRESH_S: Final = 1.0
 HISTORY_S: Final = 30.0
+OUTAGE_S: Final = 3.0
+"""The interval between readings of the histories while no node has the VIPs."""
 MOVES_MAX: Final = 8
 
 
@@ -72,7 +74,7 @@ class PageCollector:
         return render(seen)
 
     async def _read_history(self, status: StatusReply) -> None:
-        present = status["term"], status["coordinator"]
+        present = status["term"], status["coordinator"], status["coordinator_ready"]
         if present == self._moves_of and self._now_s() < self._moves_until_s:
             return
         self._moves_of, self._moves_until_s = present, self._now_s() + HISTORY_S
@@ -81,15 +83,28 @@ class PageCollector:
             self._silent = f"The histories cannot be read: {histories}"
             return
         await self._explain(histories)
+        # The newest pages alone may not reach back to the start of the last move.
+        last = await self._history.last_move()
+        if not isinstance(last, str) and (move := last.move) is not None:
+            self._keep([explain(move, last.histories)])
+        if any(one.move.delay_ms is None for one in self._moves.values()):
+            self._moves_until_s = self._now_s() + OUTAGE_S
         silent = [f"{one.name}: {one.error}" for one in histories if one.error]
         self._silent = f"History unavailable from {'; '.join(silent)}" if silent else ""
 
     async def _explain(self, histories: list[NodeHistory]) -> None:
-        """Explain the latest coordinator changes, keeping cached explanations that say more."""
-        found = dict(self._moves)
+        found = []
         for move in find(histories)[-MOVES_MAX:]:
-            explanation, old = explain(move, histories), found.get(move.term)
-            if old is None or len(explanation.unknown) <= len(old.unknown):
-                found[move.term] = explanation
+            found.append(explain(move, histories))
             await asyncio.sleep(0)  # health checks are answered between two explanations
+        self._keep(found)
+
+    def _keep(self, explanations: list[Explanation]) -> None:
+        """Cache explanations, unless a cached one of the same move says more."""
+        # An outage or a pending move is part of whichever move completes it.
+        found = {term: one for term, one in self._moves.items() if one.move.delay_ms is not None}
+        for new in explanations:
+            old = found.get(new.move.term)
+            if old is None or len(new.unknown) <= len(old.unknown):
+                found[new.move.term] = new
         self._moves = dict(sorted(found.items(), reverse=True)[:MOVES_MAX])

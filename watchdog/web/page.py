@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from watchdog.history.causes import Explanation
+from watchdog.history.causes import Explanation, away_text, outage_text
 from watchdog.timing import clock
 from watchdog.web.markup import Inside, Markup, element, joined
 from watchdog.web.overview import (
@@ -341,10 +341,14 @@ def _move(found: Explanation, view: Overview) -> Iterator[Inside]:
     if move.former == move.winner:
         route = f"away from {move.winner} and back to it"
     away = element("small", "the VIPs are not up yet") if move.delay_ms is None else None
+    if not move.winner:
+        route, away = "Outage", element("small", outage_text(found))
     if found.away_ms is not None:
-        away = element("small", f"no node had the VIPs for {found.away_ms / 1000:.2f} s")
+        away = element("small", f"no node had the VIPs for {away_text(found)}")
     more = [
         *((text, "") for text in found.then),
+        *((text, "Now: ") for text in found.now),
+        *((text, "Since: ") for text in found.since),
         *([(found.hint, "Investigate: ")] if found.hint else []),
         *((text, "Not known: ") for text in found.unknown),
         *((text, "Besides: ") for text in found.besides),

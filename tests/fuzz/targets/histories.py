@@ -14,12 +14,13 @@ from watchdog.history.causes import REASONS, explain
 from watchdog.history.entry import line, read
 from watchdog.history.file import HistoryFile
 from watchdog.history.findings import _DESCRIBERS, _TEMPLATES
-from watchdog.history.moves import NodeHistory, find, in_order
+from watchdog.history.moves import CHANGED, WON, NodeHistory, find, in_order
 from watchdog.history.page import MOVES, HistoryQuery, PageError, unpacked
 
 EVENTS: Final = (
     *MOVES,
-    *(event for event in MOVES for _ in range(8)),
+    *(event for event in MOVES for _ in range(4)),
+    *(event for event in (WON, CHANGED) for _ in range(30)),
     *_DESCRIBERS,
     *_TEMPLATES,
     *("resigns", "going_off", "elected", "guardian_started", "history_opened", "hook_exited"),
@@ -29,6 +30,7 @@ VALUES: Final = (*NAMES, *REASONS, "unhealthy: x", "; it woke ", -1, 2**70, 1.5,
 FIELDS: Final = (
     *("term", "coordinator", "was", "reason", "why", "votes", "ms", "silent_ms", "count", "pid"),
     *("command", "to", "uid", "check", "how", "hook", "ok", "detail", "outage_ms", "late_ms"),
+    *("epoch", "had_vips", "node"),
 )
 
 
@@ -43,7 +45,10 @@ def _lines(rng: Random) -> bytes:
             fields |= {"term": pick((4, 5, "6", 7), rng), "coordinator": pick(("a", "b"), rng)}
             fields["was"] = pick(("a", "b", "c"), rng)
         at_ms = pick((1000 + no, 1000, 2**62, -5, 0), rng)
-        body = [at_ms, no, pick(("node", "guardian"), rng), "info", pick(EVENTS, rng), fields]
+        event = pick(EVENTS, rng)
+        if event == WON and rng.random() < 0.8:
+            fields.pop("coordinator", None)  # with another node's name, the entry is ignored
+        body = [at_ms, no, pick(("node", "guardian"), rng), "info", event, fields]
         found.append(line(pick((no, no, no, 1), rng), json.dumps(body).encode()))
     return b"".join(found)
 

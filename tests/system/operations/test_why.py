@@ -29,6 +29,8 @@ WHY_S: Final = 0.3
 only its CPU time is checked."""
 WHY_HANGING_S: Final = 1.0
 """The same if one of the nodes hangs."""
+CLIENT_ERROR_MS: Final = 60
+"""The client's measurement error: its request interval, and scheduling on a busy machine."""
 HOOK: Final = '#!/bin/sh\nif [ -e "$(dirname "$0")/bad" ]; then echo no disk; exit 3; fi\n'
 
 
@@ -117,6 +119,8 @@ def test_a_service_that_was_killed(cluster: SystemCluster) -> None:
         found = why(cluster, other)
         assert (found["from"], found["to"]) == (told.leader, taker)
         assert found["cause"].startswith(f"on {told.leader}, the check service went down: ")
+        killed = " was killed by SIGKILL"
+        told.wait("the signal", lambda: why(cluster, other)["cause"].endswith(killed))
         expect_in_time(found["away_ms"] < 1000)
         assert found["unknown"] == []
         began, used_s = time.monotonic(), cpu_s()
@@ -200,7 +204,7 @@ def test_a_hook_that_fails(fresh: SystemCluster) -> None:
         bad.unlink()
         found = why(fresh, first)
         cause = f"on {first}, the escalation hook failed: exit code 3; its last output: no disk"
-        assert found["cause"] == cause
+        assert found["cause"] == f"the switchover to {first} failed: {cause}"
         assert why(fresh, first, "--last", "2")["to"] == first
 
 
@@ -307,3 +311,54 @@ def test_what_the_histories_cannot_explain(fresh: SystemCluster) -> None:
         assert found["cause"].startswith(f"{told.leader} stopped responding")
         assert any("begins after the move" in text for text in found["unknown"])
         assert quorumdog(fresh, other, "history", "--moves").stdout.count("\n") == 1
+
+
+@pytest.mark.parametrize(
+    ("fault", "bound"),
+    [("switchover", "about"), ("kill", "about"), ("service", "at_least"), ("cut", "at_most")],
+)
+def test_the_outage_figure_matches_what_a_client_saw(
+    cluster: SystemCluster, fault: str, bound: str
+) -> None:
+    with scenario(cluster) as told:
+        to, leader = told.others[0], told.leader
+        told.wait("a successor", lambda: not cluster.status(to)["unfit"])
+        cluster.mark(f"figure: {fault}")
+        {
+            "switchover": lambda _: quorumdog(cluster, leader, "switchover", "--to", to),
+            "kill": cluster.kill,
+            "service": cluster.services.kill,
+            "cut": cluster.cut,
+        }[fault](leader)
+        taker, other = moved(cluster, leader)
+        told.wait("an answer", lambda: cluster.outages()[-1].after == taker)
+        seen_ms = (cluster.outages()[-1].gap_ns or 0) / 1e6
+        figures = [why(cluster, other)]
+        if fault == "cut":
+            cluster.heal(leader)
+        elif fault == "service":
+            cluster.services.start(leader)
+        cluster.wait_healthy()
+        for found in (*figures, why(cluster, other)):
+            print(f"{fault}: client {seen_ms:.0f} ms, why {found['away_bound']} {found['away_ms']}")
+            assert found["away_bound"] == bound
+            more_ms = found["away_ms"] - seen_ms
+            expect_in_time(bound == "at_least" or more_ms >= -CLIENT_ERROR_MS)
+            expect_in_time(more_ms <= CLIENT_ERROR_MS * (3 if bound == "at_most" else 1))
+
+
+def test_an_outage_is_explained_while_it_lasts_and_afterwards(cluster: SystemCluster) -> None:
+    """The quorum is lost, because both other daemons are stopped."""
+    with scenario(cluster) as told:
+        for name in told.others:
+            cluster.stop(name)
+        told.wait("the outage", lambda: why(cluster, told.leader)["state"] == "outage")
+        during = why(cluster, told.leader)
+        for name in told.others:
+            cluster.start(name)
+        cluster.wait_healthy()
+        after = why(cluster, told.others[0])
+        assert during["cause"].startswith(f"{told.leader} lost its quorum, because the daemon was")
+        assert during["now"][0].startswith(f"{told.leader} has no quorum")
+        assert (after["state"], after["cause"]) == ("done", during["cause"])
+        assert after["away_ms"] > 0

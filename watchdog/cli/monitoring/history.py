@@ -16,7 +16,7 @@ from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
 from watchdog.history.answers import event_json, histories_in, move_json
 from watchdog.history.causes import explain
 from watchdog.history.moves import NodeEvent, NodeHistory, find, in_order
-from watchdog.history.reading import everything, near, run
+from watchdog.history.reading import all_moves, everything, near, run
 
 DEFAULT_SINCE: Final = "24h"
 POLL_S: Final = 1.0
@@ -49,7 +49,7 @@ def command(
         raise click.UsageError("--follow and --moves cannot be combined")
     since_ms = read_moment(since)
     fetch = HistoryFetcher(**where)
-    histories = run(everything(since_ms), fetch)
+    histories = run(all_moves(since_ms) if only_moves else everything(since_ms), fetch)
     for one in histories:
         if one.error:
             click.echo(printable(f"{one.name}: {one.error}"), err=True)
@@ -65,13 +65,15 @@ def command(
 
 def _print_moves(histories: list[NodeHistory], since_ms: int, *, as_json: bool) -> None:
     for move in find(histories):
-        if move.at_ms < since_ms:
+        if move.at_ms < since_ms and move.delay_ms is not None:
             continue
         if as_json:
             click.echo(json.dumps(move_json(move)))
             continue
         cause = explain(move, near(histories, move)).cause or "the cause is not known"
-        line = f"{moment(move.at_ms)}  {move.former or '-'} -> {move.winner}  {cause}"
+        state = "" if move.state == "done" else f" ({move.state})"
+        route = f"{move.former or '-'} -> {move.winner or '-'}{state}"
+        line = f"{moment(move.at_ms)}  {route}  {cause}"
         click.echo(printable(line))
 
 

@@ -73,4 +73,5 @@ class HistoryFetcher:
         data = base64.b64encode(page.lines).decode()
         found = {name: {"ahead_ms": 0, "before": page.before, "page": data}}
         silent = {other: {"fault": NOT_QUERIED} for other in others}
-        return {"schema": 1, "local": name, "nodes": found | ({} if "node" in fields else silent)}
+        nodes = found | ({} if "node" in fields else silent)
+        return {"schema": 1, "local": name, "nodes": nodes, "offline": True}

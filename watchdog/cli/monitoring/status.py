@@ -307,6 +307,10 @@ def _footer(body: StatusReply) -> Iterator[str]:
     if move := body["last_move"]:
         former = move["from"] or "nobody"
         what = f"{former} -> {move['to']}, seen by {body['local']} at {move['at']}"
+        if body["coordinator"] is None:
+            what += " (no coordinator now: see `quorumdog why`)"
+        elif move["to"] == body["coordinator"] and not body["coordinator_ready"]:
+            what += f" (pending: {move['to']} is still taking over)"
         yield f"last move: {what}: {move['reason']}"
     if last := body["last_reload"]:
         result = "succeeded" if last["ok"] else "failed"

@@ -11,7 +11,7 @@ from watchdog.cli.common.local import DAEMON_PARAMS, REFUSED_CODE, DaemonOptions
 from watchdog.cli.common.times import moment, read_moment
 from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
 from watchdog.history.answers import why_json
-from watchdog.history.causes import Explanation, explain
+from watchdog.history.causes import Explanation, away_text, explain, obstacles, outage_text
 from watchdog.history.reading import last_move, nearest_move, run
 
 LAST_MAX: Final = 1000
@@ -28,7 +28,7 @@ LAST_MAX: Final = 1000
 @click.option("--at", metavar="TIME", help="The move nearest to this time: 03:12, or 2h ago.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
 def command(*, last: int, at: str | None, as_json: bool, **where: Unpack[DaemonOptions]) -> None:
-    """Explain why the VIPs moved: the cause, and what followed.
+    """Explain why the VIPs moved, or why no node has them now.
 
     Run it on any node. All nodes are queried, and unreachable ones are listed.
 
@@ -40,8 +40,11 @@ def command(*, last: int, at: str | None, as_json: bool, **where: Unpack[DaemonO
     if move is None:
         text = f"the histories of all nodes contain {known} moves"
         silent = [f"{one.name}: {one.error}" for one in histories if one.error]
+        for one in histories:
+            if not known and one.current and not one.current.coordinator:
+                silent += ["there is no coordinator now", *obstacles(one)]
         fail(REFUSED_CODE, "no such move is known", text, *map(printable, silent))
-    if at_ms is not None and is_first and move.at_ms > at_ms:
+    if at_ms is not None and is_first and move.began_ms > at_ms:
         text = f"quorumdog: no move is known before {moment(at_ms)}; this is the first one after it"
         click.echo(text, err=True)
     found = explain(move, histories)
@@ -59,15 +62,22 @@ def lines(found: Explanation) -> Iterator[str]:
     where = f"from {move.former} to {move.winner}" if move.former else f"to {move.winner}"
     if move.former == move.winner:
         where = f"away from {move.winner} and back to it"
-    if move.delay_ms is None:
+    if not move.winner:
+        lost = f" since {move.former} lost them" if move.former else ""
+        yield f"{moment(move.at_ms)}: OUTAGE: {outage_text(found)}{lost}"
+    elif move.delay_ms is None:
         yield f"{moment(move.at_ms)}: {move.winner} was elected, but has not taken the VIPs"
     else:
         yield f"{moment(move.at_ms)}: the VIPs moved {where}"
     yield f"  first:    {found.cause or 'not known'}"
     yield f"  then:     {'; '.join(found.then)}"
     yield f"  away:     {_away(found)}"
+    for text in found.now:
+        yield f"  now:      {text}"
     if found.hint:
         yield f"  look at:  {found.hint}"
+    for text in found.since:
+        yield f"  since:    {text}"
     for text in found.besides:
         yield f"  besides:  {text}"
     for text in found.unknown:
@@ -76,10 +86,14 @@ def lines(found: Explanation) -> Iterator[str]:
 
 def _away(found: Explanation) -> str:
     if found.move.delay_ms is None:
-        return "not over yet"
+        began = f"; it began at {moment(found.move.lost_ms)}" if found.move.winner else ""
+        return f"not over yet{began}"
     allowed = f"{found.allowed_ms / 1000:.2f} s"
     limit = f"after a silent failure it is {allowed} at most" if found.allowed_ms else ""
     if found.away_ms is None:
         return f"not recorded; {limit}" if limit else "not recorded"
-    away = f"{found.away_ms / 1000:.2f} s"
-    return f"{away} ({limit})" if limit else away
+    away = away_text(found)
+    if found.ready_after_ms:
+        return f"{away}; hook and services were ready {found.ready_after_ms / 1000:.2f} s later"
+    is_relevant = limit and found.away_ms <= found.allowed_ms
+    return f"{away} ({limit})" if is_relevant else away

@@ -14,6 +14,7 @@ from typing import Final
 
 from ipc.messages import History, Reply, bad, ok
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
+from watchdog.core.status import CoreStatus
 from watchdog.history.page import (
     LOCAL_SIZE,
     PACKET_MAX,
@@ -120,7 +121,9 @@ class HistoryHandler:
         send: Callable[[str, Message], None],
         objection: Callable[[str], str],
         peers: tuple[str, ...],
+        status: Callable[[], CoreStatus] | None = None,
     ) -> None:
+        self._status = status
         self._node = node
         self._link = link
         self._send = send
@@ -141,7 +144,10 @@ class HistoryHandler:
         await asyncio.wait(futures.values(), timeout=ANSWER_S)
         answers = {name: _result(future) for name, future in futures.items()}
         self._waiting = {key: one for key, one in self._waiting.items() if not one.done()}
-        return ok({"schema": 1, "local": self._node, "nodes": answers})
+        body: dict[str, object] = {"schema": 1, "local": self._node, "nodes": answers}
+        if self._status is not None:
+            body["current"] = _current(self._status())
+        return ok(body)
 
     def received(self, peer: str, message: HistoryRequest | HistoryReply) -> None:
         if isinstance(message, HistoryReply):
@@ -178,6 +184,27 @@ class HistoryHandler:
         lines, before = (b"", 0) if isinstance(page, str) else page
         pieces = tuple(lines[start : start + PIECE] for start in range(0, len(lines), PIECE))
         self._send(peer, HistoryReply(rid, clock.wall_ms(), before, pieces, error))
+
+
+def _current(core: CoreStatus) -> dict[str, object]:
+    """Summarize the election state, with which `quorumdog why` explains an ongoing outage."""
+
+    def reasons(*, is_reachable: bool) -> dict[str, object]:
+        return {
+            row["name"]: {"reason": row["reason"], "reason_code": row["reason_code"]}
+            for row in core["nodes"]
+            if row["reason"] and row["reachable"] == is_reachable
+        }
+
+    return {
+        "at_ms": clock.wall_ms(),
+        "coordinator": core["coordinator"],
+        "votes": core["quorum"]["have"],
+        "quorum": core["quorum"]["need"],
+        "ineligible": reasons(is_reachable=True),
+        "unreachable": reasons(is_reachable=False),
+        "alarms": {row["name"]: row["alarms"] for row in core["nodes"] if row["reachable"]},
+    }
 
 
 def _settle(future: asyncio.Future[Found], page: HistoryPage | str) -> None:

@@ -7,6 +7,7 @@ node only knows that the former coordinator became unreachable.
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from watchdog.core.messages import Beacon, Message, Release, Vote
 from watchdog.core.status import CoreStatus
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
@@ -22,31 +23,87 @@ class LastMove:
     reason: Reason
 
 
+@dataclass(frozen=True, slots=True)
+class TenureEnd:
+    """This node has stopped following `coordinator`, which was elected in `epoch`."""
+
+    coordinator: str
+    epoch: int
+    reason: Reason
+    had_vips: bool | None
+    """Whether it ever held the VIPs; None if it has not reported that."""
+
+
 class MoveTracker:
     """Detects changes of coordinator. `last` is None until a coordinator has been seen."""
 
     def __init__(self) -> None:
         self.coordinator: str | None = None
+        """The last known coordinator, even if it has stepped down."""
+        self.epoch = 0
+        """The epoch of the current coordinator; 0 if it is unknown."""
         self.last: LastMove | None = None
+        self._is_following = False
+        self._beacons: dict[str, Beacon] = {}
+        self._release: Release | None = None
+        self._old_end: object = None
+        """The `last_end` that was already known when the current coordinator was first seen."""
+
+    def observe(self, peer: str, message: Message) -> None:
+        """Note the epoch of a heartbeat, and the message with which the coordinator steps down."""
+        if isinstance(message, Beacon):
+            self._beacons[peer] = message
+        elif isinstance(message, Vote):
+            if peer in self._beacons and self._beacons[peer].tenure != message.tenure:
+                del self._beacons[peer]
+        elif isinstance(message, Release) and peer == self.coordinator:
+            beacon = self._beacons.get(peer)
+            if beacon is not None and (beacon.tenure, beacon.epoch) == (message.tenure, self.epoch):
+                self._release = message
+
+    def confirmed(self, followed: str | None, local: str) -> str | None:
+        """Return `followed` if it has been elected; None if it only has this node's vote."""
+        return followed if followed == local or followed in self._beacons else None
+
+    def is_outdated(self, coordinator: str | None) -> bool:
+        """Return whether `coordinator` or its epoch has changed since the last `update`."""
+        if coordinator is None or not self._is_following:
+            return self._is_following != (coordinator is not None)
+        beacon = self._beacons.get(coordinator)
+        return coordinator != self.coordinator or (beacon is not None and beacon.epoch > self.epoch)
+
+    def ended(self, core: CoreStatus) -> TenureEnd | None:
+        """Return the tenure that is over in the election state `core`. Call before `update`."""
+        former = self.coordinator
+        if former is None or not self._is_following or not self.is_outdated(core["coordinator"]):
+            return None
+        had_vips = self._release.was_on if self._release else None
+        return TenureEnd(former, self.epoch, self._reason(core, former), had_vips)
 
     def update(self, core: CoreStatus, clock: Callable[[], str]) -> LastMove | None:
         """Record and return the change if the election state `core` names a new coordinator."""
         winner, former = core["coordinator"], self.coordinator
-        if winner is None or winner == former:
+        self._is_following = winner is not None
+        if winner is None:
             return None
-        self.coordinator = winner
-        self.last = LastMove(former, winner, clock(), self._reason(core, former))
-        return self.last
+        move = None
+        if winner != former:
+            self.last = move = LastMove(former, winner, clock(), self._reason(core, former))
+        beacon = self._beacons.get(winner)
+        self.coordinator, self.epoch = winner, beacon.epoch if beacon else core["epoch"]
+        self._release, self._old_end = None, core["last_end"]
+        return move
 
-    @staticmethod
-    def _reason(core: CoreStatus, former: str | None) -> Reason:
+    def _reason(self, core: CoreStatus, former: str | None) -> Reason:
         if former is None:
             return Reason(ReasonCode.FIRST_SEEN, legacy.FIRST_SEEN)
         end = core["last_end"]
-        if end and end[0] == former:
+        if end and end[0] == former and end is not self._old_end:
             return end[1]
+        if self._release is not None and self._release.reason:
+            return legacy.reason(self._release.reason_code, self._release.reason)
         rows = (row for row in core["nodes"] if row["name"] == former and not row["reachable"])
         lost = next((row["reason"] for row in rows), "")
         if lost:
             return Reason(ReasonCode.SILENT, f"{former}{legacy.IS_LOST}{lost}")
-        return Reason(ReasonCode.OTHER, f"{former} handed over")
+        return Reason(ReasonCode.OTHER, former + legacy.HANDED_OVER)

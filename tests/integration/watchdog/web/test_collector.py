@@ -7,6 +7,8 @@ import pytest
 from ipc.framing import pack_reply, parse_body
 from tests.integration.watchdog.web.test_history import told
 from tests.integration.web import Stage, play
+from tests.unit.watchdog.history.answering import FakeDaemon
+from tests.unit.watchdog.history.nodes import Cluster
 
 BROWSER = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
 
@@ -71,5 +73,24 @@ def test_the_page_has_the_last_moves() -> None:
     async def story(stage: Stage) -> None:
         stage.node.histories = pack_reply("7", told())
         assert "the daemon received SIGTERM" in (await stage.ask("/", accept=BROWSER)).body
+
+    play(story)
+
+
+def test_the_page_shows_an_outage_until_the_move_that_ends_it() -> None:
+
+    async def story(stage: Stage) -> None:
+        cluster = Cluster()
+        cluster.resign("a", 5, "stop")
+        stage.node.histories = pack_reply("7", FakeDaemon(cluster.histories()).history({}))
+        assert "no node has the VIPs" in (await stage.ask("/", accept=BROWSER)).body
+        cluster.elect("b", 9, "a", "stop")
+        stage.node.histories = pack_reply("7", FakeDaemon(cluster.histories()).history({}))
+        for _ in range(50):
+            if "a to b" in (page := (await stage.ask("/", accept=BROWSER)).body):
+                break
+            await asyncio.sleep(0.2)
+        assert "a to b" in page
+        assert "no node has the VIPs" not in page
 
     play(story)

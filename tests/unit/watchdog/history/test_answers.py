@@ -85,6 +85,7 @@ def test_programs_get_everything_as_json() -> None:
         "to",
         "reason",
         "reason_code",
+        "state",
         "cause",
         "then",
         "away_ms",
@@ -92,6 +93,10 @@ def test_programs_get_everything_as_json() -> None:
         "besides",
         "unknown",
         "look_at",
+        "away_bound",
+        "ready_after_ms",
+        "now",
+        "since",
     ]
     assert (why["from"], why["to"], why["term"], why["schema"]) == ("a", "b", 6, 1)
     assert move_json(find(histories)[0])["from"] is None
@@ -99,3 +104,22 @@ def test_programs_get_everything_as_json() -> None:
     assert event["event"] == "escalated"
     assert event["fields"] == {"epoch": "6", "term": "6"}
     assert json.loads(json.dumps([why, event])) == [why, event]
+
+
+def test_the_current_state_belongs_to_the_queried_node() -> None:
+    body = FakeDaemon(cluster().histories()).history({})
+    lost = {"b": {"reason": "stopped", "reason_code": "stopped"}, "c": 7}
+    body["current"] = {
+        "at_ms": 9,
+        "coordinator": None,
+        "votes": 1,
+        "quorum": 2,
+        "unreachable": lost,
+    }
+    body["current"]["alarms"] = {"a": ["VIP_CONFLICT"], "b": 7}
+    assert [one.current for one in histories_in(body)] == [
+        (9, "", 1, 2, (), (("b", ("stopped", "stopped")),), (("a", "VIP_CONFLICT"),)),
+        None,
+        None,
+    ]
+    assert histories_in(body | {"current": {"at_ms": "x"}})[0].current is None

@@ -43,7 +43,7 @@ def test_a_service_that_was_killed_with_the_signal() -> None:
     cluster.elect("b", 6, "a", f"unhealthy: db: {reason}")
     cluster.a.say("process_ended", part="lifecheck", pid=4712, how="exit code 1")
     cluster.a.say("process_ended", part="lifecheck", pid=4711, how="signal 9")
-    cause = f"on a, the check db went down: {reason}; pid 4711 was killed by SIGKILL"
+    cause = "on a, the check db went down: process 4711 was killed by SIGKILL"
     assert why(cluster).cause == cause
 
 
@@ -453,7 +453,10 @@ def test_pending_fencing_is_named_with_its_remedy() -> None:
     waiting = "b is waiting until a is fenced (if it is powered off: `quorumdog service fenced a`)"
     assert why(cluster).then[-1] == waiting
     cluster.b.say("resigns", term="6", reason="stop")
-    assert why(cluster).then[-1] == "b did not take the VIPs"
+    assert why(cluster).then[-2:] == (
+        "b was elected, but did not take the VIPs: the daemon of b was stopped",
+        "no node has taken over",
+    )
 
 
 def test_a_coordinator_that_could_not_fence_is_a_part_of_the_next_move() -> None:

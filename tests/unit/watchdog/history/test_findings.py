@@ -16,7 +16,7 @@ def said(event: str, /, **fields: str | float | bool | None) -> str:
     [
         ("code -9", "was killed by SIGKILL"),
         ("code -40", "was killed by signal 40"),
-        ("code 1", "ended with exit code 1"),
+        ("code 1", "exited with status 1"),
         ("later", "ended (later)"),
     ],
 )

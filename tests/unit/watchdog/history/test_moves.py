@@ -48,7 +48,7 @@ def test_a_coordinator_that_wins_again_has_moved_from_itself() -> None:
     cluster.resign("a", 5, "lease_lost")
     cluster.a.say("elected", term="6", votes="b")
     cluster.a.say("election_won", term=6, coordinator="a")
-    assert names(find(cluster.histories()))[-1] == ("a", "a", "")
+    assert names(find(cluster.histories()))[-1] == ("a", "a", "lease_lost")
 
 
 def test_a_node_that_starts_sees_no_move() -> None:

@@ -73,6 +73,7 @@ def test_the_text_that_older_versions_match_is_unchanged():
         "IS_LOST": " is lost: ",
         "NODE_DIED": "its node process died",
         "LEAVES_CLUSTER": " leaves the cluster",
+        "HANDED_OVER": " handed over",
         "WOKE_LATE": "; it woke ",
         "GUARDIAN_DEAD": "the guardian is dead",
         "PROMOTE": "promote the server",

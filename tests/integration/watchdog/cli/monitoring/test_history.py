@@ -11,6 +11,7 @@ from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.history.answering import FakeDaemon
 from tests.unit.watchdog.history.nodes import Cluster
 from watchdog.cli import main
+from watchdog.history.moves import NodeHistory
 from watchdog.timing import clock
 
 
@@ -100,3 +101,21 @@ def test_an_old_daemon_and_a_missing_daemon_give_different_errors(tmp_path: Path
         found = run(tmp_path, "why")
     assert found.exit_code == 1
     assert "earlier version" in found.stderr
+
+
+def test_an_outage_is_the_last_move_of_both_commands(tmp_path: Path) -> None:
+    cluster = moved()
+    cluster.resign("c", 7, "storage_bad")
+    fake = FakeDaemon(cluster.histories())
+    with ScriptedDaemon(tmp_path / "s", lambda body: ok(fake.history(body))):
+        assert "OUTAGE: no node has the VIPs since c lost them" in run(tmp_path, "why").stdout
+        assert json.loads(run(tmp_path, "why", "--last", "2", "--json").stdout)["to"] == "c"
+        listed = run(tmp_path, "history", "--moves", "--since", "1s").stdout
+        assert listed.endswith("  c -> - (outage)  c could not save its state\n")
+
+
+def test_why_reports_what_prevents_the_first_election(tmp_path: Path) -> None:
+    current = {"at_ms": 9, "coordinator": None, "votes": 1, "quorum": 2}
+    body = FakeDaemon([NodeHistory("a")]).history({}) | {"current": current}
+    with ScriptedDaemon(tmp_path / "s", lambda _: ok(body)):
+        assert "a has no quorum" in run(tmp_path, "why").stderr

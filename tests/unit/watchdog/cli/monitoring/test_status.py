@@ -641,3 +641,9 @@ def test_an_older_daemon_has_no_failover_line() -> None:
     said = body()
     del said["failover"]
     assert ("failover" in render(said), exit_code(said)) == (False, 0)
+
+
+def test_a_move_that_is_not_complete_is_marked() -> None:
+    pending, lost = render(body(coordinator_ready=False)), render(body(coordinator=None))
+    assert "(pending: alpha is still taking over): kernel" in " ".join(pending.split())
+    assert "(no coordinator now: see `quorumdog why`)" in " ".join(lost.split())

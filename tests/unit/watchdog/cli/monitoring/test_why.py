@@ -24,7 +24,7 @@ def test_a_move_is_explained_in_a_few_lines() -> None:
         "the VIPs moved from a to b",
         "  first:    on a, the daemon received SIGTERM",
         "  then:     a gave up the VIPs; b was elected with the votes of c; b took the VIPs",
-        "  away:     0.03 s (after a silent failure it is 1.40 s at most)",
+        "  away:     about 0.03 s (after a silent failure it is 1.40 s at most)",
         "  look at:  who stopped it: an upgrade, a shutdown, `journalctl -u quorumdog` on a",
     ]
 

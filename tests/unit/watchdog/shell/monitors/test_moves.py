@@ -3,8 +3,10 @@
 from typing import Any
 
 from tests.unit.watchdog.shell.samples import core_status
-from watchdog.shell.monitors.moves import LastMove, MoveTracker
+from watchdog.core.messages import Beacon, Release, Tenure, Vote
+from watchdog.shell.monitors.moves import LastMove, MoveTracker, TenureEnd
 from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.timing.instant import Instant
 
 FIRST_SEEN = Reason(ReasonCode.FIRST_SEEN, "first seen")
 
@@ -65,3 +67,31 @@ def test_a_coordinator_that_is_there_and_unwell_is_not_lost() -> None:
     move = moves.update(core, lambda: "2")
     assert move is not None
     assert move.reason == Reason(ReasonCode.OTHER, "beta handed over")
+
+
+def follow(moves: MoveTracker, tenure: Tenure, epoch: int, core: dict[str, Any]) -> None:
+    moves.observe(tenure.node, Beacon(epoch, tenure, 1, Instant(0, 0), 1000, b"", epoch))
+    assert moves.is_outdated(moves.confirmed(tenure.node, "alpha"))
+    moves.update(core, lambda: "1")
+    assert not moves.is_outdated(tenure.node)
+
+
+def test_a_vote_for_a_candidate_is_not_a_change_of_coordinator() -> None:
+    moves = MoveTracker()
+    assert moves.confirmed("beta", "alpha") is None
+    follow(moves, Tenure("beta", b"x", 1), 5, led_by("beta"))
+    moves.observe("beta", Vote(6, Tenure("beta", b"x", 1), 1, Instant(0, 0), 1000, b""))
+    assert moves.confirmed("beta", "alpha") == "beta", "a re-election"
+    moves.observe("beta", Vote(7, Tenure("beta", b"x", 2), 1, Instant(0, 0), 1000, b""))
+    assert moves.confirmed("beta", "alpha") is None
+
+
+def test_a_tenure_without_vips_does_not_get_the_reason_of_an_earlier_one() -> None:
+    moves, tenure, core = MoveTracker(), Tenure("beta", b"x", 2), led_by("beta", "beta: old")
+    follow(moves, tenure, 5, core)
+    moves.observe("beta", Release(tenure, 5, None, gone=False, reason="vip_conflict"))
+    core |= {"coordinator": None}
+    reason = Reason.of(ReasonCode.VIP_CONFLICT)
+    assert moves.ended(core) == TenureEnd("beta", 5, reason, had_vips=False)
+    moves.update(core, lambda: "2")
+    assert moves.ended(core) is None
