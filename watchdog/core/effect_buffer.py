@@ -87,6 +87,13 @@ class EffectBuffer:
         self.all_alarms.raised(name, text)
         self.put(Alarm(name, text))
 
+    def set_alarm(self, name: str, text: str) -> None:
+        """Raise an alarm, or clear it if `text` is empty."""
+        if text:
+            self.alarm(name, text)
+        else:
+            self.clear_alarm(name)
+
     def warned(self, name: str, text: str) -> None:
         """Record an alarm that the privileged (guardian) process has already logged."""
         self.all_alarms.warned(name, text)

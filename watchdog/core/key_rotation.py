@@ -26,6 +26,11 @@ class Key:
     mark: bytes
     secret: bytes = field(repr=False)
 
+    @property
+    def number(self) -> int:
+        """The first 64 bits of the ID, for packets between the processes of a node."""
+        return int.from_bytes(self.mark[:8])
+
 
 @dataclass(frozen=True, slots=True)
 class KeyRing:
@@ -81,6 +86,16 @@ def retired(ring: KeyRing) -> KeyRing:
     """Return the key ring with the older of its two keys retired."""
     older = ring.old or ring.used
     return KeyRing(ring.new or ring.used, retired=(*ring.retired, older)[-RETIRED_MAX:])
+
+
+def superseded(ring: KeyRing, configured: Key) -> tuple[Key, ...]:
+    """Return the retired keys with which the node cannot start any more.
+
+    These are the keys before `configured`, the key that `authkey_file` had at the last start.
+    """
+    if configured in ring.retired:
+        return ring.retired[: ring.retired.index(configured)]
+    return ring.retired if configured in ring.accepted else ()
 
 
 def offer_for(ring: KeyRing, state: KeyState | None) -> Key | None:

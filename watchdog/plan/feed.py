@@ -1,8 +1,8 @@
 """The socketpair over which the guardian process sends a child each reloaded configuration.
 
 The guardian sends JSON objects, with the configuration attached as the first descriptor, a sealed
-memfd. The node process also receives the outcome of each reload. Children send only fixed-size
-packets: the version of the configuration in use, and reload requests from the node process.
+memfd. The node process also receives the outcome of each reload, and of each check of the files on
+disk. Children send only fixed-size packets, such as the version of the configuration in use.
 """
 
 import contextlib
@@ -25,6 +25,19 @@ TAKEN: Final = 1
 RELOAD: Final = 2
 """Packet kind: the user whose uid is in the packet requests a reload."""
 DRY_RUN: Final = 3
+KEY_SAVED: Final = 4
+"""Packet kind: `authkey_file` now has the key with this number. Older guardians reject it."""
+
+
+class FileFindings(NamedTuple):
+    """What is known about the configuration file and the authkey file that a restart would read."""
+
+    config_error: str = ""
+    """Why the configuration would be refused, with the remedy; "" if it is valid."""
+    key_error: str = ""
+    """Why the authkey file would be refused, with the remedy; "" if it contains a usable key."""
+    key_id: int = 0
+    """The number that identifies the key in the authkey file; 0 if it is not known."""
 
 
 class PlanUpdate(NamedTuple):
@@ -67,6 +80,7 @@ class PlanFeed:
         self._socket.setblocking(False)
         self._number = number
         self.on_outcome: Callable[[dict[str, Any]], None] = lambda _: None
+        self.on_files: Callable[[FileFindings], None] = lambda _: None
 
     def listen(self, loop: Readers, apply: Callable[[PlanUpdate], None]) -> None:
         """Call `apply` with each reloaded configuration, then acknowledge it to the guardian."""
@@ -94,6 +108,9 @@ class PlanFeed:
         message = json.loads(data)
         if "outcome" in message:
             self.on_outcome(message["outcome"])
+            return
+        if "files" in message:
+            self.on_files(FileFindings(*message["files"][: len(FileFindings._fields)]))
             return
         for fd in fds:
             os.set_inheritable(fd, False)

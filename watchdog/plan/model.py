@@ -265,6 +265,8 @@ class NodePlan:
     """The configuration file that a reload reads; empty if the guardian cannot reload."""
     number: Annotated[int, PlanKey("source.number")] = 0
     """The number of reloads since the daemon started."""
+    watched_files: tuple[tuple[str, str], ...] = ()
+    """The path and start-up stamp of each file that a restart needs; () with older guardians."""
     reset_connections: bool = False
     """Whether to reset TCP connections after a VIP move. Older guardians cannot, hence False."""
 

@@ -55,6 +55,7 @@ from watchdog.shell.inbox import Inbox
 from watchdog.shell.members import is_outside, with_members
 from watchdog.shell.monitors.hook_digests import HookDigests, hooks_of
 from watchdog.shell.monitors.moves import MoveTracker
+from watchdog.shell.monitors.restart_files import RestartFileMonitor
 from watchdog.shell.monitors.rtt import RttMonitor
 from watchdog.shell.monitors.self_test import SelfTest
 from watchdog.shell.monitors.uplink import InterfaceWatch
@@ -184,6 +185,8 @@ class NodeDaemon:
         self._subscribers = Subscribers(self._summary, self._nodes, self._cluster_view)
         self._feed = inputs.feed
         self._reloads = ReloadHandler(self._feed, lambda: self._plan, self._core_status, log)
+        if self._feed is not None and plan.node.watched_files:
+            RestartFileMonitor(self._feed, self._key_store, self._keys, self._inbox).listen()
         self._control = ControlHandler(
             plan=plan,
             inbox=self._inbox,

@@ -15,7 +15,7 @@ import msgpack
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
-from watchdog.core.key_rotation import RETIRED_MAX, Key, KeyRing
+from watchdog.core.key_rotation import RETIRED_MAX, Key, KeyRing, superseded
 from watchdog.wire.seal import AUTHKEY_SIZE_MIN, KEY_SIZE, NONCE_SIZE, TAG_SIZE, derive
 
 FILE_NAME: Final = "keys"
@@ -56,7 +56,7 @@ def pack_ring(ring: KeyRing, configured: Key, cluster_id: bytes, random: bytes) 
     keys = [*ring.retired, *ring.accepted]
     if configured not in keys:
         keys.insert(0, configured)
-    earlier = [key for key in keys[: keys.index(configured)] if key in ring.retired]
+    earlier = superseded(ring, configured)
     head = _HEAD.pack(_MAGIC, nonce, len(keys))
     for key in keys:
         sealed = b"" if key in earlier else _cipher(key, cluster_id).encrypt(nonce, inner, None)

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import secrets
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -59,6 +60,16 @@ def wait_for_keys(told: Scenario, used: str, old: str | None) -> None:
     told.cluster.wait_healthy()
 
 
+def wait_for_alarms(cluster: SystemCluster, name: str, wanted: dict[str, list[str]]) -> None:
+    """Wait until the status of node `name` shows exactly these alarms, by node."""
+
+    def shown() -> dict[str, list[str]] | None:
+        body = cluster.cluster.status(name)
+        return body and {row["name"]: row["alarms"] for row in body["nodes"] if row["alarms"]}
+
+    cluster.wait(f"the alarms {wanted}", lambda: shown() == wanted, 20)
+
+
 def crash(told: Scenario, name: str) -> None:
     """Kill a node process, and wait until the next one follows the coordinator."""
     before = told.states(name).count("STANDBY")
@@ -100,9 +111,16 @@ def test_the_key_is_replaced_while_the_vip_stays(three: SystemCluster) -> None:
         three.kill(told.leader)
         told.wait("its will counts", lambda: three.status(first)["datagrams"]["wills"] > 0)
         wait_for_keys(told, used, None)
+        told.wait("it knows of the save", lambda: not three.status(told.leader)["key"]["unsaved"])
         restart(three, told.leader)
         told.wait("it is back", partial(is_back, three, told.leader))
         told.wait("it has read the file", lambda: not three.status(first)["key"]["unsaved"])
+        key_file(three, told.leader).write_bytes(old)
+        wait_for_alarms(three, first, {told.leader: ["KEY_FILE_OUTDATED"]})
+        assert "has a retired key" in three.status(told.leader)["alarms"][0]["text"]
+        key(three, told.leader, "save")
+        assert key_file(three, told.leader).read_bytes() == new
+        assert three.status(told.leader)["alarms"] == []
         key_file(three, told.leader).write_bytes(old)
         restart(three, told.leader)
         told.wait("it refuses the file", lambda: "was retired; run" in told.log(told.leader))
@@ -157,3 +175,32 @@ def test_a_member_that_was_locked_out_joins_with_the_saved_file(three: SystemClu
         three.wait_healthy()
         assert "All members use the new key" in key(three, away, "rotate", *PATIENT)
         expect_no_outage(told)
+
+
+def test_files_that_would_not_survive_a_restart_raise_alarms(three: SystemCluster) -> None:
+    """They survive the node process, and end at a reload, at `key save`, or by themselves."""
+    with scenario(three) as told:
+        first, second = told.others
+        config = three.cluster.config(first)
+        text, good = config.read_text(), key_file(three, first).read_bytes()
+        config.write_text(f"{text}[check")
+        key_file(three, second).write_bytes(foreign := secrets.token_bytes(32))
+        key_file(three, told.leader).chmod(0o644)
+        alarms = {name: ["KEY_FILE_OUTDATED"] for name in three.names}
+        wait_for_alarms(three, second, alarms | {first: ["CONFIG_FILE_INVALID"]})
+        crash(told, first)
+        wait_for_alarms(three, first, alarms | {first: ["CONFIG_FILE_INVALID"]})
+
+        key_file(three, told.leader).chmod(0o600)
+        config.write_text(text)
+        assert quorumdog(three, first, "reload").returncode == 0
+        assert three.status(first)["alarms"] == []
+        key(three, second, "save")
+        assert three.status(second)["alarms"] == []
+        assert key_file(three, second).read_bytes() == good
+        assert Path(f"{key_file(three, second)}.replaced").read_bytes() == foreign
+        key_file(three, second).unlink()
+        key(three, second, "save")
+        assert key_file(three, second).read_bytes() == good
+        wait_for_alarms(three, first, {})
+        assert told.changes() == []

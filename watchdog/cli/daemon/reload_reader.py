@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from watchdog.cli.common.configured import flags_of
 from watchdog.cli.daemon.make_plan import source_of
+from watchdog.cli.daemon.restart_check import inspect_files
 from watchdog.cli.setup.check_file import RELOAD_VALIDATORS, ConfigReport
 from watchdog.config import reloading
 from watchdog.config.errors import EXIT_INVALID, ConfigError, OptionProblem
@@ -65,6 +66,7 @@ def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str,
             for row in result.plan["node_process"]["file_members"]
         ],
         "ipc_key": None if key is None else key.decode(),
+        "files": inspect_files(running) if running.get("watched_files") else None,
     }
 
 

@@ -21,8 +21,10 @@ from watchdog.cli.common.stderr import nonblocking_stderr
 from watchdog.cli.daemon.make_plan import plan_or_exit
 from watchdog.config.load import DEFAULT_FILE
 from watchdog.config.local import membership
+from watchdog.config.local.files import secret_files
 from watchdog.guardian.storage import locks
 from watchdog.system import file_errors
+from watchdog.system.file_stamps import stamps_of
 
 EXIT_REFUSED: Final = 2
 EXIT_FAILED: Final = 1
@@ -51,6 +53,8 @@ def command(
     cannot be read, 1 any other failure.
     """
     check_package()
+    path = Path(file).absolute()
+    stamps = stamps_of([str(path)])  # before reading, so that no later edit is missed
     with nonblocking_stderr():
         plan, notice = plan_or_exit(
             file,
@@ -63,6 +67,9 @@ def command(
         plan["node_process"]["notices"] = notices
         for text in notices:
             click.echo(f"warning: {text}", err=True)
+    if path.is_file():  # a pipe cannot be read again
+        stamps |= stamps_of(secret_files(plan["source"]["options"], os.environ))
+        plan["watched_files"] = list(stamps.items())
     become_guardian(plan)
 
 

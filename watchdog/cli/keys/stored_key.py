@@ -28,8 +28,13 @@ def keys_of(config: Config) -> LocalKeys:
 
     The caller must have checked that `key_problems` reports nothing.
     """
+    file = key_file(config.cluster.authkey_file, os.environ)
+    return keys_from(authkey.of(Path(file).read_bytes()), config)
+
+
+def keys_from(secret: bytes, config: Config) -> LocalKeys:
+    """Return the keys of a daemon that was started with `secret`. Raises as `keys_of` does."""
     cluster = config.cluster
-    secret = authkey.of(Path(key_file(cluster.authkey_file, os.environ)).read_bytes())
     try:
         data = private_file.read(Path(cluster.data_dir, keyring.FILE_NAME), keyring.SIZE_MAX)
     except FileNotFoundError:

@@ -119,7 +119,7 @@ def check_file(
     click.echo(_headline(report.loaded, report.name))
     if not _is_key_hidden(report.config):
         fingerprint = key_fingerprint(report.config, os.environ)
-        click.echo(f"authkey: fingerprint {fingerprint}, the same on every node of this cluster")
+        click.echo(f"authkey: fingerprint {fingerprint}, which must match on every node")
     for text in report.unread:
         click.echo(f"not checked: {text}")
     warn(report.warnings, err=False)
@@ -179,13 +179,18 @@ def _rotated_key(report: ConfigReport) -> None:
     except (OSError, KeyringError):
         return  # the daemon starts with the key file then, and `status` warns
     except RetiredKeyError:
-        why = "the cluster has a newer key, and the node would not start"
-        report.refuse([OptionProblem(path, f"the authkey {file} was retired", why, authkey.FETCH)])
+        report.refuse([retired_key_problem(file)])
         return
     if keys.used != keys.configured:
         what = f"the authkey {file} is old: this node uses {authkey.fingerprint(keys.used)}"
         why = "a node that has only this file cannot join"
         report.warn([OptionProblem(path, what, why, "run `quorumdog key save`")])
+
+
+def retired_key_problem(file: str) -> OptionProblem:
+    what = f"the authkey {file} was retired"
+    why = "the cluster has a newer key, and the node would not start"
+    return OptionProblem(("cluster", "authkey_file"), what, why, authkey.RECOVER)
 
 
 def _is_key_hidden(config: Config) -> bool:

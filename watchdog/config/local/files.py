@@ -9,7 +9,7 @@ import shlex
 import stat
 from collections.abc import Iterator, Mapping
 from pathlib import Path as FilePath
-from typing import Final
+from typing import Any, Final
 
 from ipc.key import clean
 from watchdog.config.checks.schema import (
@@ -42,9 +42,28 @@ def key_file(value: str, env: Mapping[str, str]) -> str:
     return f"{env.get(CREDENTIALS_ENV, '')}/{value.removeprefix(CREDENTIAL)}"
 
 
+def secret_files(options: Mapping[str, Any], env: Mapping[str, str]) -> list[str]:
+    """Return the key and certificate files that `options`, keyed by dotted name, refer to."""
+    keys = (options["cluster.authkey_file"], options["ipc.authkey_file"])
+    return [*(key_file(key, env) for key in keys if key), *(options["cluster.pki"] or {}).values()]
+
+
+def key_in(file: str) -> bytes | None:
+    """Return the authkey in `file`; None if the file cannot be read or has no valid key."""
+    try:
+        return (authkey.read(_key_bytes(file)).key or None) if FilePath(file).is_file() else None
+    except OSError:
+        return None
+
+
 def key_problems(config: Config, env: Mapping[str, str]) -> Iterator[OptionProblem]:
+    yield from authkey_problems(config.cluster.authkey_file, env)
+    yield from _socket_key_problems(config, env)
+
+
+def authkey_problems(value: str, env: Mapping[str, str]) -> Iterator[OptionProblem]:
+    """Yield the reasons to refuse the file that `cluster.authkey_file = value` refers to."""
     path: Path = ("cluster", "authkey_file")
-    value = config.cluster.authkey_file
     if value.startswith(CREDENTIAL) and not env.get(CREDENTIALS_ENV):
         yield OptionProblem(
             path,
@@ -56,7 +75,6 @@ def key_problems(config: Config, env: Mapping[str, str]) -> Iterator[OptionProbl
     file = key_file(value, env)
     loose = 0o027 if value.startswith(CREDENTIAL) else 0o077
     yield from _key_file_problems(path, file, loose)
-    yield from _socket_key_problems(config, env)
 
 
 def _key_file_problems(path: Path, file: str, loose: int) -> Iterator[OptionProblem]:

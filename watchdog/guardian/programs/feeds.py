@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from watchdog.guardian.loop import EventLoop
-from watchdog.plan.feed import DRY_RUN, PACKET, RELOAD, TAKEN
+from watchdog.plan.feed import DRY_RUN, KEY_SAVED, PACKET, RELOAD, TAKEN
 
 NODE: Final = "node"
 
@@ -56,7 +56,7 @@ class PlanFeeds:
         if kind == TAKEN and number > self.taken.get(name, -1):
             self.taken[name] = number
             self.on_taken()
-        elif kind in (RELOAD, DRY_RUN) and name == NODE:
+        elif kind in (RELOAD, DRY_RUN, KEY_SAVED) and name == NODE:
             self.on_request(kind, number)
         else:
             self.close(name)

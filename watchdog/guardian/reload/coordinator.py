@@ -22,6 +22,7 @@ from watchdog.guardian.programs import children, processes
 from watchdog.guardian.programs.feeds import NODE, PlanFeeds
 from watchdog.guardian.programs.helpers import LIFECHECK, RUNNER, helpers_of
 from watchdog.guardian.programs.reaper import Reaper
+from watchdog.guardian.reload.file_checker import FileChecker
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.storage.sealed_memory import SealedPlan, seal
 from watchdog.plan import feed as plan_feed
@@ -91,12 +92,14 @@ class ReloadCoordinator:
         self._last: dict[str, Any] = {}
         self._is_stopping = False
         self._wakeups = WakeupTimer(loop, self._dues, self._poll_now)
+        self._files = FileChecker(plan.node, loop, reaper, log, feeds)
         feeds.on_taken = self._on_taken
         feeds.on_request = self._on_request
 
     def begin(self, sealed: SealedPlan) -> None:
         """Store the memfds of the start-up configuration. A reload replaces and closes them."""
         self._sealed = sealed
+        self._files.begin(self._on_files_changed)
 
     def request(self, by: str, *, is_dry: bool = False) -> None:
         if self._plan.node.file:
@@ -104,20 +107,29 @@ class ReloadCoordinator:
             self._start_next()
 
     def owns(self, pid: int) -> bool:
-        return pid in self._pids
+        return pid in self._pids or pid == self._files.pid
 
     def send_last_result(self) -> None:
         if self._last:
             self._send(self._last)
+        self._files.send_findings()
 
     def stop(self) -> None:
         """Abort the current reload and refuse further ones, because the daemon is stopping."""
         self._is_stopping = True
+        self._files.stop()
         for pid in self._pids:
             os.kill(pid, signal.SIGKILL)
 
-    def _on_request(self, kind: int, uid: int) -> None:
-        self.request(f"uid {uid}", is_dry=kind == plan_feed.DRY_RUN)
+    def _on_request(self, kind: int, number: int) -> None:
+        if kind == plan_feed.KEY_SAVED:
+            self._files.key_saved(number)
+        else:
+            self.request(f"uid {number}", is_dry=kind == plan_feed.DRY_RUN)
+
+    def _on_files_changed(self) -> None:
+        if not self._run and not self._is_stopping:
+            self._files.check(self._sealed.whole)
 
     # --- reading
 
@@ -168,6 +180,8 @@ class ReloadCoordinator:
 
     def _on_tried(self, run: _Run, plan: Plan, sealed: SealedPlan, problem: str) -> None:
         key = run.report.pop("ipc_key")
+        if files := run.report.pop("files", None):
+            self._files.accept(files)
         if problem or run.is_dry:
             sealed.close()
         if problem:

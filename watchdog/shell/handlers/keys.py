@@ -69,7 +69,10 @@ class KeyHandler:
         self._log = log
         self._exchanges: WeakKeyDictionary[Connection, _Exchange] = WeakKeyDictionary()
         self._applied: tuple[Key, ...] = (store.configured,)
-        self._saved = store.configured
+        self._saved = store.configured.number
+        """Identifies the key that is in `authkey_file`."""
+        self.on_saved: Callable[[int], None] = lambda _: None
+        """Called with the key's number after `quorumdog key save` has written the file."""
         self._seen_in_use: bytes | None = None
         self._awaited: list[str] = []
         self._wake = asyncio.Event()
@@ -124,12 +127,17 @@ class KeyHandler:
                 assert_never(message)
         self._wake.set()
 
+    def file_has(self, number: int) -> None:
+        """Record that `authkey_file` now contains the key with this number."""
+        self._saved = number
+        self._wake.set()
+
     def status(self, node: str) -> KeyStatus:
         return key_view.view(
             self._store.ring,
             self._members(),
             self._store.fingerprint,
-            unsaved=[] if self._saved == self._store.ring.used else [node],
+            unsaved=[] if self._saved == self._store.ring.used.number else [node],
             fault=self._store.error or self._store.damage,
             pki=self._peers.identity.is_from_files,
         )
@@ -182,8 +190,8 @@ class KeyHandler:
         used = self._store.ring.used
         if fingerprint != self._store.fingerprint(used):
             return bad(f"this node uses the key {self._store.fingerprint(used)}")
-        self._saved = used
-        self._wake.set()
+        self.file_has(used.number)
+        self.on_saved(used.number)
         return ok({"MESSAGE": "authkey_file has the key in use"})
 
     async def _store_and_reply(self, ring: KeyRing, text: str, **more: object) -> Reply:
@@ -255,7 +263,7 @@ class KeyHandler:
             old=ring.old.mark if ring.old else None,
             retired=ring.retired[-1].mark if ring.retired else None,
             proofs=tuple(keyring.proof(key, store.cluster_id, public_key) for key in ring.accepted),
-            saved=self._saved == ring.used,
+            saved=self._saved == ring.used.number,
             fault=store.error[-TEXT_SIZE_MAX:],
         )
 

@@ -84,5 +84,5 @@ class KeyStore:
         except keyring.KeyringError as error:
             self.damage = f"{self.path}: {error}"
         except keyring.RetiredKeyError:
-            raise IdentityError(f"the authkey {key_file} was retired; {authkey.FETCH}") from None
+            raise IdentityError(f"the authkey {key_file} was retired; {authkey.RECOVER}") from None
         return None

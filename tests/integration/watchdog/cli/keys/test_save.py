@@ -53,3 +53,12 @@ def test_a_key_that_the_daemon_does_not_use_is_not_saved(tmp_path: Path) -> None
         assert "the daemon uses the key" in save(config, place).stderr
         assert save(config, place, str(tmp_path / "wrong")).exit_code == 1
     assert not (tmp_path / "wrong").exists()
+
+
+def test_a_retired_key_without_a_daemon_has_a_way_out(tmp_path: Path) -> None:
+    """The current key is lost then, and a new one takes its place."""
+    config, file = rotated(tmp_path, NEW), tmp_path / "authkey"
+    assert "`quorumdog key gen`" in save(config).stderr
+    file.unlink()
+    assert CliRunner().invoke(main, ["key", "gen", str(file)]).exit_code == 0
+    assert "has the key in use already" in save(config).stdout

@@ -70,7 +70,7 @@ def test_fingerprint_of_the_key_is_printed_to_be_compared(tmp_path: Path) -> Non
     """The fingerprint depends on the key, not on the format of its file."""
     code, output = check(configured(tmp_path))
     assert code == 0
-    assert "\nauthkey: fingerprint e1d7-6462, the same on every node" in output
+    assert "\nauthkey: fingerprint e1d7-6462, which must match on every node" in output
     assert "e1d7-6462" in check(configured(tmp_path, key=KEY.hex().encode() + b"\r\n"))[1]
 
 

@@ -1,0 +1,61 @@
+"""Raises alarms while the daemon could not restart with the configuration and key files on disk.
+
+The guardian validates the files, because this process may not read them. Only this process knows
+the cluster's keys, so it decides whether a well-formed key is one with which the node could rejoin.
+"""
+
+from typing import Final
+
+from watchdog.core import key_rotation
+from watchdog.core.events import AlarmReported
+from watchdog.core.key_rotation import Key, KeyRing
+from watchdog.plan.feed import KEY_SAVED, FileFindings, PlanFeed
+from watchdog.shell.handlers.keys import KeyHandler
+from watchdog.shell.inbox import Inbox
+from watchdog.shell.storage.key_store import KeyStore
+from watchdog.wire import authkey
+
+CONFIG_FILE_INVALID: Final = "CONFIG_FILE_INVALID"
+KEY_FILE_OUTDATED: Final = "KEY_FILE_OUTDATED"
+NO_RESTART: Final = "this node could not restart"
+
+
+def key_alarm(findings: FileFindings, ring: KeyRing, configured: Key) -> str:
+    """Return why a restart would fail with the key file, or "". `configured` is the start's key."""
+    if findings.key_error:
+        return f"{NO_RESTART}: {findings.key_error}"
+    if findings.key_id in [key.number for key in key_rotation.superseded(ring, configured)]:
+        return f"{NO_RESTART}: authkey_file has a retired key; {authkey.RESTORE}"
+    known = [key.number for key in (configured, *ring.accepted, *ring.retired)]
+    if findings.key_id and findings.key_id not in known:
+        return (
+            f"authkey_file has a key that the running daemon does not use, so this node could not "
+            f"rejoin after a restart. Unless you are replacing the key manually, {authkey.RESTORE}"
+        )
+    return ""
+
+
+class RestartFileMonitor:
+    """Turns the guardian's findings into alarms, and tells it when the key file was saved."""
+
+    def __init__(self, feed: PlanFeed, store: KeyStore, keys: KeyHandler, inbox: Inbox) -> None:
+        self._feed = feed
+        self._store = store
+        self._keys = keys
+        self._inbox = inbox
+
+    def listen(self) -> None:
+        self._feed.on_files = self._on_findings
+        self._keys.on_saved = self._on_key_saved
+
+    def _on_findings(self, findings: FileFindings) -> None:
+        if findings.key_id:
+            self._keys.file_has(findings.key_id)
+        config = findings.config_error and f"{NO_RESTART}: {findings.config_error}"
+        key = key_alarm(findings, self._store.ring, self._store.configured)
+        self._inbox.put_local(AlarmReported(CONFIG_FILE_INVALID, config))
+        self._inbox.put_local(AlarmReported(KEY_FILE_OUTDATED, key))
+
+    def _on_key_saved(self, number: int) -> None:
+        self._inbox.put_local(AlarmReported(KEY_FILE_OUTDATED, ""))
+        self._feed.notify(KEY_SAVED, number)
