@@ -199,6 +199,7 @@ class NodeDaemon:
             history=history.ask,
             keys=self._keys.command,
             reload=self._reloads.ask,
+            answering=self._peers.answering,
         )
         self._moves = MoveTracker()
         self._damage = self._unrecorded = ""

@@ -44,6 +44,7 @@ class ReasonCode(StrEnum):
     SILENT = "silent"
     DISCONNECTED = "disconnected"
     CLOSED_BY_PEER = "closed_by_peer"
+    REJECTED = "rejected"
     OTHER_MEMBERS = "other_members"
     OTHER_CLUSTER = "other_cluster"
     OTHER_PROTOCOL = "other_protocol"
@@ -73,6 +74,13 @@ class ReasonCode(StrEnum):
         return cls.OTHER  # a code of a newer version
 
 
+ANSWERING_CODES: Final = (
+    ReasonCode.REJECTED,
+    ReasonCode.OTHER_MEMBERS,
+    ReasonCode.OTHER_CLUSTER,
+    ReasonCode.OTHER_PROTOCOL,
+)
+"""The codes which mean that an unreachable peer is running, but cannot work with this node."""
 SERVICE_CODES: Final = (ReasonCode.SERVICE_FAILED, ReasonCode.SERVICE_STOP_FAILED)
 ELSEWHERE_CODES: Final = (
     ReasonCode.ELSEWHERE,

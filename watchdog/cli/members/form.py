@@ -44,7 +44,8 @@ def command(*, without: str | None, yes: bool, **where: Unpack[DaemonOptions]) -
     `quorumdog status` shows as waiting. A quorum of the nodes must be reachable.
 
     If the quorum is permanently lost, run it with `--without b,c` on one surviving node to revoke
-    the votes of b and c. docs/operations.md describes this recovery and how to restore the nodes.
+    the votes of b and c. That is refused while one of them answers, even with another key, cluster
+    name or version. docs/operations.md describes this recovery and how to restore the nodes.
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """

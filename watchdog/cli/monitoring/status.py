@@ -30,7 +30,7 @@ from watchdog.status.health import (
     working_nodes,
 )
 from watchdog.status.parse import normalize
-from watchdog.status.reasons import ReasonCode
+from watchdog.status.reasons import ANSWERING_CODES, ReasonCode
 from watchdog.status.reply import (
     CheckStatus,
     LifecheckStatus,
@@ -302,7 +302,7 @@ def _footer(body: StatusReply) -> Iterator[str]:
         missing = ", ".join(body["waiting_for"])
         yield f"waiting for: {missing}{_recovery_hint(body)}"
     elif not quorum["ok"] and not body["uplink"]:
-        yield "if the missing nodes are permanently down, see `quorumdog form --help`"
+        yield from _quorum_advice(body)
     yield from _failover(body)
     if move := body["last_move"]:
         former = move["from"] or "nobody"
@@ -452,9 +452,31 @@ def _host_summary(body: StatusReply) -> str:
     return f"scheduling {body['scheduling']}{gate}{key}"
 
 
+def _answering(body: StatusReply) -> list[str]:
+    """Return the unreachable peers whose daemons are running."""
+    rows = (row for row in body["nodes"] if not row["reachable"])
+    return [row["name"] for row in rows if row["reason_code"] in ANSWERING_CODES]
+
+
+def _quorum_advice(body: StatusReply) -> Iterator[str]:
+    """Yield how to regain the quorum. Removing the votes of running nodes would be dangerous."""
+    if names := ", ".join(_answering(body)):
+        yield (
+            f"running, but unable to work with this node: {names}. Correct the cause shown above "
+            '(docs/operations.md, "A node does not join")'
+        )
+        if "wrong_key" in body["refusals"]:
+            yield (
+                "if this node missed a key rotation or was restored from a backup: run `quorumdog "
+                "key save` on a working node, copy the key file here, and restart this daemon"
+            )
+    elif all(row["reason_code"] is not ReasonCode.CLOSED_BY_PEER for row in body["nodes"]):
+        yield "if the missing nodes are permanently down, see `quorumdog form --help`"
+
+
 def _recovery_hint(body: StatusReply) -> str:
     """Return a hint on how to proceed without the nodes that this node waits for, or ""."""
-    if body["may_form"]:
+    if body["may_form"] and not _answering(body):
         return " (new cluster: `quorumdog form`; to join: `quorumdog node add`)"
     if body["memory"] == "amnesiac":
         return ""

@@ -7,7 +7,7 @@ the core's reply; the IPC server limits that wait, so a disconnected client hold
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Final, assert_never
 
 from ipc.messages import (
@@ -85,11 +85,13 @@ class ControlHandler:
         history: Callable[[History], Awaitable[Reply]],
         keys: Callable[[KeyCommand, int], Awaitable[Reply]],
         reload: Callable[[Client, Reload], Awaitable[Reply]],
+        answering: Callable[[Collection[str]], Awaitable[Mapping[str, str]]],
     ) -> None:
         """Store the callbacks that requests are delegated to.
 
         `status` returns the body of a `status` reply, and `core` the election state. `checks` and
-        `keys` also receive the client's UID.
+        `keys` also receive the client's UID. `answering` returns those of the given peers that run
+        but cannot be connected to, each with the error.
         """
         self._plan = plan
         self._inbox = inbox
@@ -102,6 +104,7 @@ class ControlHandler:
         self._history = history
         self._keys = keys
         self._reload = reload
+        self._answering = answering
         self._rid = STOP_RID
         self._waiting: dict[int, asyncio.Future[Reply]] = {}
         self._refused_s = -REFUSAL_GAP_S
@@ -224,7 +227,7 @@ class ControlHandler:
             case Form():
                 return await self._command_core(client, Command.FORM)
             case LeaveOut(nodes):
-                return await self._command_core(client, Command.LEAVE_OUT, nodes=nodes)
+                return await self._leave_out(client, nodes)
             case Switchover():
                 return await self._switchover(client, verb)
             case PlanWork():
@@ -239,6 +242,17 @@ class ControlHandler:
                 return await self._lifecheck.take_over(accept_loss=accept_loss)
             case _:
                 assert_never(verb)
+
+    async def _leave_out(self, client: Client, nodes: tuple[str, ...]) -> Reply:
+        # The core refuses for connected nodes, but knows nothing of failed handshakes.
+        if running := await self._answering(nodes):
+            listed = "; ".join(f"{name} ({why})" for name, why in sorted(running.items()))
+            return bad(
+                f"these nodes answer, and so are not down: {listed}. Correct that cause so that "
+                'this node can rejoin (docs/operations.md, "A node does not join"), or shut them '
+                "down and try again"
+            )
+        return await self._command_core(client, Command.LEAVE_OUT, nodes=nodes)
 
     def _unknown_node_error(self, node: str | None) -> str:
         names = [member.name for member in self._plan.node.members]

@@ -105,6 +105,11 @@ class Connection(asyncio.BufferedProtocol):
         return self.dialled is not None
 
     @property
+    def has_heard(self) -> bool:
+        """Whether the other side has sent anything, even if it is not valid."""
+        return self._channel.has_heard
+
+    @property
     def outbox_size(self) -> int:
         return self._outbox.size
 

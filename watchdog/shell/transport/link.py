@@ -29,6 +29,8 @@ NEVER_TRIED: Final = "not tried yet"
 DELAY_MIN_NS: Final = 200 * MS
 DELAY_MAX_NS: Final = 5 * SECOND
 WORKED_NS: Final = SECOND
+REDIAL_NS: Final = 2 * DELAY_MAX_NS
+"""A running peer that has no connection to this node dials again within this time."""
 
 
 class ArbitrationResult(Enum):
@@ -108,6 +110,8 @@ class LinkStats(TypedDict):
     """TCP statistics of one peer, for `status`. `error` explains why it is not connected."""
 
     connected: bool
+    answers: bool
+    """The peer's daemon runs, although no connection to it lasts."""
     since_s: float | None
     opened_by: str | None
     rtt_ms: float | None
@@ -135,6 +139,10 @@ class PeerLink:
         self.has_history = False
         self.delay_ns = 0
         self.dropped = 0
+        self.dials = 0
+        """The number of outgoing connections that have failed or ended."""
+        self._was_answered = False
+        self._refused_ns: int | None = None
         self.idle = asyncio.Event()
         self.idle.set()
         self.wake = asyncio.Event()
@@ -147,6 +155,20 @@ class PeerLink:
             self.idle.set()
         else:
             self.idle.clear()
+
+    def dial_ended(self, *, was_answered: bool) -> None:
+        """Count an outgoing connection. `was_answered`: the peer took it, but it did not last."""
+        self.dials += 1
+        self._was_answered = was_answered
+
+    def refused_incoming(self, now_ns: int) -> None:
+        """Record that a daemon at the peer's address has connected and was refused."""
+        self._refused_ns = now_ns
+
+    def answers(self, now_ns: int) -> bool:
+        """Return whether the peer runs without being connected, for example with another key."""
+        is_calling = self._refused_ns is not None and now_ns - self._refused_ns < REDIAL_NS
+        return self.current is None and (self._was_answered or is_calling)
 
     def contender(self, connection: Connection) -> Contender:
         opener, other = (self.us, self.name) if connection.is_dialled else (self.name, self.us)
@@ -178,6 +200,7 @@ class PeerLink:
         if self.last_inc is not None and self.last_inc != inc:
             self.replaced.append(self.last_inc)
         self.last_inc = inc
+        self._was_answered, self._refused_ns = False, None
 
     def stats(self, now_ns: int) -> LinkStats:
         current = self.current
@@ -185,6 +208,7 @@ class PeerLink:
         opener = None if current is None else (self.us if current.is_dialled else self.name)
         return LinkStats(
             connected=current is not None,
+            answers=self.answers(now_ns),
             since_s=None if current is None else round((now_ns - current.up_ns) / SECOND, 1),
             opened_by=opener,
             rtt_ms=None if rtt_us is None else round(rtt_us / 1000, 3),

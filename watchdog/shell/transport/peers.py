@@ -8,12 +8,13 @@ list is stored, a rejected node is sent one HELLO, from which it learns that it 
 """
 
 import asyncio
+import contextlib
 import errno
 import functools
 import random
 import socket
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Final, assert_never
 
@@ -32,10 +33,22 @@ from watchdog.core.messages import (
 )
 from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.transport.connection import CloseReason, Connection, set_options
+from watchdog.shell.transport.connection import (
+    HANDSHAKE_TIMEOUT_S,
+    CloseReason,
+    Connection,
+    set_options,
+)
 from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.identity import Identity
-from watchdog.shell.transport.link import ArbitrationResult, Backoff, LinkStats, PeerLink, arbitrate
+from watchdog.shell.transport.link import (
+    WORKED_NS,
+    ArbitrationResult,
+    Backoff,
+    LinkStats,
+    PeerLink,
+    arbitrate,
+)
 from watchdog.shell.transport.listener import HandshakeLimiter, PeerListener, canonical, family_of
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 from watchdog.shell.transport.send_queue import slot_of
@@ -54,6 +67,16 @@ LOGGED_MAX: Final = 32
 """Number of rejected non-members that are remembered, so that each is logged only once."""
 _NOT_OUR_REFUSAL: Final = {RefusalKind.HANDSHAKE_TIMEOUT, RefusalKind.GAVE_UP}
 """Failures that are not counted as refusals on outgoing connections: the peer may just be slow."""
+_OF_A_DAEMON: Final = {
+    RefusalKind.WRONG_KEY,
+    RefusalKind.WRONG_NAME,
+    RefusalKind.CERTIFICATE,
+    RefusalKind.PROTOCOL,
+    RefusalKind.OLD_PROCESS,
+}
+"""Refusals that indicate another daemon rather than, for example, a port scan."""
+PROBE_S: Final = CONNECT_TIMEOUT_S + HANDSHAKE_TIMEOUT_S + 0.5
+PROBE_POLL_S: Final = 0.02
 
 OnKeys = Callable[[Connection, Hello | KeyState | KeyOffer | None], None]
 
@@ -173,6 +196,20 @@ class Peers:
             link.backoff.reset()
             link.wake.set()
 
+    async def answering(self, names: Collection[str]) -> dict[str, str]:
+        """Dial those of `names` that are not connected; map each that answers to its error."""
+        links = [link for link in self.links() if link.name in names and link.current is None]
+        waiting = {link: link.dials for link in links}
+        for link in links:
+            link.wake.set()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(PROBE_S):
+                while any(  # noqa: ASYNC110 a rare command, with a time limit
+                    link.dials == dials and link.current is None for link, dials in waiting.items()
+                ):
+                    await asyncio.sleep(PROBE_POLL_S)
+        return {link.name: link.error for link in links if link.answers(self._now_ns())}
+
     def no_history_of(self, peer: str) -> str:
         """Return why the history of `peer` cannot be requested, or "" if it can."""
         link = self._links[peer]
@@ -264,6 +301,8 @@ class Peers:
             self._admission.release(connection.address)
         if end.refusal and not (connection.is_dialled and end.refusal in _NOT_OUR_REFUSAL):
             self._refusals.record(end.refusal, connection.address, end.why)
+        if end.refusal in _OF_A_DAEMON and not connection.is_dialled:
+            self._note_refused_caller(connection.address, end.why)
         link = self._links.get(connection.peer or connection.dialled or "")
         if link is None:
             return
@@ -311,8 +350,13 @@ class Peers:
             except OSError as error:
                 link.error = self._dial_error(link, error)
                 link.delay_ns = link.backoff.failed()
+                link.dial_ended(was_answered=False)
                 continue
-            await connection.finished
+            end = await connection.finished
+            # A frozen daemon still has its port open, and may resume at any time.
+            is_open = connection.has_heard or end.refusal is RefusalKind.HANDSHAKE_TIMEOUT
+            has_worked = connection.inc and self._now_ns() - connection.up_ns >= WORKED_NS
+            link.dial_ended(was_answered=is_open and not has_worked)
             if connection.inc is None:
                 link.delay_ns = link.backoff.failed()
 
@@ -359,6 +403,14 @@ class Peers:
     def _link_to(self, peer: MemberPlan) -> PeerLink:
         address, us = canonical(peer.address), self._plan.node.name
         return PeerLink(peer.name, address, peer.port, us, Backoff(self._rng))
+
+    def _note_refused_caller(self, address: str, why: str) -> None:
+        """Attribute a refused incoming connection to the only member at `address`, if any."""
+        links = [link for link in self.links() if link.address == address]
+        if len(links) == 1 and address != canonical(self._plan.node.address):
+            links[0].refused_incoming(self._now_ns())
+            if links[0].current is None:
+                links[0].error = why
 
     def _reject_non_member(self, connection: Connection, name: str, hello: Hello) -> None:
         """Reject a non-member with a valid certificate, after sending it the member list."""

@@ -229,7 +229,8 @@ def _node(
     # A connection error is more specific than the core's reason, so it takes precedence.
     error = "" if link.get("connected", True) else link["error"]
     is_closed = error in (CLOSED_BY_PEER, RESET_BY_PEER)
-    link_code = ReasonCode.CLOSED_BY_PEER if is_closed else ReasonCode.DISCONNECTED
+    link_code = ReasonCode.REJECTED if link.get("answers") else ReasonCode.DISCONNECTED
+    link_code = ReasonCode.CLOSED_BY_PEER if is_closed else link_code
     return {
         "name": member.name,
         "id": number,

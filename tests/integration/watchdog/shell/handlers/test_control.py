@@ -19,6 +19,7 @@ from ipc.messages import (
     History,
     Inform,
     KeyCommand,
+    LeaveOut,
     Native,
     NodeHealth,
     NodeList,
@@ -83,7 +84,12 @@ class Stage:
             history=_history,
             keys=_keys,
             reload=ReloadHandler(None, lambda: plan, samples.core_status, self.log).ask,
+            answering=self._answering,
         )
+        self.running: dict[str, str] = {}
+
+    async def _answering(self, names):
+        return {name: why for name, why in self.running.items() if name in names}
 
     def _nodes(self) -> dict[str, object]:
         return self.control.nodes()
@@ -464,3 +470,14 @@ def test_only_a_real_change_of_an_administrator_reaches_the_core() -> None:
         assert await asked == Reply("6", {"MESSAGE": "busy"})
 
     play(story)
+
+
+def test_the_votes_of_nodes_that_answer_are_not_removed() -> None:
+    async def story() -> None:
+        stage = Stage()
+        stage.running = {"beta": "another key"}
+        reply = await stage.control.handle(ROOT, Native(LeaveOut(("beta", "gamma"))))
+        assert "are not down: beta (another key)" in reply.body["MESSAGE"]
+        assert stage.inbox.take() is None
+
+    asyncio.run(story())

@@ -425,3 +425,47 @@ def test_a_peer_is_removed_and_added_again_while_both_run() -> None:
         assert alpha.peers._admission.total == 0
 
     asyncio.run(story())
+
+
+def test_a_peer_with_another_key_answers_and_a_stopped_one_does_not() -> None:
+    async def story() -> None:
+        trio = nodes("alpha", "beta", "gamma")
+        alpha, beta = trio["alpha"], TestNode(trio["beta"].plan, authkey=OTHER_AUTHKEY)
+        async with alpha.running():
+            assert await alpha.peers.answering(["beta", "gamma"]) == {}
+            beta.peers._is_outside = True  # it listens, and never dials
+            async with beta.running():
+                assert list(await alpha.peers.answering(["beta", "gamma"])) == ["beta"]
+                assert alpha.peers.stats()["beta"]["answers"]
+            assert await alpha.peers.answering(["beta", "gamma"]) == {}
+
+    asyncio.run(story())
+
+
+def test_a_peer_that_only_dials_with_another_key_answers() -> None:
+    """A firewall may block one direction."""
+
+    async def story() -> None:
+        pair = nodes("alpha", "beta")
+        beta = TestNode(pair["beta"].plan, authkey=OTHER_AUTHKEY)
+        async with pair["alpha"].running() as alpha:
+            await (await beta.peers._dial(beta.peers._links["alpha"])).finished
+            await until(lambda: alpha.refusals.count(RefusalKind.WRONG_KEY) > 0)
+            assert list(await alpha.peers.answering(["beta"])) == ["beta"]
+
+    asyncio.run(story())
+
+
+def test_a_frozen_peer_answers() -> None:
+    """Its kernel accepts the connection."""
+
+    async def story() -> None:
+        pair = nodes("alpha", "beta")
+        frozen = pair["beta"].plan.node
+        with socket.create_server((frozen.address, frozen.port)):
+            async with pair["alpha"].running() as alpha:
+                assert await alpha.peers.answering(["beta"]) == {
+                    "beta": "the TLS handshake timed out"
+                }
+
+    asyncio.run(story())

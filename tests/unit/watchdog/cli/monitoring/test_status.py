@@ -647,3 +647,14 @@ def test_a_move_that_is_not_complete_is_marked() -> None:
     pending, lost = render(body(coordinator_ready=False)), render(body(coordinator=None))
     assert "(pending: alpha is still taking over): kernel" in " ".join(pending.split())
     assert "(no coordinator now: see `quorumdog why`)" in " ".join(lost.split())
+
+
+@pytest.mark.parametrize("error", ["certificate: it does not accept our key", "closed by the peer"])
+def test_form_is_not_suggested_while_the_missing_nodes_answer(error: str) -> None:
+    link = {"connected": False, "answers": True, "rtt_ms": None, "error": error}
+    core = core_status() | {"quorum": {"have": 1, "need": 2, "ok": False}, "coordinator": None}
+    for row in core["nodes"][1:]:
+        row["reachable"] = False
+    text = render(body(replace(PROCESS, links={"beta": link, "gamma": link}), **core))
+    assert "quorumdog form" not in text
+    assert ("unable to work with this node: beta, gamma" in text) == ("key" in error)
