@@ -114,6 +114,7 @@ class TestNode:
         self.datagrams = Datagrams(plan, authkey, self.core, self.refusals, self.paths, now_ns)
         self.routes = MessageRouter(self.peers, self.datagrams, self.paths, now_ns)
         self.core.say = self.routes.send
+        self.peers.own_hello = lambda: hello(self.core.inc)
 
     def say(self, peer: str, message: Message) -> None:
         """Send `message` by TCP."""

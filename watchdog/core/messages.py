@@ -103,6 +103,10 @@ class Hello:
     """The sender supports CHECK_REQUEST. Older versions would close the connection."""
     tickles: bool = False
     """The sender supports TCP tickle requests. Older versions would close the connection."""
+    superseded: bool = False
+    """The sender refuses the receiver's process, because it has seen a newer one of that node."""
+    successor_gone: bool = False
+    """With `superseded`: the newer process is disconnected, and has been silent for 10 s."""
     commands: tuple[MaintenanceEntry, ...] | None = None
     """The operator commands that do not fit into `work`; None before version 0.3.0."""
     unfit_code: str = ""

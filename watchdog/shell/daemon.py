@@ -53,6 +53,7 @@ from watchdog.shell.handlers.reload import ReloadHandler
 from watchdog.shell.handlers.subscribers import Subscribers
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.members import is_outside, with_members
+from watchdog.shell.monitors.clones import CloneMonitor
 from watchdog.shell.monitors.hook_digests import HookDigests, hooks_of
 from watchdog.shell.monitors.moves import MoveTracker
 from watchdog.shell.monitors.restart_files import RestartFileMonitor
@@ -83,6 +84,8 @@ SLEEP_MIN_S: Final = 0.0005
 SLEEP_MAX_S: Final = 1.0
 """Longest sleep between runs of the election logic, which must detect a system suspend."""
 CLOSE_TIMEOUT_S: Final = 0.5
+EXIT_RESTART: Final = 1
+"""The exit code after which the guardian starts a new node process."""
 NICEST: Final = -20
 WRONG_PATH: Final = (errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.EACCES, errno.ENAMETOOLONG)
 """The errno values that indicate a misconfigured path rather than a disk failure."""
@@ -201,6 +204,10 @@ class NodeDaemon:
             reload=self._reloads.ask,
             answering=self._peers.answering,
         )
+        self._clones = CloneMonitor(
+            plan.node.name, self._peers, self._inbox, _boot_ns, self._restart_superseded
+        )
+        self._is_superseded = False
         self._moves = MoveTracker()
         self._damage = self._unrecorded = ""
         self._fatal_error: Exception | None = None
@@ -223,6 +230,7 @@ class NodeDaemon:
             epoch=self._epoch,
             use_members=self._use_members,
         )
+        self._peers.own_hello = self._election.node.hello
         self._use_members(self._election.node.membership)
         self._keys.apply()
         self._election.begin(self._executor, self._recorder, self._after_step)
@@ -263,6 +271,7 @@ class NodeDaemon:
                     tasks.create_task(self._hook_digests.run(), name="hook digests"),
                     tasks.create_task(self._self_test.run(), name="self-test"),
                     tasks.create_task(self._reloads.run(), name="reloads"),
+                    tasks.create_task(self._clones.run(), name="clones"),
                     tasks.create_task(control.run(), name="control"),
                     tasks.create_task(
                         # A new file gets the group of its directory, which a reload may change.
@@ -366,6 +375,8 @@ class NodeDaemon:
                 raise self._fatal_error
             if (code := self._election.turn()) is not None:
                 return code
+            if self._is_superseded:
+                return EXIT_RESTART
             deadline_ns = self._election.deadline_ns
             left_s = (deadline_ns - clock.now().boot_ns) / SECOND
             await self._inbox.wait(min(max(left_s, SLEEP_MIN_S), SLEEP_MAX_S), deadline_ns)
@@ -465,6 +476,13 @@ class NodeDaemon:
     def _stop(self) -> None:
         self._log.info("stop_requested")
         self._inbox.put_local(CommandReceived(STOP_RID, Command.STOP, None, "SIGTERM"))
+
+    def _restart_superseded(self) -> None:
+        """Exit, to be replaced by a process that the peers accept. A VIP holder keeps running."""
+        if not self._is_superseded and not self._summary().is_on:
+            self._log.warning("superseded", why="the other instance of this node is gone")
+            self._is_superseded = True
+            self._inbox.put_local(Ticked())
 
     def _use_members(self, membership: Membership) -> None:
         if not membership.is_stored:

@@ -102,7 +102,7 @@ REFUSED: Final[dict[str, tuple[str, Plant, tuple[str, ...]]]] = {
     "fifo": ("state", lambda p, _: os.mkfifo(p, 0o600), ("is a fifo", "move it away")),
     "writable": ("state", lambda p, _: sized(p, 0o666), ("mode 0666", "chmod 600")),
     "owner": ("state", lambda p, _: owned(p), (f"uid {STRANGER}", "chown 0")),
-    "node": ("state", of_alpha, ("written by node alpha", "move the file away", "--node")),
+    "node": ("state", of_alpha, ("written by node alpha", "an empty data_dir", "--node")),
     "cluster": (
         "state",
         lambda p, _: written(p, b"x", "another"),

@@ -299,8 +299,8 @@ def _membership(report: ConfigReport) -> None:
         report.unread.append(f"the stored membership: {memory.hidden}; run it as root")
     if memory.foreign:
         hint = (
-            "correct [cluster] name, data_dir or --node; or, if this machine now belongs here "
-            "permanently, move the file away"
+            "correct [cluster] name, data_dir or --node; or, if this machine is a clone or now "
+            "belongs here permanently, start with an empty data_dir"
         )
         report.errors.append(
             ConfigDiagnostic(file, memory.foreign, "the daemon would not start", hint)

@@ -62,7 +62,8 @@ class LedgerFile:
         if loaded.fault is slot_format.SlotDamage.FOREIGN:
             raise LedgerError(
                 f"{self.path}: {loaded.detail}; this node is {self._node}: give it its own "
-                f"cluster.data_dir, or remove the file if that node no longer exists"
+                f"cluster.data_dir, or start with an empty data_dir if this machine is a clone "
+                f"or that node no longer exists"
             )
         if loaded.payload is not None and len(loaded.payload) != _RECORD.size:
             raise LedgerError(

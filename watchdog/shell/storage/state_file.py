@@ -77,9 +77,9 @@ class Storage:
             raise StateFileError(self._describe_open_error(error)) from error
         if loaded.fault is slot_format.SlotDamage.FOREIGN:
             raise StateFileError(
-                f"{self._path} is not this node's: {loaded.detail}; if this machine now belongs "
-                f"here permanently, move the file away (the node then recovers from its peers), "
-                f"else correct [cluster] name, data_dir or --node"
+                f"{self._path} is not this node's: {loaded.detail}; if this machine is a clone "
+                f"or now belongs here permanently, start with an empty data_dir (the node then "
+                f"recovers from its peers), else correct [cluster] name, data_dir or --node"
             )
         record = self._unpack(loaded.payload)
         self._is_loaded = True

@@ -20,6 +20,7 @@ from enum import Enum
 from typing import Final, TypedDict
 
 from watchdog.shell.transport.connection import CloseReason, Connection
+from watchdog.shell.transport.duplicates import DuplicateEvidence
 from watchdog.timing.instant import MS, SECOND
 
 CROSSING_NS: Final = 3 * SECOND
@@ -133,6 +134,7 @@ class PeerLink:
         self.pending: list[Connection] = []
         self.replaced: deque[bytes] = deque(maxlen=REPLACED_MAX)
         self.last_inc: bytes | None = None
+        self.duplicates = DuplicateEvidence()
         self.error = NEVER_TRIED
         self.sets_checks = False
         self.tickles = False
@@ -170,6 +172,10 @@ class PeerLink:
         is_calling = self._refused_ns is not None and now_ns - self._refused_ns < REDIAL_NS
         return self.current is None and (self._was_answered or is_calling)
 
+    def has_lasted(self, now_ns: int) -> bool:
+        """Return whether the peer has been connected for too long to be about to refuse us."""
+        return self.current is not None and now_ns - self.current.up_ns >= WORKED_NS
+
     def contender(self, connection: Connection) -> Contender:
         opener, other = (self.us, self.name) if connection.is_dialled else (self.name, self.us)
         assert connection.inc is not None
@@ -199,6 +205,7 @@ class PeerLink:
         """Record the ID of the peer's current process; its previous process is now rejected."""
         if self.last_inc is not None and self.last_inc != inc:
             self.replaced.append(self.last_inc)
+            self.duplicates.peer_restarted()
         self.last_inc = inc
         self._was_answered, self._refused_ns = False, None
 

@@ -33,6 +33,7 @@ from watchdog.core.messages import (
 )
 from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.inbox import Inbox
+from watchdog.shell.transport import duplicates
 from watchdog.shell.transport.connection import (
     HANDSHAKE_TIMEOUT_S,
     CloseReason,
@@ -119,6 +120,10 @@ class Peers:
         """Callback for messages about client connections to reset after the VIPs have moved."""
         self.on_keys: OnKeys = lambda *_: None
         """Callback for peer status and key rotation messages; None signals a finished handshake."""
+        self.own_hello: Callable[[], Hello] | None = None
+        """Returns this node's status message, with which a replaced process is told so."""
+        self.duplicate_seen = asyncio.Event()
+        """Set when a process of this node or of a peer is refused because it was replaced."""
         self._listener = PeerListener(
             plan.node.listen,
             plan.node.port,
@@ -260,6 +265,11 @@ class Peers:
         assert connection.peer is not None
         link = self._links[connection.peer]
         seq, message = codec.decode_numbered(payload, link.name)
+        if isinstance(message, Hello) and message.superseded:
+            link.duplicates.refused_us(self._now_ns(), is_other_gone=message.successor_gone)
+            self.duplicate_seen.set()
+            connection.close(CloseReason(duplicates.SUPERSEDED))
+            return
         if connection.inc is None:
             if not isinstance(message, Hello):
                 what = f"the first message is {type(message).__name__}, not Hello"
@@ -454,11 +464,30 @@ class Peers:
                 self._make_current(link, connection)
             case ArbitrationResult.SURPLUS:
                 connection.close(CloseReason("surplus: it crossed another connection"))
+            case ArbitrationResult.OLD_PROCESS if inc in link.replaced:
+                self._reject_replaced(link, connection)
             case ArbitrationResult.OLD_PROCESS:
                 why = "connection from an earlier process of a peer that has restarted"
                 connection.close(CloseReason(why, RefusalKind.OLD_PROCESS))
             case never:
                 assert_never(never)
+
+    def _reject_replaced(self, link: PeerLink, connection: Connection) -> None:
+        """Refuse an earlier process of a peer, and tell it whether the newer one still runs."""
+        now_ns = self._now_ns()
+        link.duplicates.replaced_process_called(now_ns)
+        self.duplicate_seen.set()
+        link.error = duplicates.peer_problem(link.name)
+        link.delay_ns = link.backoff.failed()
+        link.refused_incoming(now_ns)
+        self._refusals.record(RefusalKind.OLD_PROCESS, connection.address, link.error)
+        link.forget(connection, now_ns)
+        self._dismiss(connection, has_slot=False)
+        if self.own_hello is not None:
+            silent_ms = self._paths.silent_ms(link.name) or 0
+            is_gone = link.current is None and silent_ms >= duplicates.GONE_MS
+            notice = replace(self.own_hello(), superseded=True, successor_gone=is_gone)
+            connection.send(codec.encode(notice))
 
     def _make_current(self, link: PeerLink, connection: Connection) -> None:
         assert connection.inc is not None

@@ -342,7 +342,7 @@ def test_the_state_of_another_node_or_cluster_is_refused_and_left_alone(tmp_path
     store.write(record(1))
     before = (tmp_path / FILE_NAME).read_bytes()
     for node, cluster_id in (("beta", CLUSTER_ID), ("alpha", b"x" * 32)):
-        with pytest.raises(StateFileError, match=r"not this node's: .* move the file away"):
+        with pytest.raises(StateFileError, match=r"not this node's: .* an empty data_dir"):
             real(tmp_path, node, cluster_id).load()
     assert (tmp_path / FILE_NAME).read_bytes() == before
 

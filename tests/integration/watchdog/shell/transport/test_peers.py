@@ -10,11 +10,23 @@ from dataclasses import replace
 
 import pytest
 
-from tests.integration.links import OTHER_AUTHKEY, TestNode, free_port, hello, linked, nodes, until
+from tests.integration.links import (
+    OTHER_AUTHKEY,
+    TestNode,
+    free_port,
+    hello,
+    linked,
+    nodes,
+    now_ns,
+    until,
+)
 from tests.integration.plans import plan_for, plan_json
 from watchdog.core.events import LinkOpened, MessageReceived
 from watchdog.core.messages import Beacon, Hello, HistoryRequest, StateRequest, Tenure
 from watchdog.plan.model import parse_plan
+from watchdog.shell.transport import duplicates
+from watchdog.shell.transport.connection import CloseReason
+from watchdog.shell.transport.duplicates import PeerOpinion
 from watchdog.shell.transport.peers import EARLIER
 from watchdog.shell.transport.refusals import RefusalKind
 from watchdog.timing.instant import Instant
@@ -467,5 +479,31 @@ def test_a_frozen_peer_answers() -> None:
                 assert await alpha.peers.answering(["beta"]) == {
                     "beta": "the TLS handshake timed out"
                 }
+
+    asyncio.run(story())
+
+
+def test_a_replaced_process_is_told_whether_its_successor_is_gone(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It stays refused either way."""
+    monkeypatch.setattr(duplicates, "GONE_MS", 0)
+
+    async def story() -> None:
+        pair = nodes("alpha", "beta")
+        async with pair["alpha"].running() as alpha, pair["beta"].running() as beta:
+            await linked(alpha, beta)
+            evidence = beta.peers.links()[0].duplicates
+
+            def is_told(opinion: PeerOpinion) -> bool:
+                return evidence.opinion(now_ns(), is_connected=False) is opinion
+
+            twin = TestNode(beta.plan)
+            connection = await twin.peers._dial(twin.peers.links()[0])
+            await until(lambda: is_told(PeerOpinion.USES_OTHER))
+            connection.close(CloseReason("switched off"))
+            await until(lambda: is_told(PeerOpinion.OTHER_IS_GONE))
+            assert not alpha.is_linked("beta")
+            assert alpha.core.messages("beta")[-1].inc == twin.core.inc
 
     asyncio.run(story())
