@@ -195,6 +195,8 @@ def test_files_that_would_not_survive_a_restart_raise_alarms(three: SystemCluste
         config.write_text(text)
         assert quorumdog(three, first, "reload").returncode == 0
         assert three.status(first)["alarms"] == []
+        said = quorumdog(three, second, "reload").stdout
+        assert "the running daemon does not use" in " ".join(said.split())
         key(three, second, "save")
         assert three.status(second)["alarms"] == []
         assert key_file(three, second).read_bytes() == good

@@ -472,6 +472,8 @@ def _quorum_advice(body: StatusReply) -> Iterator[str]:
             )
     elif all(row["reason_code"] is not ReasonCode.CLOSED_BY_PEER for row in body["nodes"]):
         yield "if the missing nodes are permanently down, see `quorumdog form --help`"
+    elif body["memory"] == "intact":
+        yield "if peers keep closing the connection after a clone of this node ran, restart it"
 
 
 def _recovery_hint(body: StatusReply) -> str:

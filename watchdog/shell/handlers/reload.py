@@ -15,6 +15,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import DRY_RUN, RELOAD, PlanFeed
 from watchdog.plan.model import Plan
 from watchdog.shell.monitors.hook_digests import HOOK
+from watchdog.shell.monitors.restart_files import CONFIG_FILE_INVALID, KEY_FILE_OUTDATED
 from watchdog.timing import clock
 
 EARLIER: Final = (
@@ -105,6 +106,9 @@ class ReloadHandler:
     def _notices(self, outcome: Mapping[str, Any]) -> Iterator[str]:
         if not outcome["ok"]:
             return
+        for name, text in self._core()["alarms"]:
+            if name in (CONFIG_FILE_INVALID, KEY_FILE_OUTDATED):
+                yield text
         in_file = {tuple(row) for row in outcome["members"]}
         members = {(m.name, m.address, m.weight, m.is_witness) for m in self._plan().node.members}
         if names := sorted({row[0] for row in in_file ^ members}):

@@ -29,8 +29,9 @@ def key_alarm(findings: FileFindings, ring: KeyRing, configured: Key) -> str:
     known = [key.number for key in (configured, *ring.accepted, *ring.retired)]
     if findings.key_id and findings.key_id not in known:
         return (
-            f"authkey_file has a key that the running daemon does not use, so this node could not "
-            f"rejoin after a restart. Unless you are replacing the key manually, {authkey.RESTORE}"
+            "authkey_file has a key that the running daemon does not use. If the other nodes use "
+            "that key, restart this daemon. Otherwise this node could not rejoin after a restart: "
+            f"{authkey.RESTORE}"
         )
     return ""
 
