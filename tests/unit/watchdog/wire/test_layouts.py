@@ -57,6 +57,8 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "note"): "",
         ("Hello", "sets_checks"): False,
         ("Hello", "tickles"): False,
+        ("Hello", "superseded"): False,
+        ("Hello", "successor_gone"): False,
         ("CheckReply", "left_ms"): None,
         ("Hello", "heir"): False,
         ("Hello", "note_rest"): (),
