@@ -169,6 +169,11 @@ NO_WAL_POSITION: Final = (
     ),
 )
 """The problems that keep a standby from reporting in a failover which commits it has."""
+NO_STREAMING: Final = (
+    *NO_WAL_POSITION,
+    *(POSTGRESQL_PREFIX + x for x in ("not_streaming", "replication_login_failed", "disk_full")),
+)
+"""The problems that would keep a standby from confirming the commits of the next primary."""
 
 NO_VOTE_STATES: Final = {
     State.LOADING.value: "it is starting, or recovering its election state",
@@ -311,8 +316,12 @@ def _candidates(
             or _are_linked(row, other)
         }
         has_commits = not _awaited(reached, obstacles, workloads.confirming)
-        return has_commits and weights.has_quorum(reached & voters)
+        confirming = (streaming & reached) - {row["name"]}
+        can_commit = len(confirming) >= workloads.confirming.awaited
+        return has_commits and can_commit and weights.has_quorum(reached & voters)
 
+    broken = {one.node for one in obstacles if one.code in NO_STREAMING}
+    streaming = {name for name in workloads.confirming.nodes if name not in broken}
     voters = {row["name"] for row in survivors if impact(row) < Impact.VOTE}
     return [
         row["name"]

@@ -47,6 +47,8 @@ class ConfirmingMembers(NamedTuple):
 
     number: int = 0
     nodes: tuple[str, ...] = ()
+    awaited: int = 0
+    """How many standbys each commit waits for, also on the next primary."""
 
 
 def encode(problems: Iterable[NodeProblem]) -> list[dict[str, str]]:
@@ -77,8 +79,8 @@ def in_note(note: str) -> list[NodeProblem]:
 def confirming_in_note(note: str) -> ConfirmingMembers:
     """Return the synchronous standbys that the primary's manager lists in its published state."""
     match _split(note)[1]["published"].get(SYNCHRONOUS_KEY):
-        case [int(number), list(nodes)]:
-            return ConfirmingMembers(number, tuple(x for x in nodes if isinstance(x, str)))
+        case [int(number), list(nodes), int(awaited), *_]:
+            return ConfirmingMembers(number, tuple(x for x in nodes if isinstance(x, str)), awaited)
         case _:
             return ConfirmingMembers()
 

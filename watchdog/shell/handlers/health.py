@@ -53,6 +53,8 @@ FRESH_S: Final = 0.1
 CHANGE_S: Final = 3.0
 START_S: Final = 10.0
 """Grace period after start-up during which a missing health-check process causes no warning."""
+RUNNER_SILENT_S: Final = 8.0
+"""When the service manager counts as missing. It repeats its report every 5 s."""
 REPLACED: Final = "another lifecheck of this node has registered since"
 NOT_RUNNING: Final = "the built-in lifecheck does not run here"
 NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
@@ -106,6 +108,7 @@ class HealthRegistry:
         """Whether any health-checking client has reported to this process."""
         self._began_ns = clock.now().boot_ns
         self._has_builtin_reported = False
+        self._runner_due_ns = self._began_ns + int(START_S * SECOND)
 
     def start(self) -> None:
         """Start the timeout for the PostgreSQL manager's first report. Needs a running loop."""
@@ -150,6 +153,8 @@ class HealthRegistry:
         source = self._sources.pop(channel.id, None)
         if source is None:
             return
+        if source.is_current:
+            self._heard(source)  # leave it the time to restart
         self._withdraw(source, "its connection has ended")
         if source is self._builtin:
             # Fall back to a replaced lifecheck that is still connected.
@@ -260,7 +265,12 @@ class HealthRegistry:
             for name in sorted(omitted)
         ]
 
+    def _heard(self, source: HealthClient) -> None:
+        if source.id == self.resources.runner:
+            self._runner_due_ns = clock.now().boot_ns + int(RUNNER_SILENT_S * SECOND)
+
     def _extend(self, source: HealthClient, valid_ms: int) -> None:
+        self._heard(source)
         if source.timer is not None:
             source.timer.cancel()
         why = f"it has not reported for {valid_ms / 1000:g} s"
@@ -461,15 +471,14 @@ class HealthRegistry:
         return [NO_KEEPER] if self.resources.keeper else []
 
     def is_runner_missing(self) -> bool:
-        """Return True if the service manager should be reporting by now, but is not."""
-        runner = self.resources.runner
-        is_due = clock.now().boot_ns - self._began_ns >= START_S * SECOND
-        return is_due and runner is not None and not self._current(runner)
+        """Return True if this node has a service manager, and its report is overdue."""
+        return self.resources.runner is not None and clock.now().boot_ns >= self._runner_due_ns
 
     def _manager_warnings(self) -> list[str]:
+        runner = self.resources.runner
         if clock.now().boot_ns - self._began_ns < START_S * SECOND:
             return []
-        found = [NO_RUNNER] if self.is_runner_missing() else []
+        found = [NO_RUNNER] if runner and not self._current(runner) else []
         return found + self.keeper_warnings()
 
 

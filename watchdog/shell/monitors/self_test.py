@@ -31,8 +31,8 @@ HUNG_RETRIES: Final = 6
 SLOW_MS: Final = 100
 SLOW_SAMPLES: Final = 3
 """How many consecutive flushes must be slow. A single one is normal on a busy machine."""
-RUNNER_SAMPLES: Final = 5
-"""How many consecutive tests must miss the service runner, which may only be restarting."""
+RUNNER_SAMPLES: Final = 2
+"""How many consecutive tests must miss the service runner: this process may have stalled."""
 BLOCK_SIZE: Final = 512
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 BAD_PATH: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.EISDIR)

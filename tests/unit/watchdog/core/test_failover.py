@@ -211,6 +211,17 @@ def test_postgresql_problems_count_by_their_effect(node, code, confirming, line)
     assert cluster.line(workloads._replace(postgresql=problems)) == line
 
 
+@pytest.mark.parametrize("code", ["not_streaming", "replication_login_failed"])
+def test_a_candidate_needs_a_standby_to_confirm_its_commits(code) -> None:
+    cluster = SelfTestedCluster(THREE)
+    cluster.follow_postgresql()
+    workloads = Workloads(promotes=True, confirming=ConfirmingMembers(1, ("b", "c"), awaited=1))
+    assert cluster.line(workloads) == "ready (b, c)"
+    problems = [NodeProblem("b", code, "cause", "remedy")]
+    line = cluster.line(workloads._replace(postgresql=problems))
+    assert line == "NOT READY: PostgreSQL on b: cause"
+
+
 def test_a_standby_reports_a_second_reason_for_being_ineligible() -> None:
     """Otherwise a witness would conclude that another program promotes the server."""
     cluster = SelfTestedCluster(WITNESSED)

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 from watchdog.resources.postgresql.rules import control, requirements, synchronous
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
+from watchdog.status.postgresql import ConfirmingMembers
 
 LIMITS_KEY: Final = "limits"
 NEXT_LIMITS_KEY: Final = "next_limits"
@@ -229,7 +230,7 @@ class ReadinessRules:
             for problem in self._synchronous(facts):
                 yield ObservedProblem(node, problem, BRIEF_MS)
 
-    def confirming(self, facts: Mapping[str, Any]) -> tuple[int, list[str]] | None:
+    def confirming(self, facts: Mapping[str, Any]) -> ConfirmingMembers | None:
         """On a synchronous primary: how many of which members can confirm a commit by themselves.
 
         A listed standby that is not a member never answers in a failover, so it lowers the number.
@@ -237,14 +238,17 @@ class ReadinessRules:
         need, written = synchronous.read(facts["synchronous"])
         if not need or facts["role"] != "primary":
             return None
-        listed, names = {name.lower() for name in written}, self.standby_names()
+        listed, names = {name.lower() for name in written}, self._known_names(facts)
         strangers = listed - {ANY_NAME, *self._members, *names.values()}
+        if strangers and self._members.keys() - names.keys() - listed:
+            return None  # a member whose name is still unknown may be one of them
         nodes = [
             node
             for node in self._members
             if node != self._node and listed & {ANY_NAME, node, names.get(node, node)}
         ]
-        return max(1, need - len(strangers)), nodes
+        waits = facts["synchronous_commit"] not in ("local", "off")
+        return ConfirmingMembers(max(1, need - len(strangers)), tuple(nodes), need if waits else 0)
 
     def advice(self, settings: ServerSettings) -> Iterator[str]:
         """Yield warnings about settings that are deliberate or not yet harmful."""
@@ -316,14 +320,18 @@ class ReadinessRules:
             elif row["behind_bytes"]:
                 yield ObservedProblem(node, NOT_STREAMING, STALL_MS, row["flush_lsn"])
 
+    def _known_names(self, facts: Mapping[str, Any]) -> dict[str, str]:
+        """Return each member's `application_name`, preferring that of its current connection."""
+        connected = {row["node"]: row["application_name"].lower() for row in facts["standbys"]}
+        return self.standby_names() | connected
+
     def _synchronous(self, facts: Mapping[str, Any]) -> Iterator[ReadinessProblem]:
         """Yield the ways in which `synchronous_standby_names` would break a failover."""
         need, written = synchronous.read(facts["synchronous"])
         if not need:
             return
         listed = {name.lower() for name in written}
-        names = {row["node"]: row["application_name"].lower() for row in facts["standbys"]}
-        names = self.standby_names() | names
+        names = self._known_names(facts)
         strangers = listed - {ANY_NAME, *self._members, *names.values()}
         if strangers and self._members.keys() - names.keys() - listed:
             return  # a member whose name is still unknown may be one of them

@@ -90,9 +90,9 @@ def test_only_a_lasting_slowness_is_reported_and_its_figure_is_steady() -> None:
     assert findings_after(252, 900, 260, 2) == ()
 
 
-def test_a_runner_that_restarts_is_not_reported() -> None:
+def test_a_runner_that_is_missed_once_is_not_reported() -> None:
     history = SelfTestHistory(Path("/data"))
-    for is_missing in (True, True, False, True, True, True, True):
+    for is_missing in (True, False, True):
         history.runner_seen(is_missing=is_missing)
     assert (history.findings, history.is_settled) == ((), False)
     history.runner_seen(is_missing=True)

@@ -220,9 +220,9 @@ def test_a_server_needs_either_a_rewind_or_a_clone(rejoin, has_tablespaces, coun
     ("names", "confirming"),
     [
         ("", None),
-        ("ANY 1 (a, B, c)", (1, ["b", "c"])),
-        ("2 (*)", (2, ["b", "c", "d"])),
-        ("ANY 2 (b, c, barman)", (1, ["b", "c"])),
+        ("ANY 1 (a, B, c)", (1, ("b", "c"), 1)),
+        ("2 (*)", (2, ("b", "c", "d"), 2)),
+        ("ANY 2 (b, c, barman)", (1, ("b", "c"), 2)),
     ],
 )
 def test_the_primary_tells_which_members_a_failover_needs(names, confirming) -> None:
