@@ -18,6 +18,7 @@ ARP_REQUEST: Final = 1
 ARP_REPLY: Final = 2
 ND_SOLICITATION: Final = 135
 ND_ADVERTISEMENT: Final = 136
+ND_ROUTER: Final = 0x8000_0000
 ND_OVERRIDE: Final = 0x2000_0000
 ALL_NODES: Final = bytes.fromhex("ff020000000000000000000000000001")
 
@@ -44,15 +45,19 @@ def key_of(claim: VipClaim) -> bytes:
     return claim.mac + (_V4_MAPPED + claim.packed if is_v4 else claim.packed)
 
 
-def announcements(mac: bytes, packed: bytes) -> list[bytes]:
-    """Build the broadcast frames that announce address `packed` at hardware address `mac`."""
+def announcements(mac: bytes, packed: bytes, *, is_router: bool = False) -> list[bytes]:
+    """Build the broadcast frames that announce address `packed` at hardware address `mac`.
+
+    An IPv6 host deletes its default routes through an address that is advertised without the router
+    flag (RFC 4861, 7.2.5), so `is_router` must be set if the interface forwards.
+    """
     if len(packed) == 4:
         return [
             _arp(ARP_REQUEST, mac, packed, NOBODY, packed),
             _arp(ARP_REPLY, mac, packed, BROADCAST, packed),
         ]
     option = struct.pack(">BB6s", 2, 1, mac)
-    body = struct.pack(">I16s", ND_OVERRIDE, packed) + option
+    body = struct.pack(">I16s", ND_OVERRIDE | (ND_ROUTER if is_router else 0), packed) + option
     return [_neighbour(mac, packed, ALL_NODES, ND_ADVERTISEMENT, body)]
 
 

@@ -1,7 +1,7 @@
-"""Diagnoses why an interface has no IPv6, in the terms of `ip` and `sysctl`.
+"""Reads the IPv6 settings of an interface: whether it forwards, and why it has no IPv6.
 
-This is checked before an address is added, because the kernel's errors mislead: "permission denied"
-if IPv6 is disabled, "invalid argument" if the MTU is too small. See netdevice(7).
+The latter is checked before an address is added, because the kernel's errors mislead: "permission
+denied" if IPv6 is disabled, "invalid argument" if the MTU is too small. See netdevice(7).
 """
 
 import fcntl
@@ -25,6 +25,15 @@ def why_off(interface: str) -> str:
             return f"its MTU is {mtu}, and IPv6 needs {MTU_MIN}"
         return "the kernel of this machine runs without IPv6"
     return f"IPv6 is switched off there (net.ipv6.conf.{interface}.disable_ipv6)" if is_off else ""
+
+
+def is_forwarding(interface: str) -> bool:
+    """Return True if the kernel acts as an IPv6 router on the interface with this primary name."""
+    try:
+        with open(f"/proc/sys/net/ipv6/conf/{interface}/forwarding") as file:
+            return file.read().strip() != "0"
+    except OSError:
+        return False
 
 
 def _mtu(interface: str) -> int:

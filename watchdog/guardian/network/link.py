@@ -15,7 +15,7 @@ import struct
 from collections import deque
 from typing import Final
 
-from watchdog.guardian.network import arp
+from watchdog.guardian.network import arp, ipv6
 
 SO_ATTACH_FILTER: Final = 26
 SIOCGIFHWADDR: Final = 0x8927
@@ -65,8 +65,11 @@ class PacketSocket:
     def announce(self) -> None:
         """Send gratuitous ARP or neighbour advertisements for the VIPs. Raises OSError."""
         mac = self._current_mac()
+        # Read each time, as the setting may change. `self.interface` may be an alternative name.
+        is_v6 = len(self._addresses[0]) == 16
+        is_router = is_v6 and ipv6.is_forwarding(self._socket.getsockname()[0])
         for packed in self._addresses * BURST:
-            for frame in arp.announcements(mac, packed):
+            for frame in arp.announcements(mac, packed, is_router=is_router):
                 self._socket.send(frame)
 
     def probe(self) -> None:

@@ -4,12 +4,14 @@ import socket
 import struct
 import time
 from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
 from tests.integration.namespaces import ip, private_cable
 from watchdog.guardian.network import arp
-from watchdog.guardian.network.link import PacketSocket
+from watchdog.guardian.network.link import BURST, PacketSocket
 
 pytestmark = pytest.mark.root
 
@@ -68,6 +70,22 @@ def test_the_current_hardware_address_is_announced(
     link.announce()
     while heard(neighbour, packed).mac != NEW:
         pass
+
+
+@pytest.mark.parametrize("name", ["v0", "public"])
+def test_the_router_flag_follows_the_forwarding_setting(
+    neighbour: socket.socket, name: str
+) -> None:
+    """/proc/sys has no directory for an alternative name."""
+    ip("link property add dev v0 altname public")
+    with closing(PacketSocket(name, [V6])) as link:
+        for setting, flags in (("0", 0x20), ("1", 0xA0), ("0", 0x20)):
+            Path("/proc/sys/net/ipv6/conf/v0/forwarding").write_text(setting)
+            link.announce()
+            for _ in range(BURST):
+                while not arp.parse_claim(frame := neighbour.recv(2048)):
+                    pass
+                assert frame[58] == flags
 
 
 def test_a_claim_of_another_machine_is_read(link: PacketSocket, neighbour: socket.socket) -> None:

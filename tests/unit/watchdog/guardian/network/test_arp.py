@@ -54,6 +54,13 @@ def test_ipv6_is_announced_to_all_nodes_with_override() -> None:
     assert arp.parse_claim(frame) == arp.VipClaim(MAC, V6)
 
 
+@pytest.mark.parametrize(("is_router", "flags"), [(False, 0x20), (True, 0xA0)])
+def test_only_a_router_sets_the_router_flag(is_router: bool, flags: int) -> None:
+    (frame,) = arp.announcements(MAC, V6, is_router=is_router)
+    assert frame[58] == flags
+    assert arp.announcements(MAC, V4, is_router=is_router) == arp.announcements(MAC, V4)
+
+
 @pytest.mark.parametrize("packed", [V4, V6])
 def test_a_probe_claims_nothing(packed: bytes) -> None:
     """A question must not change the caches of other machines."""
