@@ -176,6 +176,7 @@ PURE = (
     "watchdog.resources.postgresql.rules",
     "watchdog.resources.services.rules",
     "watchdog.guardian.network.arp",
+    "watchdog.guardian.network.challenge",
     "watchdog.guardian.network.nft.backlog",
     "watchdog.guardian.network.nft.expressions",
     "watchdog.shell.views.health",

@@ -22,6 +22,10 @@ class BackgroundJobs:
         self._ended = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         loop.watch(self._ended, self._on_ended)
 
+    @property
+    def is_busy(self) -> bool:
+        return self._done is not None
+
     def run(self, work: Callable[[], str], done: Callable[[str], None]) -> None:
         """Run `work` in a thread, then pass its result (an error message or "") to `done`."""
         assert self._done is None, "two background jobs"

@@ -28,8 +28,10 @@ from watchdog.guardian.hooks.runner import HookRunner
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.network import tcp_reset
+from watchdog.guardian.network.arp import VipClaim
 from watchdog.guardian.network.changes import AddressMonitor
 from watchdog.guardian.network.gate import Gate, clear
+from watchdog.guardian.network.prober import VipProber
 from watchdog.guardian.network.vip import VipSet
 from watchdog.guardian.programs.children import InheritedDescriptors, NodeProcess, keeper_account
 from watchdog.guardian.programs.feeds import NODE, PlanFeeds
@@ -51,11 +53,8 @@ from watchdog.guardian.storage.sealed_memory import SealedPlan
 from watchdog.guardian.systemd_notify import SystemdNotifier
 from watchdog.plan.model import Plan
 from watchdog.system import libc
-from watchdog.timing.instant import MS
 
 START_FAILED: Final = 127
-PROBES: Final = 2
-"""Number of ARP or neighbour requests per VIP in one probe; a frame may be lost."""
 
 
 class StartupState(NamedTuple):
@@ -115,8 +114,7 @@ class Machine:
         )
         self._feeds = PlanFeeds(loop, is_used=bool(plan.node.file))
         self.reloads = ReloadCoordinator(plan, loop, self._reaper, log, self._feeds, self)
-        self._probes: dict[object, dict[bytes, str]] = {}
-        """For each running probe, the hosts that answered and a description of each answer."""
+        self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
         self._hardware = hardware_watchdog.HardwareWatchdog(
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
         )
@@ -277,7 +275,8 @@ class Machine:
             case act.RunNotify(packet, event):
                 self._hooks.notify(packet, event)
             case act.ProbeVips(rid, duration_ms):
-                self._probe(rid, duration_ms)
+                assert self._deadline, "Machine.begin was not called"
+                self._prober.start(rid, duration_ms, holds_vips=self._deadline.is_on)
             case act.SendExitRelease(exit_release):
                 self._exit_releases.send(exit_release)
             case act.StartNode():
@@ -483,27 +482,8 @@ class Machine:
             return
         self._loop.watch(changes.fd, changes.take)
 
-    def _probe(self, rid: int, duration_ms: int) -> None:
-        probe = object()  # `rid` is not unique: each node process restarts its counter
-        self._probes[probe] = {}
-        duration_ns = duration_ms * MS
-        self._warn_if("probe_failed", self._vips.probe())
-        for again in range(1, PROBES):
-            self._loop.call_in(duration_ns * again // PROBES, self._probe_again)
-        # Reply only after the full duration: the previous holder may still release the VIPs.
-        self._loop.call_in(duration_ns, lambda: self._finish_probe(probe, rid))
-
-    def _probe_again(self) -> None:
-        self._vips.probe()
-
-    def _finish_probe(self, probe: object, rid: int) -> None:
-        answers = self._probes.pop(probe)
-        detail = next(iter(answers.values()), "")
-        self._feed(act.VipsProbed(rid, bool(answers), detail, tuple(answers)))
-
-    def _on_claim(self, detail: str, claim: bytes) -> None:
-        for answers in self._probes.values():
-            answers.setdefault(claim, detail)
+    def _on_claim(self, detail: str, claim: VipClaim) -> None:
+        self._prober.on_claim(detail, claim)
         self._feed(act.VipClaimed(detail))
 
     def _warn_if(self, event: str, why: str) -> None:

@@ -19,7 +19,7 @@ from tests.fuzz.mutate import Mutator, Sample, Span, damaged, noise
 from tests.fuzz.texts import pieces_sample
 from watchdog.guardian.hooks import hook_group
 from watchdog.guardian.network import addresses as network_addresses
-from watchdog.guardian.network import arp
+from watchdog.guardian.network import arp, challenge
 from watchdog.guardian.network.nft import attributes as attribute
 from watchdog.guardian.network.nft import batch, listing
 from watchdog.shell.monitors.interfaces import Interfaces, RtnetlinkType
@@ -151,6 +151,9 @@ def link_frames() -> Target:
     frames = [*arp.announcements(mac, _V4.packed), *arp.announcements(mac, _V6.packed)]
     frames += arp.announcements(bytes(6), _V4.packed)
     frames += [arp.probe(mac, _V4.packed), arp.probe(mac, _V6.packed)]
+    for packed in (_V4.packed, _V6.packed):
+        source = challenge.ChallengeSource(mac, packed, 7)
+        frames += challenge.ip_requests(source, arp.VipClaim(mac, packed), 0, 7)
     samples = [
         Sample(frame, tuple((at, at + 2) for at in range(0, len(frame) - 1, 2))) for frame in frames
     ]
@@ -160,6 +163,8 @@ def link_frames() -> Target:
         return noise(rng, 200) if rng.random() < 0.05 else mutate(rng)
 
     def judge(data: bytes) -> int:
+        if reply := challenge.parse_reply(data, 7):
+            assert reply.claim.packed in data
         claim = arp.parse_claim(data)
         if claim is None:
             return PAST if data[12:14] in {b"\x08\x06", b"\x86\xdd"} else REFUSED

@@ -14,6 +14,7 @@ from watchdog.core.health.vip_conflicts import VipConflicts
 from watchdog.timing.instant import MS, SECOND, Instant
 
 LONG_PROBE_NS: Final = 1 * SECOND
+"""In a probe of this length, the guardian leaves out the answers of ARP caches and proxies."""
 LONG_PROBES: Final = 2
 """A new leader resigns if another host answers this many one-second probes for a VIP."""
 CHECK_INTERVAL_NS: Final = 5 * SECOND

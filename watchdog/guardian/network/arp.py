@@ -7,6 +7,7 @@ neighbour advertisements with the override flag, and solicitations from `::` (RF
 """
 
 import struct
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 ETH_ARP: Final = 0x0806
@@ -79,10 +80,18 @@ def parse_claim(frame: bytes) -> VipClaim | None:
         return VipClaim(fields[5], fields[6])
     if kind == ETH_IPV6 and len(frame) >= _ND_TARGET + 16:
         (flags,) = struct.unpack_from(">I", frame, _ND_FLAGS)
-        if not flags & ND_OVERRIDE:
-            return None
-        return VipClaim(frame[6:12], frame[_ND_TARGET : _ND_TARGET + 16])
+        return parse_advertisement(frame) if flags & ND_OVERRIDE else None
     return None
+
+
+def parse_advertisement(frame: bytes) -> VipClaim | None:
+    """Return the MAC and IP address in a neighbour advertisement; None if it is truncated.
+
+    The MAC address in the option takes precedence: a cache may send the frame from its own.
+    """
+    target, option = frame[_ND_TARGET:][:16], frame[_ND_TARGET + 16 :][:8]
+    has_mac = len(option) == 8 and option.startswith(b"\x02\x01")
+    return VipClaim(option[2:] if has_mac else frame[6:12], target) if len(target) == 16 else None
 
 
 def _arp(kind: int, mac: bytes, sender: bytes, target_mac: bytes, target: bytes) -> bytes:
@@ -118,36 +127,40 @@ _JUMP_EQUAL: Final = 0x15
 _RETURN: Final = 0x06
 _WHOLE: Final = 0xFFFF
 _Instruction = tuple[int, int, int, int]
+FrameField = tuple[int, int, int]
+"""The offset, size in bytes and value of a field in a frame."""
 
 
 def claim_filter(addresses: list[bytes]) -> bytes:
     """Build a classic BPF program that passes only ARP or NDP announcements of `addresses`.
 
-    All addresses must be of one family. Each test jumps at most to the end of its own block, so the
-    range of a jump does not limit the number of addresses.
+    All addresses must be of one family.
     """
-    program: list[_Instruction] = []
+    is_advertisement = [(12, 2, ETH_IPV6), (20, 1, ICMPV6), (54, 1, ND_ADVERTISEMENT)]
     if addresses and len(addresses[0]) == 4:
-        program += _unless_drop(_LOAD_HALF, 12, ETH_ARP)
-        program += [step for packed in addresses for step in _match(packed, _ARP_SENDER)]
-    elif addresses:
-        program += _unless_drop(_LOAD_HALF, 12, ETH_IPV6)
-        program += _unless_drop(_LOAD_BYTE, 20, ICMPV6)
-        program += _unless_drop(_LOAD_BYTE, 54, ND_ADVERTISEMENT)
-        program += [step for packed in addresses for step in _match(packed, _ND_TARGET)]
-    program.append((_RETURN, 0, 0, 0))
-    return b"".join(struct.pack("=HBBI", *step) for step in program)
+        return filter_of([_words(one, _ARP_SENDER) for one in addresses], [(12, 2, ETH_ARP)])
+    return filter_of([_words(one, _ND_TARGET) for one in addresses], is_advertisement)
 
 
-def _unless_drop(load: int, offset: int, value: int) -> list[_Instruction]:
-    return [(load, 0, 0, offset), (_JUMP_EQUAL, 1, 0, value), (_RETURN, 0, 0, 0)]
+def _words(packed: bytes, offset: int) -> list[FrameField]:
+    return [
+        (offset + at, 4, int.from_bytes(packed[at : at + 4])) for at in range(0, len(packed), 4)
+    ]
 
 
-def _match(packed: bytes, offset: int) -> list[_Instruction]:
-    parts = struct.unpack(f">{len(packed) // 4}I", packed)
-    steps: list[_Instruction] = []
-    for index, word in enumerate(parts):
-        to_next_block = 2 * (len(parts) - index) - 1
-        steps.append((_LOAD_WORD, 0, 0, offset + 4 * index))
-        steps.append((_JUMP_EQUAL, 0, to_next_block, word))
-    return [*steps, (_RETURN, 0, 0, _WHOLE)]
+def filter_of(cases: list[list[FrameField]], required: Iterable[FrameField] = ()) -> bytes:
+    """Build a classic BPF program that passes frames with the `required` fields and one case.
+
+    Each test jumps at most to the end of its own case, so the range of a jump does not limit the
+    number of cases.
+    """
+    loads = {1: _LOAD_BYTE, 2: _LOAD_HALF, 4: _LOAD_WORD}
+    program: list[_Instruction] = []
+    for offset, size, value in required:
+        program += [(loads[size], 0, 0, offset), (_JUMP_EQUAL, 1, 0, value), (_RETURN, 0, 0, 0)]
+    for fields in cases:
+        for index, (offset, size, value) in enumerate(fields):
+            to_next_case = 2 * (len(fields) - index) - 1
+            program += [(loads[size], 0, 0, offset), (_JUMP_EQUAL, 0, to_next_case, value)]
+        program.append((_RETURN, 0, 0, _WHOLE))
+    return b"".join(struct.pack("=HBBI", *step) for step in [*program, (_RETURN, 0, 0, 0)])

@@ -46,6 +46,8 @@ class PacketSocket:
             raise
         self._socket = packet
         self._macs: deque[bytes] = deque([self.mac], maxlen=MACS_MAX)
+        self.own_claims: set[arp.VipClaim] = set()
+        """Received claims with this interface's MAC address: from a cache, or reflected frames."""
 
     @property
     def fd(self) -> int:
@@ -95,6 +97,8 @@ class PacketSocket:
             is_for_us = sender[2] not in (PACKET_OTHERHOST, PACKET_OUTGOING)
             if claim and is_for_us and claim.mac not in self._macs:
                 found.append(claim)
+            elif claim and is_for_us and claim.mac == self._macs[-1]:
+                self.own_claims.add(claim)
         own = _macs_of_machine(self._socket) if found else ()
         return [claim for claim in found if claim.mac not in own]
 

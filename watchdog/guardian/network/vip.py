@@ -56,7 +56,7 @@ class VipSet:
         vips: tuple[VipPlan, ...],
         watch: Callable[[int, Callable[[], None]], None],
         forget: Callable[[int], None],
-        claimed: Callable[[str, bytes], None],
+        claimed: Callable[[str, arp.VipClaim], None],
     ) -> None:
         self._vips = vips
         self._watch = watch
@@ -288,6 +288,13 @@ class VipSet:
         """Ask by ARP or NDP who has the VIPs; answers arrive later. Return an error, or ""."""
         return self._each_link(lambda link: link.probe())
 
+    def take_own_claims(self) -> list[arp.VipClaim]:
+        """Return and forget the claims that were received with this host's own MAC address."""
+        claims = {claim for link in self._links.values() for claim in link.own_claims}
+        for link in self._links.values():
+            link.own_claims.clear()
+        return sorted(claims)
+
     @property
     def _kernel(self) -> AddressSocket:
         assert self._netlink, "no VIP is configured"
@@ -318,7 +325,7 @@ class VipSet:
             self._kernel.remove(address)
         except OSError as error:
             if error.errno not in _GONE:
-                return f"{_text(address.packed)}: {error.strerror}"
+                return f"{text_of(address.packed)}: {error.strerror}"
         return ""
 
     def _keep_others(self, address: Address) -> None:
@@ -369,8 +376,8 @@ class VipSet:
             return
         for claim in claims:
             owner = claim.mac.hex(":")
-            detail = f"{_text(claim.packed)} is claimed by {owner} on {vip.interface}"
-            self._claimed(detail, arp.key_of(claim))
+            detail = f"{text_of(claim.packed)} is claimed by {owner} on {vip.interface}"
+            self._claimed(detail, claim)
 
     def _close(self, vip: VipPlan) -> None:
         link = self._links.pop((vip.interface, vip.family), None)
@@ -454,7 +461,7 @@ def _link_of(address: Address) -> int:
     return address.interface if is_link_local(address.packed) else 0
 
 
-def _text(packed: bytes) -> str:
+def text_of(packed: bytes) -> str:
     return socket.inet_ntop(socket.AF_INET if len(packed) == 4 else socket.AF_INET6, packed)
 
 

@@ -227,6 +227,12 @@ class VipClaimed(NamedTuple):
     detail: str
 
 
+class CacheTested(NamedTuple):
+    """`vip` is an address for which an ARP or NDP cache would block a failover; empty if none."""
+
+    vip: str
+
+
 class StopRequested(NamedTuple):
     """SIGTERM was received: shut down cleanly. A second one kills the node process."""
 
@@ -299,6 +305,7 @@ Input = (
     | SentinelLost
     | WatchdogFailed
     | VipClaimed
+    | CacheTested
     | StopRequested
     | PlanChangeRequested
     | ChangeAnswer

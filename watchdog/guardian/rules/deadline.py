@@ -168,6 +168,8 @@ class Deadline:
                 self._answer("probe", rid, ProbeFinished(rid, answered, detail))
             case act.VipClaimed(detail):
                 self._claims.on_vip_claimed(detail)
+            case act.CacheTested(vip):
+                self._on_cache_tested(vip)
             case act.TicketOpened():
                 self._claims.on_ticket_opened(event)
             case act.GateArmed():
@@ -330,6 +332,16 @@ class Deadline:
             self._send(ProbeFinished(rid, answered=False, detail=""))
         elif self._ask("probe", rid):
             self._out.append(act.ProbeVips(rid, duration_ms))
+
+    def _on_cache_tested(self, vip: str) -> None:
+        if not vip:
+            self._send(Warned("arp_cache", ""))
+            return
+        text = (
+            f"a network cache answers for {vip} like a live host, and would block a failover; "
+            'set cluster.on_conflict = "takeover"'
+        )
+        self._out.append(act.RaiseAlarm("arp_cache", text))
 
     def _on_check_ready(self, rid: int) -> None:
         if self.phase is not ClaimPhase.OFF:

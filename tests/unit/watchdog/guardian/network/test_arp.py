@@ -5,6 +5,7 @@ import struct
 
 import pytest
 
+from tests.unit.watchdog.guardian.network.frames import passes
 from watchdog.guardian.network import arp
 
 MAC = bytes.fromhex("020000000001")
@@ -12,25 +13,6 @@ V4 = socket.inet_pton(socket.AF_INET, "10.0.0.100")
 OTHER_V4 = socket.inet_pton(socket.AF_INET, "10.0.0.101")
 V6 = socket.inet_pton(socket.AF_INET6, "fd00::1:100")
 OTHER_V6 = socket.inet_pton(socket.AF_INET6, "fd00::2:100")
-
-
-def passes(program: bytes, frame: bytes) -> bool:
-    """Run the classic BPF program on a frame, as the kernel does."""
-    steps = list(struct.iter_unpack("=HBBI", program))
-    at, value = 0, 0
-    for _ in range(len(steps)):
-        code, if_true, if_false, operand = steps[at]
-        at += 1
-        if code == 0x06:
-            return bool(operand)
-        if code == 0x15:
-            at += if_true if value == operand else if_false
-            continue
-        size = {0x20: 4, 0x28: 2, 0x30: 1}[code]
-        if operand + size > len(frame):
-            return False
-        value = int.from_bytes(frame[operand : operand + size], "big")
-    raise AssertionError("the program does not end")
 
 
 def test_ipv4_is_announced_as_request_and_reply() -> None:

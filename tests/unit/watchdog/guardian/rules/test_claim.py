@@ -281,6 +281,15 @@ def test_a_vip_is_defended_at_most_five_times_a_second() -> None:
     assert only(act.RunNotify, got) == [], "the hook and the alarm: once in 30 s"
 
 
+def test_a_cache_that_would_block_a_failover_raises_an_alarm_until_it_is_gone() -> None:
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    (alarm,) = only(act.RaiseAlarm, rig.feed(act.CacheTested(":".join(["fd77"] * 8))))
+    assert alarm.name == "arp_cache"
+    assert alarm.text.endswith('on_conflict = "takeover"')
+    assert len(alarm.text) <= 160, "a packet truncates longer texts"
+    assert rig.feed(act.CacheTested("")) == [act.SendToNode(Warned("arp_cache", ""))]
+
+
 def test_deescalate_is_answered_with_its_own_number() -> None:
     """An OFF that crossed an Escalate must not count as its answer."""
     rig = Rig(policy(**VIP_ONLY)).start().on()

@@ -1,0 +1,138 @@
+"""Sends the challenges of `challenge` to the MAC addresses that answered for a VIP.
+
+The frames bypass this host's neighbour table and firewall. IP replies are accepted on every
+interface, because the holder's route back may differ. Everything here blocks: use a background job.
+"""
+
+import contextlib
+import os
+import select
+import socket
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from watchdog.guardian.network import challenge
+from watchdog.guardian.network.arp import VipClaim
+from watchdog.guardian.network.challenge import ChallengeSource, HolderEvidence, ReplyKind
+from watchdog.guardian.network.link import (
+    FRAME_MAX,
+    PACKET_OTHERHOST,
+    PACKET_OUTGOING,
+    attach_filter,
+    hardware_address,
+)
+from watchdog.timing import clock
+
+ROUNDS: Final = 4
+"""Copies of each decoy and of each direct request, because frames may be lost."""
+ROUND_S: Final = 0.09
+FRAMES_MAX: Final = 8192
+_ETH_ALL: Final = 3
+
+
+class Suspect(NamedTuple):
+    """An ARP or NDP answer for a VIP, and the interface on which the VIP is configured."""
+
+    interface: str
+    claim: VipClaim
+
+
+def find_holders(suspects: Sequence[Suspect], port: int | None) -> list[Suspect]:
+    """Return the suspects that have their VIP, as opposed to caches and proxies. Raises OSError.
+
+    The SYN goes to `port`. With None no IP packet is sent, which predicts the verdict on this
+    host's own MAC address after its death.
+    """
+    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_ALL)) as packet:
+        evidence = _Examination(packet, suspects, port).run()
+    return [suspect for suspect, found in zip(suspects, evidence, strict=True) if found.is_holder]
+
+
+class _Examination:
+    def __init__(
+        self, packet: socket.socket, suspects: Sequence[Suspect], port: int | None
+    ) -> None:
+        self._socket = packet
+        self._port = port
+        self._own_port = 0xF000 | int.from_bytes(os.urandom(2))  # above the ephemeral ports
+        # The kernel reports frames with the primary name of their interface.
+        self._suspects = [
+            Suspect(socket.if_indextoname(socket.if_nametoindex(name)), claim)
+            for name, claim in suspects
+        ]
+        self._evidence = [HolderEvidence() for _ in suspects]
+        self._is_decoy = True
+        self._frames = 0
+        self._poll = select.poll()
+        self._poll.register(packet, select.POLLIN)
+
+    def run(self) -> list[HolderEvidence]:
+        """Send all decoys, then all direct requests; only the time tells their replies apart."""
+        sources = [self._source(suspect) for suspect in self._suspects]
+        decoy = b"\x02" + os.urandom(5)
+        self._socket.setblocking(False)
+        attach_filter(self._socket, challenge.reply_filter(self._own_port))
+        with contextlib.suppress(BlockingIOError):
+            for _ in range(FRAMES_MAX):
+                self._socket.recv(1)  # it arrived before the filter was attached
+        for round_number in range(2 * ROUNDS):
+            self._is_decoy = round_number < ROUNDS
+            end_s = clock.boot_s() + ROUND_S
+            for number, (interface, claim) in enumerate(self._suspects):
+                source, mac = sources[number], decoy if self._is_decoy else claim.mac
+                frames = [challenge.neighbour_request(source, mac, claim.packed)]
+                if self._port and not self._evidence[number].has_ip_reply:
+                    frames += challenge.ip_requests(source, claim, number, self._port)
+                for frame in frames:
+                    self._socket.sendto(frame, (interface, int.from_bytes(frame[12:14])))
+                self._receive(0)  # the replies for many VIPs would overflow the socket
+            self._receive(end_s)
+        return self._evidence
+
+    def _source(self, suspect: Suspect) -> ChallengeSource:
+        """Return the addresses from which the kernel would send to the suspect."""
+        packed = suspect.claim.packed
+        family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
+        with socket.socket(family, socket.SOCK_DGRAM) as udp:
+            udp.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, suspect.interface.encode())
+            is_routed = bool(self._port) and not udp.connect_ex(
+                (socket.inet_ntop(family, packed), 9)
+            )
+            if not is_routed and family == socket.AF_INET6:
+                udp.connect(("ff02::1", 9))  # selects the link-local address
+            address = socket.inet_pton(family, udp.getsockname()[0].partition("%")[0])
+            mac = hardware_address(udp, suspect.interface)
+        return ChallengeSource(mac, address, self._own_port)
+
+    def _receive(self, end_s: float) -> None:
+        while self._poll.poll(max(0.0, end_s - clock.boot_s()) * 1000):
+            self._frames += 1
+            if self._frames > FRAMES_MAX:
+                raise OSError("too many frames arrive")
+            with contextlib.suppress(BlockingIOError):
+                frame, (interface, _, packet_type, *_) = self._socket.recvfrom(FRAME_MAX)
+                reply = challenge.parse_reply(frame, self._own_port)
+                if reply and packet_type != PACKET_OTHERHOST:
+                    self._record(reply, interface, is_outgoing=packet_type == PACKET_OUTGOING)
+
+    def _record(
+        self, reply: challenge.ChallengeReply, interface: str, *, is_outgoing: bool
+    ) -> None:
+        claims = [claim for _, claim in self._suspects]
+        for number, (suspect, found) in enumerate(zip(self._suspects, self._evidence, strict=True)):
+            if suspect.claim.packed != reply.claim.packed:
+                continue
+            if reply.kind is ReplyKind.NEIGHBOUR:
+                # A bridge may send this host's own replies back to it; these cancel out.
+                count = (suspect == (interface, reply.claim)) * (-1 if is_outgoing else 1)
+                if self._is_decoy:
+                    found.decoy_replies = max(0, found.decoy_replies + count)
+                else:
+                    found.direct_replies += count
+            elif is_outgoing or not self._port:
+                return
+            elif reply.kind is ReplyKind.FORWARDED:
+                found.is_forwarder |= number == reply.number
+            else:
+                # A reply that came through a router may be from any of the suspects.
+                found.has_ip_reply |= reply.claim == suspect.claim or reply.claim not in claims

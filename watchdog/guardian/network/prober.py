@@ -1,0 +1,170 @@
+"""Runs the node process's probes for other hosts that answer for a VIP, and reports the results.
+
+A short probe reports every answer. A new coordinator whose short probe was answered continues with
+long ones. These challenge each answer (`challenge`) and leave out those of caches and proxies. An
+answer that could not be challenged counts as a holder.
+
+A coordinator that gets answers with its own MAC address challenges these too. If they would pass
+for a holder, no successor could take over after its death, so it raises an alarm in advance.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from watchdog.guardian.background_jobs import BackgroundJobs
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.network import arp
+from watchdog.guardian.network.holders import Suspect, find_holders
+from watchdog.guardian.network.vip import VipSet, packed_of, text_of
+from watchdog.guardian.rules import actions as act
+from watchdog.plan.model import Plan
+from watchdog.timing import clock
+from watchdog.timing.instant import MS, SECOND
+
+PROBES: Final = 2
+"""Number of ARP or neighbour requests per VIP in one probe; a frame may be lost."""
+LONG_PROBE_NS: Final = SECOND
+CHALLENGE_AFTER_NS: Final = 200 * MS
+"""How long a long probe collects answers before it challenges them."""
+SUSPECTS_MAX: Final = 48
+SELF_TEST_GAP_NS: Final = 300 * SECOND
+"""Shorter than the ten minutes for which the node process shows an alarm."""
+
+
+@dataclass(eq=False, slots=True)
+class _RunningProbe:
+    rid: int
+    answers: dict[arp.VipClaim, str] = field(default_factory=dict)
+    """The hosts that answered, with a description of each answer."""
+    disproved: set[arp.VipClaim] = field(default_factory=set)
+    waits: int = 1
+    """How many of its timer and its challenges are still pending."""
+
+
+class VipProber:
+    """Probes the network for the VIPs of `vips`, and passes the results to `feed`."""
+
+    def __init__(
+        self,
+        plan: Callable[[], Plan],
+        vips: VipSet,
+        loop: EventLoop,
+        log: GuardianLog,
+        feed: Callable[[act.Input], None],
+    ) -> None:
+        self._plan = plan
+        self._vips = vips
+        self._loop = loop
+        self._log = log
+        self._feed = feed
+        self._jobs = BackgroundJobs(loop, plan().node.scheduling)
+        self._running: list[_RunningProbe] = []
+        self._self_test_due_ns = 0
+        self._is_alarmed = False
+
+    def start(self, rid: int, duration_ms: int, *, holds_vips: bool) -> None:
+        probe, duration_ns = _RunningProbe(rid), duration_ms * MS
+        self._running.append(probe)
+        if why := self._vips.probe():
+            self._log.warning("probe_failed", why=why)
+        is_long = duration_ns >= LONG_PROBE_NS and not holds_vips
+        asking_ns = CHALLENGE_AFTER_NS if is_long else duration_ns
+        for again in range(1, PROBES):
+            self._loop.call_in(asking_ns * again // PROBES, self._ask_again)
+        if is_long:
+            self._loop.call_in(asking_ns, lambda: self._challenge(probe))
+        # Reply only after the full duration: the previous holder may still release the VIPs.
+        self._loop.call_in(duration_ns, lambda: self._finish(probe))
+        if holds_vips:
+            self._loop.call_in(duration_ns, self._test_own_address)
+
+    def on_claim(self, detail: str, claim: arp.VipClaim) -> None:
+        for probe in self._running:
+            probe.answers.setdefault(claim, detail)
+
+    def _ask_again(self) -> None:
+        self._vips.probe()
+
+    def _challenge(self, probe: _RunningProbe) -> None:
+        if not probe.answers:
+            self._ask_again()
+        suspects = self._suspects(list(probe.answers))
+        if not suspects or self._jobs.is_busy:
+            return
+
+        def on_examined(holders: list[Suspect]) -> None:
+            probe.disproved = {one.claim for one in suspects} - {one.claim for one in holders}
+            self._finish(probe)
+
+        probe.waits += 1
+        self._examine(suspects, self._plan().node.port, on_examined, on_error=suspects)
+
+    def _finish(self, probe: _RunningProbe) -> None:
+        probe.waits -= 1
+        if probe.waits:
+            return
+        self._running.remove(probe)
+        if ignored := [probe.answers.pop(claim) for claim in probe.disproved]:
+            why = f"{min(ignored)}, but the answer comes from a cache or a proxy"
+            self._log.info("vip_answer_ignored", why=why, count=len(ignored))
+        detail, keys = next(iter(probe.answers.values()), ""), map(arp.key_of, probe.answers)
+        self._feed(act.VipsProbed(probe.rid, bool(probe.answers), detail, tuple(keys)))
+
+    def _test_own_address(self) -> None:
+        """Check whether a cache that answered with this host's MAC would block a failover."""
+        if self._jobs.is_busy:
+            return
+        suspects = self._suspects(self._vips.take_own_claims())
+        now_ns = clock.now().boot_ns
+        if not suspects or self._plan().takeover:
+            self._report_cache([])
+        elif now_ns >= self._self_test_due_ns:
+            self._self_test_due_ns = now_ns + SELF_TEST_GAP_NS
+            self._examine(suspects, None, self._report_cache, on_error=[])
+
+    def _report_cache(self, misleading: list[Suspect]) -> None:
+        self._vips.take_own_claims()  # the replies to the test itself
+        if misleading:
+            self._feed(act.CacheTested(text_of(misleading[0].claim.packed)))
+        elif self._is_alarmed:
+            self._self_test_due_ns = 0  # the cache may only have missed one probe
+            self._feed(act.CacheTested(""))
+        self._is_alarmed = bool(misleading)
+
+    def _suspects(self, claims: list[arp.VipClaim]) -> list[Suspect]:
+        """Pair each claim with every interface of its VIP. Return [] if that makes too many."""
+        vips = self._plan().held_vips
+        found = [
+            Suspect(vip.interface, claim)
+            for claim in claims[: SUSPECTS_MAX + 1]
+            for vip in vips
+            if packed_of(vip) == claim.packed
+        ]
+        return found if max(len(found), len(claims)) <= SUSPECTS_MAX else []
+
+    def _examine(
+        self,
+        suspects: list[Suspect],
+        port: int | None,
+        done: Callable[[list[Suspect]], None],
+        *,
+        on_error: list[Suspect],
+    ) -> None:
+        """Run `find_holders` in the background, and pass its result, or `on_error`, to `done`."""
+        holders: list[Suspect] = []
+
+        def work() -> str:
+            try:
+                holders.extend(find_holders(suspects, port))
+            except OSError as error:
+                return error.strerror or str(error)
+            return ""
+
+        def on_ended(why: str) -> None:
+            if why:
+                self._log.warning("probe_failed", why=f"cannot verify an answer for a VIP: {why}")
+            done(on_error if why else holders)
+
+        self._jobs.run(work, on_ended)
