@@ -145,7 +145,10 @@ class NodeDaemon:
             plan, inputs.authkey, self._inbox, self._refusals, self._paths, _boot_ns
         )
         vip_interfaces = {vip.name: vip.interface for vip in plan.vips}
-        self._uplink = InterfaceWatch(plan.node.address, self._inbox, vip_interfaces)
+        self._uplink = InterfaceWatch(
+            plan.node.address, self._inbox, vip_interfaces, listen=plan.node.listen
+        )
+        self._peers.local_address = lambda: self._uplink.local_address
         self._rtt_monitor = RttMonitor(plan, self._peers.stats, log)
         self._hook_digests = HookDigests(hooks_of(plan), dict(plan.node.hook_marks), self._inbox)
         self._guard = GuardianLink(inputs.guard, self._inbox)

@@ -81,7 +81,8 @@ def source_of(loaded: LoadedConfig, settings: Iterable[str]) -> dict[str, Any]:
 
 def local_node(loaded: LoadedConfig, wanted: str | None) -> str:
     """Return the name of the local node. Raises ConfigError if it is unknown."""
-    name, problem = find_node(loaded.config.nodes, wanted, machine_addresses())
+    config = loaded.config
+    name, problem = find_node(config.nodes, wanted, machine_addresses(), config.cluster.listen)
     if name is None:
         assert problem is not None
         raise ConfigError([loaded.locate(problem)])

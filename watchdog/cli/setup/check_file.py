@@ -9,7 +9,7 @@ import grp
 import os
 import sys
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -35,8 +35,9 @@ from watchdog.config.load import LoadedConfig, validate
 from watchdog.config.local.addresses import (
     find_node,
     interface_addresses,
-    is_local,
+    is_behind_nat,
     machine_addresses,
+    nat_notice,
 )
 from watchdog.config.local.files import (
     check_warnings,
@@ -137,8 +138,12 @@ def _load(file: str, node: str | None, settings: tuple[str, ...], *, accepts: bo
     if loaded is None:
         _exit_with_errors(validated.errors, EXIT_INVALID)
     machine = machine_addresses()
-    name, finding = find_node(loaded.config.nodes, node, machine)
-    is_here = name is not None and is_local(loaded.config.nodes[name].address, machine)
+    nodes, listen = loaded.config.nodes, loaded.config.cluster.listen
+    name, finding = find_node(nodes, node, machine, listen)
+    is_here = name is not None and finding is None
+    if name is not None and is_behind_nat(nodes, machine, listen):
+        notice = loaded.locate(nat_notice(name, nodes[name].address))
+        loaded = replace(loaded, notices=(*loaded.notices, notice))
     report = ConfigReport(loaded, name, is_here, accepts, warnings=[*loaded.warnings])
     is_misspelt = node is not None and name is None
     (report.refuse if is_misspelt else report.warn)([finding])

@@ -101,12 +101,34 @@ def is_local(address: str, machine: Iterable[str]) -> bool:
     return address in machine
 
 
+def is_behind_nat(
+    nodes: Mapping[str, NodeConfig], machine: frozenset[str], listen: str | None
+) -> bool:
+    """Return True if this machine has no node's address, but can listen on `listen`."""
+    if listen is None or any(is_local(node.address, machine) for node in nodes.values()):
+        return False
+    return ipaddress.ip_address(listen).is_unspecified or is_local(listen, machine)
+
+
+def nat_notice(name: str, address: str) -> OptionProblem:
+    return OptionProblem(
+        ("nodes", name, "address"),
+        f"this machine does not have {address}, so `{name}` is assumed to be behind 1:1 NAT",
+        f"the cluster port of {address} must be forwarded to it (TCP and UDP), and its own "
+        "connections must come from that address",
+    )
+
+
 def find_node(
-    nodes: Mapping[str, NodeConfig], wanted: str | None, machine: frozenset[str]
+    nodes: Mapping[str, NodeConfig],
+    wanted: str | None,
+    machine: frozenset[str],
+    listen: str | None = None,
 ) -> tuple[str | None, OptionProblem | None]:
     """Identify the local node; return (name, optional warning), or (None, error) on failure."""
     if wanted is not None:
-        return _named(nodes, wanted, machine)
+        is_translated = wanted in nodes and is_behind_nat(nodes, machine, listen)
+        return (wanted, None) if is_translated else _named(nodes, wanted, machine)
     here = [name for name, node in nodes.items() if is_local(node.address, machine)]
     if len(here) == 1:
         return here[0], None
@@ -123,7 +145,8 @@ def find_node(
         ("nodes",),
         f"no node has an address of this machine ({listed}; this machine has {have})",
         "the local node is identified by its address",
-        "correct the address, bring the interface up, or specify this node: --node NAME",
+        "correct the address, bring the interface up, or specify this node: --node NAME "
+        "(behind NAT, also set `listen` in [cluster])",
     )
 
 
@@ -140,4 +163,5 @@ def _named(
         ("nodes", wanted, "address"),
         f"`{wanted}` has the address {address}, which this machine does not have now",
         "the node stays in IN_NW_TROUBLE until the address is assigned",
+        "if it is behind 1:1 NAT, set `listen` in [cluster] to its private address or 0.0.0.0",
     )

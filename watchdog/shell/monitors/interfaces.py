@@ -6,6 +6,7 @@ without error. Replies are matched to their dump by sequence number. After an er
 `Interfaces`.
 """
 
+import ipaddress
 import socket
 from enum import IntEnum
 from typing import Final, NamedTuple
@@ -131,6 +132,20 @@ class Interfaces:
 
     def has(self, index: int, address: str) -> bool:
         return any(entry[:2] == (index, address) for entry in self._addresses)
+
+    def has_anywhere(self, address: str) -> bool:
+        return any(entry.address == address for entry in self._addresses)
+
+    def check_any_address(self, version: int) -> tuple[bool, str]:
+        """Like `check_address`, for any address of an IP version but loopback and link-local."""
+        parsed = (ipaddress.ip_address(entry.address) for entry in self._addresses if entry.address)
+        results = (
+            self.check_address(str(address))
+            for address in parsed
+            if address.version == version and not (address.is_loopback or address.is_link_local)
+        )
+        missing = False, f"no interface has an IPv{version} address"
+        return max(results, key=lambda result: result[0], default=missing)
 
     def check_address(self, address: str) -> tuple[bool, str]:
         """Return whether `address` is on an interface that is up with a carrier, and the reason."""

@@ -3,6 +3,10 @@
 The cluster network is usable if this node's address is on an interface with a carrier; a loopback
 address always is. A VIP needs an interface that exists, is up and has a carrier.
 
+Behind 1:1 NAT no interface has the node's address, and the listen address takes its place; a
+wildcard stands for any address. A node that has had its own address once is not behind NAT, so the
+loss of that address is still noticed.
+
 The kernel reports changes through rtnetlink. After an error some may have been lost, so the monitor
 starts over with a new socket, on which late replies cannot mix with new ones. The previous state
 applies until the new one is complete. If the kernel does not reply, the network counts as usable,
@@ -43,7 +47,7 @@ class InterfaceWatch:
     """Reports state changes of network interfaces, all of which are initially assumed to be up.
 
     `vips` maps each VIP's name to its interface. If there are VIPs, this host's MAC addresses are
-    reported too.
+    reported too. `listen` is the address on which the node listens, by default `address`.
     """
 
     def __init__(
@@ -52,7 +56,13 @@ class InterfaceWatch:
         inbox: Inbox,
         vips: Mapping[str, str] | None = None,
         find: Callable[[str], int | None] = index_of,
+        *,
+        listen: str | None = None,
     ) -> None:
+        self._listen = ipaddress.ip_address(listen or address)
+        self._has_had_address = ipaddress.ip_address(address).is_loopback
+        self.local_address = str(ipaddress.ip_address(address))
+        """The source address for connections to peers: the node's own, or `listen` behind NAT."""
         self._address = str(ipaddress.ip_address(address))
         self._is_loopback = ipaddress.ip_address(address).is_loopback
         self._inbox = inbox
@@ -152,12 +162,20 @@ class InterfaceWatch:
         self._cancel_timer()
         self._pause_s = _PAUSE_S
         self._evaluate_vips()
-        is_up, self.why = self._interfaces.check_address(self._address)
-        if self._is_loopback:
-            is_up, self.why = True, LOOPBACK
+        is_up, self.why = self._check_uplink()
         if is_up != self.is_up:
             self.is_up = is_up
             self._inbox.put_local(UplinkChanged(is_up, self.why))
+
+    def _check_uplink(self) -> tuple[bool, str]:
+        interfaces = self._interfaces
+        self._has_had_address |= interfaces.has_anywhere(self._address)
+        self.local_address = self._address if self._has_had_address else str(self._listen)
+        if self._is_loopback:
+            return True, LOOPBACK
+        if self._listen.is_unspecified and not self._has_had_address:
+            return interfaces.check_any_address(self._listen.version)
+        return interfaces.check_address(self.local_address)
 
     def lacks(self, interface: str, address: str) -> bool:
         """Return whether `address` is known to be missing from `interface`."""

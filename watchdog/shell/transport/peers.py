@@ -113,6 +113,8 @@ class Peers:
         self._logged: deque[tuple[str, str]] = deque(maxlen=LOGGED_MAX)
         self._admission = HandshakeLimiter([link.address for link in self._links.values()])
         self._unauthenticated: set[Connection] = set()
+        self.local_address: Callable[[], str] = lambda: plan.node.address
+        """Returns the source address of outgoing connections, which differs behind NAT."""
         self.on_checks: Callable[[str, CheckRequest | CheckReply], None] = lambda *_: None
         self.on_history: Callable[[str, HistoryRequest | HistoryReply], None] = lambda *_: None
         """Callback for history requests and replies, which bypass the core."""
@@ -385,7 +387,7 @@ class Peers:
         kind = socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
         sock = socket.socket(family_of(link.address), kind)
         try:
-            sock.bind((self._plan.node.address, 0))
+            sock.bind((self.local_address(), 0))
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 await loop.sock_connect(sock, (link.address, link.port))
             set_options(sock, self._user_timeout_ms)
@@ -404,7 +406,7 @@ class Peers:
             case TimeoutError():
                 return f"timed out: no answer from {where}"
             case _ if error.errno == errno.EADDRNOTAVAIL:
-                return f"our address {self._plan.node.address} is not on this machine"
+                return f"our address {self.local_address()} is not on this machine"
             case _:
                 return f"{(error.strerror or str(error)).lower()}: {where}"
 

@@ -139,18 +139,42 @@ class Kernels:
 
 
 def watch(
-    monkeypatch: pytest.MonkeyPatch, story: Story, *given: FakeKernel | int
+    monkeypatch: pytest.MonkeyPatch, story: Story, *given: FakeKernel | int, listen: str = ABSENT
 ) -> list[UplinkChanged]:
     """What an uplink with these sockets reports while `story` runs."""
     monkeypatch.setattr(shell_uplink, "_kernel", Kernels(*given))
     inbox = FakeInbox()
-    uplink = InterfaceWatch(ABSENT, inbox)
+    uplink = InterfaceWatch(ABSENT, inbox, listen=listen)
     with ExitStack() as stack:
         for kernel in given:
             if isinstance(kernel, FakeKernel):
                 stack.callback(kernel.close)
         asyncio.run(beside(uplink.run(), story(uplink)))
     return [event for event in inbox.events if isinstance(event, UplinkChanged)]
+
+
+@pytest.mark.parametrize("listen", ["0.0.0.0", "192.168.7.2"])
+def test_behind_nat_the_listen_address_counts_until_the_own_one_appears(
+    monkeypatch: pytest.MonkeyPatch, listen: str
+) -> None:
+    """A node whose address is merely assigned late must notice when it is lost again."""
+    links = link(1, UP | RUNNING) + link(2, UP | RUNNING) + done(1)
+    unusable = address(1, "127.0.0.1") + address(1, "169.254.0.1") + address(1, "fd00::1")
+    kernel = FakeKernel([[links], [unusable + address(2, "192.168.7.2") + done(2)]])
+
+    async def story(uplink: InterfaceWatch) -> None:
+        await until(lambda: uplink.local_address == listen)
+        kernel.say(link(2, UP), link(2, UP | RUNNING), address(2, ABSENT))
+        await until(lambda: uplink.local_address == ABSENT)
+        kernel.say(address(2, ABSENT, RtnetlinkType.DELETE_ADDRESS))
+        await until(lambda: not uplink.is_up)
+        assert uplink.local_address == ABSENT
+
+    assert watch(monkeypatch, story, kernel, listen=listen) == [
+        UplinkChanged(False, IS_DOWN),
+        UplinkChanged(True, "eth2 has 192.168.7.2 and is up"),
+        UplinkChanged(False, f"no interface has the address {ABSENT}"),
+    ]
 
 
 def test_only_changes_are_reported_and_only_after_both_dumps(

@@ -69,6 +69,25 @@ def test_given_name_wins() -> None:
     assert "which this machine does not have now" in problem.what
 
 
+@pytest.mark.parametrize(
+    ("machine", "listen", "is_accepted"),
+    [
+        ({"192.168.7.2"}, "0.0.0.0", True),
+        ({"192.168.7.2"}, "192.168.7.2", True),
+        ({"192.168.7.2"}, "192.168.7.3", False),
+        ({"192.168.7.2"}, None, False),
+        ({"10.0.0.11"}, "0.0.0.0", False),
+    ],
+    ids=["wildcard", "private address", "missing address", "no listen", "another node"],
+)
+def test_a_named_node_may_be_behind_nat_if_it_can_listen(
+    machine: set[str], listen: str | None, is_accepted: bool
+) -> None:
+    name, problem = find_node(NODES, "gamma", frozenset(machine), listen)
+    assert name == "gamma"
+    assert problem is None if is_accepted else "behind 1:1 NAT" in problem.hint
+
+
 def test_name_of_no_node_is_refused() -> None:
     """The message suggests the most similar name."""
     name, problem = find_node(NODES, "gama", frozenset())
