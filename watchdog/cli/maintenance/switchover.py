@@ -92,7 +92,7 @@ def command(
         fields = {"cancel": True, "by": options.user()}
         click.echo(daemon.command("plan_switchover", fields, "switchover --cancel"))
         return
-    before, to = status["coordinator"], to or node_to
+    to = to or node_to
     to = to and hints.node(to, status["nodes"])
     if at_ms is not None and not dry_run:
         _schedule(daemon, to, at_ms, options.one_line(reason))
@@ -102,8 +102,8 @@ def command(
     when = "" if at_ms is None else f"{_format_at(at_ms)}, if nothing changes: "
     click.echo(when + printable(answer.get("MESSAGE") or "accepted"))
     if wait and not dry_run:
-        successor = wait_for_successor(daemon, before)
-        if to in {None, successor}:
+        successor = wait_for_successor(daemon, status)
+        if to in {None, successor} or daemon.status()["coordinator"] != successor:
             wait_for_hook(daemon, successor)
         click.echo(f"coordinator is {printable(successor)}")
         if to not in {None, successor}:
@@ -135,14 +135,21 @@ def _schedule(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> 
     )
 
 
-def wait_for_successor(daemon: DaemonSocket, before: str | None) -> str:
-    """Wait for a new coordinator, and return its name. The old one may first stop PostgreSQL."""
-    started_s = time.monotonic()
+def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
+    """Wait for a new coordinator, and return its name. The old one may first stop PostgreSQL.
+
+    `initial` is the status from before the switchover. The successor may have stepped down again
+    between two polls.
+    """
+    before, started_s = initial["coordinator"], time.monotonic()
     while True:
         body = daemon.status()
         now = body["coordinator"]
         if now is not None and now != before:
             return str(now)
+        move = body["last_move"]
+        if move and move != initial["last_move"] and move["to"] == before and move["from"]:
+            return move["from"]
         elapsed_s = time.monotonic() - started_s
         if elapsed_s >= SETTLED_S and (why := _failure(body, before)):
             fail(REFUSED_CODE, printable(why), "fix the cause, then try again")

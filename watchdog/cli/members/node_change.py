@@ -104,11 +104,12 @@ class MemberOperation:
             fail(REFUSED_CODE, f"nothing was changed: {names} must be upgraded first", advice)
 
     def _hand_over(self, successor: str) -> None:
-        leader = self._daemon.status()["coordinator"]
+        status = self._daemon.status()
+        leader = status["coordinator"]
         _print(f"{leader} is the coordinator, and hands over to {successor} first")
         fields: dict[str, object] = {"to": successor, "reason": f"{leader}{legacy.LEAVES_CLUSTER}"}
         self._daemon.ask("switchover", fields, timeout_s=REPLY_TIMEOUT_S)
-        switchover.wait_for_hook(self._daemon, switchover.wait_for_successor(self._daemon, leader))
+        switchover.wait_for_hook(self._daemon, switchover.wait_for_successor(self._daemon, status))
 
     def _wait_for_votes(self, *, waits_for_start: bool) -> None:
         new = set(self._new)

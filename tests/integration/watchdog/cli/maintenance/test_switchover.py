@@ -108,6 +108,14 @@ def test_a_hook_that_fails_is_exit_1_with_the_reason(tmp_path: Path) -> None:
     assert "beta stepped down again: hook_failed" in found.stderr
 
 
+def test_wait_reports_a_successor_that_stepped_down_between_two_polls(tmp_path: Path) -> None:
+    move = {"from": "beta", "to": "alpha", "at": "", "reason": "hook_failed"}
+    with ScriptedDaemon(tmp_path / "s", after({"coordinator": "alpha", "last_move": move})):
+        found = run(tmp_path / "s", "--to", "beta", "--wait")
+    assert found.exit_code == 1
+    assert "beta stepped down again: hook_failed" in found.stderr
+
+
 def test_wait_fails_with_the_reason_when_the_handover_fails(tmp_path: Path) -> None:
     """PostgreSQL could not shut down cleanly, or no standby could take over."""
     why = "this node remains coordinator, but should hand over (operator): beta lacks WAL"
