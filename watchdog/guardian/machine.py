@@ -9,6 +9,7 @@ from typing import Final, NamedTuple, assert_never
 from watchdog.child.packets import (
     AbortConnections,
     ArmExitRelease,
+    NodeUp,
     PacketError,
     TickleConnections,
     ToNode,
@@ -419,7 +420,6 @@ class Machine:
             prepared.sentinel.node_started(node.pid)
         self._log.info("node_started", pid=node.pid)
         self._feed(act.NodeStarted())
-        prepared.supervisor.send("READY=1")
 
     def _read_node(self) -> None:
         if not self._node:
@@ -438,6 +438,8 @@ class Machine:
             self._feed(act.NodeClosed(f"bad packet: {error}"))
             return
         self._warn_if("scheduling", self._node.apply_class())  # its start-up is complete
+        if isinstance(packet, NodeUp):  # every version sends it once the control socket listens
+            self._prepared.supervisor.send("READY=1")
         if isinstance(packet, ArmExitRelease):
             self._admin.peers = packet.addresses
         if isinstance(packet, ArmExitRelease) and self._prepared.sentinel:

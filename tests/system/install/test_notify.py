@@ -14,7 +14,9 @@ import pytest
 
 from harness.cluster import VIPS, SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
+from ipc import client
 from tests.support import REPOSITORY
+from watchdog.cli.common.locate import locate
 
 pytestmark = pytest.mark.root
 CLEAR = [sys.executable, "-I", str(REPOSITORY / "packaging" / "clear_vips.py")]
@@ -51,6 +53,8 @@ def test_the_daemon_notifies_systemd_when_it_is_ready_and_when_it_stops() -> Non
     with run_cluster(1, start=False) as cluster, manager() as (listening, path):
         cluster.start("alpha", NOTIFY_SOCKET=path)
         assert said(listening, "READY=1"), cluster.log("alpha")
+        socket_path = locate(str(cluster.cluster.config("alpha")), None, {}, None).socket
+        assert client.call(socket_path, "ping")["node"] == "alpha", "READY means that it answers"
         cluster.cluster.running["alpha"].signal(signal.SIGTERM)
         assert said(listening, "STOPPING=1"), cluster.log("alpha")
 

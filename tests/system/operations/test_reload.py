@@ -224,3 +224,19 @@ def test_reloads_during_a_switchover_and_each_other_all_succeed(three: SystemClu
         assert three.wait_coordinator(other_than=first) == best
         for name in three.names:
             reload(three, name)
+
+
+def test_commands_reach_the_daemon_while_its_file_is_damaged(three: SystemCluster) -> None:
+    """Three daemons run on this machine, and none has the default run directory."""
+    three.wait_healthy()
+    file = three.cluster.config("beta")
+    text = file.read_text()
+    try:
+        for damaged in (text + "priority 5\n", "[cluster]\n", None):
+            file.unlink() if damaged is None else file.write_text(damaged)
+            done = quorumdog(three, "beta", "status", "--json")
+            assert done.returncode != 3, done.stderr
+            assert json.loads(done.stdout)["local"] == "beta"
+        assert quorumdog(three, "beta", "drain", "beta", "--off").returncode == 0
+    finally:
+        file.write_text(text)

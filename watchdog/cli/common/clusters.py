@@ -8,12 +8,11 @@ parses with tomllib alone, so that `--cluster NAME` does not slow `status` down.
 
 import contextlib
 import os
-import tomllib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from watchdog.config.text import decode
+from watchdog.cli.common import running, salvage
 
 DIRECTORY: Final = Path("/etc/quorumdog")
 FILE_NAME: Final = "quorumdog.conf"
@@ -52,6 +51,11 @@ def instance_of(file: Path, directory: Path = DIRECTORY) -> str:
     return file.parent.name if is_instance else ""
 
 
+def is_standard(file: Path) -> bool:
+    """Return whether `file` is the configuration of the unit quorumdog or quorumdog@NAME."""
+    return file == DIRECTORY / FILE_NAME or bool(instance_of(file))
+
+
 def unit_of(file: Path) -> str:
     """Return the systemd unit that uses the configuration `file`, without `.service`."""
     instance = instance_of(file)
@@ -82,7 +86,12 @@ def find(name: str, directory: Path = DIRECTORY) -> Path | None:
     with contextlib.suppress(PermissionError):
         if instance_file.exists():
             return instance_file
-        return next((c.file for c in known(directory) if c.name == name), None)
+        if file := next((c.file for c in known(directory) if c.name == name), None):
+            return file
+        # The file of a running daemon may be damaged or deleted.
+        files = (Path(daemon.file) for daemon in running.daemons() if daemon.cluster == name)
+        files = (file for file in files if str(file).startswith(str(directory)))
+        return next(files, instance_file if Path(f"{RUN_DIR}-{name}").is_dir() else None)
     return instance_file
 
 
@@ -150,12 +159,8 @@ def _is_file(file: Path) -> bool:
 
 
 def _read(file: Path) -> LocalCluster | None:
-    try:
-        data = tomllib.loads(decode(file.read_bytes()))
-    except (OSError, ValueError, RecursionError):
-        # The file is unreadable; assume that it uses the defaults.
-        return _cluster(file, {}) if _is_file(file) else None
-    return _cluster(file, data)
+    # The defaults are assumed for options that cannot be read.
+    return _cluster(file, salvage.read(file).tables) if _is_file(file) else None
 
 
 def _cluster(file: Path, data: dict[str, Any]) -> LocalCluster:

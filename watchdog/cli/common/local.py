@@ -1,12 +1,10 @@
 """Finds the local daemon's control socket and sends requests to it.
 
-Only three configuration values are read, with `tomllib` alone: `status` must finish within 100 ms,
-and must work even if the rest of the configuration file has errors.
+The configuration is not validated: `status` must finish within 100 ms, and must work even if the
+file is damaged or missing.
 """
 
-import os
 import sys
-import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,14 +16,12 @@ from ipc import client
 from ipc.client import RefusedError, UnreachableError
 from ipc.key import clean
 from watchdog.cli.common import clusters
-from watchdog.config.text import decode
+from watchdog.cli.common.locate import SUDO, LocateError, SocketLocation, locate
 from watchdog.status import legacy
 from watchdog.status.parse import normalize
 from watchdog.status.reply import StatusReply
 
 CONFIG_FILE: Final = "/etc/quorumdog/quorumdog.conf"
-RUN_DIR: Final = "/run/quorumdog"
-PORT: Final = 9000
 CONFIG_HELP: Final = "The configuration file."
 NODE_HELP: Final = "Fail unless the local daemon is this node."
 SET_HELP: Final = "The overrides passed to `run`; only cluster.run_dir and cluster.port are used."
@@ -37,7 +33,6 @@ DAEMON_PARAMS: Final = (
     click.Option(["--socket"], metavar="PATH", help=SOCKET_HELP),
 )
 """The command-line options that select the local daemon."""
-SUDO: Final = "only root and members of the [ipc] group have access: try `sudo quorumdog ...`"
 T = TypeVar("T")
 UNREACHABLE_CODE: Final = 3
 REFUSED_CODE: Final = 1
@@ -51,6 +46,8 @@ class DaemonSocket:
     key: str | None
     config: str
     node: str | None = None
+    file_problem: str = ""
+    """Why the configuration file could not be used to find the socket."""
 
     def ask(
         self,
@@ -100,16 +97,13 @@ class DaemonSocket:
         return body
 
     def subscribe(self, name: str) -> client.Subscription:
-        line = self._call_or_exit(name, lambda: client.subscribe(self.socket, name, key=self.key))
+        """Subscribe to the node list as `name`. Raises UnreachableError or RefusedError."""
+        line = client.subscribe(self.socket, name, key=self.key)
         local = _local_name(line.nodes)
         if self.node not in (None, local):
             line.close()
         self._verify_node(local)
         return line
-
-    def resubscribe(self, name: str) -> client.Subscription:
-        """Subscribe again after a disconnect. Raises UnreachableError or RefusedError."""
-        return client.subscribe(self.socket, name, key=self.key)
 
     def _call_or_exit(self, what: str, request: Callable[[], T]) -> T:
         try:
@@ -120,7 +114,8 @@ class DaemonSocket:
             fail(REFUSED_CODE, f"{what} refused: {printable(error.message)}")
 
     def fail_unreachable(self, error: UnreachableError) -> NoReturn:
-        fail(UNREACHABLE_CODE, str(error), *_advice(error, self.config))
+        problem = [self.file_problem] if self.file_problem else []
+        fail(UNREACHABLE_CODE, str(error), *problem, *_advice(error, self.config))
 
     def _verify_node(self, local: object) -> None:
         if self.node is not None and local != self.node:
@@ -144,21 +139,31 @@ def _local_name(nodes: Mapping[str, Any]) -> object:
 def find(
     config: str, node: str | None, settings: tuple[str, ...], socket: str | None
 ) -> DaemonSocket:
-    """Locate the daemon from the command-line options, or exit with 3 if that is impossible.
+    """Locate the daemon from the command-line options, or exit with 3 if that is impossible."""
+    found = location(config, node, settings, socket)
+    try:
+        key = read_key(found.key_file)
+    except (OSError, ValueError) as error:
+        if socket is None and not found.file_problem:
+            what = f"cannot read the key {found.key_file} of [ipc]: {error}"
+            fail(UNREACHABLE_CODE, what, "try as root")
+        key = None  # the file may not describe this daemon, which says so if it needs a key
+    return DaemonSocket(found.socket, key, config, node, found.file_problem)
 
-    The configuration file need not be readable if `socket` is given, or if the default socket is
-    accessible. This lets members of the [ipc] group work although the file belongs to root.
-    """
-    for setting in settings:
-        _parse_setting(setting)
-    if socket is not None and not os.access(config, os.R_OK):
-        return DaemonSocket(Path(socket), None, config, node)
-    tables = {} if _is_unreadable(config) else _read(config)
-    ipc = _table(tables, "ipc")
-    path = Path(socket) if socket else socket_in(tables, config, settings)
-    if not tables and not os.access(path, os.R_OK | os.W_OK):
-        tables = _read(config)
-    return DaemonSocket(path, _key(ipc.get("authkey_file")), config, node)
+
+def location(
+    config: str, node: str | None, settings: tuple[str, ...], socket: str | None
+) -> SocketLocation:
+    """Return the control socket that the command-line options select, or exit with 3."""
+    try:
+        return locate(config, node, dict(map(_parse_setting, settings)), socket)
+    except LocateError as error:
+        fail(UNREACHABLE_CODE, *error.args)
+
+
+def read_key(file: str | None) -> str | None:
+    """Return the control socket's key from `file`, if any. Raises OSError or ValueError."""
+    return None if file is None else clean(Path(file).read_bytes()).decode()
 
 
 class DaemonOptions(TypedDict):
@@ -170,38 +175,11 @@ class DaemonOptions(TypedDict):
     socket: str | None
 
 
-def socket_in(tables: dict[str, Any], config: str, settings: tuple[str, ...]) -> Path:
-    """Return the control socket path. `tables` is the parsed configuration, or empty if unread."""
-    overrides, cluster = dict(map(_parse_setting, settings)), _table(tables, "cluster")
-    file = Path(config)
-    run_dir = _choose(
-        "run_dir", overrides, cluster, RUN_DIR if tables else clusters.run_dir_of(file)
-    )
-    port = _choose("port", overrides, cluster, PORT if tables else clusters.port_in(str(run_dir)))
-    return Path(str(run_dir)) / f".s.PGPOOLWD_CMD.{port}"
-
-
 def _parse_setting(setting: str) -> tuple[str, str]:
     key, equals, value = (part.strip() for part in setting.partition("="))
     if not equals or "." not in key:
         raise click.UsageError(f"--set {setting}: write TABLE.KEY=VALUE, such as cluster.port=9001")
     return key, value
-
-
-def _is_unreadable(config: str) -> bool:
-    try:
-        Path(config).stat()
-    except OSError as error:
-        return isinstance(error, PermissionError)
-    return not os.access(config, os.R_OK)
-
-
-def _choose(
-    name: str, overrides: dict[str, str], cluster: dict[str, Any], default: object
-) -> object:
-    """Return a [cluster] option from --set, else the environment, the file or `default`."""
-    variable = os.environ.get(f"QUORUMDOG__CLUSTER__{name.upper()}")
-    return overrides.get(f"cluster.{name}") or variable or cluster.get(name, default)
 
 
 def fail(code: int, what: str, *advice: str) -> NoReturn:
@@ -228,38 +206,6 @@ def printable(text: object) -> str:
     if text.isprintable():
         return text
     return "".join(letter if letter.isprintable() else "?" for letter in text)
-
-
-def _read(config: str) -> dict[str, Any]:
-    try:
-        return tomllib.loads(_text(Path(config)))
-    except OSError as error:
-        what = f"cannot read {config}: {error.strerror}"
-        advice = "specify the file with --config, or the socket with --socket"
-        fail(UNREACHABLE_CODE, what, SUDO if isinstance(error, PermissionError) else advice)
-    except (ValueError, RecursionError) as error:
-        fail(UNREACHABLE_CODE, f"{config}: {error}", f"see `quorumdog check --config {config}`")
-
-
-def _text(file: Path) -> str:
-    try:
-        return file.read_text(encoding="utf-8-sig")
-    except UnicodeDecodeError:
-        return decode(file.read_bytes())
-
-
-def _table(tables: dict[str, Any], name: str) -> dict[str, Any]:
-    table = tables.get(name, {})
-    return table if isinstance(table, dict) else {}
-
-
-def _key(path: object) -> str | None:
-    if not isinstance(path, str) or not path:
-        return None
-    try:
-        return clean(Path(path).read_bytes()).decode()
-    except (OSError, ValueError) as error:
-        fail(UNREACHABLE_CODE, f"cannot read the key {path} of [ipc]: {error}", "try as root")
 
 
 def _advice(error: UnreachableError, config: str) -> tuple[str, ...]:

@@ -7,10 +7,8 @@ socket, and must find it also if the last edit has broken the file or changed it
 import contextlib
 import json
 import os
-import re
 import sys
 import time
-import tomllib
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -19,8 +17,7 @@ from typing import Any, Final, Unpack
 import click
 
 from ipc import client
-from ipc.key import clean
-from watchdog.cli.common import clusters, local
+from watchdog.cli.common import clusters, local, running
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import (
     DAEMON_PARAMS,
@@ -30,7 +27,6 @@ from watchdog.cli.common.local import (
     fail,
     printable,
 )
-from watchdog.config.text import decode
 from watchdog.status import legacy
 
 ANSWER_S: Final = 35.0
@@ -38,7 +34,6 @@ ANSWER_S: Final = 35.0
 PID_MAX: Final = 1 << 22
 START_POLLS: Final = 100
 START_PAUSE_S: Final = 0.1
-_SOCKET_OPTION: Final = re.compile(r"^\s*(?:run_dir|port)\s*=.*$", re.MULTILINE)
 
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
@@ -59,7 +54,7 @@ def command(
     """
     config, node, settings = where["config"], where["node"], where["settings"]
     socket = where["socket"] or _socket_of(pid)
-    daemon = _find(config, settings, socket)
+    daemon = _find(config, node, settings, socket)
     if pid is not None:
         _wait_for(daemon.socket)
     fields: dict[str, object] = {"dry_run": dry_run, "node": node}
@@ -94,7 +89,11 @@ def lines(body: Mapping[str, Any], unit: str) -> Iterator[str]:
     yield from (f"notice: {text}" for text in body["notices"])
     yield from (f"warning: {text}" for text in body["warnings"])
     for name, tables in body["differing"].items():
-        yield f"{name} runs another configuration in: {', '.join(tables)}; copy and reload it there"
+        yield f"{name} runs another configuration in: {', '.join(tables)}"
+    if body.get("members_differ", body["notices"]):  # 0.2.0 has only this notice
+        yield f"  do: correct [nodes] in {body['file']} on {body['node']}, and reload again"
+    elif body["differing"]:
+        yield "  do: compare the files, replace the outdated ones, and reload those nodes"
     if body["dry_run"]:
         yield "dry run: nothing was changed"
 
@@ -112,7 +111,7 @@ def _ask(daemon: DaemonSocket, fields: dict[str, object]) -> dict[str, Any]:
 
 
 def _wait_for(socket: Path) -> None:
-    """Wait for the control socket: systemd considers the daemon started before it exists."""
+    """Wait for the control socket: it is missing while the node process restarts."""
     for _ in range(START_POLLS):
         if os.access(socket, os.F_OK):
             return
@@ -125,9 +124,7 @@ def _socket_of(pid: int | None) -> str | None:
         return None
     try:
         os.getpgid(pid)  # it exists, even if /proc hides it
-        words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-        plan = Path(f"/proc/{pid}/fd/{int(words[words.index(b'--plan-fd') + 1])}")
-        return str(json.loads(plan.read_bytes())["node_process"]["ipc"]["path"])
+        return str(running.daemon_of(pid).socket)
     except (PermissionError, FileNotFoundError):
         return None
     except (OSError, ValueError, LookupError):
@@ -135,33 +132,18 @@ def _socket_of(pid: int | None) -> str | None:
         fail(local.UNREACHABLE_CODE, f"process {pid} is not a running quorumdog daemon", advice)
 
 
-def _find(config: str, settings: tuple[str, ...], socket: str | None) -> DaemonSocket:
-    tables = _tables(config)
-    path = Path(socket) if socket else local.socket_in(tables, config, settings)
+def _find(
+    config: str, node: str | None, settings: tuple[str, ...], socket: str | None
+) -> DaemonSocket:
+    path, key_file, file_problem = local.location(config, node, settings, socket)
     if not socket and not os.access(path, os.F_OK):
-        # The port or run_dir may be new. A daemon with another configuration file refuses the
-        # request.
+        # The port or run_dir may be new. A daemon of another file refuses the request.
         for directory in (str(path.parent), clusters.run_dir_of(Path(config))):
             other = Path(directory, f"{clusters.SOCKET}{clusters.port_in(directory)}")
             if os.access(other, os.F_OK):
                 path = other
                 break
-    daemon = DaemonSocket(path, None, config)
-    with contextlib.suppress(OSError, ValueError, LookupError, TypeError):  # root needs no key
-        return replace(daemon, key=clean(Path(tables["ipc"]["authkey_file"]).read_bytes()).decode())
+    daemon = DaemonSocket(path, None, config, file_problem=file_problem)
+    with contextlib.suppress(OSError, ValueError):  # root needs no key
+        return replace(daemon, key=local.read_key(key_file))
     return daemon
-
-
-def _tables(config: str) -> dict[str, Any]:
-    """Parse the configuration file. If it is invalid, salvage `run_dir` and `port`."""
-    try:
-        text = decode(Path(config).read_bytes())
-    except (OSError, ValueError):
-        return {}
-    with contextlib.suppress(ValueError, RecursionError):
-        return tomllib.loads(text)
-    cluster: dict[str, Any] = {}
-    for line in _SOCKET_OPTION.findall(text):
-        with contextlib.suppress(ValueError, RecursionError):
-            cluster = tomllib.loads(line.strip()) | cluster
-    return {"cluster": cluster} if cluster else {}

@@ -1,5 +1,6 @@
 """`quorumdog wait`: blocks until the cluster reaches a state, even across daemon restarts."""
 
+import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Unpack
@@ -13,7 +14,6 @@ from watchdog.cli.common.local import (
     DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
-    DaemonSocket,
     fail,
     find,
     printable,
@@ -74,15 +74,15 @@ def command(
 ) -> None:
     """Wait until the local node reports the given cluster state.
 
-    All conditions must hold at the same time. The wait continues across a daemon restart.
+    All conditions must hold at the same time. The command also waits for a daemon that is starting
+    or restarting.
 
-    Exit code: 0 the conditions hold, 1 timed out, 3 the daemon is unreachable.
+    Exit code: 0 the conditions hold, 1 timed out, 3 the daemon is still unreachable at the timeout.
     """
     if state is None and coordinator is None and quorum is None and not ready:
         raise click.UsageError("specify --state, --coordinator, --quorum or --ready")
     deadline_s = time.monotonic() + timeout_s
-    daemon = find(**where)
-    subscription = daemon.subscribe(NAME)
+    subscription = _subscribe(where, deadline_s)
     if coordinator is not None:
         fields = {"name": "NodeName", "address": "HostName", "port": "WdPort"}
         rows = [
@@ -100,7 +100,7 @@ def command(
     if ready and READY not in subscription.nodes:
         subscription.close()
         fail(USAGE_CODE, "the daemon is too old to support --ready; upgrade and restart it")
-    seen = wait(daemon, subscription, conditions, deadline_s)
+    seen = wait(where, subscription, conditions, deadline_s)
     if not _holds(seen, conditions):
         hook = (
             "; its escalation hook has not succeeded yet, or a service is not running"
@@ -115,7 +115,7 @@ command.params += DAEMON_PARAMS
 
 
 def wait(
-    daemon: DaemonSocket,
+    where: DaemonOptions,
     subscription: Subscription,
     conditions: Sequence[Condition],
     deadline_s: float,
@@ -125,24 +125,35 @@ def wait(
         try:
             with subscription:
                 return _watch(subscription, conditions, deadline_s)
-        except UnreachableError as error:
-            last_error = error
-        subscription = _reconnect(daemon, last_error, deadline_s)
+        except UnreachableError:
+            time.sleep(RETRY_S)
+        subscription = _subscribe(where, deadline_s, has_answered=True)
 
 
-def _reconnect(
-    daemon: DaemonSocket, last_error: UnreachableError, deadline_s: float
+def _subscribe(
+    where: DaemonOptions, deadline_s: float, *, has_answered: bool = False
 ) -> Subscription:
-    """Subscribe to the daemon again. Exit with code 3 if that keeps failing until the deadline."""
-    while (left_s := deadline_s - time.monotonic()) > 0:
-        time.sleep(min(RETRY_S, left_s))
+    """Subscribe to the daemon. Exit with code 3 if that keeps failing until the deadline.
+
+    A refusal is final, unless the daemon `has_answered` before: then it is probably stopping.
+    """
+    is_silent = not sys.stderr.isatty()
+    while True:
+        daemon = find(**where)  # the socket's name may be known only once the daemon runs
         try:
-            return daemon.resubscribe(NAME)
+            return daemon.subscribe(NAME)
         except UnreachableError as error:
             last_error = error
         except RefusedError as error:
+            if not has_answered:
+                fail(REFUSED_CODE, f"{NAME} refused: {printable(error.message)}")
             last_error = UnreachableError(str(daemon.socket), error.message)
-    return daemon.fail_unreachable(last_error)
+        if (left_s := deadline_s - time.monotonic()) <= 0:
+            daemon.fail_unreachable(last_error)
+        if not is_silent:
+            click.echo(f"quorumdog: {last_error}; waiting for the daemon", err=True)
+            is_silent = True
+        time.sleep(min(RETRY_S, left_s))
 
 
 def _watch(subscription: Subscription, conditions: Sequence[Condition], deadline_s: float) -> Nodes:

@@ -72,10 +72,11 @@ class ReloadHandler:
         await asyncio.sleep(STEP_S)
         self._log_differences()
         differing = {name: tables for name, tables in self._tables().items() if tables}
+        members = self._differing_members(outcome)
         return ok(
             about
             | {key: outcome[key] for key in (*SHOWN, "code", "dry_run", "warnings")}
-            | {"notices": list(self._notices(outcome))}
+            | {"notices": list(self._notices(outcome)), "members_differ": members}
             | {"differing": {} if request.dry_run else differing}
         )
 
@@ -109,13 +110,19 @@ class ReloadHandler:
         for name, text in self._core()["alarms"]:
             if name in (CONFIG_FILE_INVALID, KEY_FILE_OUTDATED):
                 yield text
-        in_file = {tuple(row) for row in outcome["members"]}
-        members = {(m.name, m.address, m.weight, m.is_witness) for m in self._plan().node.members}
-        if names := sorted({row[0] for row in in_file ^ members}):
+        if names := self._differing_members(outcome):
             yield (
                 f"[nodes] differs from the members in: {', '.join(names)}. A reload does not "
                 "change the membership; only `quorumdog node add`, `remove` and `replace` do"
             )
+
+    def _differing_members(self, outcome: Mapping[str, Any]) -> list[str]:
+        """Return the nodes whose entries in the reloaded file differ from the membership."""
+        if not outcome["ok"]:
+            return []
+        in_file = {tuple(row) for row in outcome["members"]}
+        members = {(m.name, m.address, m.weight, m.is_witness) for m in self._plan().node.members}
+        return sorted({row[0] for row in in_file ^ members})
 
     def _tables(self) -> dict[str, list[str]]:
         """Return the configuration tables in which each reachable peer differs from this node."""

@@ -1,6 +1,5 @@
 """How short commands find the daemon, and what they print if there is none."""
 
-import os
 from pathlib import Path
 
 import pytest
@@ -9,6 +8,7 @@ from click.testing import CliRunner, Result
 from ipc.messages import bad, ok
 from tests.integration.scripted import ScriptedDaemon
 from watchdog.cli import main
+from watchdog.cli.common import clusters
 
 
 def run(*arguments: str, env: dict[str, str] | None = None) -> Result:
@@ -74,8 +74,9 @@ def test_an_unreadable_configuration_is_exit_3_and_names_the_remedy(
     def refuse(*_: object, **__: object) -> str:
         raise PermissionError(13, "Permission denied")
 
-    monkeypatch.setattr(Path, "read_text", refuse)
-    found = run("status", "--config", str(tmp_path / "quorumdog.conf"))
+    monkeypatch.setattr(Path, "read_bytes", refuse)
+    monkeypatch.setattr(clusters, "DIRECTORY", tmp_path)
+    found = run("status", "--config", str(tmp_path / "other.conf"))
     assert found.exit_code == 3
     assert "Permission denied" in found.stderr
     assert "sudo quorumdog" in found.stderr
@@ -83,8 +84,14 @@ def test_an_unreadable_configuration_is_exit_3_and_names_the_remedy(
 
 def only_for_root(monkeypatch: pytest.MonkeyPatch, file: str) -> None:
     """Make the configuration unreadable, as for members of the [ipc] group."""
-    may = os.access
-    monkeypatch.setattr(os, "access", lambda path, mode: str(path) != file and may(path, mode))
+    read = Path.read_bytes
+
+    def read_others(path: Path) -> bytes:
+        if str(path) == file:
+            raise PermissionError(13, "Permission denied")
+        return read(path)
+
+    monkeypatch.setattr(Path, "read_bytes", read_others)
 
 
 def test_a_user_of_the_sockets_group_needs_no_configuration(
@@ -121,3 +128,10 @@ def test_a_daemon_of_another_node_is_rejected(tmp_path: Path) -> None:
         found = run("status", "--node", "alpha", "--socket", str(tmp_path / "s"))
     assert found.exit_code == 3
     assert "is beta, not alpha" in found.stderr
+
+
+@pytest.mark.parametrize("text", ["[cluster\n", "", '[ipc]\nauthkey_file = "/nowhere/key"\n'])
+def test_the_socket_option_works_with_any_configuration_file(tmp_path: Path, text: str) -> None:
+    with ScriptedDaemon(tmp_path / "s", lambda body: ok({})):
+        found = run("resume", "--config", config(tmp_path, text), "--socket", str(tmp_path / "s"))
+    assert found.exit_code == 0

@@ -7,6 +7,7 @@ from pathlib import Path
 from ipc.messages import Reply, bad, ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.cli.runs import run
+from watchdog.cli.daemon.reload import lines
 
 SOCKET = ".s.PGPOOLWD_CMD.9000"
 
@@ -46,3 +47,12 @@ def test_a_pid_of_another_program_is_refused(tmp_path: Path) -> None:
     found = run("reload", "--config", broken(tmp_path), "--pid", str(os.getpid()))
     assert found.exit_code == 3
     assert "is not a running quorumdog daemon" in found.stderr
+
+
+def test_a_file_with_outdated_members_is_not_recommended_to_other_nodes() -> None:
+    body = {key: [] for key in ("changes", "restart", "notices", "warnings")}
+    body |= {"ok": True, "dry_run": False, "node": "c", "file": "/f", "differing": {"a": ["nodes"]}}
+    *_, outdated = lines(body | {"members_differ": ["d"]}, "quorumdog")
+    *_, unknown = lines(body | {"members_differ": []}, "quorumdog")
+    assert outdated == "  do: correct [nodes] in /f on c, and reload again"
+    assert unknown.startswith("  do: compare the files")

@@ -1,5 +1,6 @@
 """`quorumdog wait` with a scripted daemon that pushes, stops and comes back."""
 
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -82,9 +83,18 @@ def test_a_restart_of_the_daemon_is_survived(tmp_path: Path) -> None:
     assert found.stdout == "alpha is COORDINATOR, coordinator beta, quorum\n"
 
 
-def test_an_unreachable_daemon_is_exit_3_at_the_start_or_at_the_deadline(tmp_path: Path) -> None:
-    """Immediately if there was none; at the timeout if it stopped and did not come back."""
-    assert run(tmp_path / "none", "--quorum", "yes").exit_code == 3
+def test_a_starting_daemon_is_waited_for(tmp_path: Path) -> None:
+    with RegisteringDaemon(tmp_path / "s", [[nodes()]]):
+        appears = threading.Timer(0.3, (tmp_path / "later").symlink_to, [tmp_path / "s"])
+        appears.start()
+        found = run(tmp_path / "later", "--ready", "--timeout", "10s")
+        appears.join()
+    assert found.exit_code == 0, found.output
+
+
+def test_an_unreachable_daemon_is_exit_3_at_the_deadline(tmp_path: Path) -> None:
+    """Whether there was none, or it stopped and did not come back."""
+    assert run(tmp_path / "none", "--quorum", "yes", "--timeout", "0s").exit_code == 3
     with RegisteringDaemon(tmp_path / "s", [[nodes()], [nodes()]], gap_s=2.0):
         found = run(tmp_path / "s", "--coordinator", "beta", "--timeout", "300ms")
     assert found.exit_code == 3
