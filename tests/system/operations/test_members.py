@@ -156,12 +156,14 @@ def test_three_nodes_grow_to_five_and_shrink_to_three_without_the_coordinator() 
                 site.wait(name, "it waits", lambda body: not body["sitout_left_ms"])
             said = site.run("beta", f"node add {site.at('delta')} {site.at('epsilon')} --wait")
             assert "epsilon has joined and has its vote" in said
+            assert "nothing to change" in site.run("beta", f"node add {site.at('delta')} --wait")
             assert site.correct(said, *cluster.names) == site.leader
             assert cluster.status("delta")["quorum"] == {"have": 5, "need": 3, "ok": True}
             assert "epsilon" in site.run("alpha", "history")
         with site.served():
             site.run("delta", "node remove delta epsilon")
             site.wait_outside("epsilon")
+            assert "nothing to change" in site.run("alpha", "node remove delta epsilon")
             site.run("beta", f"node add {site.at('delta')} {site.at('epsilon')} --wait")
             site.healthy(*cluster.names)
         gone, kept = site.standbys
@@ -175,6 +177,7 @@ def test_three_nodes_grow_to_five_and_shrink_to_three_without_the_coordinator() 
             assert f"{name} is not a member" in shown
             assert "quorumdog form" not in shown
         assert "run the command on a member" in site.run(gone, "node remove delta", 1)
+        assert "nothing to change" in site.run(site.leader, f"node remove {site.leader} {gone}")
 
 
 def test_two_nodes_get_a_witness_and_survive_the_loss_of_one() -> None:

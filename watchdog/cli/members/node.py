@@ -39,7 +39,7 @@ def command(ctx: click.Context) -> None:
 
     Run the command once, on any member. The VIPs move only if the node that holds them leaves.
     Afterwards, copy the printed lines into every node's configuration file and run `quorumdog
-    reload` there.
+    reload` there. A completed or interrupted command can safely be repeated.
     """
     if ctx.default_map:  # set by --cluster
         ctx.default_map = {ctx.invoked_subcommand or "": ctx.default_map}

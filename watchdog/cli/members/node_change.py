@@ -40,6 +40,7 @@ class MemberOperation:
 
     def preview(self) -> None:
         planned = self._ask(dry_run=True)
+        _print(*self._already_done())
         if old := ", ".join(planned["earlier_version"]):
             _print(f"the change would wait for the upgrade of {old}")
         if successor := planned["successor"]:
@@ -57,9 +58,12 @@ class MemberOperation:
         if planned["successor"]:
             self._hand_over(planned["successor"])
         result = self._ask(dry_run=False)
-        _print(
-            f"the members are now: {_names(result)}", *self._former_machines(), *_warnings(result)
-        )
+        if result.get("unchanged"):
+            summary = f"nothing to change; the members are: {_names(result)}"
+        else:
+            summary = f"the members are now: {_names(result)}"
+        _print(*self._already_done(), summary)
+        _print(*self._former_machines(), *_warnings(result))
         _print(
             "", "Put this in every member's configuration file, then run `quorumdog reload` there:"
         )
@@ -67,7 +71,8 @@ class MemberOperation:
         if not self._wait_until(_is_finished, self._timeout_s):
             advice = "the nodes finish it when they have a quorum: see `quorumdog status`"
             fail(REFUSED_CODE, "the change is stored, but not finished yet", advice)
-        if self._new and self._before["local"] not in self._leaving():
+        has_left = self._before["local"] in self._leaving() or _has_left(self._before)
+        if self._new and not has_left:
             self._wait_for_votes(waits_for_start=waits_for_start)
         else:
             _print(*map(self._how_to_start, self._new))
@@ -137,6 +142,19 @@ class MemberOperation:
             "(after a rotation, `quorumdog key save` comes first)"
         )
 
+    def _already_done(self) -> Iterator[str]:
+        """Describe the parts of the request that were in effect before this command."""
+        seats = {entry["name"]: entry for entry in _membership(self._before)["seats"]}
+        for name in self._fields.get("remove", ()):
+            if name not in seats:
+                yield f"{name} is not a member: it is already removed, or the name is misspelled"
+        for name, address in self._fields.get("replace", {}).items():
+            if name in seats and seats[name]["address"] == address and seats[name]["weight"]:
+                yield (
+                    f"{name} already has the address {address}. A new machine at the same address "
+                    "needs no command: start it with an empty data directory"
+                )
+
     def _leaving(self) -> dict[str, str]:
         """Return the addresses of the machines being removed or replaced, by node name."""
         names = (*self._fields.get("remove", ()), *self._fields.get("replace", ()))
@@ -181,8 +199,11 @@ def _file_lines(reply: Body) -> Iterator[str]:
 
 def _is_finished(status: StatusReply) -> bool:
     """Return whether the change is complete. A leaving node may never learn of the last step."""
-    membership = _membership(status)
-    return not membership["changing"] or membership["standing"] in ("leaving", "removed")
+    return not _membership(status)["changing"] or _has_left(status)
+
+
+def _has_left(status: StatusReply) -> bool:
+    return _membership(status)["standing"] in ("leaving", "removed")
 
 
 def _reachable(status: StatusReply) -> set[str]:

@@ -283,7 +283,7 @@ class ControlHandler:
             change, body = prepare(verb, self._plan, self._core())
         except EditError as error:
             return bad(str(error))
-        if verb.dry_run:
+        if verb.dry_run or body["unchanged"]:
             return ok(body)
         by = verb.by or f"uid {client.uid}"
         reply = await self._command_core(client, Command.CHANGE_MEMBERS, reason=by, change=change)

@@ -26,6 +26,7 @@ from watchdog.wire.fields import read_name
 
 PGPOOL_PORT: Final = 9999
 """The default `pgpool_port` in the configuration file."""
+NOT_A_MEMBER: Final = "this machine is not a member of the cluster: run the command on a member"
 
 
 class EditError(Exception):
@@ -72,21 +73,21 @@ def table_of(seats: Seats, plan: Plan) -> MemberTable:
 
 
 def edited(table: MemberTable, change: ChangeMembers, plan: Plan) -> MemberTable:
-    """Return `table` with `change` applied and new machines marked `joining`. Raises EditError."""
+    """Return `table` with `change` applied and new machines marked `joining`. Raises EditError.
+
+    Parts of `change` that are already in effect are skipped, so that a command can be repeated.
+    """
     rows = dict(table.rows)
     for name in change.remove:
-        _require_member(name, rows)
-        del rows[name]
+        rows.pop(name, None)
     for name, text in change.replace.items():
         _require_member(name, rows)
         address = _address(name, text, table.rows | rows, plan)
-        if address == rows[name].address and name not in table.left_out:
-            raise EditError(
-                f"{name} has the address {address} already. A new machine at the same address "
-                "needs no command: start it with an empty data directory"
-            )
-        rows[name] = rows[name]._replace(address=address, joining=True)
+        if address != rows[name].address or name in table.left_out:
+            rows[name] = rows[name]._replace(address=address, joining=True)
     for name, text in change.add.items():
+        if _is_added(table, name, text, is_witness=change.witness):
+            continue
         _require_new_name(name, table.rows)
         address = _address(name, text, table.rows | rows, plan)
         rows[name] = MemberEntry(name, address, plan.node.port, 1, change.witness, joining=True)
@@ -99,8 +100,6 @@ def edited(table: MemberTable, change: ChangeMembers, plan: Plan) -> MemberTable
         _require_member(change.tie_breaker, rows)
         tie_breaker = change.tie_breaker
     result = MemberTable(rows, tie_breaker, table.left_out - {*change.replace, *change.remove})
-    if result == table:
-        raise EditError(f"{tie_breaker} is the tie-breaker already")
     if objection := objection_to(result.seats):
         raise EditError(objection)
     return result
@@ -147,6 +146,17 @@ def _line(row: MemberEntry, known: MemberPlan | None) -> str:
     return f"{key} = {{ {', '.join(options)} }}"
 
 
+def _is_added(table: MemberTable, name: str, address: str, *, is_witness: bool) -> bool:
+    """Return whether `name` is already a member with this address and role, and may vote."""
+    row = table.rows.get(name)
+    if row is None or name in table.left_out or row.witness != is_witness:
+        return False
+    try:
+        return ipaddress.ip_address(address).compressed == row.address
+    except ValueError:
+        return False
+
+
 def _require_member(name: str, rows: Mapping[str, MemberEntry]) -> None:
     if name not in rows:
         raise EditError(f"no member is called {name}; the members are: {', '.join(rows)}")
@@ -158,9 +168,10 @@ def _require_new_name(name: str, rows: Mapping[str, MemberEntry]) -> None:
     except ValueError as error:
         raise EditError(f"{name!r} is not valid: a node needs {error}") from None
     if name in rows:
+        role = " as a witness" if rows[name].witness else ""
         raise EditError(
-            f"{name} is a member already, at {rows[name].address}. Choose another name, or put "
-            f"another machine in its place with `quorumdog node replace {name}=ADDRESS`"
+            f"{name} is a member already, at {rows[name].address}{role}. Choose another name, or "
+            f"put another machine in its place with `quorumdog node replace {name}=ADDRESS`"
         )
 
 
@@ -200,32 +211,43 @@ def prepare(verb: ChangeMembers, plan: Plan, core: CoreStatus) -> PreparedChange
     that a client does not move the VIPs for a change that would be refused.
     """
     membership = core["membership"]
-    if membership["standing"] in ("leaving", "removed"):
-        raise EditError("this machine is not a member of the cluster: run the command on a member")
-    _require_coordinator(core)
+    has_left = membership["standing"] in ("leaving", "removed")
+    if has_left and plan.node.name not in (*verb.remove, *verb.replace):
+        raise EditError(NOT_A_MEMBER)
+    if not has_left:
+        _require_quorum(core)  # otherwise the local member list may be outdated
     base = tuple(MemberEntry(**row) for row in membership["seats"])
     before = table_of(base, plan)
     table = edited(before, verb, plan)
-    _require_quorum_of(table.seats, core)
+    is_new = table != before
+    if is_new:
+        if has_left:
+            raise EditError(NOT_A_MEMBER)
+        _require_coordinator(core)
+        _require_quorum_of(table.seats, core)
     body: dict[str, object] = {
         "seats": [entry._asdict() for entry in table.seats],
         "lines": lines(table, plan),
         "tie_breaker": table.tie_breaker,
         "tie_breaker_before": before.tie_breaker,
         "remarks": list(remarks(table)),
-        "successor": _successor(table.seats, core),
-        "earlier_version": membership["earlier_version"],
+        "successor": _successor(table.seats, core) if is_new else None,
+        "earlier_version": membership["earlier_version"] if is_new else [],
+        "unchanged": not is_new,
     }
     return PreparedChange(MemberChange(base, table.seats), body)
 
 
-def _require_coordinator(core: CoreStatus) -> None:
+def _require_quorum(core: CoreStatus) -> None:
     if not core["quorum"]["ok"]:
         raise EditError(
             "this node has no quorum, and only a quorum can change the members. Run the command on "
             "a node that has one, or start the missing nodes. If they are permanently lost, see "
             "`quorumdog form --help`"
         )
+
+
+def _require_coordinator(core: CoreStatus) -> None:
     if core["coordinator"] is None:
         raise EditError("no coordinator can make the change now: `quorumdog status` shows why")
 

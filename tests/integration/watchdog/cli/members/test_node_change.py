@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner, Result
 
 from ipc.messages import Reply, bad, ok
@@ -35,13 +36,14 @@ class FakeCluster:
             order = prepare(parse_verb(body), samples.plan(), self.core)
         except EditError as error:
             return bad(str(error))
-        if not body["dry_run"]:
+        if not (body["dry_run"] or order.body["unchanged"]):
             self.core["membership"]["seats"] = order.body["seats"]
             self.done.append("change")
         return ok(order.body)
 
     def run(self, folder: Path, words: str) -> Result:
         """Run `quorumdog node`."""
+        (folder / "s").unlink(missing_ok=True)
         with ScriptedDaemon(folder / "s", self.answer):
             return CliRunner().invoke(main, ["node", *words.split(), "--socket", str(folder / "s")])
 
@@ -93,3 +95,57 @@ def test_a_machine_that_does_not_start_in_time_stays_added(tmp_path: Path) -> No
     found = FakeCluster().run(tmp_path, "add d=10.0.0.14 --wait --timeout 1ms")
     assert found.exit_code == 1
     assert "the change is made, but d has no vote" in found.stderr
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "add d=10.0.0.14",
+        "add d=10.0.0.14 --witness --tie-breaker beta",
+        "remove gamma",
+        "remove alpha",
+        "replace gamma=10.0.0.24",
+        "tie-breaker beta",
+    ],
+)
+def test_a_repeated_command_succeeds_and_changes_nothing(tmp_path: Path, words: str) -> None:
+    """It prints the lines for the file again, which an interrupted command may not have done."""
+    cluster = FakeCluster()
+    if "gamma=" in words:
+        cluster.core["nodes"][2]["reachable"] = False
+    assert cluster.run(tmp_path, words).exit_code == 0
+    done = list(cluster.done)
+    again = cluster.run(tmp_path, words)
+    assert (again.exit_code, cluster.done) == (0, done)
+    assert "nothing to change" in again.stdout
+    assert "[nodes]" in again.stdout
+
+
+def test_an_interrupted_wait_can_be_repeated(tmp_path: Path) -> None:
+    cluster, words = FakeCluster(), "add d=10.0.0.14 --wait --timeout 1ms"
+    for _ in range(2):
+        assert "d has no vote" in cluster.run(tmp_path, words).stderr
+    cluster.core["membership"]["seats"][-1]["joining"] = False
+    found = cluster.run(tmp_path, words)
+    assert (found.exit_code, cluster.done) == (0, ["change"])
+    assert "d has joined and has its vote" in found.stdout
+
+
+@pytest.mark.parametrize("words", ["remove alpha", "replace alpha=10.0.0.21"])
+def test_a_node_that_has_left_may_only_repeat_its_own_removal(tmp_path: Path, words: str) -> None:
+    cluster = FakeCluster()
+    cluster.run(tmp_path, words)
+    cluster.core["membership"]["standing"] = "removed"
+    cluster.core["quorum"]["ok"] = False
+    assert cluster.run(tmp_path, f"{words} --timeout 1ms").exit_code == 0
+    assert (
+        "not a member of the cluster"
+        in cluster.run(tmp_path, "remove alpha --tie-breaker beta").stderr
+    )
+
+
+def test_a_node_without_a_quorum_does_not_confirm_a_change(tmp_path: Path) -> None:
+    """Its member list may be outdated."""
+    cluster = FakeCluster()
+    cluster.core["quorum"]["ok"] = False
+    assert "has no quorum" in cluster.run(tmp_path, "remove d").stderr

@@ -69,6 +69,17 @@ def test_a_replaced_node_gets_a_whole_vote_although_the_file_lacks_the_tie_break
     assert [seat.weight for seat in table.seats] == [3, 2, 2]
 
 
+@pytest.mark.parametrize(
+    "fields",
+    [{"remove": ["d"]}, {"replace": {"beta": "10.0.0.12"}}, {"add": {"beta": "10.0.0.12"}}],
+)
+def test_a_change_that_is_in_effect_leaves_the_members_as_they_are(fields: dict[str, Any]) -> None:
+    seats = after(fields).seats
+    assert [(seat.name, seat.joining) for seat in seats] == [
+        (name, False) for name in ("alpha", "beta", "gamma")
+    ]
+
+
 def test_a_node_that_was_left_out_gets_no_vote_by_another_change() -> None:
     """The node may be permanently lost."""
     assert [seat.weight for seat in after(DELTA, (1, 0, 0)).seats] == [1, 0, 0, 1]
@@ -88,11 +99,14 @@ def test_a_node_that_was_left_out_gets_no_vote_by_another_change() -> None:
         ({"add": {"d": "255.255.255.255"}}, "cannot reach"),
         ({"add": {"d": "224.0.0.1"}}, "cannot reach"),
         ({"add": {f"n{n}": f"10.0.1.{n}" for n in range(1, 15)}}, "more than 16"),
-        ({"remove": ["d"]}, "no member is called d; the members are: alpha, beta, gamma"),
+        (
+            {"replace": {"d": "10.0.0.14"}},
+            "no member is called d; the members are: alpha, beta, gamma",
+        ),
         ({"remove": ["alpha", "beta", "gamma"]}, "the last member"),
         ({"remove": ["alpha", "beta"]}, "that can lead"),
         ({"remove": ["beta"], "tie_breaker": "beta"}, "no member is called beta"),
-        ({"replace": {"beta": "10.0.0.12"}}, "needs no command"),
+        ({"add": {"beta": "10.0.0.12"}, "witness": True}, "beta is a member already"),
         ({"replace": {"beta": "10.0.0.13"}}, "the address of gamma already"),
     ],
 )
