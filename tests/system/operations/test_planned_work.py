@@ -108,7 +108,7 @@ def test_in_a_pause_a_failed_check_moves_nothing(served: SystemCluster) -> None:
         served.services.kill(leader)
         told.wait("the check", lambda: _is_sick(served, leader))
         told.stays_calm(leader)
-        assert "is over now" in typed(told, told.leader, "resume")
+        assert "is cancelled" in typed(told, told.leader, "resume")
         assert served.wait_coordinator(other_than=leader) != leader
         served.services.start(leader)
         served.wait_healthy()

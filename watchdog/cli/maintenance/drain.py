@@ -1,6 +1,7 @@
 """`quorumdog drain`: makes a node temporarily ineligible to be the coordinator."""
 
 import time
+from collections.abc import Iterator
 from typing import Final, Unpack
 
 import click
@@ -17,6 +18,7 @@ from watchdog.cli.common.local import (
     printable,
 )
 from watchdog.cli.maintenance import options
+from watchdog.status.reply import StatusReply
 
 POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
@@ -47,6 +49,8 @@ def command(
     taken over; if no other node is eligible, the drain is refused. A drain survives daemon restarts
     and reboots. You can run this command on any node.
 
+    A warning is printed if stopping NODE would cost the quorum, and with it the VIPs.
+
     Exit code: 0 done, 1 refused or not handed over (the reason is printed), 3 the daemon is
     unreachable.
     """
@@ -60,11 +64,52 @@ def command(
     name = hints.node(name, status["nodes"])
     fields |= {"node": name, "by": options.user()}
     click.echo(daemon.command("drain", fields))
-    if not off and status["coordinator"] == name:
+    if off:
+        return
+    for warning in (*_quorum_warnings(status, name), *_switchover_warnings(status, name, fields)):
+        click.echo(f"warning: {printable(warning)}")
+    if status["coordinator"] == name:
         _wait(daemon, name)
 
 
 command.params += DAEMON_PARAMS
+
+
+def _quorum_warnings(status: StatusReply, name: str) -> Iterator[str]:
+    """Warn if the quorum needs the vote of `name`, or of one of the drained nodes."""
+    seats = status["membership"]["seats"] if status["membership"] else []
+    reachable = {row["name"] for row in status["nodes"] if row["reachable"]}
+    votes = {seat["name"]: seat["weight"] for seat in seats if not seat["joining"]}
+    if name not in reachable or not votes.get(name):
+        return
+    spare = status["quorum"]["have"] - status["quorum"]["need"]
+    drained = {row["name"] for row in status["nodes"] if row["drained"]} & reachable | {name}
+    if votes[name] > spare:
+        missing = " and ".join(node for node in votes if votes[node] and node not in reachable)
+        remedy = f"Start {missing}" if missing else "Add a witness (`quorumdog node add --help`)"
+        yield (
+            f"the vote of {name} is still needed: if you stop quorumdog on {name} or reboot it, "
+            f"the cluster loses its quorum and no node holds the VIPs. {remedy} first"
+        )
+    elif sum(votes.get(node, 0) for node in drained) > spare:
+        yield (
+            f"{' and '.join(sorted(drained))} are drained, but their votes are still needed: if "
+            "you stop them at the same time, the cluster loses its quorum. Stop one at a time"
+        )
+
+
+def _switchover_warnings(
+    status: StatusReply, name: str, fields: dict[str, object]
+) -> Iterator[str]:
+    """Warn of a switchover to `name` that is due during the drain requested by `fields`."""
+    for row in status["planned_work"]:
+        for_ms = fields.get("for_ms")
+        is_later = isinstance(for_ms, int) and (row["left_s"] or 0) * 1000 > for_ms
+        if row["kind"] == "switchover" and row["node"] == name and not is_later:
+            yield (
+                f"a switchover to {name} is scheduled for {options.due(row)}, and fails if {name} "
+                f"is still drained; `{options.CANCEL_COMMANDS['switchover']}` cancels it"
+            )
 
 
 def _wait(daemon: DaemonSocket, name: str) -> None:

@@ -60,11 +60,15 @@ def user() -> str:
 
 
 def until(row: MaintenanceStatus, now: datetime | None = None) -> str:
-    """Format the expiry of a drain, pause or scheduled switchover, such as `until 14:00`."""
+    """Format the expiry of a drain or pause, such as `until 14:00`."""
+    return "indefinitely" if row["until"] is None else f"until {due(row, now)}"
+
+
+def due(row: MaintenanceStatus, now: datetime | None = None) -> str:
+    """Format when a switchover is due, or when a drain or pause expires, such as `14:00`."""
     if row["until"] is None:
-        return "indefinitely"
-    at = datetime.fromisoformat(row["until"])
-    return f"until {short_moment(at, now or datetime.now(UTC))}"
+        return "an unknown time"
+    return short_moment(datetime.fromisoformat(row["until"]), now or datetime.now(UTC))
 
 
 def lines(body: StatusReply, now: datetime | None = None) -> Iterator[str]:
@@ -83,7 +87,7 @@ def lines(body: StatusReply, now: datetime | None = None) -> Iterator[str]:
                 yield f"paused {when} {by}; {what} ({end})"
             case _:
                 to = row["node"] or "the best other node"
-                yield f"switchover to {to} scheduled for {when.removeprefix('until ')} {by} ({end})"
+                yield f"switchover to {to} scheduled for {due(row, now)} {by} ({end})"
     if warning := _no_coordinator_warning(body):
         yield warning
 

@@ -179,7 +179,7 @@ def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
     while True:
         body = daemon.status()
         if body["coordinator"] != successor:
-            fail(REFUSED_CODE, printable(f"{successor} stepped down again{_why(body)}"), advice)
+            fail(REFUSED_CODE, printable(_reverted(body, successor)), advice)
         if body["coordinator_ready"]:
             return
         if failure := services.failure(body):
@@ -193,6 +193,9 @@ def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
         time.sleep(POLL_S)
 
 
-def _why(body: StatusReply) -> str:
-    move = body["last_move"]
-    return f": {move['reason']}" if move and move["to"] == body["coordinator"] else ""
+def _reverted(body: StatusReply, successor: str) -> str:
+    """Describe a switchover whose target stepped down before it was ready."""
+    move, now = body["last_move"], body["coordinator"]
+    why = f": {move['reason']}" if move and move["to"] == now else ""
+    result = f"{now} is the coordinator" if now else "there is no coordinator yet"
+    return f"switchover failed: {successor} stepped down again{why}; {result}"

@@ -219,7 +219,7 @@ class OperatorHandler:
             if before is not None:
                 text += f"; this replaces the command {attribution(before)}"
         elif before is not None:
-            text = f"{_named(before)} is over now; it was ordered {attribution(before)}"
+            text = f"{_named(before)} is cancelled; it was ordered {attribution(before)}"
         else:
             handover.answer(asker, rid, f"nothing to end: {_nothing(work)}", now, ok=True)
             return

@@ -103,3 +103,60 @@ def test_an_invalid_command_line_is_rejected_locally(
     found = run(tmp_path / "nothing", *arguments)
     assert found.exit_code == 2
     assert "Error" in found.stderr
+
+
+def drain_c(folder, weights, *, down="", drained="", work=(), span=("--for", "1h")):
+    """Return the output of draining `c` in a cluster whose voters have these `weights`."""
+    have = sum(weight for name, weight in weights.items() if name not in down)
+    status = {
+        "coordinator": "a",
+        "quorum": {"have": have, "need": sum(weights.values()) // 2 + 1},
+        "membership": {"seats": [{"name": n, "weight": w} for n, w in weights.items()]},
+        "nodes": [
+            {"name": n, "reachable": n not in down, "drained": n in drained} for n in weights
+        ],
+        "planned_work": list(work),
+    }
+    with ScriptedDaemon(folder / "s", lambda _: ok(status)):
+        found = run(folder / "s", "c", *span)
+    assert found.exit_code == 0
+    return found.stdout
+
+
+THREE = {"a": 1, "b": 1, "c": 1}
+
+
+@pytest.mark.parametrize(
+    ("weights", "state", "words"),
+    [
+        ({"a": 1, "c": 1}, {}, "no node holds the VIPs. Add a witness"),
+        ({"a": 2, "c": 3}, {}, "the vote of c is still needed"),
+        (THREE, {"down": "b"}, "no node holds the VIPs. Start b first"),
+        (THREE, {"drained": "b"}, "b and c are drained, but their votes are still needed"),
+    ],
+)
+def test_drain_warns_if_stopping_the_node_would_cost_the_quorum(tmp_path, weights, state, words):
+    assert words in drain_c(tmp_path, weights, **state)
+
+
+@pytest.mark.parametrize(
+    ("weights", "down"), [(THREE, ""), (THREE, "c"), ({"a": 3, "c": 2}, ""), ({"a": 1, "c": 0}, "")]
+)
+def test_drain_does_not_warn_if_the_vote_is_not_needed(tmp_path, weights, down):
+    assert drain_c(tmp_path, weights, down=down) == "done\n"
+
+
+@pytest.mark.parametrize(
+    ("target", "span", "warns"),
+    [
+        ("c", "--forever", True),
+        ("c", "--for=3h", True),
+        ("c", "--for=1h", False),
+        ("c", "--off", False),
+        ("b", "--forever", False),
+    ],
+)
+def test_drain_warns_of_a_switchover_that_it_would_prevent(tmp_path, target, span, warns):
+    row = {"kind": "switchover", "node": target, "left_s": 7200, "until": "2030-01-01T02:00:00Z"}
+    output = drain_c(tmp_path, THREE, work=[row], span=[span])
+    assert ("a switchover to c is scheduled for " in output) is warns

@@ -480,7 +480,7 @@ def test_a_cancellation_reports_what_was_cancelled() -> None:
         assert answer(rig) == (True, f"nothing to end: {nothing}")
         plan(rig, order(kind, node))
         plan(rig, order(kind, node, 0))
-        assert answer(rig)[1] == f"{named} is over now; it was ordered by root: new disk"
+        assert answer(rig)[1] == f"{named} is cancelled; it was ordered by root: new disk"
     assert notes(rig, "planned_work_over")[-1]["why"] == "ended by root on a"
 
 
