@@ -110,12 +110,16 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.core.members.membership",
             "watchdog.core.messages",
             "watchdog.core.settings",
+            "watchdog.guardian.hooks.hook_files",
             "watchdog.guardian.hooks.hook_start",  # for `hook test`
+            "watchdog.guardian.network.gate",  # the preflight runs the daemon's self-test
             "watchdog.guardian.programs.children.account_for",
+            "watchdog.guardian.programs.users",
             "watchdog.guardian.resources.service_groups",  # `service test` lets a unit start
             "watchdog.guardian.storage",  # `run` must not use the directories of another daemon
             "watchdog.history",
             "watchdog.resources.agents",  # for `service test`
+            "watchdog.shell.transport.identity",  # the preflight loads the certificates
             "watchdog.wire",
             "ipc",
             "lifecheck",  # `check test` runs its probes, `check set` uses its rules
@@ -123,7 +127,13 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
         ("click",),
     ),
     "watchdog.cli.demo": (
-        (*SHARED, "ipc", "watchdog.cli.setup.privileges", "watchdog.cli.monitoring.status"),
+        (
+            *SHARED,
+            "ipc",
+            "watchdog.cli.setup.installation",
+            "watchdog.cli.setup.privileges",
+            "watchdog.cli.monitoring.status",
+        ),
         ("click",),
     ),
     "watchdog.web": ((*SHARED, "ipc", "watchdog.history"), ("aiohttp", "prometheus_client")),

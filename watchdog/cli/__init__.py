@@ -45,7 +45,7 @@ VERBS: Final = {
     "service": ("watchdog.cli.services.service", "List, restart, stop, start or test services."),
     "takeover": (
         "watchdog.cli.maintenance.takeover",
-        "Promote a standby even if commits may be lost.",
+        "Promote a PostgreSQL standby despite data loss.",
     ),
     "form": ("watchdog.cli.members.form", "Form a cluster without missing or lost nodes."),
     "accept": (

@@ -43,11 +43,8 @@ def budget(config: Config) -> list[str]:
 def _gate(cluster: ClusterConfig, ticket_ms: int) -> str:
     if not counts_gate(cluster):
         return "kernel gate: none; a frozen machine may still answer for the VIP after `hard`"
-    where = "on every node, or it refuses to start" if cluster.gate == "nft" else "where it works"
-    return (
-        f"kernel gate: counted, {where}; a lease renewal may open it "
-        f"within {ticket_ms / 1000:.2f} s (ticket)"
-    )
+    use = "required on every node" if cluster.gate == "nft" else "used if the kernel supports it"
+    return f"kernel gate: {use}; each lease renewal must reach it within {ticket_ms / 1000:.2f} s"
 
 
 def _watchdog(cluster: ClusterConfig) -> str:

@@ -123,7 +123,7 @@ def test_the_key_is_replaced_while_the_vip_stays(three: SystemCluster) -> None:
         assert three.status(told.leader)["alarms"] == []
         key_file(three, told.leader).write_bytes(old)
         restart(three, told.leader)
-        told.wait("it refuses the file", lambda: "was retired; run" in told.log(told.leader))
+        told.wait("it refuses the file", lambda: "was retired" in told.log(told.leader))
     for name in three.names:
         three.stop(name)
     forms = (new, new.hex().encode(), base64.b64encode(new), repr(new)[2:-1].encode())

@@ -172,7 +172,7 @@ def test_a_foreign_state_file_is_refused_with_a_remedy(
         for words in (str(data / file), *told):
             assert words in text, text
         assert "Traceback" not in text
-        assert text.count("not_started") + text.count("cannot_start") == 1, "it tries once"
+        assert text.count("1 error; nothing was done") == 1, "the preflight of `check` finds it"
         assert facts(data / file) == before
     assert labs.pids(testbed.lab.places[SUBJECT].namespace) == []
 

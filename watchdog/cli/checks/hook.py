@@ -19,10 +19,11 @@ from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, loaded_or_exit,
 from watchdog.cli.common.hints import HintingGroup
 from watchdog.cli.common.local import fail
 from watchdog.cli.daemon.make_plan import local_node
+from watchdog.cli.setup import installation
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import DEFAULT_FILE, LoadedConfig
 from watchdog.config.plan import resolve
-from watchdog.guardian.hooks import hook_start
+from watchdog.guardian.hooks import hook_files, hook_start
 from watchdog.plan.model import Plan, parse_plan
 
 KINDS: Final = ("escalation", "de_escalation", "state_change")
@@ -62,6 +63,7 @@ def test(*, kind: str, file: str, node: str | None, dry_run: bool, here: bool) -
     The exit code is the hook's; 142 or "Alarm clock" means that it timed out. This is not a
     simulation: the hook really starts or stops its services.
     """
+    installation.require_system_calls()
     loaded = loaded_or_exit(file)
     plan = _plan(loaded, node)
     argv = plan["hooks"][kind]
@@ -136,9 +138,13 @@ def _command_line(plan: Mapping[str, Any], argv: Sequence[str], kind: str) -> li
     """Return the hook's command line as the daemon would run it; exit if the hook is unusable."""
     parsed = _parsed(plan)
     account = hook_start.user_of(parsed)
-    if refusal := hook_start.problem(parsed, tuple(argv), account):
-        what, _, advice = refusal.removeprefix(f"hook {argv[0]}: ").partition("; ")
-        fail(FAILED_CODE, f"the hook {argv[0]} cannot be run: {what}", advice or "see hooks.md")
+    what = f"the hook {argv[0]} cannot be run"
+    if parsed.hooks.user and not account:
+        advice = "create the user, or correct `user` in [hooks]"
+        fail(FAILED_CODE, f"{what}: there is no user {parsed.hooks.user}", advice)
+    if refusal := hook_files.refusal(tuple(argv), hook_start.trusted_owners(account), account):
+        remedy = [refusal.advice, refusal.command and f"`{refusal.command}`"]
+        fail(FAILED_CODE, f"{what}: {refusal.what}", " ".join(remedy).strip() or "see hooks.md")
     if account and os.geteuid() not in {0, account.uid}:
         fail(FAILED_CODE, f"the hook runs as {account.name}", "only root can test it: use sudo")
     return hook_start.command(tuple(argv), kind, account if os.geteuid() == 0 else None)

@@ -20,6 +20,7 @@ GROUP_HINTS: Final = {
     "hook": "to test a hook: `quorumdog hook test escalation`",
     "key": "to generate a key: `quorumdog key gen`; to replace it: `quorumdog key rotate`",
 }
+SUMMARY_MAX: Final = 200
 MULTI_VALUE_OPTIONS: Final = frozenset({"--nodes", "--vip", "--witness"})
 """Options that consume all following arguments up to the next option."""
 
@@ -32,6 +33,18 @@ class HintingGroup(click.Group):
             words, hint = ", ".join(self.commands), GROUP_HINTS[ctx.info_name or ""]
             ctx.fail(f"`{ctx.info_name}` has no subcommand {args[0]!r}, only {words}; {hint}")
         return super().resolve_command(ctx, args)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        list_subcommands(self, ctx, formatter)
+
+
+def list_subcommands(
+    group: click.Group, ctx: click.Context, formatter: click.HelpFormatter
+) -> None:
+    """Write the subcommands for --help. Unlike click, wrap long summaries, and do not cut them."""
+    names = group.list_commands(ctx)
+    with formatter.section("Commands"):
+        formatter.write_dl([(n, group.commands[n].get_short_help_str(SUMMARY_MAX)) for n in names])
 
 
 class HintingCommand(click.Command):

@@ -1,31 +1,22 @@
 """Validates the configuration for `quorumdog run` and resolves it into the daemon's settings."""
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 from watchdog.cli.common.configured import loaded_or_exit, refuse, warn
-from watchdog.cli.members.stored import read_stored_state
-from watchdog.cli.setup.privileges import scheduling_problem, vip_problem
-from watchdog.config.errors import ConfigError, OptionProblem
+from watchdog.config.errors import ConfigError
 from watchdog.config.load import LoadedConfig
 from watchdog.config.local.addresses import find_node, machine_addresses
 from watchdog.config.local.files import (
-    check_warnings,
     hook_marks,
-    hook_warnings,
     key_fingerprint,
-    key_problems,
-    key_warnings,
-    pki_problems,
     socket_key,
 )
-from watchdog.config.local.membership import is_accepted, read_addresses, reconcile, version_of
-from watchdog.config.plan import digest_of, resolve
-from watchdog.config.postgresql import owner_of, postgresql_warnings
+from watchdog.config.plan import digest_of
+from watchdog.config.postgresql import owner_of
 from watchdog.config.reloading import options_of
-from watchdog.config.services.local import cgroup_problem, service_problems, service_warnings
 
 
 def plan_or_exit(
@@ -45,30 +36,26 @@ def plan_or_exit(
     warn(loaded.warnings)
     try:
         name = local_node(loaded, node)
-        _check_machine(loaded, name)
-        warn(loaded.locate(problem) for problem in key_warnings(loaded.config, os.environ))
-        warn(loaded.locate(problem) for problem in hook_warnings(loaded.config, name))
-        warn(loaded.locate(problem) for problem in check_warnings(loaded.config, name))
-        warn(loaded.locate(problem) for problem in postgresql_warnings(loaded.config, name))
-        warn(loaded.locate(problem) for problem in service_warnings(loaded.config, name))
-        plan = resolve(
-            loaded, name, env=os.environ, accept_membership=accept_membership, record=record
-        )
-        plan["source"] = source_of(loaded, settings)
-        fingerprint = key_fingerprint(loaded.config, os.environ)
-        plan["node_process"]["authkey_fingerprint"] = fingerprint
-        plan["node_process"]["hook_marks"] = hook_marks(loaded.config)
-        if plan["postgresql"] is not None:
-            plan["postgresql"]["uid"] = owner_of(plan["postgresql"]["data"])
-        memory = read_stored_state(plan)  # the node process handles a damaged state file
-        plan["node_process"]["stored_term"] = memory.term
-        plan["node_process"]["stored_list"] = version_of(memory.listed)
-        if is_accepted(plan, memory.members, memory.term, memory.listed):
-            plan["node_process"]["accept_membership"] = True
-        addresses = read_addresses(plan["data_dir"], plan["cluster_id"])
-        return reconcile(plan, memory.members, addresses, memory.listed)
     except ConfigError as error:
         refuse(error)
+    from watchdog.cli.setup.preflight import ConfigReport, preflight  # see `installation`
+
+    report = ConfigReport(loaded, name, is_here=True, accepts=accept_membership, is_start=True)
+    preflight(report)
+    if report.errors:
+        refuse(ConfigError(report.errors, report.exit_code))
+    warn(report.warnings)
+    plan = report.plan
+    assert plan is not None
+    plan["source"] = source_of(loaded, settings)
+    plan["node_process"] |= {
+        "authkey_fingerprint": key_fingerprint(loaded.config, os.environ),
+        "hook_marks": hook_marks(loaded.config),
+        "record": record,
+    }
+    if plan["postgresql"] is not None:
+        plan["postgresql"]["uid"] = owner_of(plan["postgresql"]["data"])
+    return plan, report.membership_warning
 
 
 def source_of(loaded: LoadedConfig, settings: Iterable[str]) -> dict[str, Any]:
@@ -89,22 +76,3 @@ def local_node(loaded: LoadedConfig, wanted: str | None) -> str:
     if problem is not None:
         warn([loaded.locate(problem)])
     return name
-
-
-def _check_machine(loaded: LoadedConfig, node: str) -> None:
-    found = [loaded.locate(problem) for problem in _machine_problems(loaded, node)]
-    if found:
-        raise ConfigError(found)
-
-
-def _machine_problems(loaded: LoadedConfig, node: str) -> Iterator[OptionProblem]:
-    yield from key_problems(loaded.config, os.environ)
-    yield from pki_problems(loaded.config)
-    yield from service_problems(loaded.config, node)
-    for problem in (
-        scheduling_problem(loaded.config),
-        vip_problem(loaded.config, node),
-        cgroup_problem(loaded.config, node),
-    ):
-        if problem is not None:
-            yield problem

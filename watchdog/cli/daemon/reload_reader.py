@@ -21,13 +21,15 @@ from typing import Any, Final
 from watchdog.cli.common.configured import flags_of
 from watchdog.cli.daemon.make_plan import source_of
 from watchdog.cli.daemon.restart_check import inspect_files
-from watchdog.cli.setup.check_file import RELOAD_VALIDATORS, ConfigReport
+from watchdog.cli.setup.check_file import RELOAD_VALIDATORS
+from watchdog.cli.setup.preflight import ConfigReport
 from watchdog.config import reloading
 from watchdog.config.errors import EXIT_INVALID, ConfigError, OptionProblem
 from watchdog.config.load import load
 from watchdog.config.local.files import (
     USER,
     hook_marks,
+    key_fingerprint,
     program_problems,
     socket_key,
     socket_key_warnings,
@@ -58,16 +60,30 @@ def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str,
     key = socket_key(checked.config, os.environ)
     return result.plan, {
         "code": 0,
-        "changes": _lines(result.changes),
+        "changes": _lines([*result.changes, *_file_changes(running, result.plan)]),
         "restart": _lines(result.restart),
         "warnings": _lines(checked.warnings),
-        "members": [
-            [row["name"], row["address"], row["weight"], row["witness"]]
-            for row in result.plan["node_process"]["file_members"]
-        ],
+        "members": _file_members(result.plan),
         "ipc_key": None if key is None else key.decode(),
         "files": inspect_files(running) if running.get("watched_files") else None,
     }
+
+
+def _file_members(plan: Mapping[str, Any]) -> list[tuple[str, str, int, bool]]:
+    rows = plan["node_process"]["file_members"]
+    return [(row["name"], row["address"], row["weight"], row["witness"]) for row in rows]
+
+
+def _file_changes(running: Mapping[str, Any], plan: Mapping[str, Any]) -> Iterator[str]:
+    """Describe edits of [nodes] and of the key file, which a reload reads but does not apply."""
+    if names := sorted({row[0] for row in {*_file_members(running)} ^ {*_file_members(plan)}}):
+        yield f"[nodes]: the file has changed for {', '.join(names)}"
+    before = running["source"].get("key") or running["node_process"]["authkey_fingerprint"]
+    if (now := plan["source"]["key"]) != before:
+        yield (
+            f"cluster.authkey_file: the file now has the key {now}, not {before}; "
+            "a reload does not change the key in use"
+        )
 
 
 def _refusal(error: ConfigError) -> dict[str, Any]:
@@ -109,6 +125,7 @@ def _next(running: Mapping[str, Any], checked: ConfigReport) -> reloading.Reload
     if checked.errors:
         raise ConfigError(checked.errors, EXIT_REFUSED)
     result = reloading.reloaded(running, wanted, checked.config)
+    result.plan["source"]["key"] = key_fingerprint(checked.config, os.environ)
     if len(json.dumps(result.plan)) > PLAN_SIZE_MAX:
         problem = OptionProblem(
             (), "is too large for the daemon", hint="use fewer or shorter checks"

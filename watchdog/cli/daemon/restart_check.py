@@ -14,13 +14,12 @@ from typing import Any, Final
 
 from watchdog.cli.common.configured import flags_of
 from watchdog.cli.members import stored
-from watchdog.cli.setup.check_file import RELOAD_VALIDATORS, ConfigReport, retired_key_problem
+from watchdog.cli.setup.preflight import ConfigReport, preflight, retired_key_problem
 from watchdog.config.errors import EXIT_UNREADABLE, ConfigDiagnostic, ConfigError
 from watchdog.config.load import LoadedConfig, validate
 from watchdog.config.local import files
 from watchdog.config.local.membership import ACCEPTED_FILE
 from watchdog.config.reloading import options_of
-from watchdog.guardian.programs.children import account_for
 from watchdog.plan.feed import FileFindings
 from watchdog.plan.model import PLAN_SIZE_MAX
 from watchdog.system.file_stamps import stamps_of
@@ -79,12 +78,9 @@ def _host_errors(loaded: LoadedConfig, running: Mapping[str, Any]) -> list[Confi
     """Return what would prevent a start on this machine, apart from the authkey file."""
     config, accepts = loaded.config, running["node_process"]["accept_membership"]
     report = ConfigReport(loaded, running["node"], is_here=True, accepts=accepts)
-    for validator in RELOAD_VALIDATORS:
-        validator(report)
+    preflight(report)
     if not report.errors:
         report.refuse(files.socket_key_warnings(config, os.environ))
-        if account_for(files.USER)[0]:
-            report.refuse(files.pki_warnings(config))
     file = config.cluster.authkey_file
     of_key = [*files.authkey_problems(file, os.environ), retired_key_problem(file)]
     ignored = [loaded.locate(problem) for problem in of_key]

@@ -4,7 +4,6 @@ The validated configuration is passed on in a memfd. The exec frees the memory u
 and the privileged (guardian) process never parses user input.
 """
 
-import importlib.util
 import json
 import os
 import sys
@@ -19,6 +18,7 @@ from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import fail
 from watchdog.cli.common.stderr import nonblocking_stderr
 from watchdog.cli.daemon.make_plan import plan_or_exit
+from watchdog.cli.setup import installation
 from watchdog.config.load import DEFAULT_FILE
 from watchdog.config.local import membership
 from watchdog.config.local.files import secret_files
@@ -28,7 +28,6 @@ from watchdog.system.file_stamps import stamps_of
 
 EXIT_REFUSED: Final = 2
 EXIT_FAILED: Final = 1
-PARTS: Final = ("guardian", "shell", "core", "wire")
 
 
 @click.command(cls=HintingCommand)
@@ -52,7 +51,8 @@ def command(
     Exit code: 0 stopped on request, 2 invalid configuration or membership, 3 the configuration file
     cannot be read, 1 any other failure.
     """
-    check_package()
+    installation.require_package(EXIT_FAILED)
+    installation.require_system_calls()
     path = Path(file).absolute()
     stamps = stamps_of([str(path)])  # before reading, so that no later edit is missed
     with nonblocking_stderr():
@@ -100,20 +100,6 @@ def store_addresses(plan: Mapping[str, Any]) -> str | None:
             "Until then a member whose address changes in the file is not noticed"
         )
     return None
-
-
-def check_package() -> None:
-    """Exit if PyPI's `watchdog` (a file monitor) has overwritten our package."""
-    has_ours = all(importlib.util.find_spec(f"watchdog.{part}") for part in PARTS)
-    if has_ours and importlib.util.find_spec("watchdog.observers") is None:
-        return
-    fail(
-        EXIT_FAILED,
-        "the package `watchdog` of this environment is (partly) another project's",
-        "why: PyPI's `watchdog` (file system events) installs into the same directory",
-        f"do:  {sys.executable} -m pip uninstall watchdog, then install quorumdog again;",
-        "     or give quorumdog an environment of its own: `make install`",
-    )
 
 
 def become_guardian(plan: Mapping[str, Any]) -> NoReturn:

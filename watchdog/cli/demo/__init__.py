@@ -19,6 +19,7 @@ import click
 from watchdog.cli.demo import journal, loopback, namespaces, scenario, temporary, timeline
 from watchdog.cli.demo.interrupt import Interrupt, InterruptedDemoError, TooLateError
 from watchdog.cli.demo.lab import LabError
+from watchdog.cli.setup import installation
 from watchdog.cli.setup.privileges import best_scheduling
 
 NAMES: Final = ("alpha", "beta", "gamma")
@@ -44,6 +45,7 @@ def command(
     Exit code: 0 if the cluster survived every fault with at most one VIP holder, 1 if not, 130 if
     interrupted.
     """
+    installation.require_system_calls()
     os.environ["PATH"] = os.environ.get("PATH", "") + SYSTEM_TOOLS
     is_local = on_loopback or os.geteuid() != 0
     if is_local and not enclosed and not stay:

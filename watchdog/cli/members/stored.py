@@ -28,6 +28,10 @@ class StoredState:
     """An error message if this user may not read the state file, otherwise ""."""
     listed: Membership | None = None
     """The full member list, which is stored once `quorumdog node` has been used."""
+    unsupported: str = ""
+    """An error message if this version cannot decode the record, otherwise ""."""
+    is_unfinished: bool = False
+    """Whether the members were accepted with --accept-membership, but are not in effect yet."""
 
 
 def read_stored_state(plan: Mapping[str, Any]) -> StoredState:
@@ -40,13 +44,20 @@ def read_stored_state(plan: Mapping[str, Any]) -> StoredState:
     loaded = slot_format.choose(raw, bytes.fromhex(plan["cluster_id"]), plan["node"])
     if loaded.fault is slot_format.SlotDamage.FOREIGN:
         return StoredState(foreign=f"{file} is not this node's: {loaded.detail}")
-    if loaded.payload is None or loaded.fault is not None:
+    if loaded.payload is None:
         return StoredState()
     try:
         record = unpack_record(loaded.payload)
-        return StoredState(record.members or None, record.term, listed=record.membership)
-    except RecordError:
+    except RecordError as error:
+        return StoredState(unsupported=f"{file} cannot be read by this version: {error}")
+    if loaded.fault is not None:
         return StoredState()
+    return StoredState(
+        record.members or None,
+        record.term,
+        listed=record.membership,
+        is_unfinished=bool(record.old_members),
+    )
 
 
 def _read(file: Path) -> bytes:

@@ -17,6 +17,7 @@ import click
 from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.common.configured import loaded_or_exit, refuse
 from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, find
+from watchdog.cli.setup import installation
 from watchdog.config.errors import ConfigError
 from watchdog.config.local.addresses import find_node, machine_addresses
 from watchdog.config.services.local import agent_problems, service_plan
@@ -40,6 +41,7 @@ def try_agent(
     settings: tuple[str, ...],
     socket: str | None,
 ) -> int:
+    installation.require_system_calls()
     loaded = loaded_or_exit(config, settings)
     known, nodes = loaded.config.service, loaded.config.nodes
     if name not in known:

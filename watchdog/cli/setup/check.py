@@ -4,8 +4,9 @@ from typing import Any, Final
 
 import click
 
-from watchdog.cli.common.hints import is_file
+from watchdog.cli.common.hints import is_file, list_subcommands
 from watchdog.cli.common.local import CONFIG_FILE, SOCKET_HELP, DaemonSocket, find
+from watchdog.cli.setup import installation
 
 NODE_HELP: Final = "The name of the local node; by default detected from its address."
 FILE_HELP: Final = "The configuration file."
@@ -27,6 +28,9 @@ class CheckGroup(click.Group):
             hint = f"to run a check: `quorumdog check test {args[0]}`"
             ctx.fail(f"`check` has no subcommand {args[0]!r}, only {words}; {hint}")
         return super().resolve_command(ctx, args)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        list_subcommands(self, ctx, formatter)
 
 
 @click.group(cls=CheckGroup, invoke_without_command=True)
@@ -53,6 +57,8 @@ def command(
     Exit code: 0 ok, 1 warnings (with --strict), 2 errors, 3 the file cannot be read.
     """
     if ctx.invoked_subcommand is None:
+        installation.require_package(installation.EXIT_REFUSED)
+        installation.require_system_calls()
         from watchdog.cli.setup.check_file import check_file
 
         check_file(file, node, settings, strict=strict, accepts=accept_membership)
@@ -73,6 +79,7 @@ def try_check(
 
     Exit code: 0 the check would be UP, 1 DOWN, 2 errors or no such check, 3 no file.
     """
+    installation.require_system_calls()
     from watchdog.cli.checks.check_test import run_check
 
     above = _above(ctx)

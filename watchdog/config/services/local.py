@@ -100,8 +100,7 @@ def service_problems(config: Config, node: str | None) -> Iterator[OptionProblem
 
 def cgroup_problem(config: Config, node: str | None) -> OptionProblem | None:
     error = service_groups.problem() if config.service and not _is_witness(config, node) else ""
-    what, _, hint = error.partition("; ")
-    return OptionProblem(("service",), what, "", hint) if error else None
+    return OptionProblem(("service",), error, "", service_groups.REMEDY) if error else None
 
 
 def agent_problems(name: str, service: ServiceConfig) -> Iterator[OptionProblem]:

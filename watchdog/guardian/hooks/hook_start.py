@@ -167,8 +167,12 @@ def problem(plan: Plan, argv: tuple[str, ...], account: users.Account | None) ->
     """Return why a hook cannot be started, with the remedy, or ""."""
     if plan.hooks.user and not account:
         return f"hooks.user: there is no user {plan.hooks.user}"
-    owners = {0, os.geteuid()} | ({account.uid} if account else set())
-    return hook_files.problem(argv, owners, account)
+    return hook_files.problem(argv, trusted_owners(account), account)
+
+
+def trusted_owners(account: users.Account | None) -> set[int]:
+    """Return the uids that may own a hook that runs as `account`."""
+    return {0, os.geteuid()} | ({account.uid} if account else set())
 
 
 def command(

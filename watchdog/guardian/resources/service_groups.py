@@ -24,10 +24,8 @@ from watchdog.timing.instant import MS
 
 PREFIX: Final = "quorumdog-services-"
 USUAL_MOUNT: Final = "/sys/fs/cgroup"
-NEEDED: Final = (
-    "services need cgroups, so that all their processes can be killed, but {}; "
-    "run quorumdog as root, and give a container a writable cgroup2"
-)
+NEEDED: Final = "services need cgroups, so that all their processes can be killed, but {}"
+REMEDY: Final = "run quorumdog as root, and give a container a writable cgroup2"
 PERMIT: Final = "permit-"
 HELD: Final = "held-"
 SLASH: Final = "|"
@@ -51,8 +49,9 @@ def provide() -> str:
         try:
             libc.mount("cgroup2", USUAL_MOUNT, options)
         except OSError as error:
-            return NEEDED.format(f"cgroup2 cannot be mounted: {error.strerror}")
-    return problem()
+            return NEEDED.format(f"cgroup2 cannot be mounted: {error.strerror}; {REMEDY}")
+    why = problem()
+    return why and f"{why}; {REMEDY}"
 
 
 def problem() -> str:

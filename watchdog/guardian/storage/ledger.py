@@ -41,7 +41,7 @@ class LedgerFile:
         self._server_path = os.path.join(data_dir, SERVER)
         self._server: str | None = None
         """The stored list of the server and services to kill after a crash; None if unknown."""
-        self._node = node
+        self._cluster_id, self._node = cluster_id, node
         self._file = SlotFile(lambda: open_own(self.path), cluster_id, node)
 
     def load(self) -> tuple[LedgerRecord, str]:
@@ -51,14 +51,18 @@ class LedgerFile:
         server, services = split_targets(self._server)
         return ledger._replace(server=server, has_services=bool(services)), note
 
-    def _load(self) -> tuple[LedgerRecord, str]:
+    def verify(self) -> None:
+        """Raise LedgerError if `load` would refuse an existing file. Writes nothing."""
+        if not os.path.lexists(self.path):
+            return
         try:
-            loaded = self._file.load()
+            with open(open_own(self.path), "rb") as file:
+                raw = file.read(slot_format.FILE_SIZE)
         except OSError as error:
-            self._file.close()
             raise LedgerError(f"cannot use {self.path}: {_explain(error)}") from None
-        with contextlib.suppress(OSError):  # so that later writes succeed on a full disk
-            os.posix_fallocate(self._file.descriptor(), 0, slot_format.FILE_SIZE)
+        self._refuse_foreign(slot_format.choose(raw, self._cluster_id, self._node))
+
+    def _refuse_foreign(self, loaded: slot_format.SlotContents) -> None:
         if loaded.fault is slot_format.SlotDamage.FOREIGN:
             raise LedgerError(
                 f"{self.path}: {loaded.detail}; this node is {self._node}: give it its own "
@@ -71,6 +75,16 @@ class LedgerFile:
                 "another version of quorumdog wrote it; run that one, or remove the file if "
                 "its VIPs are off and no hook is pending"
             )
+
+    def _load(self) -> tuple[LedgerRecord, str]:
+        try:
+            loaded = self._file.load()
+        except OSError as error:
+            self._file.close()
+            raise LedgerError(f"cannot use {self.path}: {_explain(error)}") from None
+        with contextlib.suppress(OSError):  # so that later writes succeed on a full disk
+            os.posix_fallocate(self._file.descriptor(), 0, slot_format.FILE_SIZE)
+        self._refuse_foreign(loaded)
         if loaded.fault is slot_format.SlotDamage.DAMAGED:
             # The newest record may be the damaged one. So the epoch is only a lower bound, and the
             # de-escalation hook may still have to run.

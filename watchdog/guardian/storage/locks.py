@@ -69,9 +69,14 @@ def _write_owner(fd: int, owner: str) -> None:
 
 def is_running(data_dir: str) -> bool:
     """Return True if a guardian holds the lock of this data directory; False if unknown."""
+    return is_held(data_dir, GUARDIAN_LOCK)
+
+
+def is_held(directory: str, name: str) -> bool:
+    """Return True if a process holds this lock file exclusively; False if unknown."""
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
     try:
-        fd = os.open(os.path.join(data_dir, GUARDIAN_LOCK), flags)
+        fd = os.open(os.path.join(directory, name), flags)
     except OSError:
         return False
     try:

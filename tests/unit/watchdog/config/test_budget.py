@@ -58,16 +58,16 @@ def test_every_profile_has_the_outage_of_the_table(
         (
             "",
             (
-                "kernel gate: counted, where it works; a lease renewal may "
-                "open it within 0.20 s (ticket)"
+                "kernel gate: used if the kernel supports it; each lease renewal must "
+                "reach it within 0.20 s"
             ),
         ),
-        ('gate = "nft"', "kernel gate: counted, on every node, or it refuses to start; "),
+        ('gate = "nft"', "kernel gate: required on every node; "),
         (
             'gate = "none"',
             "kernel gate: none; a frozen machine may still answer for the VIP after `hard`",
         ),
-        (NORMAL, "a lease renewal may open it within 0.49 s (ticket)"),
+        (NORMAL, "each lease renewal must reach it within 0.49 s"),
         ("", "hardware watchdog: none"),
         (WATCHED, "hardware watchdog: /dev/watchdog resets a coordinator that has stalled"),
         (

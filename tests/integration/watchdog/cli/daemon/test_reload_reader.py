@@ -95,3 +95,15 @@ def test_a_flaw_in_a_program_that_can_start_is_only_a_warning(tmp_path: Path) ->
     script.write_bytes(b"#!/bin/sh\n# a comment\r\ntrue\n")
     configured(tmp_path, f'[check.web]\ncommand = ["/bin/sh", "{script}"]')
     assert any(str(script) in line for line in reread(running)[1]["warnings"])
+
+
+def test_an_edit_of_the_nodes_or_a_new_key_file_is_reported_once(tmp_path: Path) -> None:
+    """Otherwise `reload` would print that no option has changed."""
+    running = started(tmp_path)
+    file = Path(configured(tmp_path, key=bytes(range(3, 250, 5))[:32]))
+    file.write_text(file.read_text().replace("127.0.0.3", "127.0.0.4"))
+    plan, report = reread(running)
+    nodes, key = report["changes"]
+    assert nodes == "[nodes]: the file has changed for w"
+    assert key.startswith("cluster.authkey_file: the file now has the key ")
+    assert reread(plan)[1]["changes"] == []

@@ -6,6 +6,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from tests.unit.watchdog.cli.runs import run
 from watchdog.cli import main
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import RepeatedOptionsCommand, once
@@ -119,3 +120,8 @@ def command(vip: tuple[str, ...], name: str) -> None:
 def test_each_word_belongs_to_the_option_before_it(words: list[str], printed: str) -> None:
     """This applies only to options that accept several words."""
     assert printed in CliRunner().invoke(command, words).output
+
+
+@pytest.mark.parametrize("group", ["check", "key", "node", "service", "hook"])
+def test_the_summaries_of_subcommands_are_not_cut_off(group: str) -> None:
+    assert "..." not in run(group, "--help").stdout.partition("Commands:")[2]

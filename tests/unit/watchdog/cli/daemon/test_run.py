@@ -5,26 +5,7 @@ from pathlib import Path
 
 import pytest
 
-import watchdog
-from watchdog.cli.daemon.run import check_package, store_addresses
-
-
-def test_an_intact_package_passes() -> None:
-    check_package()
-
-
-def test_the_pypi_watchdog_package_is_refused_with_a_remedy(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """PyPI's `watchdog` installs its modules into the same directory."""
-    (tmp_path / "observers.py").touch()
-    monkeypatch.setattr(watchdog, "__path__", [*watchdog.__path__, str(tmp_path)])
-    with pytest.raises(SystemExit) as caught:
-        check_package()
-    assert caught.value.code == 1
-    said = capsys.readouterr().err
-    assert "pip uninstall watchdog" in said
-    assert "make install" in said
+from watchdog.cli.daemon.run import store_addresses
 
 
 def test_data_directory_is_created_and_member_addresses_are_stored(tmp_path: Path) -> None:

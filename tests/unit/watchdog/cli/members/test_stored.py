@@ -31,6 +31,7 @@ def write_state(folder: Path, members: tuple[tuple[str, int], ...] = MEMBERS) ->
     slot = slot_format.encode(1, pack_record(record), cluster_id("c"), "a")
     raw = slot + bytes(slot_format.FILE_SIZE - len(slot))
     (folder / "state").write_bytes(raw)
+    (folder / "state").chmod(0o600)
     return raw
 
 

@@ -1,0 +1,63 @@
+"""Finds ports, run directories and VIPs of this node that another running program uses.
+
+The results are meaningful only while this node's own daemon is stopped (`is_active`).
+"""
+
+import errno
+import os
+import socket
+from collections.abc import Iterator
+from typing import Final
+
+from watchdog.cli.common import running
+from watchdog.config.errors import OptionProblem
+from watchdog.guardian.storage import locks
+from watchdog.plan.model import NodePlan, Plan
+
+OWN_FILE: Final = "stop the other daemon, or use `quorumdog init --name NAME` for a second cluster"
+
+
+def is_active(node: NodePlan) -> bool:
+    """Return whether the daemon of this data directory runs, or has left processes behind."""
+    return locks.is_running(node.data_dir) or locks.is_held(node.data_dir, locks.NODE_LOCK)
+
+
+def runs_elsewhere(node: NodePlan) -> bool:
+    """Return whether this node's daemon runs with the same port and other directories."""
+    return any(
+        (one.cluster, one.node, one.socket.name)
+        == (node.cluster, node.name, os.path.basename(node.ipc.path))  # noqa: PTH119 a string
+        for one in running.daemons()
+    )
+
+
+def port_problem(node: NodePlan) -> OptionProblem | None:
+    """Report if the port for the other nodes cannot be bound, for TCP or UDP."""
+    family = socket.AF_INET6 if ":" in node.listen else socket.AF_INET
+    for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
+        try:
+            with socket.socket(family, kind) as trial:
+                # Two simultaneous trials must not conflict with each other.
+                trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                trial.bind((node.listen, node.port))
+        except OSError as error:
+            if error.errno != errno.EADDRNOTAVAIL:  # the daemon waits for its address
+                reason = (error.strerror or str(error)).lower()
+                return OptionProblem(
+                    ("cluster", "port"),
+                    f"cannot listen on {node.listen} port {node.port}: {reason}",
+                    hint=f"see `ss -ltunp sport = {node.port}`, or set [cluster] port on all nodes",
+                )
+    return None
+
+
+def other_daemons(plan: Plan) -> Iterator[OptionProblem]:
+    """Report the run directory and the VIPs, if another daemon on this machine has locked them."""
+    run_dir = plan.node.run_dir
+    if locks.is_held(run_dir, locks.RUN_LOCK):
+        what = f"another quorumdog runs with this run directory: {run_dir}"
+        yield OptionProblem(("cluster", "run_dir"), what, "", OWN_FILE)
+    for vip in plan.held_vips:
+        if locks.is_reserved(vip):
+            what = f"another quorumdog on this machine has the VIP {vip.address}"
+            yield OptionProblem(("vip", vip.name, "address"), what, "", OWN_FILE)
