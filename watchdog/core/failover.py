@@ -86,6 +86,11 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
         "{node} cannot serve a VIP",
         "check `ip link` on {node}, the cable and the switch",
     ),
+    FailoverCode.KEEPER_DOWN: (
+        Impact.VOTE,
+        "{node} cannot take part in a PostgreSQL failover",
+        "see quorumdog's log on {node}, or restart quorumdog there",
+    ),
     FailoverCode.RUNNER_DOWN: (
         Impact.LEAD,
         "{node} cannot manage services or fencing",
@@ -156,6 +161,7 @@ POSTGRESQL_IMPACTS: Final = {
 NO_WAL_POSITION: Final = (
     FailoverCode.UNREACHABLE,
     FailoverCode.NOT_FOLLOWING,
+    FailoverCode.KEEPER_DOWN,
     *(
         POSTGRESQL_PREFIX + code
         for code in (
@@ -250,7 +256,10 @@ def voting_quorum(core: CoreStatus) -> QuorumStatus:
     voters = [
         row["name"]
         for row in reached
-        if all(one.impact is not Impact.VOTE for one in _of_member(row, Workloads()))
+        if not any(
+            one.impact is Impact.VOTE and one.code != FailoverCode.KEEPER_DOWN
+            for one in _of_member(row, Workloads())
+        )
     ]
     if len(voters) == len(reached) or all(row["state"] == State.LOADING.value for row in reached):
         return core["quorum"]

@@ -157,7 +157,7 @@ class NodeDaemon:
             Path(plan.node.data_dir),
             self._inbox,
             is_coordinator=lambda: self._summary().coordinator == plan.node.name,
-            is_runner_missing=self._lifecheck.is_runner_missing,
+            overdue_managers=self._lifecheck.overdue_managers,
         )
         self._history = HistoryLink(inputs.questions)
         routes = MessageRouter(self._peers, self._datagrams, self._paths, _boot_ns)

@@ -33,6 +33,7 @@ class FailoverCode(StrEnum):
     CANNOT_ESCALATE = "cannot_escalate"
     HOOK_FAILED = "hook_failed"
     VIP_LINK_DOWN = "vip_link_down"
+    KEEPER_DOWN = "keeper_down"
     RUNNER_DOWN = "runner_down"
     AGENT_UNUSABLE = "agent_unusable"
     SERVICE_FAILED = "service_failed"

@@ -41,6 +41,7 @@ from watchdog.plan.model import Plan
 from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.views.health import LifecheckState
+from watchdog.status.failover import FailoverCode
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
@@ -53,8 +54,8 @@ FRESH_S: Final = 0.1
 CHANGE_S: Final = 3.0
 START_S: Final = 10.0
 """Grace period after start-up during which a missing health-check process causes no warning."""
-RUNNER_SILENT_S: Final = 8.0
-"""When the service manager counts as missing. It repeats its report every 5 s."""
+MANAGER_SILENT_S: Final = 8.0
+"""When a resource manager counts as missing for a failover. It repeats its report every 5 s."""
 REPLACED: Final = "another lifecheck of this node has registered since"
 NOT_RUNNING: Final = "the built-in lifecheck does not run here"
 NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
@@ -108,7 +109,9 @@ class HealthRegistry:
         """Whether any health-checking client has reported to this process."""
         self._began_ns = clock.now().boot_ns
         self._has_builtin_reported = False
-        self._runner_due_ns = self._began_ns + int(START_S * SECOND)
+        managers = filter(None, (self.resources.keeper, self.resources.runner))
+        self._due_ns = dict.fromkeys(managers, self._began_ns + int(START_S * SECOND))
+        """The BOOTTIME by which each resource manager must have sent its next report."""
 
     def start(self) -> None:
         """Start the timeout for the PostgreSQL manager's first report. Needs a running loop."""
@@ -266,8 +269,8 @@ class HealthRegistry:
         ]
 
     def _heard(self, source: HealthClient) -> None:
-        if source.id == self.resources.runner:
-            self._runner_due_ns = clock.now().boot_ns + int(RUNNER_SILENT_S * SECOND)
+        if source.id in self._due_ns:
+            self._due_ns[source.id] = clock.now().boot_ns + int(MANAGER_SILENT_S * SECOND)
 
     def _extend(self, source: HealthClient, valid_ms: int) -> None:
         self._heard(source)
@@ -470,9 +473,14 @@ class HealthRegistry:
             return [keeper.reason, *advice] if keeper.reason else advice
         return [NO_KEEPER] if self.resources.keeper else []
 
-    def is_runner_missing(self) -> bool:
-        """Return True if this node has a service manager, and its report is overdue."""
-        return self.resources.runner is not None and clock.now().boot_ns >= self._runner_due_ns
+    def overdue_managers(self) -> list[FailoverCode]:
+        """Return a failover problem for each resource manager whose report is overdue."""
+        now_ns, runner = clock.now().boot_ns, self.resources.runner
+        return [
+            FailoverCode.RUNNER_DOWN if name == runner else FailoverCode.KEEPER_DOWN
+            for name, due_ns in self._due_ns.items()
+            if now_ns >= due_ns
+        ]
 
     def _manager_warnings(self) -> list[str]:
         runner = self.resources.runner

@@ -1,4 +1,4 @@
-"""Periodically tests whether this node could store a vote, and whether its service runner works.
+"""Periodically tests whether this node could store a vote, and whether its resource managers work.
 
 The disk is tested as a vote uses it: by overwriting one block of an open file in `data_dir` and
 flushing it. The test runs in a thread, and at most one such thread exists. A coordinator does not
@@ -31,8 +31,10 @@ HUNG_RETRIES: Final = 6
 SLOW_MS: Final = 100
 SLOW_SAMPLES: Final = 3
 """How many consecutive flushes must be slow. A single one is normal on a busy machine."""
-RUNNER_SAMPLES: Final = 2
-"""How many consecutive tests must miss the service runner: this process may have stalled."""
+MANAGER_TEXTS: Final = {
+    FailoverCode.KEEPER_DOWN: "the keeper process is not running or hangs",
+    FailoverCode.RUNNER_DOWN: "the service runner is not running or hangs",
+}
 BLOCK_SIZE: Final = 512
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 BAD_PATH: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.EISDIR)
@@ -118,7 +120,8 @@ class SelfTestHistory:
         self._slow: list[int] = []
         """The durations in ms of the latest flushes, as long as all of them were slow."""
         self._shown_ms = 0
-        self._runner_misses = 0
+        self._overdue: list[FailoverCode] = []
+        self._missing: list[FailoverCode] = []
 
     def sampled(self, sample: DiskSample) -> None:
         self._sample = sample
@@ -133,14 +136,16 @@ class SelfTestHistory:
         text = f"a write to {self._directory} takes more than {HUNG_RETRIES * RETRY_S:g} s"
         self.sampled(DiskSample(FailoverCode.DISK_HUNG, text))
 
-    def runner_seen(self, *, is_missing: bool) -> None:
-        self._runner_misses = self._runner_misses + 1 if is_missing else 0
+    def managers_seen(self, overdue: list[FailoverCode]) -> None:
+        """Count a manager as missing if it is overdue twice: this process may have stalled."""
+        self._missing = [code for code in overdue if code in self._overdue]
+        self._overdue = overdue
 
     @property
     def is_settled(self) -> bool:
         """False while a result needs confirmation, or a failure should be retested soon."""
         is_failing = self._sample.code not in (None, FailoverCode.DISK_FULL)
-        return not (is_failing or self._runner_misses or 0 < len(self._slow) < SLOW_SAMPLES)
+        return not (is_failing or self._overdue or 0 < len(self._slow) < SLOW_SAMPLES)
 
     @property
     def findings(self) -> tuple[tuple[str, str], ...]:
@@ -148,13 +153,12 @@ class SelfTestHistory:
         if self._shown_ms:
             text = f"a flush in {self._directory} takes about {self._shown_ms} ms"
             found.append((FailoverCode.DISK_SLOW, text))
-        if self._runner_misses >= RUNNER_SAMPLES:
-            found.append((FailoverCode.RUNNER_DOWN, "the service runner is not running or hangs"))
+        found += [(code, MANAGER_TEXTS[code]) for code in self._missing]
         return tuple((code.value, text) for code, text in found)
 
 
 class SelfTest:
-    """Runs the tests of `directory` and of the service runner, and reports changes to the core."""
+    """Tests `directory` and the resource managers, and reports changed results to the core."""
 
     def __init__(
         self,
@@ -162,14 +166,14 @@ class SelfTest:
         inbox: Inbox,
         *,
         is_coordinator: Callable[[], bool],
-        is_runner_missing: Callable[[], bool],
+        overdue_managers: Callable[[], list[FailoverCode]],
         disk: Disk = DISK,
     ) -> None:
         self._probe = DiskProbe(directory, disk)
         self._history = SelfTestHistory(directory)
         self._inbox = inbox
         self._is_coordinator = is_coordinator
-        self._is_runner_missing = is_runner_missing
+        self._overdue_managers = overdue_managers
         self._last: SelfTested | None = None
 
     async def run(self) -> None:
@@ -203,7 +207,7 @@ class SelfTest:
             loop.call_soon_threadsafe(result.set_result, sample)
 
     def _publish(self) -> None:
-        self._history.runner_seen(is_missing=self._is_runner_missing())
+        self._history.managers_seen(self._overdue_managers())
         event = SelfTested(self._history.findings)
         if event != self._last:
             self._last = event

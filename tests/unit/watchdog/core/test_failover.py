@@ -183,6 +183,13 @@ def test_a_dead_runner_loses_its_vote_only_with_fencing() -> None:
     assert cluster.line(Workloads(has_fence=True)).startswith("NOT READY: c cannot manage")
 
 
+def test_a_failover_needs_the_keeper_of_the_witness() -> None:
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.finds("c", "keeper_down")
+    assert cluster.line() == "NOT READY: c cannot take part in a PostgreSQL failover: why"
+    assert voting_quorum(cluster.status("b"))["have"] == 3
+
+
 def test_a_joint_member_list_needs_both_quorums() -> None:
     status = SelfTestedCluster(THREE).status("a")
     status["votes"].append({"a": 1, "b": 1})

@@ -1,4 +1,4 @@
-"""The periodic self-test reports lasting faults of the disk and the runner, and nothing else."""
+"""The periodic self-test reports lasting faults of the disk and the managers, and nothing else."""
 
 import asyncio
 import errno
@@ -11,6 +11,7 @@ import pytest
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors import self_test
 from watchdog.shell.monitors.self_test import DiskProbe, DiskSample, SelfTest, SelfTestHistory
+from watchdog.status.failover import FailoverCode
 from watchdog.system.slot_file import Disk
 
 
@@ -90,12 +91,12 @@ def test_only_a_lasting_slowness_is_reported_and_its_figure_is_steady() -> None:
     assert findings_after(252, 900, 260, 2) == ()
 
 
-def test_a_runner_that_is_missed_once_is_not_reported() -> None:
+def test_a_manager_that_is_missed_once_is_not_reported() -> None:
     history = SelfTestHistory(Path("/data"))
-    for is_missing in (True, False, True):
-        history.runner_seen(is_missing=is_missing)
+    for overdue in ([FailoverCode.RUNNER_DOWN], [], [FailoverCode.RUNNER_DOWN]):
+        history.managers_seen(overdue)
     assert (history.findings, history.is_settled) == ((), False)
-    history.runner_seen(is_missing=True)
+    history.managers_seen([FailoverCode.KEEPER_DOWN, FailoverCode.RUNNER_DOWN])
     assert [code for code, _ in history.findings] == ["runner_down"]
 
 
@@ -112,7 +113,7 @@ def test_a_hung_disk_is_reported_without_blocking_the_event_loop(data, monkeypat
         return [code for code, _ in event.findings]
 
     async def story() -> None:
-        test = SelfTest(data, inbox, is_coordinator=bool, is_runner_missing=bool, disk=disk)
+        test = SelfTest(data, inbox, is_coordinator=bool, overdue_managers=list, disk=disk)
         async with asyncio.TaskGroup() as group:
             task = group.create_task(test.run())
             assert await next_codes() == []
