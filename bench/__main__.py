@@ -23,6 +23,7 @@ from bench import (
     report,
     scale,
     services,
+    slow_disks,
 )
 from bench.ha import measure as ha
 from bench.peers import measure as peers
@@ -84,6 +85,9 @@ MORE: Final = {
     "peers": Part(_peers, peers_table.text),
     "services": Part(lambda chosen: services.measure(chosen.reps or services.REPS), services.table),
     "postgres ha": Part(_ha, ha.table),
+    "slow disks": Part(
+        lambda chosen: slow_disks.measure(chosen.reps or slow_disks.REPS), slow_disks.table
+    ),
 }
 PARTS: Final = (*failover.FAULTS, "idle", "status", *MORE)
 

@@ -84,12 +84,16 @@ class Disk:
         self.node_file = File()
         self.guardian_file = File()
         self.is_slow = False
+        self.sync_range_ns: tuple[int, int] | None = None
+        """The shortest and longest sync of a disk that is permanently slow."""
         self.fails = False
         self.mounts = 0
         """Number of power cuts. A write from before a power cut never returns."""
 
     def fsync_ns(self) -> int:
         """How long the next fdatasync takes: 1 to 12 ms, or 50 ms to 2 s on a slow disk."""
+        if self.sync_range_ns:
+            return self._rng.randint(*self.sync_range_ns)
         if self.is_slow:
             return self._rng.randrange(50 * MS, 2000 * MS)
         return min(12 * MS, MS + int(self._rng.expovariate(1 / (3 * MS))))

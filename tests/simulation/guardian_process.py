@@ -88,6 +88,7 @@ class GuardianProcess:
         self._slot = loaded.next_slot
         self._seq = loaded.seq
         self._is_sound = loaded.fault is not slot_format.SlotDamage.DAMAGED
+        self._payload = b""
         ledger = act.LedgerRecord(0, False)
         if loaded.payload is not None:
             ledger = act.LedgerRecord(*LEDGER.unpack(loaded.payload))
@@ -427,11 +428,15 @@ class GuardianProcess:
 
     def _save(self, ledger: act.LedgerRecord) -> None:
         """Write the slots in turn, or both after damage or a failure, as the product does."""
-        copies = 1 if self._is_sound else slot_format.SLOTS
-        self._is_sound = False
         self.machine.stored_server = ledger.server
         self.machine.stored_services = ledger.has_services
-        self._write(LEDGER.pack(ledger.last_epoch, ledger.dirty), copies)
+        payload = LEDGER.pack(ledger.last_epoch, ledger.dirty)
+        if self._is_sound and payload == self._payload:  # server and services need no sync
+            self._answer(act.LedgerSaved(True, ""))
+            return
+        copies = 1 if self._is_sound else slot_format.SLOTS
+        self._is_sound, self._payload = False, payload
+        self._write(payload, copies)
 
     def _write(self, payload: bytes, copies: int) -> None:
         disk = self.machine.disk

@@ -84,6 +84,8 @@ class Machine:
         """How the guardian resets the machine if it cannot go off."""
         self.sentinel: SentinelProcess | None = None
         self.hook_fails = 0
+        self.hook_lengths: tuple[float, ...] = (0.3, 1.0, 1.5)
+        """The possible upper limits for a de-escalation hook, as multiples of its timeout."""
         self.stopped = False
         """The operator has stopped the service, so it is not restarted."""
         self._boots = 0
@@ -319,7 +321,9 @@ class Machine:
         """How long a hook runs, and whether it succeeds."""
         rng = self.rng
         if action.kind is act.HookKind.DE_ESCALATION:
-            return int(rng.choice((0.3, 1.0, 1.5)) * rng.random() * self.file.timing.deesc_ns), True
+            return int(
+                rng.choice(self.hook_lengths) * rng.random() * self.file.timing.deesc_ns
+            ), True
         if self.hook_fails:
             self.hook_fails -= 1
             return rng.choice((10 * MS, 3 * self.file.timing.escalation_timeout_ns)), False

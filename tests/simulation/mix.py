@@ -139,6 +139,8 @@ class Mix:
     """With `has_services`: the nodes run the database server as well."""
     has_keeper: bool = False
     """Whether work must stop cleanly before a planned resignation."""
+    stays_slow: bool = False
+    """Whether some disks need up to 3 s for each sync after the last round has been healed."""
 
     @property
     def timing(self) -> Timing:
@@ -200,6 +202,7 @@ def draw(seed: int, *, profile: str | None = None, topology: str | None = None) 
         has_services=Random(f"services/{seed}").random() < 0.4,
         has_both=Random(f"both/{seed}").random() < 0.5,
         has_keeper=Random(f"keeper/{seed}").random() < 0.5,
+        stays_slow=Random(f"slow/{seed}").random() < 0.3,
     )
     if "membership edit" in kinds and mix.topology != "3":
         mix = replace(mix, kinds=tuple(k for k in kinds if k != "membership edit") or kinds)

@@ -12,6 +12,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from watchdog.core.election import voter as voter_module
+from watchdog.core.election.advance_votes import AdvanceVotes
 from watchdog.core.election.bootstrap import Bootstrap
 from watchdog.core.election.candidacy import Candidacy
 from watchdog.core.election.guardian_state import GuardianState, LeaseRound
@@ -87,6 +88,18 @@ def _vote_not_saved(right: Function) -> Function:
         return (ledger.term, ledger.voted_for) == (term, node)
 
     return holds_vote
+
+
+def _never(_: Function) -> Function:
+    return lambda *_: False
+
+
+def _not_extended_while_saving(right: Function) -> Function:
+    def extend(lead: Leadership, start: LeaseRound) -> None:
+        if lead.was_on:
+            right(lead, start)
+
+    return extend
 
 
 def _short_promise(right: Function) -> Function:
@@ -464,6 +477,17 @@ PLANTS: Final = (
         "checks in a pause",
     ),
     Plant("promise ignored", Voter, "may_promise", _promise_ignored, "a vote asked too late"),
+    Plant("no patience with slow voters", Candidacy, "_is_supported", _never, "slow disks"),
+    Plant(
+        "no lease renewal while the epoch is written",
+        Leadership,
+        "_extend",
+        _not_extended_while_saving,
+        "slow disks",
+    ),
+    Plant(
+        "release before the votes are stored", AdvanceVotes, "is_complete", _always, "slow disks"
+    ),
     Plant("no sit-out", Voter, "is_sitting_out", _no_sit_out),
     Plant("vote not saved", StableStore, "holds_vote", _vote_not_saved),
     Plant("promise shorter than hard", Voter, "promise_left_ns", _short_promise),

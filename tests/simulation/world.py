@@ -22,6 +22,7 @@ from tests.simulation.members import RecoveryOperator
 from tests.simulation.mix import Mix
 from tests.simulation.network import REDIAL_MAX_NS, Network
 from tests.simulation.operator_faults import WORK_MAX_MS
+from tests.simulation.slow_disks import START_SYNCS, SYNC_MAX_NS, slow_down
 from watchdog.core.health.vip_links import USABLE
 from watchdog.core.maintenance import DRAIN
 from watchdog.core.members.membership import Membership
@@ -99,6 +100,8 @@ class World:
             self._watch_conduct()
         self.is_faulting = False
         self.heals = 0
+        self._sync_ns = 0
+        """The longest sync of the disks that stay slow after healing; 0 if none does."""
         self.is_edited = False
         self.escalation_failed = False
         self.live_after_ns: list[int] = []
@@ -166,12 +169,15 @@ class World:
 
     def run(self) -> None:
         """Run all rounds."""
-        for _ in range(self.mix.rounds):
+        for number in range(1, self.mix.rounds + 1):
             self.is_faulting = True
             self.heap.after(self._gap(), self._nemesis)
             self.advance(self.mix.phase_ns)
             self.is_faulting = False
             self.heal()
+            if number == self.mix.rounds and self.mix.stays_slow:
+                self._sync_ns = SYNC_MAX_NS
+                slow_down(self.voters, self.rng, SYNC_MAX_NS)
             self.expect_progress()
 
     def advance(self, duration: int) -> None:
@@ -275,10 +281,12 @@ class World:
         self._wait_for_drains()
         timing = self.slowest
         bound = liveness_bound(timing, escalation_failed=self.escalation_failed)
+        disks_ns = START_SYNCS * self._sync_ns
+        bound += disks_ns
         self._caretaker.help_after_losses(bound)
         self.live_after_ns.append(self._wait_for_holder(bound))
         self.advance(timing.promise_ns + SECOND)
-        settled = timing.promise_ns + timing.window_ns + 2 * SECOND
+        settled = timing.promise_ns + timing.window_ns + 2 * SECOND + disks_ns
         self._wait_for_holder(bound if self.escalation_failed else settled)
         self._expect_one_coordinator()
 

@@ -24,6 +24,10 @@ CLAIM_SIZE: Final = 22
 """Size of a VIP probe answer: MAC address (6 bytes) and VIP (16 bytes, IPv4-mapped if IPv4)."""
 CLAIMS_MAX: Final = 11
 RECORDS_SIZE_MAX: Final = 1024
+STORE_EPOCH: Final = 1 << 63
+"""A flag in the request ID of CheckReady. The other bits are the epoch in which this node expects
+to add the VIPs, or 0 for none. The guardian writes it to disk and then replies. An older guardian
+treats the request as an ordinary check."""
 _INC_SIZE: Final = 16
 
 

@@ -8,7 +8,7 @@ from watchdog.core.effects import Exit, HardState
 from watchdog.core.election.bootstrap import Bootstrap
 from watchdog.core.election.candidacy import Candidacy
 from watchdog.core.election.guardian_state import GuardianState
-from watchdog.core.election.handover import Handover
+from watchdog.core.election.handover import Handover, TransferOffer
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.election.preparation import HandoverPreparation
 from watchdog.core.election.stable_store import StableStore
@@ -96,6 +96,17 @@ class NodeComponents:
         self.leadership = Leadership(self.ctx, self.eligibility, self.probe, ballot, now)
         self.out.log("elected", term=ballot.term, votes=",".join(sorted(ballot.votes)))
         self.leadership.beacon(now)
+
+    def hand_over(self, offer: TransferOffer, now: Instant) -> None:
+        """Resign gracefully in favour of the node that has accepted `offer`."""
+        self.leave(
+            offer.reason,
+            now,
+            offer.target if offer.is_named or not self.preparation.is_needed else None,
+            is_asked=offer.asker is not None or offer.is_ordered,
+            must=self.eligibility.is_stopping,
+            is_pausable=offer.is_pausable,
+        )
 
     def leave(
         self,

@@ -89,6 +89,10 @@ class Hello:
     """The state that the sender's main resource manager (PostgreSQL's, if any) publishes."""
     work: tuple[MaintenanceEntry, ...] | None = None
     """The sender's maintenance entries; None if its version does not support them."""
+    successor: str | None = None
+    """The sender leads, and asks the voters to store a vote for this node in the next term."""
+    stored_for: str | None = None
+    """The successor for which the sender has stored such a vote, or ""; None before 0.3.0."""
     heir: bool = False
     """The sender will be eligible once the coordinator has stopped its workloads."""
     rotates: bool = False

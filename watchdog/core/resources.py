@@ -50,7 +50,8 @@ class ResourceManagers:
             self._promoted = max(self._promoted, event.completed)
         elif event.completed > self._fenced:
             self._fenced = event.completed
-            self._promote_by_ns = now.boot_ns + self._ctx.settings.consent_wait_ns
+            wait_ns = self._ctx.store.stretched(self._ctx.settings.consent_wait_ns)
+            self._promote_by_ns = now.boot_ns + wait_ns
 
     def services_reported(self, event: ServicesReported) -> None:
         self._services, texts = event, dict(event.alarms)

@@ -141,6 +141,7 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
             if peer.hello is not None and peer.hello.commands is not None
         ),
         inherited=parts.inherited,
+        sync_ms=parts.store.slow_write_ns // MS,
         paused=parts.maintenance.is_paused,
         coming=votes_of(roster.membership.seats) if roster.membership.before else (),
         eligible=parts.ctx.voter.is_sitting_out(now)

@@ -53,6 +53,8 @@ class ClusterView(NamedTuple):
     """This node steps down even if no other node can take over."""
     inherited: int = 0
     """The last epoch whose coordinator completed a planned handover to this node; 0: none."""
+    sync_ms: int = 0
+    """How long this node's disk has recently needed for a sync; 0 if it is not slow."""
     paused: bool = False
     coming: tuple[tuple[str, int], ...] = ()
     """During a membership change: the names and weights of the next voters."""

@@ -7,7 +7,7 @@ import fcntl
 import os
 import signal
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,7 +17,6 @@ from harness.safety import expect_safe, guarded
 from ipc.client import RefusedError, UnreachableError, call
 from tests.system.operator_actions import configure, members_only, quorumdog
 from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.cli.demo.lab import run
 from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.guardian.storage.directories import group_tag_of
@@ -226,22 +225,15 @@ def managed(
     tables: str, cluster: str = "", spare: int = 0, before_start=lambda lab: None, nodes=None
 ) -> Iterator[Managed]:
     """Three nodes, and spare machines. At the end no service has run twice, and none is left."""
-    with (
-        run_cluster(
-            3 + spare, start=False, tables=tables, cluster=cluster, nodes=nodes or {}
-        ) as made,
-        ExitStack() as disks,
-    ):
+    with run_cluster(
+        3 + spare, start=False, tables=tables, cluster=cluster, nodes=nodes or {}
+    ) as made:
         lab = Managed(made)
         put_script(lab.shared / "fence", FENCE)
         for name in made.names:
             put_script(made.home(name) / "agent", AGENT)
-            # On a busy disk, a successor that needs 0.5 s to store its vote loses the switchover.
-            data = lab.file(name, "data")
-            data.mkdir(exist_ok=True)
-            run(["mount", "-t", "tmpfs", "-o", "mode=700", "quorumdog-test", str(data)])
-            disks.callback(run, ["umount", "--lazy", str(data)])
-            lab.clear(name)  # a new tmpfs may have the tag of one from an interrupted run
+            lab.file(name, "data").mkdir(exist_ok=True)
+            lab.clear(name)  # a reused inode may have the tag of an interrupted run
             if spare:
                 configure(made, name, members_only(made.cluster.layout, made.names[:3]))
         made.cluster.names = made.names[:3]

@@ -3,7 +3,8 @@
 Priority decides who starts first, never whether an election can succeed: the node of rank r starts
 r time slots after the last lease ended. Voters reject a node in favour of a better candidate only
 for a short time (docs/election.md, "The candidate and the leader"). A candidate that finds no
-quorum gives up, and tells its voters that they may vote for another node.
+quorum gives up, and tells its voters that they may vote for another node. It waits as long as
+its own disk, or the disks of a quorum that supports it, are still writing the votes.
 """
 
 from dataclasses import dataclass, field
@@ -13,12 +14,15 @@ from typing import Final
 from watchdog.child.packets import OpenRound
 from watchdog.core.context import NodeContext
 from watchdog.core.election.lease import Lease
+from watchdog.core.election.stable_store import WRITE_TIMEOUT_NS
 from watchdog.core.health.eligibility import Eligibility
-from watchdog.core.messages import Grant, PreVote, PreVoteReply, Release, Tenure, Vote
+from watchdog.core.messages import Beacon, Grant, PreVote, PreVoteReply, Release, Tenure, Vote
 from watchdog.quorum import VoteResult
-from watchdog.timing.instant import MS, Instant, elapsed_hi
+from watchdog.timing.instant import MS, Instant
 
 RID_BITS: Final = 40
+BALLOT_MAX_NS: Final = 2 * WRITE_TIMEOUT_NS
+"""How long a candidacy may wait for disks: first for this node's, then for those of the voters."""
 
 
 class CandidacyPhase(Enum):
@@ -47,7 +51,7 @@ class Ballot:
     round_ns: int | None = None
     """BOOTTIME of the latest vote request; None until this node's own vote is on disk."""
     until_ns: int | None = None
-    """BOOTTIME at which the candidacy times out, counted from the first vote request."""
+    """BOOTTIME at which the candidacy times out, unless voters are still writing their votes."""
 
 
 class Candidacy:
@@ -201,6 +205,24 @@ class Candidacy:
         lease = Lease(ctx, tenure)
         self.ballot = Ballot(ctx.store.term, tenure, lease, transfer, now)
         ctx.out.log("stands", term=ctx.store.term, tenure=self._no)
+        self.vote_is_durable(now)
+
+    def yield_to(self, rival: Vote | Beacon, now: Instant) -> None:
+        """Abandon the candidacy if the sender of `rival` is further ahead in the election.
+
+        A leader is ahead of every candidate. A candidate is ahead of one that still waits for its
+        disk, whose vote for itself no peer has seen, and which may therefore vote again.
+        """
+        ballot = self.ballot
+        if ballot is None or rival.term < ballot.term or rival.digest != self._ctx.roster.digest:
+            return
+        if self._ctx.voter.is_released(rival.tenure):
+            return
+        if ballot.round_ns is None:
+            self.abandon(now)
+            self._ctx.store.withdraw_own_vote(ballot.term)
+        elif isinstance(rival, Beacon):
+            self.abandon(now)
 
     def vote_is_durable(self, now: Instant) -> None:
         """Start requesting the peers' votes if this node's own vote has just reached the disk."""
@@ -216,7 +238,7 @@ class Candidacy:
         self._ctx.out.put(ask)
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
-        """Request the votes that are still missing. Return True if the election is won."""
+        """Request the votes of all peers. Return True if the election is won."""
         ballot = self.ballot
         if ballot is None or not ballot.lease.round_opened(no, round_no, now):
             return False
@@ -232,9 +254,8 @@ class Candidacy:
             digest=ctx.roster.digest,
             transfer=ballot.transfer,
         )
-        for peer in ctx.roster.peers:
-            if peer not in ballot.votes:
-                ctx.send(peer, vote, now)
+        # Also to those who have voted: their promises must last until the slowest disk is done.
+        ctx.broadcast(vote, now)
         return self._is_won(ballot)
 
     def count_vote(self, peer: str, grant: Grant, now: Instant) -> bool:
@@ -251,12 +272,14 @@ class Candidacy:
     # --- timeouts
 
     def tick(self, now: Instant) -> None:
-        """Abandon a candidacy that has timed out, or repeat the request to silent peers."""
+        """Abandon a candidacy that has timed out, or repeat the vote request."""
         ballot = self.ballot
         if ballot is None:
             return
         if self._ctx.voter.promise is None or self._is_over(ballot, now):
             self.abandon(now)
+        elif ballot.round_ns is None:
+            self._ctx.voter.give(ballot.tenure, 0, now)  # the write may outlast a promise
         elif self._is_round_due(ballot, now):
             self._open(ballot, now)
 
@@ -266,9 +289,30 @@ class Candidacy:
         return now.boot_ns - ballot.round_ns >= self._ctx.timing.beacon_ns
 
     def _is_over(self, ballot: Ballot, now: Instant) -> bool:
-        if ballot.until_ns is not None:
-            return now.boot_ns >= ballot.until_ns
-        return elapsed_hi(now, ballot.since) >= self._ctx.timing.promise_ns
+        is_overdue = now.boot_ns - ballot.since.boot_ns >= BALLOT_MAX_NS
+        if ballot.until_ns is None:
+            return is_overdue or self._ctx.store.is_bad(now)
+        if now.boot_ns < ballot.until_ns:
+            return False
+        if is_overdue or not self._is_supported(ballot, now):
+            return True
+        ballot.until_ns = now.boot_ns + self._ctx.timing.vote_wait_ns
+        return False
+
+    def _is_supported(self, ballot: Ballot, now: Instant) -> bool:
+        """Return True if a quorum has voted for this node, or is writing such a vote to disk.
+
+        A voter reports the term and the candidate in its status message before the write ends.
+        """
+        roster = self._ctx.roster
+        writing = {
+            name
+            for name, peer in roster.peers.items()
+            if peer.hello is not None
+            and (peer.hello.term, peer.hello.leader) == (ballot.term, self._ctx.me)
+            and roster.is_reachable(name, now)
+        }
+        return roster.weights.has_quorum(ballot.lease.with_own(ballot.votes | writing))
 
     def abandon(self, now: Instant) -> None:
         """Cancel the pre-vote or the candidacy, and free the voters to vote for another node."""
@@ -290,9 +334,7 @@ class Candidacy:
             if not self.may_start(now) or self.is_reserved_for_another():
                 return None
             return self.start_ns(now)
-        ends = [ballot.since.boot_ns + self._ctx.timing.promise_ns]
-        if ballot.until_ns is not None:
-            ends.append(ballot.until_ns)
+        ends = [ballot.until_ns or now.boot_ns + self._ctx.timing.beacon_ns]
         if ballot.round_ns is not None and not ballot.lease.is_opening:
             ends.append(ballot.round_ns + self._ctx.timing.beacon_ns)
         return min(ends)

@@ -12,7 +12,9 @@ from typing import Final
 from watchdog.child.packets import CheckReady
 from watchdog.core.context import NodeContext
 from watchdog.core.effects import CommandReply
+from watchdog.core.election.advance_votes import AdvanceVotes
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
+from watchdog.core.election.preparation import HANDOVER_FAILED
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.messages import Ready, Release, ResignReply, Tenure, Transfer
 from watchdog.core.settings import promise_covers
@@ -25,6 +27,9 @@ REASON_MAX: Final = 128
 ANSWER_MAX: Final = 200
 """The maximum length of a reply text that is sent to peers, in characters."""
 RELEASE_GAP_NS: Final = 20 * MS
+VOTES_WAIT_NS: Final = 8 * SECOND
+"""How long a leader waits for the votes for its successor to reach the disks. A write may queue
+behind another one, and a stopping daemon is killed after ten seconds."""
 FAILBACK: Final = Reason.of(ReasonCode.FAILBACK)
 FAILBACK_DELAY_MAX_NS: Final = 3600 * SECOND
 FAILBACK_HOLDS_NS: Final = 60 * SECOND
@@ -47,6 +52,10 @@ class TransferOffer:
     """Only `target` may take over. If False, it was merely the best candidate."""
     is_pausable: bool = False
     """Health checks or priorities caused the transfer, so pausing the cluster cancels it."""
+    is_urgent: bool = False
+    """This node cannot serve, so it does not keep the VIPs until the voters' disks are ready."""
+    is_accepted: bool = False
+    """The successor is ready, and the voters are storing their votes for it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +80,7 @@ class Handover:
         self._ctx = ctx
         self._eligibility = eligibility
         self.offer: TransferOffer | None = None
+        self.votes = AdvanceVotes(ctx)
         self.resignation: Resignation | None = None
         self._repeats: list[_Repeat] = []
         self._checks: dict[int, tuple[str, Tenure]] = {}
@@ -114,15 +124,15 @@ class Handover:
         """
         has_offered, self._offered = self._offered == leadership.tenure.no, leadership.tenure.no
         if self.offer is not None:
+            self.offer.is_urgent = True
             return True
         best = self._ctx.roster.best(now)
         if has_offered or best is None:
             return False
         if self.objection_to(best, leadership, now):
             return False
-        self.ask_ready(
-            TransferOffer(best, reason, is_named=False, is_pausable=True), leadership, now
-        )
+        offer = TransferOffer(best, reason, is_named=False, is_pausable=True, is_urgent=True)
+        self.ask_ready(offer, leadership, now)
         return True
 
     def answer(self, asker: str | None, rid: int, text: str, now: Instant, *, ok: bool) -> None:
@@ -134,23 +144,61 @@ class Handover:
     def ready_received(
         self, peer: str, ready: Ready, leadership: Leadership | None, now: Instant
     ) -> TransferOffer | None:
-        """Process the successor's answer. Return the offer, or None if stale or refused."""
+        """Process the successor's answer. Return the offer if this node can hand over at once."""
         offer = self.offer
         if offer is None or leadership is None or peer != offer.target:
             return None
-        if ready.tenure != leadership.tenure:
+        if ready.tenure != leadership.tenure or offer.is_accepted:
             return None
         if ready.ok:
-            self.offer = None
             self.answer(offer.asker, offer.rid, f"handing over to {peer}", now, ok=True)
-            return offer
+            if offer.is_urgent or not self._is_steady(leadership, peer):
+                self.offer = None
+                return offer
+            offer.is_ordered |= offer.asker is not None
+            offer.is_accepted, offer.asker = True, None
+            offer.until_ns = now.boot_ns + VOTES_WAIT_NS
+            self.votes.named = peer
+            self._ctx.out.clear_alarm(HANDOVER_FAILED)
+            return None
         self._drop(f"{peer} is not ready: {ready.reason}", now)
         self._ctx.out.log("transfer_refused", to=peer, reason=ready.reason)
         return None
 
+    def _is_steady(self, leadership: Leadership, successor: str) -> bool:
+        """Return True if this node serves, and the votes for `successor` can be stored early."""
+        is_on = leadership.phase is LeadershipPhase.ESCALATED
+        is_current = leadership.term == self._ctx.store.term
+        return is_on and is_current and self.votes.is_supported_by(successor)
+
+    def take_due_offer(self, leadership: Leadership, now: Instant) -> TransferOffer | None:
+        """Return the accepted offer once the votes are stored. Cancel it if the successor fails."""
+        offer, roster = self.offer, self._ctx.roster
+        if offer is None or not offer.is_accepted:
+            return None
+        target, is_late = offer.target, now.boot_ns >= offer.until_ns
+        if target not in roster.peers or not roster.is_reachable(target, now):
+            failure = "is not reachable"
+        else:
+            failure = roster.objection_to(target)
+        if not failure and is_late and not self.votes.has_stored(target):
+            failure = f"could not write to its disk within {VOTES_WAIT_NS // SECOND} s"
+        if failure:
+            self.offer = None
+            self._ctx.out.log("transfer_refused", to=target, reason=failure)
+            if offer.is_ordered:
+                text = f"this node remains coordinator: {target} {failure}"
+                self._ctx.out.alarm(HANDOVER_FAILED, text)
+            return None
+        is_due = is_late or offer.is_urgent or not self._is_steady(leadership, target)
+        if not is_due and not self.votes.is_complete(now):
+            return None
+        self.offer = None
+        return offer
+
     def expire(self, now: Instant) -> None:
         offer = self.offer
-        if offer is not None and now.boot_ns >= offer.until_ns:
+        if offer is not None and not offer.is_accepted and now.boot_ns >= offer.until_ns:
             self._drop(f"{offer.target} did not answer in time", now)
 
     def obey_pause(self) -> None:

@@ -45,6 +45,8 @@ class Announced(NamedTuple):
     hook_runs: bool
     payloads: tuple[str, str]
     work: tuple[MaintenanceEntry, ...]
+    successor: str | None
+    stored_for: str
     heir: bool
     membership: Membership | None
     findings: Findings | None
@@ -91,6 +93,8 @@ class HelloSender:
             parts.leadership is not None and not parts.resources.is_ready(parts.leadership),
             parts.resources.payloads,
             parts.maintenance.announced,
+            parts.handover.votes.named,
+            parts.handover.votes.stored_for,
             eligibility.is_waiting and eligibility.is_eligible_after_stop(now),
             None if parts.store.old_members else parts.roster.membership,
             findings,
@@ -148,6 +152,8 @@ class HelloSender:
             runner_note=pieces(announced.payloads[1]),
             work=work,
             commands=commands,
+            successor=announced.successor,
+            stored_for=announced.stored_for,
             heir=announced.heir,
             address=ctx.roster.me.endpoint,
             membership=membership if membership and membership.is_stored else None,

@@ -14,6 +14,7 @@ from typing import Final
 from watchdog.core.context import NodeContext
 from watchdog.core.election.candidacy import Ballot
 from watchdog.core.election.guardian_state import LeaseRound
+from watchdog.core.election.stable_store import WRITE_TIMEOUT_NS
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.health.vip_probe import VipProbe
 from watchdog.core.messages import Beacon, Grant, Nack, Tenure, Vote
@@ -64,11 +65,14 @@ class Leadership:
         self.on_since_ns: int | None = None
         """BOOTTIME at which the VIPs were up and the escalation hook started."""
         self._escalation_from_ns = now.boot_ns
+        self._asked_ns = now.boot_ns
+        self._waited_ns = 0
+        """The total time that the privileged process took for requests that it then refused."""
         self._beacon_voters: set[str] = set()
         self._beacon_ns = now.boot_ns
         self._extended_to: LeaseRound | None = None
-        self._refused: LeaseRound | None = None
-        """The lease renewal with which the privileged process last refused to add the VIPs."""
+        self._asked_with: LeaseRound | None = None
+        """The lease renewal of the last request to add the VIPs. A retry needs a later one."""
         self._reelection: Reelection | None = None
         self._reelected: Instant | None = None
         self.lease.recount()  # the votes already count toward the lease
@@ -147,12 +151,8 @@ class Leadership:
             return
         if self.phase is LeadershipPhase.ELECTED:
             self._escalate_if_allowed(start, now)
-        elif self._is_extended and (moved or self._extended_to != start):
-            self._extend(start)
-
-    @property
-    def _is_extended(self) -> bool:
-        return self.phase is LeadershipPhase.ESCALATED or self._may_be_promoting
+        elif moved or self._extended_to != start:
+            self._extend(start)  # also while the guardian is still writing the epoch to disk
 
     @property
     def _may_be_promoting(self) -> bool:
@@ -165,7 +165,7 @@ class Leadership:
 
     def _escalate_if_allowed(self, start: LeaseRound, now: Instant) -> None:
         ctx, timing = self._ctx, self._ctx.timing
-        if not ctx.guardian.is_connected or not ctx.guardian.is_off or start == self._refused:
+        if not ctx.guardian.is_connected or not ctx.guardian.is_off or start == self._asked_with:
             return
         if self.lease.left_ns(now) < timing.min_left_ns or not self.has_beacon_quorum():
             return
@@ -174,7 +174,8 @@ class Leadership:
         if not self._probe.allows_escalation(now):
             return
         self.phase = LeadershipPhase.ESCALATING
-        self._extended_to = start
+        self._extended_to = self._asked_with = start
+        self._asked_ns = now.boot_ns
         ctx.out.put(ctx.guardian.escalate(self.tenure.no, self.epoch, start, now))
 
     def escalated(self, now: Instant) -> None:
@@ -203,7 +204,8 @@ class Leadership:
         Retrying with the same renewal could take until the next one's entry has expired too.
         """
         if self.phase is LeadershipPhase.ESCALATING:
-            self.phase, self._refused = LeadershipPhase.ELECTED, self._extended_to
+            self.phase = LeadershipPhase.ELECTED
+            self._waited_ns += now.boot_ns - self._asked_ns
             self.act_on_lease(now)
 
     def reason_to_resign(self, now: Instant) -> ReasonCode | None:
@@ -219,10 +221,12 @@ class Leadership:
         return None
 
     def _escalation_end_ns(self) -> int:
-        timing = self._ctx.timing
-        end_ns = self._escalation_from_ns + timing.vote_wait_ns
+        """Return the BOOTTIME by which the VIPs must be up. The guardian's disk has extra time."""
+        is_asked = self.phase is LeadershipPhase.ESCALATING
+        disk_ns = WRITE_TIMEOUT_NS if is_asked else min(self._waited_ns, WRITE_TIMEOUT_NS)
+        end_ns = self._escalation_from_ns + self._ctx.timing.vote_wait_ns + disk_ns
         if self._may_be_promoting or not self._eligibility.is_ready_for(self.epoch):
-            end_ns += self._ctx.settings.consent_wait_ns
+            end_ns += self._ctx.store.stretched(self._ctx.settings.consent_wait_ns)
         return end_ns + (PROBE_GRACE_NS if self._probe.is_answered() else 0)
 
     # --- re-election in place
@@ -234,6 +238,8 @@ class Leadership:
             return
         if self.lease.left_ns(now) <= 0:
             return
+        if self._reelection is not None and self._reelection.term > nack.term:
+            return  # starting again would discard the disk writes that are in progress
         store = self._ctx.store
         store.vote(max(store.term, nack.term) + 1, self._ctx.me)
         self._reelected = now

@@ -50,6 +50,7 @@ class HandoverPreparation:
         self._connected: set[str] = set()
         self.is_keeper_ineligible = False
         self._no = 0
+        self._limit_ns = 0
         self._paused_until_ns = 0
         self._pause_ns = PAUSE_MIN_NS
 
@@ -114,7 +115,8 @@ class HandoverPreparation:
             self._fail(reason, f"its {lost[0]} does not answer", now)
             return True
         self._no += 1
-        until_ns = now.boot_ns + self._ctx.settings.preparation_ns
+        self._limit_ns = self._ctx.store.stretched(self._ctx.settings.preparation_ns)
+        until_ns = now.boot_ns + self._limit_ns
         self.plan = PendingResignation(self._no, reason, successor, must, until_ns, is_pausable)
         self.plan.stage = STOP_ORDER.index(awaited[0])
         self._ctx.out.clear_alarm(HANDOVER_FAILED)
@@ -141,7 +143,7 @@ class HandoverPreparation:
         if manager not in self._connected:
             failure = f"its {manager} has ended"
         elif now.boot_ns >= plan.until_ns:
-            failure = failure or f"not done within {self._ctx.settings.preparation_ns // SECOND} s"
+            failure = failure or f"not done within {self._limit_ns // SECOND} s"
         if not failure:
             return None
         if plan.must:

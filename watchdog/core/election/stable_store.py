@@ -6,6 +6,7 @@ backlog. After a failed write, this process no longer trusts the disk (docs/elec
 state").
 """
 
+from collections import deque
 from typing import Final
 
 from watchdog.core.effects import BLOCKED, HardState, Save
@@ -13,6 +14,12 @@ from watchdog.core.members.membership import Membership, votes_of
 from watchdog.core.settings import Settings
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 
+WRITE_TIMEOUT_NS: Final = 10 * SECOND
+"""A disk counts as failed if one write takes this long. A write needs at most two syncs."""
+SLOW_WRITE_NS: Final = 250 * MS
+"""The fixed time limits of the resource managers allow for writes up to this duration."""
+MANAGER_SYNCS: Final = 100
+"""The number of syncs for which a promotion or a clean shutdown of PostgreSQL is given time."""
 BAD_DISK_EXIT_NS: Final = 10 * SECOND
 """A non-leader exits this long after a failed write, so that a new process can retry."""
 
@@ -25,6 +32,8 @@ class StableStore:
         self.seq = loaded.seq if loaded else 0
         self.term = loaded.term if loaded else 0
         self.voted_for = loaded.voted_for if loaded else None
+        self.next_vote: str | None = None
+        """The node for which a vote in the next term is stored in advance. It is not cast yet."""
         self.max_promise_ms = loaded.max_promise_ms if loaded else 0
         self.old_members = settings.old_members or _unfinished(settings, loaded)
         self._list = settings.first_list()
@@ -38,6 +47,8 @@ class StableStore:
         """Suspends writes. A node that lost its state must not write before it has recovered,
         because its next process would trust the record."""
         self._in_flight: tuple[Save, Instant] | None = None
+        self._took_ns = deque([0], maxlen=2)
+        """The durations of the latest writes."""
         self._ticket = 0
         self._is_dirty = False
         self.failed_at: Instant | None = None
@@ -50,13 +61,37 @@ class StableStore:
         if (term, node) == (self.term, self.voted_for):
             return
         assert term > self.term or (term == self.term and self.voted_for is None), "second vote"
-        self.term, self.voted_for, self._is_dirty = term, node, True
+        self._set_vote(term, node)
+
+    def store_next_vote(self, node: str) -> None:
+        """Write a vote for `node` in the next term now, so that casting it needs no write.
+
+        This process remains free to vote for another node. After a restart the vote counts as cast.
+        """
+        if node != self.next_vote:
+            self.next_vote, self._is_dirty = node, True
+
+    def withdraw_own_vote(self, term: int) -> None:
+        """Free the vote of `term`, which this node gave itself. No message may have used it."""
+        if (self.term, self.voted_for) == (term, self._settings.name):
+            self._set_vote(term, None)
+
+    def _set_vote(self, term: int, node: str | None) -> None:
+        before = self._vote_to_store
+        if term > self.term:
+            self.next_vote = None
+        self.term, self.voted_for = term, node
+        self._is_dirty |= self._vote_to_store != before
+
+    @property
+    def _vote_to_store(self) -> tuple[int, str | None]:
+        return (self.term + 1, self.next_vote) if self.next_vote else (self.term, self.voted_for)
 
     def adopt(self, term: int, voted_for: str | None = None) -> None:
         """Advance to `term`. Its vote is unused unless `voted_for` is given."""
         assert term >= self.term, "terms only rise"
         if term > self.term or voted_for is not None:
-            self.term, self.voted_for, self._is_dirty = term, voted_for, True
+            self._set_vote(term, voted_for)
 
     def promise(self, promise_ms: int, now: Instant) -> None:
         """Record how long this node will not vote for another, so that a restart honours it."""
@@ -107,16 +142,32 @@ class StableStore:
 
     def _record(self) -> HardState:
         membership, digest = self._list
+        term, voted_for = self._vote_to_store
         return HardState(
             seq=self.seq,
-            term=self.term,
-            voted_for=self.voted_for,
+            term=term,
+            voted_for=voted_for,
             max_promise_ms=self.max_promise_ms,
             digest=digest,
             members=votes_of(membership.seats),
             old_members=self.old_members,
             membership=membership if membership.is_stored else None,
         )
+
+    def time_write(self, now: Instant) -> None:
+        """Record the duration of the write in progress, which has just ended."""
+        if self._in_flight is not None:
+            self._took_ns.append(min(elapsed_hi(now, self._in_flight[1]), WRITE_TIMEOUT_NS))
+
+    @property
+    def slow_write_ns(self) -> int:
+        """The duration of the slower of the last two writes; 0 if both were fast."""
+        took_ns = max(self._took_ns)
+        return took_ns if took_ns >= SLOW_WRITE_NS else 0
+
+    def stretched(self, limit_ns: int) -> int:
+        """Return a resource manager's time limit, raised if the disk is slow; 0 remains 0."""
+        return limit_ns and max(limit_ns, MANAGER_SYNCS * self.slow_write_ns)
 
     def saved(self, ticket: int) -> None:
         if self._in_flight is not None and self._in_flight[0].ticket == ticket:
@@ -143,8 +194,9 @@ class StableStore:
         return self.durable is not None and self.durable.term >= term
 
     def holds_vote(self, term: int, node: str) -> bool:
-        record = self.durable
-        return record is not None and (record.term, record.voted_for) == (term, node)
+        """Return True if this vote is on disk, and no write in progress replaces it."""
+        records = (self.durable, self._started)
+        return all(r and (r.term, r.voted_for) == (term, node) for r in records)
 
     def holds_promise(self, promise_ms: int) -> bool:
         """Return True if the disk will make a restarted node abstain for at least `promise_ms`.
@@ -155,12 +207,12 @@ class StableStore:
         return all(record and record.max_promise_ms >= promise_ms for record in records)
 
     def is_bad(self, now: Instant) -> bool:
-        """Return True if a disk write has failed, or takes longer than a vote binds this node."""
+        """Return True if a disk write has failed or timed out."""
         if self.failed_at is not None:
             return True
         if self._in_flight is None:
             return False
-        return elapsed_hi(now, self._in_flight[1]) >= self._settings.timing.promise_ns
+        return elapsed_hi(now, self._in_flight[1]) >= WRITE_TIMEOUT_NS
 
     def is_lost(self, now: Instant) -> bool:
         """Return True if the disk has been failing for so long that the process should exit."""
@@ -168,8 +220,7 @@ class StableStore:
             return elapsed_hi(now, self.failed_at) >= BAD_DISK_EXIT_NS
         if self._in_flight is None:
             return False
-        patience_ns = self._settings.timing.promise_ns + BAD_DISK_EXIT_NS
-        return elapsed_hi(now, self._in_flight[1]) >= patience_ns
+        return elapsed_hi(now, self._in_flight[1]) >= WRITE_TIMEOUT_NS + BAD_DISK_EXIT_NS
 
 
 def _unfinished(settings: Settings, loaded: HardState | None) -> tuple[tuple[str, int], ...]:

@@ -7,6 +7,7 @@ node steps down and lets its lease expire (docs/election.md, "The candidate and 
 from typing import Final, assert_never
 
 from watchdog.child.packets import (
+    STORE_EPOCH,
     CheckReady,
     Escalated,
     ExtendRefused,
@@ -89,6 +90,8 @@ class GuardianHandler:
                 self._probe_finished(answer, now)
             case ReadyChecked(rid=rid) if rid == SELF_CHECK:
                 self._self_checked(answer)
+            case ReadyChecked(rid=rid) if rid & STORE_EPOCH:
+                parts.handover.votes.guardian_replied(rid)
             case ReadyChecked():
                 parts.handover.ready_checked(answer.rid, "" if answer.ok else answer.reason, now)
             case _:

@@ -173,6 +173,7 @@ class PeerHandler:
         if voter.is_copy(vote.tenure, vote.round) and self._ctx.store.voted_for == peer:
             self._answer(peer, vote, now, is_vote=True)
             return
+        parts.candidacy.yield_to(vote, now)
         if parts.leadership is not None or not voter.may_vote(vote, now):
             return
         parts.candidacy.abandon(now)
@@ -191,6 +192,7 @@ class PeerHandler:
         if voter.is_copy(beacon.tenure, beacon.round):
             self._answer(peer, beacon, now, is_vote=False)
             return
+        parts.candidacy.yield_to(beacon, now)
         reason = voter.refusal_of(beacon, now)
         if reason:
             self._ctx.send(peer, Nack(store.term, leading=False, reason=reason), now)
@@ -345,17 +347,7 @@ class PeerHandler:
         parts = self._parts
         offer = parts.handover.ready_received(peer, ready, parts.leadership, now)
         if offer is not None and parts.active is not None:
-            is_asked = offer.asker is not None or offer.is_ordered
-            must = parts.eligibility.is_stopping
-            chosen = peer if offer.is_named or not parts.preparation.is_needed else None
-            parts.leave(
-                offer.reason,
-                now,
-                chosen,
-                is_asked=is_asked,
-                must=must,
-                is_pausable=offer.is_pausable,
-            )
+            parts.hand_over(offer, now)
 
 
 def _highest_in(message: Message) -> int:

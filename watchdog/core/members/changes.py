@@ -25,7 +25,7 @@ from watchdog.core.messages import MembersRequest, ResignReply
 from watchdog.quorum import Weights
 from watchdog.timing.instant import SECOND, Instant
 
-WAIT_NS: Final = 4 * SECOND
+WAIT_NS: Final = 8 * SECOND
 """How long a change waits for the disks of the voters, in addition to four leases."""
 BY_MAX: Final = 128
 NO_LEADER: Final = (

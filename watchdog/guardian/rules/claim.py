@@ -195,6 +195,12 @@ class ClaimState:
         self.out += self._reconciler.refresh(self._now, claim.lifetime_s)
         return True
 
+    def expect(self, epoch: int) -> None:
+        """Store `epoch` now, so that acquiring the VIPs in it needs no write; 0 cancels that."""
+        if self.phase is ClaimPhase.OFF and (epoch or self.epochs.is_expecting):
+            self.epochs.expect(epoch, owes_hook=self.policy.has_de_escalation)
+            self.out += self.epochs.save()
+
     def escalate(self, packet: Escalate) -> None:
         """Validate the request to acquire the VIPs and begin to do so, or reply with a refusal."""
         if self.phase in TEARING_DOWN:
@@ -335,7 +341,11 @@ class ClaimState:
             if is_current and ok:
                 self._add()
             elif is_current:
-                self._refuse(f"gate: {why}")
+                # The ticket may have expired while the epoch was written.
+                again = self.gating.arm_again(claim)
+                self.out += again
+                if not again:
+                    self._refuse(f"gate: {why}")
         elif not ok:
             again = self.gating.arm_again(claim) if is_current else []
             self.out += again

@@ -10,6 +10,7 @@ from typing import Final, assert_never
 
 from watchdog.child.packets import (
     CLAIMS_MAX,
+    STORE_EPOCH,
     AbortConnections,
     ArmExitRelease,
     CheckReady,
@@ -58,6 +59,8 @@ class Deadline:
         self._transition: PlanTransition | None = None
         self._out = self._claims.out
         self._asked: set[tuple[str, int]] = set()
+        self._epoch_rid = 0
+        """The ID of the request to store an epoch that is not answered yet; 0 if none."""
         self.next_deadline: int | None = None
         """The next wake-up time in CLOCK_BOOTTIME nanoseconds; None if no timer is needed."""
 
@@ -102,6 +105,9 @@ class Deadline:
         self._claims.poll()
         if self._transition:
             self._transition.poll(now, is_stopping=self._supervisor.is_stopping)
+        if self._epoch_rid and self._claims.epochs.saving is None:
+            self._send(ReadyChecked(self._epoch_rid, self._claims.epochs.is_durable, ""))
+            self._epoch_rid = 0
         self._poll_node()
         self._claims.check()
         self.next_deadline = self._next_wakeup()
@@ -238,6 +244,8 @@ class Deadline:
         self._asked.clear()
         self._claims.epochs.last_no = None
         self._claims.relinquish("node_gone")
+        self._claims.expect(0)
+        self._epoch_rid = 0
         self._claims.gating.forget()
 
     def _on_gate_checked(self, *, ok: bool, why: str) -> None:
@@ -302,6 +310,9 @@ class Deadline:
                 self._claims.reannounce()
             case ProbeVip(rid, duration_ms):
                 self._on_probe(rid, duration_ms)
+            case CheckReady(rid) if rid & STORE_EPOCH:
+                self._claims.expect(rid ^ STORE_EPOCH)
+                self._epoch_rid = rid
             case CheckReady(rid):
                 self._on_check_ready(rid)
             case Extend() | Escalate() | Deescalate():

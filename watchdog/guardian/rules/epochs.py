@@ -17,6 +17,8 @@ class Epochs:
         self.server = ledger.server
         """The PostgreSQL server that must be killed when the lease ends; empty if none."""
         self.has_services = ledger.has_services
+        self._expected = act.LedgerRecord(0, dirty=False)
+        """The epoch and hook flag of an announced claim, which are stored before it arrives."""
         self.durable: act.LedgerRecord | None = ledger
         """The record that is on disk; None after a failed write."""
         self.saving: act.LedgerRecord | None = None
@@ -32,10 +34,24 @@ class Epochs:
     def claim(self, epoch: int, no: int, *, owes_hook: bool) -> None:
         self.last, self.last_no = epoch, no
         self.is_dirty = self.is_dirty or owes_hook
+        self.expect(0)
+
+    def expect(self, epoch: int, *, owes_hook: bool = False) -> None:
+        """Have the record for a claim in `epoch` stored in advance; 0 cancels that.
+
+        Only the next guardian is bound by it: it refuses that epoch and runs the hook.
+        """
+        self._expected = act.LedgerRecord(epoch, dirty=owes_hook and epoch > 0)
+
+    @property
+    def is_expecting(self) -> bool:
+        return self._expected.last_epoch > 0
 
     @property
     def _wanted(self) -> act.LedgerRecord:
-        return act.LedgerRecord(self.last, self.is_dirty, self.server, self.has_services)
+        epoch = max(self.last, self._expected.last_epoch)
+        is_dirty = self.is_dirty or self._expected.dirty
+        return act.LedgerRecord(epoch, is_dirty, self.server, self.has_services)
 
     @property
     def is_durable(self) -> bool:

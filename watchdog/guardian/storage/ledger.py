@@ -41,6 +41,9 @@ class LedgerFile:
         self._server_path = os.path.join(data_dir, SERVER)
         self._server: str | None = None
         """The stored list of the server and services to kill after a crash; None if unknown."""
+        self._synced: bytes | None = None
+        """The record that this process has made durable; None if there is none."""
+        self._is_blank = False
         self._cluster_id, self._node = cluster_id, node
         self._file = SlotFile(lambda: open_own(self.path), cluster_id, node)
 
@@ -84,6 +87,7 @@ class LedgerFile:
             raise LedgerError(f"cannot use {self.path}: {_explain(error)}") from None
         with contextlib.suppress(OSError):  # so that later writes succeed on a full disk
             os.posix_fallocate(self._file.descriptor(), 0, slot_format.FILE_SIZE)
+        self._is_blank = loaded.fault is slot_format.SlotDamage.BLANK
         self._refuse_foreign(loaded)
         if loaded.fault is slot_format.SlotDamage.DAMAGED:
             # The newest record may be the damaged one. So the epoch is only a lower bound, and the
@@ -101,7 +105,20 @@ class LedgerFile:
             self._server = None
             write_server(self._server_path, targets)
             self._server = targets
-        self._file.write(_RECORD.pack(ledger.last_epoch, ledger.dirty))
+        self._write(_RECORD.pack(ledger.last_epoch, ledger.dirty))
+
+    def initialize(self) -> None:
+        """Write a first record to a blank file. That takes two syncs, and later writes only one."""
+        if self._is_blank:
+            self._is_blank = False
+            with contextlib.suppress(OSError):  # the next `save` reports it
+                self._write(_RECORD.pack(0, False))
+
+    def _write(self, record: bytes) -> None:
+        if record != self._synced:
+            self._synced = None
+            self._file.write(record)
+            self._synced = record
 
 
 class LedgerWriter:
@@ -129,6 +146,7 @@ class LedgerWriter:
 
     def _serve(self) -> None:
         scheduling.apply_to_self(self._class)
+        self._file.initialize()
         while True:
             # At most one request is in the pipe.
             data = os.read(self._work, _REQUEST.size + SERVER_SIZE)

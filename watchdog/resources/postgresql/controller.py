@@ -20,6 +20,11 @@ from watchdog.resources.postgresql.shutdown import while_wanted
 SQL_ACTION_S: Final = 10.0
 PROMOTE_S: Final = 25.0
 """The time limit of a promotion. It is shorter than the election's own limit."""
+LEASE_POLL_MAX_S: Final = 0.05
+SQL_ACTION_SYNCS: Final = 25
+PROMOTE_SYNCS: Final = 80
+"""On a slow disk, the time limits are raised to allow for this many syncs. PostgreSQL needs five
+for each ALTER SYSTEM, and more for each replication slot and for the new timeline."""
 
 
 class ServerController:
@@ -36,6 +41,8 @@ class ServerController:
         self._replication = replication
         self._registration = registration
         self._admin = admin
+        self.sync_s = 0.0
+        """How long the disk has recently needed for a sync; 0 if it is not slow."""
         self._progress = ""
         self._registered_pid = 0
         """The pid of the postmaster that the guardian process expects to be promoted."""
@@ -87,9 +94,10 @@ class ServerController:
             case actions.AwaitLease(epoch):
                 await while_wanted(self._await_lease(epoch), is_wanted)
             case actions.Promote():
-                await while_wanted(self._by_sql(action, PROMOTE_S), is_wanted)
+                limit_s = max(PROMOTE_S, PROMOTE_SYNCS * self.sync_s)
+                await while_wanted(self._by_sql(action, limit_s), is_wanted)
             case _:
-                return await self._by_sql(action, SQL_ACTION_S)
+                return await self._by_sql(action, max(SQL_ACTION_S, SQL_ACTION_SYNCS * self.sync_s))
         return None
 
     def _running(self) -> Postmaster:
@@ -102,8 +110,11 @@ class ServerController:
         self._progress = text
 
     async def _await_lease(self, epoch: int) -> None:
-        while not await self._registration.may_promote(epoch):  # noqa: ASYNC110 another process
-            await asyncio.sleep(recovery.POLL_S)
+        """Poll the guardian at growing intervals: it kills a child that floods it with packets."""
+        pause_s = recovery.POLL_S
+        while not await self._registration.may_promote(epoch):
+            await asyncio.sleep(pause_s)
+            pause_s = min(1.25 * pause_s, LEASE_POLL_MAX_S)
 
     async def _by_sql(self, action: Action, limit_s: float) -> DetachResult | None:
         try:
@@ -131,7 +142,7 @@ class ServerController:
                 await self._replication.follow(session, server, node)
             case actions.Fetch(node, position):
                 await self._replication.follow(session, server, node)
-                await recovery.wait_for_wal(session, self._data, position)
+                await recovery.wait_for_wal(session, self._data, position, self.sync_s)
             case actions.TerminateQueries():
                 await session.ask(recovery.TERMINATE_CONFLICTS)
             case actions.ResumeReplay():

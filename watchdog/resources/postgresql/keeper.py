@@ -54,6 +54,9 @@ class Monitor(Protocol):
 
 
 class Controller(Protocol):
+    sync_s: float
+    """How long the disk has recently needed for a sync; 0 if it is not slow."""
+
     async def poll(self) -> ServerState:
         """Poll the server outside the regular schedule."""
 
@@ -243,6 +246,7 @@ class Keeper:
             return now.epoch == before.epoch and not is_cancelled
 
         self._validator.begun(action)
+        controller.sync_s = before.sync_ms / 1000
         self._progress = (lambda: controller.progress) if isinstance(action, LONG_ACTIONS) else str
         try:
             result = await controller.execute(action, is_wanted)

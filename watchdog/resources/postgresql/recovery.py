@@ -19,6 +19,8 @@ REPLAY_S: Final = 1.0
 """How long to wait for a restarted standby to find the end of its WAL before a failover."""
 STALL_S: Final = 3.0
 """How long a transfer between two standbys may make no progress."""
+STALL_SYNCS: Final = 8
+"""The same limit on a slow disk, in syncs. Creating a WAL segment takes several."""
 RECEIVER: Final = "SELECT pid FROM pg_stat_wal_receiver"
 IN_RECOVERY: Final = "SELECT pg_is_in_recovery()"
 TERMINATE_CONFLICTS: Final = f"""
@@ -62,16 +64,20 @@ async def final_position(session: PgSession, data: Path) -> ServerState:
         await asyncio.sleep(POLL_S)
 
 
-async def wait_for_wal(session: PgSession, data: Path, position: int) -> None:
-    """Wait until the standby has flushed `position`. Raises TimeoutError if it stalls."""
+async def wait_for_wal(session: PgSession, data: Path, position: int, sync_s: float = 0) -> None:
+    """Wait until the standby has flushed `position`. Raises TimeoutError if it stalls.
+
+    `sync_s` is the time that a slow disk needs for a sync.
+    """
+    stall_s = max(STALL_S, STALL_SYNCS * sync_s)
     loop = asyncio.get_running_loop()
     reached, deadline = 0, 0.0
     while reached < position:
         server = await query_state(session, data)
         if server.position > reached:
-            reached, deadline = server.position, loop.time() + STALL_S
+            reached, deadline = server.position, loop.time() + stall_s
         elif loop.time() > deadline:
-            raise TimeoutError(f"no WAL arrived for {STALL_S:g} s")
+            raise TimeoutError(f"no WAL arrived for {stall_s:g} s")
         await asyncio.sleep(POLL_S)
 
 

@@ -60,6 +60,8 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "superseded"): False,
         ("Hello", "successor_gone"): False,
         ("CheckReply", "left_ms"): None,
+        ("Hello", "successor"): None,
+        ("Hello", "stored_for"): None,
         ("Hello", "heir"): False,
         ("Hello", "note_rest"): (),
         ("Hello", "address"): "",

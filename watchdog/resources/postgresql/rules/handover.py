@@ -25,6 +25,8 @@ from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 
 FOLLOW_MS: Final = 5_000
 """How long a standby may take to answer with a position: before the shutdown, and after it."""
+FOLLOW_SYNCS: Final = 8
+"""The same limit on a slow disk, in syncs."""
 RESUME_MS: Final = 30_000
 """How long the server may take to run again after a failed switchover."""
 
@@ -107,7 +109,7 @@ class PrimaryHandover:
 
     @property
     def _is_late(self) -> bool:
-        return self._now_ms - self._since_ms >= FOLLOW_MS
+        return self._now_ms - self._since_ms >= max(FOLLOW_MS, FOLLOW_SYNCS * self._cluster.sync_ms)
 
     @property
     def _may_answer(self) -> bool:

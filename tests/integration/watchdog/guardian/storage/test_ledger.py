@@ -160,3 +160,32 @@ def test_services_that_release_0_2_0_stored_as_its_server_are_recognized(tmp_pat
     (tmp_path / SERVER).touch(0o600)
     (tmp_path / SERVER).write_bytes(b"quorumdog-services-0123456789ab".ljust(1024, b"\0"))
     assert load(tmp_path) == (LedgerRecord(0, False, "", has_services=True), "")
+
+
+def test_a_change_of_only_the_server_leaves_the_synced_file_alone(tmp_path: Path) -> None:
+    """A promotion registers its server under the lease, and must not wait for another sync."""
+    file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
+    file.load()
+    file.save(LedgerRecord(7, dirty=False))
+    before = (tmp_path / FILE).read_bytes()
+    file.save(LedgerRecord(7, dirty=False, server="server"))
+    assert (tmp_path / FILE).read_bytes() == before
+    assert load(tmp_path) == (LedgerRecord(7, dirty=False, server="server"), "")
+
+
+def test_a_blank_ledger_is_initialized_so_that_the_first_epoch_needs_one_sync(
+    tmp_path: Path,
+) -> None:
+    def writes() -> int:
+        return slot_format.choose((tmp_path / FILE).read_bytes(), CLUSTER, "alpha").seq
+
+    file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
+    file.load()
+    file.initialize()
+    before = writes()
+    file.save(LedgerRecord(7, dirty=False))
+    assert writes() == before + 1
+    file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
+    file.load()
+    file.initialize()
+    assert load(tmp_path) == (LedgerRecord(7, dirty=False), "")

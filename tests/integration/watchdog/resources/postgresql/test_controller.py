@@ -1,15 +1,19 @@
 """What the keeper does to a server, as the server sees it."""
 
+import asyncio
 import os
 import signal
+import time
 
 import pytest
 
 from tests.integration.scripted_postgresql import play, standby_row
 from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
+from watchdog.core.election.stable_store import MANAGER_SYNCS
 from watchdog.resources.postgresql import controller
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.rules.actions import (
+    AwaitLease,
     Detach,
     DetachResult,
     Follow,
@@ -107,3 +111,29 @@ def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
 def test_a_promotion_times_out_before_the_election_does():
     """So its failure is reported with a reason."""
     assert controller.PROMOTE_S < 30
+
+
+def test_a_slow_disk_raises_the_time_limit_of_a_promotion(tmp_path, monkeypatch):
+    async def story(server):
+        server.answer = row_of("t") + READY
+        monkeypatch.setattr(controller, "PROMOTE_S", 0.01)
+        slow = make_controller(tmp_path)
+        slow.sync_s = 0.2 / controller.PROMOTE_SYNCS
+        with pytest.raises(TimeoutError, match=r"not done within 0\.2 s"):
+            await slow.execute(Promote(9), wanted)
+
+    play(tmp_path, story)
+    assert controller.PROMOTE_SYNCS < MANAGER_SYNCS, "the election must wait longer"
+
+
+def test_waiting_for_the_guardians_disk_stays_below_its_packet_limit(tmp_path):
+    """The guardian kills a child that sends more than 100 packets in a second."""
+    asked_s = []
+
+    class SlowGuardian:
+        async def may_promote(self, _):
+            asked_s.append(time.monotonic())
+            return asked_s[-1] - asked_s[0] >= 1
+
+    asyncio.run(make_controller(tmp_path, SlowGuardian()).execute(AwaitLease(9), wanted))
+    assert len(asked_s) < 50

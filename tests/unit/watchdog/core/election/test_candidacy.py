@@ -26,6 +26,7 @@ from tests.unit.watchdog.core.support import (
 from watchdog.child.packets import OpenRound
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.candidacy import CandidacyPhase
+from watchdog.core.election.stable_store import WRITE_TIMEOUT_NS
 from watchdog.core.messages import PreVote, PreVoteReply, Release, Vote
 from watchdog.core.settings import LENT_MAX_MS
 from watchdog.timing.instant import MS
@@ -365,8 +366,8 @@ def test_votes_do_not_win_if_the_candidate_has_not_promised_itself() -> None:
     assert not parts.candidacy.count_vote("b", grant_to(ask, "b"), ready(2))
 
 
-def test_silent_peers_are_asked_again_each_interval_in_a_new_round() -> None:
-    """Peers that have voted are not asked again."""
+def test_all_peers_are_asked_again_each_interval_in_a_new_round() -> None:
+    """That renews the promises of those who have voted, while others wait for their disks."""
     given = settings(names="abcde", members=members("abcde"))
     parts = standing(fit_parts(given=given))
     votes = dict(sent(parts.out.drain(), Vote))
@@ -380,7 +381,7 @@ def test_silent_peers_are_asked_again_each_interval_in_a_new_round() -> None:
     assert parts.out.drain() == ()
     parts.candidacy.round_opened(1, 2, ready(beacon_ms + 1))
     again = sent(parts.out.drain(), Vote)
-    assert [(peer, v.round) for peer, v in again] == [("c", 2), ("d", 2), ("e", 2)]
+    assert [(peer, v.round) for peer, v in again] == [(peer, 2) for peer in "bcde"]
 
 
 # --- the end of a candidacy
@@ -409,13 +410,16 @@ def test_an_abandoned_candidacy_waits_before_the_next() -> None:
     assert start_ms(parts, 300) >= 300 + TIMING.retry_min_ns / MS
 
 
-def test_a_candidacy_whose_disk_hangs_ends_with_its_promise() -> None:
-    """No VOTE was ever sent."""
-    parts = fit_parts()
+def test_a_candidacy_whose_disk_hangs_ends_when_the_write_times_out() -> None:
+    """No VOTE was ever sent. Until then the candidate renews its promise to itself."""
+    parts, timeout_ms = fit_parts(), WRITE_TIMEOUT_NS // MS
     parts.candidacy.stand(READY)
-    parts.candidacy.tick(ready(PROMISE_MS - 1))
+    parts.store.next_save(READY)
+    for ms in range(500, timeout_ms, 500):
+        parts.voter.expire(ready(ms))
+        parts.candidacy.tick(ready(ms))
     assert parts.candidacy.ballot is not None
-    parts.candidacy.tick(ready(PROMISE_MS))
+    parts.candidacy.tick(ready(timeout_ms))
     assert parts.candidacy.ballot is None
 
 
@@ -458,10 +462,11 @@ def test_the_next_step_is_due_at_the_start_the_round_or_the_end() -> None:
     assert parts.candidacy.next_ns(READY) is None
     parts.voter.reserve = None
     parts.candidacy.stand(READY)
-    assert parts.candidacy.next_ns(READY) == ready(PROMISE_MS).boot_ns
+    renewal_ns = READY.boot_ns + TIMING.beacon_ns
+    assert parts.candidacy.next_ns(READY) == renewal_ns
     save_all(parts, READY)
     parts.candidacy.vote_is_durable(READY)
-    assert parts.candidacy.next_ns(READY) == ready(PROMISE_MS).boot_ns, "the guardian must answer"
+    assert parts.candidacy.next_ns(READY) == renewal_ns, "the guardian must answer"
     parts.candidacy.round_opened(1, 1, READY)
     assert parts.candidacy.next_ns(READY) == ready(TIMING.beacon_ns / MS).boot_ns
     parts.candidacy.tick(ready(TIMING.beacon_ns / MS))

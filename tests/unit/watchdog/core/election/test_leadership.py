@@ -35,6 +35,7 @@ from watchdog.core import effects as fx
 from watchdog.core import events as ev
 from watchdog.core.election.guardian_state import LeaseRound
 from watchdog.core.election.leadership import PROBE_GRACE_NS, LeadershipPhase
+from watchdog.core.election.stable_store import WRITE_TIMEOUT_NS
 from watchdog.core.messages import Beacon, Nack, PreVote, Release, Vote
 from watchdog.timing.instant import MS
 
@@ -101,11 +102,11 @@ def test_there_is_no_escalation_while_a_precondition_is_unmet(lack: str) -> None
 
 
 def test_an_escalation_timeout_causes_resignation_and_a_penalty() -> None:
-    """The guardian has vote_wait after the victory to answer ESCALATED."""
+    """The guardian has vote_wait after the victory, and the time for a write, to escalate."""
     rig = elected(Rig(), packets.Escalate)
     assert phase(rig) == "escalating"
     rig.unanswered.add(PreVote)
-    wait_until(rig, won(rig), VOTE_WAIT_MS - 1)
+    wait_until(rig, won(rig), VOTE_WAIT_MS + WRITE_TIMEOUT_NS / MS - 1)
     assert phase(rig) == "escalating"
     rig.advance(1)
     assert [note["reason"] for note in notes(rig, "resigns")] == ["not_escalated"]

@@ -7,7 +7,6 @@ import pytest
 from tests.unit.watchdog.core.support import (
     DIGEST,
     OTHER_DIGEST,
-    PROMISE_MS,
     START,
     TIMING,
     after,
@@ -143,18 +142,56 @@ def test_an_answer_for_an_unknown_ticket_is_ignored() -> None:
     assert store.holds_term(8)
 
 
-def test_a_write_that_takes_longer_than_a_promise_makes_the_disk_bad() -> None:
+def test_a_write_that_takes_ten_seconds_makes_the_disk_bad() -> None:
     """Until it is done. The time is measured by the faster clock."""
     store = ledger_of()
     assert not store.is_bad(after(99_999))
     store.touch()
     save = store.next_save(START)
     assert save is not None
-    assert not store.is_bad(after(PROMISE_MS - 1))
-    assert store.is_bad(after(PROMISE_MS))
-    assert store.is_bad(after(1, PROMISE_MS))
+    assert not store.is_bad(after(9_999))
+    assert store.is_bad(after(10_000))
+    assert store.is_bad(after(1, 10_000))
     store.saved(save.ticket)
-    assert not store.is_bad(after(PROMISE_MS))
+    assert not store.is_bad(after(10_000))
+
+
+def stored_vote(store: StableStore) -> tuple[int, str | None]:
+    """Finish the next write, and return the term and the vote in it."""
+    save = store.next_save(START)
+    assert save is not None
+    store.saved(save.ticket)
+    return save.record.term, save.record.voted_for
+
+
+def test_a_vote_that_was_stored_in_advance_is_cast_without_a_write() -> None:
+    store = ledger_of(record(term=12, voted_for="c"))
+    store.store_next_vote("b")
+    assert stored_vote(store) == (13, "b")
+    assert (store.term, store.voted_for) == (12, "c")
+    store.vote(13, "b")
+    assert store.holds_vote(13, "b")
+    assert store.next_save(START) is None
+
+
+def test_a_vote_that_was_stored_in_advance_does_not_bind_the_process() -> None:
+    store = ledger_of(record(term=12, voted_for="c"))
+    store.store_next_vote("b")
+    stored_vote(store)
+    store.vote(13, "c")
+    assert not store.holds_vote(13, "c")
+    assert stored_vote(store) == (13, "c")
+
+
+def test_a_vote_is_not_durable_while_a_write_replaces_it() -> None:
+    """After a power failure the node would otherwise vote twice in term 13."""
+    store = ledger_of(record(term=12, voted_for="c"))
+    store.store_next_vote("b")
+    stored_vote(store)
+    store.adopt(13)
+    assert store.next_save(START) is not None
+    store.vote(13, "b")
+    assert not store.holds_vote(13, "b")
 
 
 def test_a_node_exits_ten_seconds_after_its_disk_failed() -> None:
@@ -256,3 +293,13 @@ def test_a_failed_write_with_a_shorter_promise_may_be_on_disk() -> None:
     assert shorter is not None
     store.save_failed(shorter.ticket, after(5002))
     assert not store.holds_promise(5000)
+
+
+@pytest.mark.parametrize(("write_ms", "limit_ms"), [(5, 30_000), (280, 30_000), (3_000, 300_000)])
+def test_a_slow_write_raises_the_time_limit_of_a_promotion(write_ms: int, limit_ms: int) -> None:
+    store = ledger_of()
+    store.touch()
+    store.next_save(START)
+    store.time_write(after(write_ms))
+    assert store.stretched(30_000 * MS) == limit_ms * MS
+    assert store.stretched(0) == 0, "a node without PostgreSQL gets no extra time"

@@ -56,13 +56,13 @@ def test_a_command_that_was_made_for_other_members_is_refused() -> None:
 def test_the_lease_does_not_wait_for_the_disks_that_a_change_waits_for() -> None:
     """The change is given up, and the VIP stays."""
     cluster = Cluster()
-    said = cluster.do("disk b 9s; disk c 9s; members a a b; tick 8500ms; expect-epoch a same")
+    said = cluster.do("disk b 13s; disk c 13s; members a a b; tick 12500ms; expect-epoch a same")
     assert "no quorum has stored the list in time; the members were not changed" in said
 
 
 def test_a_command_without_an_answer_is_not_called_refused() -> None:
     """The operator must look at the result."""
-    said = Cluster().do("deliver a->b drop ResignReply; members b a b; tick 10s")
+    said = Cluster().do("deliver a->b drop ResignReply; members b a b; tick 14s")
     assert UNCONFIRMED in said
 
 
@@ -125,7 +125,7 @@ def test_the_voters_that_stay_must_remember_the_primary() -> None:
     cluster = Cluster()
     remember(cluster, "ac")
     remember(cluster, "b", epoch=8)
-    said = cluster.do("members a a b; tick 9s; expect-voters a a b c")
+    said = cluster.do("members a a b; tick 13s; expect-voters a a b c")
     assert "the keeper of b has not stored which server is the primary; the members" in said
     remember(cluster, "b")
     cluster.do("members a a b; tick 1s; expect-voters a a b")
@@ -167,7 +167,7 @@ def test_the_voters_that_stay_must_have_all_holders_of_the_services() -> None:
             ResourceReported(f"holders f1 {own} {{}}", 0, "holders f1" if own else None)
         )
         cluster.story.machine("b").post(ResourceReported(f"holders {digest} 0 {{}}", 0))
-        cluster.do(f"tick 100ms; members a a b; tick 9s; expect-voters a {voters}")
+        cluster.do(f"tick 100ms; members a a b; tick 13s; expect-voters a {voters}")
 
 
 def test_services_without_a_fence_do_not_delay_a_change() -> None:

@@ -68,8 +68,20 @@ def test_the_gate_is_armed_before_the_vips_are_added() -> None:
     assert acts == ["SaveLedger", "ArmGate", "AddVips", "Announce"]
 
 
+def test_a_ticket_that_expired_during_the_write_is_replaced_for_the_rest_of_the_lease() -> None:
+    rig = gated()
+    rig.silent = {act.SaveLedger, act.ArmGate}
+    rig.open()
+    rig.escalate()
+    rig.wait(TICKET_MS + 50)
+    rig.feed(act.LedgerSaved(True, ""))
+    (again,) = only(act.ArmGate, rig.feed(act.GateArmed(1, rig.round, False, "expired")))
+    assert again.timeout_ns <= (SOFT_MS - TICKET_MS - 50) * MS
+    assert Escalated(1) in sent(rig.feed(act.GateArmed(1, rig.round, True, "")))
+
+
 def test_a_refused_gate_refuses_the_claim() -> None:
-    """The ticket has expired because the disk was slow. The node asks again with the next grant."""
+    """The second ticket is refused too. The node asks again with the next grant."""
     rig = gated()
     rig.gate_fault = "the ticket has expired"
     rig.open()
@@ -119,6 +131,7 @@ def test_a_refused_claim_does_not_block_the_next() -> None:
     rig.open()
     rig.escalate()
     rig.feed(act.GateArmed(1, rig.round + 5, True, ""))
+    assert sent(rig.feed(act.GateArmed(1, rig.round, False, "expired"))) == []
     assert sent(rig.feed(act.GateArmed(1, rig.round, False, "expired"))) == [Off(1)]
     rig.silent = set()
     rig.wait(2 * SOFT_MS)

@@ -1,0 +1,74 @@
+"""Stores the votes for a successor before a planned handover, so that no outage waits for a disk.
+
+The leader names its successor in its status message (HELLO). Each voter then writes a vote for that
+node in the next term, and the successor also has its guardian write that term as its next epoch.
+The leader keeps the VIPs until the successor and a quorum report these writes. A stored vote is not
+cast yet: the election after the release follows the usual rules, and merely finds its records
+already durable (docs/election.md, "Slow disks").
+"""
+
+from watchdog.child.packets import STORE_EPOCH, CheckReady
+from watchdog.core.context import NodeContext
+from watchdog.timing.instant import Instant
+
+
+class AdvanceVotes:
+    def __init__(self, ctx: NodeContext) -> None:
+        self._ctx = ctx
+        self.named: str | None = None
+        """The successor that this node, as leader, has asked the voters to store a vote for."""
+        self._epoch = 0
+        """The epoch that the guardian was last asked to store in advance; 0 if none."""
+        self._is_epoch_stored = False
+
+    # --- the voter
+
+    def follow(self) -> None:
+        """Start the disk writes for the successor that the current leader has named, if any."""
+        ctx, successor = self._ctx, self.named
+        if successor is None:
+            leader = ctx.voter.follows()
+            hello = ctx.roster.peers[leader].hello if leader else None
+            if hello is None or hello.leader != leader or hello.term != ctx.store.term:
+                return  # the handover may be in its last phase, so nothing is withdrawn
+            successor = hello.successor
+        if successor is not None:
+            ctx.store.store_next_vote(successor)
+        epoch = ctx.store.term + 1 if successor == ctx.me else 0
+        if epoch != self._epoch and ctx.guardian.is_connected:
+            self._epoch, self._is_epoch_stored = epoch, False
+            ctx.out.put(CheckReady(STORE_EPOCH | epoch))
+
+    def guardian_replied(self, rid: int) -> None:
+        self._is_epoch_stored |= rid == STORE_EPOCH | self._epoch
+
+    @property
+    def stored_for(self) -> str:
+        """The node whose election in the next term needs no disk write here; "" if none."""
+        store, node = self._ctx.store, self._ctx.store.next_vote
+        if node is None or not store.holds_vote(store.term + 1, node):
+            return ""
+        has_epoch = self._is_epoch_stored and self._epoch == store.term + 1
+        return node if node != self._ctx.me or has_epoch else ""
+
+    # --- the leader
+
+    def is_supported_by(self, peer: str) -> bool:
+        """Return True if the version of `peer` stores votes in advance."""
+        hello = self._ctx.roster.peers[peer].hello
+        return hello is not None and hello.stored_for is not None
+
+    def has_stored(self, node: str) -> bool:
+        """Return True if `node` has finished its disk writes for the named successor."""
+        if node == self._ctx.me:
+            return self.stored_for == self.named
+        hello = self._ctx.roster.peers[node].hello
+        term = self._ctx.store.term
+        return hello is not None and (hello.term, hello.stored_for) == (term, self.named)
+
+    def is_complete(self, now: Instant) -> bool:
+        """Return True if the successor has stored its vote, and so has a quorum or all who can."""
+        roster = self._ctx.roster
+        able = [n for n in roster.peers if roster.is_reachable(n, now) and self.is_supported_by(n)]
+        done = [name for name in (self._ctx.me, *able) if self.has_stored(name)]
+        return self.named in done and (roster.weights.has_quorum(done) or len(done) > len(able))
