@@ -182,6 +182,7 @@ GROWN: Final[dict[str, Message]] = {
     "Hello-note": replace(cast("Hello", FULL[0]), note="1 7f3a 2 alpha"),
     "Hello-sets-checks": replace(cast("Hello", FULL[0]), sets_checks=True),
     "Hello-tickles": replace(cast("Hello", FULL[0]), tickles=True),
+    "TickleRequest-remaining": TickleRequest(0, bytes(range(36)), remaining=2),
     "Hello-heir": replace(cast("Hello", FULL[0]), heir=True),
     "Hello-membership": replace(cast("Hello", FULL[0]), address="10.0.0.11 9000", membership=JOINT),
     "Grant-stored": replace(cast("Grant", FULL[5]), stored=DIGEST),

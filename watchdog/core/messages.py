@@ -372,6 +372,9 @@ class TickleRequest:
 
     rid: int
     connections: bytes
+    remaining: int | None = None
+    """If set, the connections are still open, and the receiver stores them in case the sender dies.
+    The value is the number of batches that follow in this list."""
 
 
 @dataclass(frozen=True, slots=True)

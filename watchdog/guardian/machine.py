@@ -52,7 +52,7 @@ from watchdog.guardian.storage.directories import tag_of
 from watchdog.guardian.storage.ledger import LedgerWriter
 from watchdog.guardian.storage.sealed_memory import SealedPlan
 from watchdog.guardian.systemd_notify import SystemdNotifier
-from watchdog.plan.model import Plan
+from watchdog.plan.model import Plan, VipPlan
 from watchdog.system import libc
 
 START_FAILED: Final = 127
@@ -115,6 +115,7 @@ class Machine:
         )
         self._feeds = PlanFeeds(loop, is_used=bool(plan.node.file))
         self.reloads = ReloadCoordinator(plan, loop, self._reaper, log, self._feeds, self)
+        self._tickles = tcp_reset.TickleSender(self._settled_vips, loop.call_in)
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
         self._hardware = hardware_watchdog.HardwareWatchdog(
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
@@ -445,8 +446,8 @@ class Machine:
         if isinstance(packet, ArmExitRelease) and self._prepared.sentinel:
             self._prepared.sentinel.arm_exit_release(packet)
         assert self._deadline, "Machine.begin was not called"
-        if isinstance(packet, TickleConnections) and self._deadline.is_settled:
-            tcp_reset.tickle(self._plan.held_vips, packet.records)
+        if isinstance(packet, TickleConnections):
+            self._tickles.send(packet.records)
         if isinstance(packet, AbortConnections) and not self._deadline.is_on:
             tcp_reset.abort(self._plan.held_vips, packet.records)
         self._feed(act.FromNode(packet))
@@ -467,6 +468,10 @@ class Machine:
             self._feed(act.NodeClosed("it has stopped reading from its socket"))
 
     # --- VIPs
+
+    def _settled_vips(self) -> tuple[VipPlan, ...]:
+        """Return the VIPs if this node holds them and its escalation hook has succeeded."""
+        return self._plan.held_vips if self._deadline and self._deadline.is_settled else ()
 
     def _watch_changes(self) -> None:
         if self._changes:

@@ -4,7 +4,7 @@ Only the former VIP holder knows these connections, and only the new holder may 
 After releasing the VIPs, a node therefore lists its sockets and offers them to its peers, one batch
 at a time. The current or next holder has its privileged process send tickle ACKs and confirms the
 batch. The former holder then aborts its own sockets. Neither the release nor the election waits for
-this.
+this. For a holder that dies, the new one uses the copy from `connection_mirror`.
 """
 
 import asyncio
@@ -22,6 +22,7 @@ from watchdog.core.events import Event
 from watchdog.core.messages import Message, TickleReply, TickleRequest
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
+from watchdog.shell.connection_mirror import BATCHES_MAX, ConnectionMirror
 from watchdog.system import tcp_sockets
 
 BATCH: Final = 28
@@ -32,6 +33,8 @@ PASSES: Final = 3
 REPEAT_S: Final = 1.0
 SCAN_DELAY_S: Final = 0.02
 """Delay before listing sockets, so that the election after a release gets the CPU first."""
+STORED_DELAY_S: Final = 0.1
+"""Delay before tickling a stored list, so that a former holder's current list goes first."""
 PAUSE_S: Final = 0.001
 GUARDIAN_TRIES: Final = 100
 SHUTDOWN_S: Final = 1.0
@@ -73,12 +76,22 @@ class ConnectionResetter:
         self._requests: dict[str, TickleRequest] = {}
         """Each node's latest request for tickle ACKs, kept until this node holds the VIPs."""
         self._may_serve = asyncio.Event()
+        self._is_escalated = False
+        self._is_holding = asyncio.Event()
+        self._mirror = ConnectionMirror(
+            is_holder=is_holder,
+            standbys=self._standbys,
+            send=send,
+            scan=self._scan_open,
+            accepted=tcp_sockets.accepted_count,
+        )
 
     async def run(self) -> None:
         if self._is_enabled:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._serve_requests())
                 tasks.create_task(self._hand_over())
+                tasks.create_task(self._hold())
 
     def observe(self, event: Event) -> None:
         # Also scan at start-up (Welcome): a daemon that was killed may have left connections.
@@ -87,9 +100,16 @@ class ConnectionResetter:
             self._scan_wanted.set()
         elif self._requests and self._is_holder():
             self._may_serve.set()
+        if isinstance(event, (packets.Escalated, packets.Off)):
+            self._is_escalated = isinstance(event, packets.Escalated)
+        # In this order, because `_is_holder` is too expensive for every event.
+        if self._is_escalated and not self._is_holding.is_set() and self._is_holder():
+            self._is_holding.set()
 
     def received(self, node: str, message: TickleRequest | TickleReply) -> None:
-        if isinstance(message, TickleRequest):
+        if isinstance(message, TickleRequest) and message.remaining is not None:
+            self._mirror.store(message)
+        elif isinstance(message, TickleRequest):
             self._requests[node] = message
             self._may_serve.set()
         elif message.rid == self._rid:
@@ -120,15 +140,8 @@ class ConnectionResetter:
                 self._delivered.set()
 
     async def _scan(self) -> list[bytes]:
-        addresses = {ipaddress.ip_address(vip.address).packed for vip in self._plan().held_vips}
-        if not addresses:
-            return []
-        listed: Future[tuple[list[bytes], int]] = Future()
-        listed.set_running_or_notify_cancel()
         try:
-            # Not `asyncio.to_thread`: the exit of this process would wait for that thread.
-            threading.Thread(target=_list_batches, args=(addresses, listed), daemon=True).start()
-            batches, count = await asyncio.wrap_future(listed)
+            batches, count = await self._list(CONNECTIONS_MAX)
         except (OSError, RuntimeError) as error:  # RuntimeError: no thread can be started
             self._log.info("connections_not_listed", why=str(error))
             return []
@@ -151,6 +164,34 @@ class ConnectionResetter:
 
     # --- as the new holder
 
+    async def _hold(self) -> None:
+        while True:
+            await self._is_holding.wait()
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._tickle_stored(self._mirror.take()))
+                await self._mirror.publish()
+            self._is_holding.clear()
+
+    async def _tickle_stored(self, batches: list[bytes]) -> None:
+        for number in range(PASSES if batches else 0):
+            await asyncio.sleep(REPEAT_S if number else STORED_DELAY_S)
+            for records in batches:
+                if not self._is_holder():
+                    return
+                await self._submit(packets.TickleConnections(records))
+                await asyncio.sleep(PAUSE_S)
+
+    def _standbys(self) -> list[str]:
+        plan = self._plan()
+        witnesses = [peer.name for peer in plan.node.peers if peer.is_witness]
+        return [node for node in self._peers() if node not in witnesses] if plan.vips else []
+
+    async def _scan_open(self) -> list[bytes]:
+        try:
+            return (await self._list(BATCHES_MAX * BATCH))[0]
+        except (OSError, RuntimeError):
+            return []  # `_scan` logs this at every start
+
     async def _serve_requests(self) -> None:
         while True:
             if not await _wait(self._may_serve, 2 * REPEAT_S if self._requests else None):
@@ -166,6 +207,17 @@ class ConnectionResetter:
 
     # --- in both roles
 
+    async def _list(self, limit: int) -> tuple[list[bytes], int]:
+        """Return up to `limit` connections to the VIPs in batches, and their number."""
+        addresses = {ipaddress.ip_address(vip.address).packed for vip in self._plan().held_vips}
+        if not addresses:
+            return [], 0
+        listed: Future[tuple[list[bytes], int]] = Future()
+        listed.set_running_or_notify_cancel()
+        # Not `asyncio.to_thread`: the exit of this process would wait for that thread.
+        threading.Thread(target=_list_batches, args=(addresses, limit, listed), daemon=True).start()
+        return await asyncio.wrap_future(listed)
+
     def _send_to(self, node: str, message: TickleRequest | TickleReply) -> None:
         (self.received if node == self._name else self._send)(node, message)
 
@@ -177,14 +229,16 @@ class ConnectionResetter:
         return False
 
 
-def _list_batches(addresses: set[bytes], listed: Future[tuple[list[bytes], int]]) -> None:
+def _list_batches(
+    addresses: set[bytes], limit: int, listed: Future[tuple[list[bytes], int]]
+) -> None:
     """In a thread, list the TCP connections on `addresses`; set `listed` to (batches, count)."""
     batches, count = [], 0
     try:
         if os.sched_getscheduler(0) == os.SCHED_RR:
             # Below the event loop, but still real-time: a starved thread could hold the GIL.
             os.sched_setparam(0, os.sched_param(1))
-        connections = islice(tcp_sockets.open_connections(addresses), CONNECTIONS_MAX)
+        connections = islice(tcp_sockets.open_connections(addresses), limit)
         while batch := [connection.encode() for connection in islice(connections, BATCH)]:
             batches.append(b"".join(batch))
             count += len(batch)

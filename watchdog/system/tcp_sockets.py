@@ -69,6 +69,16 @@ def open_connections(addresses: Collection[bytes]) -> Iterator[TcpEndpoints]:
                 yield TcpEndpoints(local_port, remote_port, local, remote)
 
 
+def accepted_count() -> int | None:
+    """Return how many TCP connections the kernel has accepted, or None if it does not report it."""
+    try:
+        with open("/proc/thread-self/net/snmp", "rb") as file:
+            names, values = (line.split() for line in file if line.startswith(b"Tcp:"))
+        return int(values[names.index(b"PassiveOpens")])
+    except (OSError, ValueError, IndexError):
+        return None
+
+
 def abort(connection: TcpEndpoints, interface: int) -> None:
     """Destroy the local socket of `connection`, so its owner gets ECONNABORTED. Raises OSError.
 

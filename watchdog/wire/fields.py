@@ -105,8 +105,8 @@ def read_piece(value: object) -> bytes:
 
 
 def read_connections(value: object) -> bytes:
-    """Validate a chunk that consists of whole TCP connection records."""
-    records = read_piece(value)
+    """Validate a chunk that consists of whole TCP connection records, or is empty."""
+    records = b"" if value == b"" else read_piece(value)
     if len(records) % CONNECTION_SIZE:
         raise ValueError(f"a multiple of {CONNECTION_SIZE} bytes")
     return records

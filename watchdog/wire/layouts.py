@@ -216,6 +216,8 @@ LAYOUTS: Final = (
     ),
     _layout(21, messages.KeyOffer, after=MARK, key=DIGEST),
     _layout(22, messages.MembersRequest, rid=U64, base=SEATS, seats=SEATS, by=TEXT),
-    _layout(23, messages.TickleRequest, rid=U64, connections=CONNECTIONS),
+    _layout(
+        23, messages.TickleRequest, rid=U64, connections=CONNECTIONS, remaining=added(maybe(U64))
+    ),
     _layout(24, messages.TickleReply, rid=U64),
 )

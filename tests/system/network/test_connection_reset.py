@@ -1,5 +1,6 @@
 """A client that waits on a TCP connection to a VIP gets an error after the VIP has moved."""
 
+import re
 import select
 import socket
 from collections.abc import Iterator
@@ -11,7 +12,7 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import until
 from tests.system.operator_actions import quorumdog
-from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6
+from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6, run
 from watchdog.cli.demo.observer_loop import inside
 from watchdog.guardian.network import tcp_reset
 from watchdog.plan.model import VipPlan
@@ -150,6 +151,36 @@ def test_clients_are_reset_after_a_partition_even_if_the_old_sockets_are_gone(
     finally:
         cluster.heal(service.node)
     _expect_errors(pairs)
+
+
+def test_the_successor_resets_the_clients_of_a_holder_that_stays_unreachable(
+    cluster: SystemCluster, service: SilentService
+) -> None:
+    """Further connections make the list so long that its transfer shows in the TCP counters."""
+
+    def delivered_bytes() -> dict[str, int]:
+        query = ["ss", "-HtniO", "state", "established", "( sport = :9000 or dport = :9000 )"]
+        report = run(cluster.lab.command(service.node, query))
+        found = re.findall(r"(\S+:\d+ +\S+:\d+) .*bytes_acked:(\d+)", report)
+        return {" ".join(ends.split()): int(count) for ends, count in found}
+
+    def is_copied() -> bool:
+        return sum(n - before.get(ends, 0) > 8000 for ends, n in delivered_bytes().items()) == 2
+
+    pairs, before = service.connect_each_kind(), delivered_bytes()
+    for _ in range(250):
+        service.connect(VIP)
+    until("both standbys have the list", is_copied, PATIENCE_S)
+    others = [name for name in cluster.names if name != service.node]
+    for other in others:
+        cluster.block(service.node, other)
+    try:
+        for client, _ in pairs:
+            with pytest.raises(ConnectionError):
+                client.recv(1)
+    finally:
+        for other in others:
+            cluster.unblock(service.node, other)
 
 
 def test_a_tickle_does_not_harm_a_connection_to_the_holder(service: SilentService) -> None:

@@ -6,9 +6,10 @@ than before.
 """
 
 import contextlib
+import errno
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from watchdog.guardian.network.arp import checksum_of
@@ -16,26 +17,69 @@ from watchdog.guardian.network.vip import packed_of
 from watchdog.plan.model import VipPlan
 from watchdog.system import tcp_sockets
 from watchdog.system.tcp_sockets import TcpEndpoints
+from watchdog.timing.instant import MS
 
 _HEADER: Final = struct.Struct(">HH8xHHH2x")
 """TCP header with both sequence numbers 0: ports, length and flags, window, checksum."""
 _BARE_ACK: Final = 0x5010
 _WINDOW: Final = 1024
+RETRY_NS: Final = 5 * MS
+RETRIES_MAX: Final = 100
+WAITING_MAX: Final = 32
 
 
-def tickle(vips: tuple[VipPlan, ...], records: bytes) -> None:
+class TickleSender:
+    """Sends tickle ACKs, and retries those whose VIP is not usable yet.
+
+    The kernel activates an IPv6 address some milliseconds after it was added. `vips` returns the
+    VIPs that this node holds at the moment. One batch is retried at a time, to keep the loop free.
+    """
+
+    def __init__(
+        self,
+        vips: Callable[[], tuple[VipPlan, ...]],
+        call_in: Callable[[int, Callable[[], None]], None],
+    ) -> None:
+        self._vips = vips
+        self._call_in = call_in
+        self._waiting: list[bytes] = []
+
+    def send(self, records: bytes) -> None:
+        if (unsent := tickle(self._vips(), records)) and len(self._waiting) < WAITING_MAX:
+            self._waiting.append(unsent)
+            if len(self._waiting) == 1:
+                self._call_in(RETRY_NS, lambda: self._retry(RETRIES_MAX))
+
+    def _retry(self, tries: int) -> None:
+        if unsent := tickle(self._vips(), self._waiting.pop(0)):
+            self._waiting.append(unsent)
+        if tries == 1:
+            self._waiting.clear()
+        if self._waiting:
+            self._call_in(RETRY_NS if unsent else MS, lambda: self._retry(tries - 1))
+
+
+def tickle(vips: tuple[VipPlan, ...], records: bytes) -> bytes:
     """Send each client an out-of-window ACK. Call only while holding the VIPs.
 
     The client answers with its true sequence numbers (RFC 9293, 3.10.7.4). If this kernel does not
     know the connection, it replies with a reset that the client accepts. If it does, the answer is
     a harmless duplicate ACK. These packets pass the gate like all other VIP traffic.
+
+    Return the records whose VIP cannot be used as a source address yet.
     """
+    unsent = b""
     for vip, connections in _by_vip(vips, records):
         family, kind = connections[0].family, socket.SOCK_RAW | socket.SOCK_NONBLOCK
         # Not kept open: a raw socket gets a copy of each TCP segment that arrives.
         with contextlib.suppress(OSError), socket.socket(family, kind, socket.IPPROTO_TCP) as raw:
             scope = (0, socket.if_nametoindex(vip.interface)) if vip.family == 6 else ()
-            raw.bind((vip.address, 0, *scope))
+            try:
+                raw.bind((vip.address, 0, *scope))
+            except OSError as error:
+                if error.errno == errno.EADDRNOTAVAIL:
+                    unsent += b"".join(connection.encode() for connection in connections)
+                continue
             for connection in connections:
                 client = socket.inet_ntop(family, connection.remote)
                 with contextlib.suppress(OSError):
@@ -44,6 +88,7 @@ def tickle(vips: tuple[VipPlan, ...], records: bytes) -> None:
                 # An IPv6 client on this machine may keep its cached route to the former holder,
                 # so that its answer never arrives here.
                 tcp_sockets.abort_half_open_clients(connections, scope[1])
+    return unsent
 
 
 def abort(vips: tuple[VipPlan, ...], records: bytes) -> None:
