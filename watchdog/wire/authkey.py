@@ -40,7 +40,7 @@ MARKED: Final = "begins with a byte-order mark, which is a part of the key"
 ENDED: Final = "ends with a line end, which is a part of the key"
 FETCH: Final = "run `quorumdog key save` on a working node, and copy the key file from there"
 """The remedy shown when a node does not have the cluster's current key."""
-RESTORE: Final = "run `quorumdog key save` here, which gets the key from the running daemon"
+RESTORE: Final = "`quorumdog key save` restores the key from the running daemon"
 """The remedy shown when a daemon runs, but its key file has lost the key."""
 RECOVER: Final = (
     "run `quorumdog key save` on a node whose daemon still runs, and copy the key file from there. "

@@ -18,6 +18,7 @@ from watchdog.cli.setup.preflight import ConfigReport, preflight, retired_key_pr
 from watchdog.config.errors import EXIT_UNREADABLE, ConfigDiagnostic, ConfigError
 from watchdog.config.load import LoadedConfig, validate
 from watchdog.config.local import files
+from watchdog.config.local.addresses import is_local, machine_addresses
 from watchdog.config.local.membership import ACCEPTED_FILE
 from watchdog.config.reloading import options_of
 from watchdog.plan.feed import FileFindings
@@ -71,6 +72,10 @@ def _load(running: Mapping[str, Any]) -> tuple[LoadedConfig | None, str]:
     if name not in found.loaded.config.nodes:
         remedy = "put it back; if it has left the cluster, stop this daemon"
         return None, f"{file}: this node, {name}, is not in [nodes]; {remedy}"
+    address = found.loaded.config.nodes[name].address
+    if address != running["node_process"]["address"] and not is_local(address, machine_addresses()):
+        where = found.loaded.source.where(("nodes", name, "address"))
+        return None, f"{where}: this machine, {name}, does not have the address {address}; {REMEDY}"
     return found.loaded, ""
 
 

@@ -17,21 +17,19 @@ from watchdog.wire import authkey
 
 CONFIG_FILE_INVALID: Final = "CONFIG_FILE_INVALID"
 KEY_FILE_OUTDATED: Final = "KEY_FILE_OUTDATED"
-NO_RESTART: Final = "this node could not restart"
 
 
 def key_alarm(findings: FileFindings, ring: KeyRing, configured: Key) -> str:
     """Return why a restart would fail with the key file, or "". `configured` is the start's key."""
     if findings.key_error:
-        return f"{NO_RESTART}: {findings.key_error}"
+        return findings.key_error
     if findings.key_id in [key.number for key in key_rotation.superseded(ring, configured)]:
-        return f"{NO_RESTART}: authkey_file has a retired key; {authkey.RESTORE}"
+        return f"authkey_file has a retired key, which a start would refuse; {authkey.RESTORE}"
     known = [key.number for key in (configured, *ring.accepted, *ring.retired)]
     if findings.key_id and findings.key_id not in known:
         return (
             "authkey_file has a key that the running daemon does not use. If the other nodes use "
-            "that key, restart this daemon. Otherwise this node could not rejoin after a restart: "
-            f"{authkey.RESTORE}"
+            f"that key, restart the daemon; otherwise {authkey.RESTORE}"
         )
     return ""
 
@@ -52,9 +50,8 @@ class RestartFileMonitor:
     def _on_findings(self, findings: FileFindings) -> None:
         if findings.key_id:
             self._keys.file_has(findings.key_id)
-        config = findings.config_error and f"{NO_RESTART}: {findings.config_error}"
         key = key_alarm(findings, self._store.ring, self._store.configured)
-        self._inbox.put_local(AlarmReported(CONFIG_FILE_INVALID, config))
+        self._inbox.put_local(AlarmReported(CONFIG_FILE_INVALID, findings.config_error))
         self._inbox.put_local(AlarmReported(KEY_FILE_OUTDATED, key))
 
     def _on_key_saved(self, number: int) -> None:

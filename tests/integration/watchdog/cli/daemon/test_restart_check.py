@@ -1,6 +1,7 @@
 """The check of whether a running daemon could restart with the files now on disk."""
 
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -68,3 +69,12 @@ def test_a_bad_key_file_is_reported_apart_from_the_configuration(tmp_path, damag
     assert remedy in findings.key_error
     (tmp_path / "quorumdog.conf").write_text("[")
     assert inspect_files(running)["findings"].key_error == findings.key_error
+
+
+def test_a_mistyped_address_of_this_node_is_an_error(tmp_path):
+    running, file = started(tmp_path), tmp_path / "quorumdog.conf"
+    text = re.sub(r'address = "127\.0\.0\.', 'address = "198.51.100.', file.read_text())
+    file.write_text(text)
+    assert (
+        "does not have the address 198.51.100." in inspect_files(running)["findings"].config_error
+    )

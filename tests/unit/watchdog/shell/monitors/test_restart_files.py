@@ -34,4 +34,4 @@ def test_the_alarm_predicts_what_a_restart_does(ring):
 
 def test_an_unknown_key_is_no_alarm_but_an_unusable_file_is():
     assert key_alarm(FileFindings(), RINGS[0], FIRST) == ""
-    assert key_alarm(FileFindings(key_error="is gone"), RINGS[0], FIRST).endswith(": is gone")
+    assert key_alarm(FileFindings(key_error="is gone"), RINGS[0], FIRST) == "is gone"
