@@ -212,7 +212,7 @@ def assess(core: CoreStatus, workloads: Workloads) -> FailoverStatus:
     shown = [one for one in found if one.code not in (FailoverCode.EXTERNAL, *excused)]
     has_quorum = voting_quorum(core)["ok"]
     if leader is None or not has_quorum:
-        why = "there is no coordinator" if has_quorum else "this node has no quorum"
+        why = "no node is the coordinator" if has_quorum else "this node has no quorum"
         return _verdict(FailoverState.UNKNOWN, [_general(FailoverCode.NO_COORDINATOR, why), *shown])
     if limit := _configured_limit(survivors, leader, weights):
         return _verdict(FailoverState.UNAVAILABLE, [limit, *shown])

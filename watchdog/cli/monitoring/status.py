@@ -110,7 +110,7 @@ def _screen(body: StatusReply) -> str:
     """
     width = columns(1, WIDTH)
     if not sys.stdout.isatty():
-        return render(body, width)
+        return render(body, width, is_piped=True)
     return "\n".join(
         (*(click.style(line, bold=True) for line in verdict(body, width)), render(body, width))
     )
@@ -180,8 +180,11 @@ def _own_problems(body: StatusReply) -> Iterator[str]:
             yield f"the check {check['name'] or NONE} is down on {body['local']}"
 
 
-def render(body: StatusReply, width: int = WIDTH) -> str:
-    """Return the node table, truncated to `width`, followed by the wrapped detail lines."""
+def render(body: StatusReply, width: int = WIDTH, *, is_piped: bool = False) -> str:
+    """Return the node table, truncated to `width`, followed by the wrapped detail lines.
+
+    With `is_piped`, the lines about the failover readiness are not wrapped, for `grep`.
+    """
     edges = body["lifecheck"]["heartbeat"]
     losses = {edge["node"]: edge["loss_in_percent"] for edge in edges}
     rows = [_node_row(row, body, losses.get(row["name"])) for row in body["nodes"]]
@@ -189,7 +192,11 @@ def render(body: StatusReply, width: int = WIDTH) -> str:
     lines = textwrap.wrap(_headline(body), width, subsequent_indent="    ")
     lines += [cut(line, width) for line in (*nodes, *_check_table(body, width))]
     lines += [cut(line, width) for line in service_lines.table(body, width)]
+    unwrapped = [*_failover(body)] if is_piped else []
     for text in _footer(body):
+        if text in unwrapped:
+            lines.append(text)
+            continue
         lines += textwrap.wrap(
             text, width, subsequent_indent="    ", max_lines=TEXT_LINES_MAX, placeholder="..."
         )

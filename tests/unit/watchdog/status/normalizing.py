@@ -4,4 +4,4 @@ from watchdog.status.parse import normalize
 
 
 def normalizing(function):
-    return lambda body, *arguments: function(normalize(body), *arguments)
+    return lambda body, *arguments, **options: function(normalize(body), *arguments, **options)

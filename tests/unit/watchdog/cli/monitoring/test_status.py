@@ -658,3 +658,11 @@ def test_form_is_not_suggested_while_the_missing_nodes_answer(error: str) -> Non
     text = render(body(replace(PROCESS, links={"beta": link, "gamma": link}), **core))
     assert "quorumdog form" not in text
     assert ("unable to work with this node: beta, gamma" in text) == ("key" in error)
+
+
+def test_a_pipe_gets_the_failover_verdict_in_one_line() -> None:
+    why = "hook /usr/local/libexec/quorumdog/up: is not executable " * 3 + "here"
+    said = with_beta(findings=(("cannot_escalate", why),))
+    line = f"failover: NOT READY: beta cannot take over: {why}"
+    assert line in render(said, is_piped=True).splitlines()
+    assert max(map(len, render(said).splitlines())) <= WIDTH
