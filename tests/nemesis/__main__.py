@@ -19,6 +19,8 @@ from harness.safety import UNSAFE, SafetyViolation
 from tests.nemesis import plan, report
 from tests.nemesis.engine import Result, Run
 from tests.nemesis.faults import FAULTS
+from tests.nemesis.latent import command as latent
+from tests.nemesis.latent.trial import NOTICE_S
 from tests.nemesis.pooler_faults import WITH_POOLER
 from tests.nemesis.production_faults import IN_PRODUCTION
 from tests.nemesis.server_faults import WITH_SERVERS
@@ -34,6 +36,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     if os.geteuid() != 0:
         parser.error("needs root: it makes network namespaces")
+    if options.latent:
+        return _run_latent(parser, options)
     options.catalogue = WITH_SERVERS if options.postgresql else FAULTS
     short = plan.SHORT_SERVERS if options.postgresql else plan.SHORT
     if options.production:
@@ -69,6 +73,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return code
 
 
+def _run_latent(parser: argparse.ArgumentParser, options: argparse.Namespace) -> int:
+    for name in ("nodes", "gate", "postgresql", "release", "short"):
+        if getattr(options, name) != parser.get_default(name):
+            parser.error(f"--{name} cannot be used with --latent")
+    try:
+        return latent.main(options)
+    except plan.PlanError as error:
+        parser.error(str(error))
+
+
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m tests.nemesis", description=__doc__)
     parser.add_argument("--faults", type=int, help="how many; more than the list: pairs at random")
@@ -88,6 +102,16 @@ def _parser() -> argparse.ArgumentParser:
     )
     variants.add_argument(
         "--production", action="store_true", help="servers with TLS, slots, archive and replay lag"
+    )
+    variants.add_argument(
+        "--latent", action="store_true", help="test whether `status` predicts the next failover"
+    )
+    parser.add_argument(
+        "--notice",
+        type=float,
+        default=NOTICE_S,
+        metavar="SECONDS",
+        help="with --latent: the time within which `status` must notice a fault",
     )
     parser.add_argument("--release", default="", metavar="COMMIT", help="test an earlier version")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write everything there")

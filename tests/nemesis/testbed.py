@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -21,6 +21,7 @@ from harness.postgresql import PORT
 from harness.processes import HelperProcess
 from harness.release import ReleasedNodes
 from harness.safety import expect_safe, guarded, is_broken
+from harness.slow_disk import SlowDisk
 from tests.nemesis import order, pooler
 from tests.nemesis.disks import Disk
 from tests.nemesis.network_faults import NetworkFaults
@@ -98,6 +99,7 @@ class NemesisTestbed:
     network_faults: NetworkFaults
     record: Record
     disks: dict[str, Disk] = field(default_factory=dict)
+    slow_disks: dict[str, SlowDisk] = field(default_factory=dict)
     site: DatabaseWorkload | None = None
     """The servers of PostgreSQL, if there are any."""
     pooler: Pooler | None = None
@@ -119,6 +121,9 @@ class NemesisTestbed:
 
     def start(self, name: str) -> None:
         """Start a node (again)."""
+        if name in self.slow_disks:
+            self.slow_disks[name].run(self.cluster.start, name)
+            return
         if self.shape.kind != "clock":
             self.cluster.start(name)
             return
@@ -260,8 +265,10 @@ def is_healthy(body: dict[str, Any]) -> bool:
 
 
 @contextmanager
-def opened(shape: Topology) -> Iterator[NemesisTestbed]:
-    """Run a cluster, and yield it once it is healthy."""
+def opened(
+    shape: Topology, prepare: Callable[[NemesisTestbed], None] | None = None
+) -> Iterator[NemesisTestbed]:
+    """Run a cluster, and yield it once it is healthy. `prepare` runs before any daemon starts."""
     tables = CHECK + (HOOKS if shape.kind == "hooks" else "") + (TABLE if shape.postgresql else "")
     tables += f"wal_keep_mib = {KEEP_MIB}\n" if shape.is_production else ""
     tables += pooler.TABLES if shape.has_pooler else ""
@@ -285,6 +292,8 @@ def opened(shape: Topology) -> Iterator[NemesisTestbed]:
         )
         if shape.release:
             testbed.released = ReleasedNodes(cluster.cluster, shape.release)
+        if prepare:
+            prepare(testbed)
         with closing(_start_judge(testbed, vips)):
             yield from _running(testbed, cleanup)
 

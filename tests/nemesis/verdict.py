@@ -94,6 +94,8 @@ class Record:
     def _address(self, one: Mapping[str, Any]) -> None:
         """Drop events without a change: the kernel also reports renewals."""
         key = one["node"], one["address"]
+        if one["node"] not in self.nodes:
+            return  # a machine outside of the cluster
         if one["address"] in self.vips and one["up"] != (key in self._held):
             self._held ^= {key}
             order = len(self.changes) + 1

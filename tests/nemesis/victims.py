@@ -23,6 +23,7 @@ FROZEN_S: Final = 3.0
 SENTINEL: Final = "qd-sentinel"
 HISTORY: Final = "qd-history"
 RUNNER: Final = ("watchdog.resources.services", "watchdog.runner")
+KEEPER: Final = ("watchdog.resources.postgresql", "watchdog.keeper")
 BUSY: Final = "while True: pass"
 
 
@@ -41,8 +42,8 @@ def pids_of(testbed: NemesisTestbed, name: str, what: str) -> list[int]:
         return sentinels(guardian)
     if what == "backstops":
         return [guardian, *sentinels(guardian)]
-    if what == "runner":
-        return [pid for pid in children(guardian) if runs(pid, *RUNNER)]
+    if modules := {"runner": RUNNER, "keeper": KEEPER}.get(what):
+        return [pid for pid in children(guardian) if runs(pid, *modules)]
     if what == "history":
         family = testbed.cluster.cluster.running[name].family()
         return [pid for pid in family if _comm(pid) == HISTORY]

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from harness.deadlines import expect_in_time
 from tests.nemesis import plan, verdict
 from tests.nemesis.__main__ import main
 from tests.nemesis.engine import Result, judge
@@ -56,6 +57,16 @@ def test_postgresql_pgbouncer_and_fencing_move_in_order(tmp_path: Path) -> None:
     assert code == 0, said["problems"]
     fenced = {one["name"] for one in said["faults"] if one["fenced"]}
     assert fenced == {"stop-guardian-and-sentinel@leader"}
+
+
+def test_status_predicts_that_a_latent_fault_prevents_the_failover(tmp_path: Path) -> None:
+    """The standby and the witness reach the coordinator, but not each other."""
+    file = tmp_path / "latent.json"
+    code = main(["--latent", "--only", "survivors-cut@witness", "--json", str(file)])
+    (trial,) = json.loads(file.read_text(encoding="utf-8"))["trials"]
+    expect_in_time(trial["verdict"] != "NOT RUN", trial["reasons"])
+    assert (code, trial["successor"]) == (0, ""), trial["reasons"]
+    assert [one["state"] for one in trial["predictions"]] == ["not_ready"] * 3
 
 
 def test_the_observer_sees_two_nodes_that_answer_when_there_is_no_gate(tmp_path: Path) -> None:

@@ -1,0 +1,1 @@
+"""Latent faults: does `quorumdog status` predict whether the next failover works?"""
