@@ -6,7 +6,6 @@ than before.
 """
 
 import contextlib
-import errno
 import socket
 import struct
 from collections.abc import Callable, Iterator
@@ -15,7 +14,7 @@ from typing import Final
 from watchdog.guardian.network.arp import checksum_of
 from watchdog.guardian.network.vip import packed_of
 from watchdog.plan.model import VipPlan
-from watchdog.system import tcp_sockets
+from watchdog.system import netlink, tcp_sockets
 from watchdog.system.tcp_sockets import TcpEndpoints
 from watchdog.timing.instant import MS
 
@@ -23,6 +22,13 @@ _HEADER: Final = struct.Struct(">HH8xHHH2x")
 """TCP header with both sequence numbers 0: ports, length and flags, window, checksum."""
 _BARE_ACK: Final = 0x5010
 _WINDOW: Final = 1024
+_RTM_NEWROUTE: Final = 24
+_RTM_GETROUTE: Final = 26
+_RTA_DST: Final = 1
+_RTA_OIF: Final = 4
+_RTN_LOCAL: Final = 2
+_ROUTE: Final = struct.Struct("=BB5xB4x")
+"""rtmsg: family, prefix length of the destination, type."""
 RETRY_NS: Final = 5 * MS
 RETRIES_MAX: Final = 100
 WAITING_MAX: Final = 32
@@ -66,7 +72,7 @@ def tickle(vips: tuple[VipPlan, ...], records: bytes) -> bytes:
     know the connection, it replies with a reset that the client accepts. If it does, the answer is
     a harmless duplicate ACK. These packets pass the gate like all other VIP traffic.
 
-    Return the records whose VIP cannot be used as a source address yet.
+    Return the records whose VIP the kernel has not activated yet.
     """
     unsent = b""
     for vip, connections in _by_vip(vips, records):
@@ -74,12 +80,10 @@ def tickle(vips: tuple[VipPlan, ...], records: bytes) -> bytes:
         # Not kept open: a raw socket gets a copy of each TCP segment that arrives.
         with contextlib.suppress(OSError), socket.socket(family, kind, socket.IPPROTO_TCP) as raw:
             scope = (0, socket.if_nametoindex(vip.interface)) if vip.family == 6 else ()
-            try:
-                raw.bind((vip.address, 0, *scope))
-            except OSError as error:
-                if error.errno == errno.EADDRNOTAVAIL:
-                    unsent += b"".join(connection.encode() for connection in connections)
+            if scope and _lacks_local_route(connections[0].local, scope[1]):
+                unsent += b"".join(connection.encode() for connection in connections)
                 continue
+            raw.bind((vip.address, 0, *scope))
             for connection in connections:
                 client = socket.inet_ntop(family, connection.remote)
                 with contextlib.suppress(OSError):
@@ -89,6 +93,22 @@ def tickle(vips: tuple[VipPlan, ...], records: bytes) -> bytes:
                 # so that its answer never arrives here.
                 tcp_sockets.abort_half_open_clients(connections, scope[1])
     return unsent
+
+
+def _lacks_local_route(packed: bytes, interface: int) -> bool:
+    """Return True if packets to this IPv6 address are not delivered locally. Raises OSError.
+
+    The client's answer would be lost then, and Linux ignores further tickle ACKs for half a second.
+    """
+    body = _ROUTE.pack(socket.AF_INET6, 128, 0) + netlink.attribute(_RTA_DST, packed)
+    body += netlink.attribute(_RTA_OIF, struct.pack("=I", interface))
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
+        kernel.send(netlink.request(_RTM_GETROUTE, 0, 1, body))
+        replies = netlink.messages(kernel.recv(netlink.RECEIVE_SIZE, socket.MSG_DONTWAIT))
+    return not any(
+        reply.kind == _RTM_NEWROUTE and _ROUTE.unpack_from(reply.body)[2] == _RTN_LOCAL
+        for reply in replies
+    )
 
 
 def abort(vips: tuple[VipPlan, ...], records: bytes) -> None:

@@ -2,6 +2,7 @@
 
 import socket
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 
@@ -12,10 +13,12 @@ from watchdog.plan.model import VipPlan
 from watchdog.system.tcp_sockets import TcpEndpoints
 
 pytestmark = pytest.mark.root
-VIP = VipPlan("six", "fd77::100", 64, 6, "v0")
-RECORD = TcpEndpoints(
-    7000, 50_000, *(socket.inet_pton(socket.AF_INET6, one) for one in (VIP.address, "fd77::1"))
-).encode()
+
+
+def connection(prefix: str) -> tuple[VipPlan, bytes]:
+    """Return the VIP ::100 in this network, and the record of a connection from ::1."""
+    ends = (socket.inet_pton(socket.AF_INET6, prefix + host) for host in ("100", "1"))
+    return VipPlan("six", f"{prefix}100", 64, 6, "v0"), TcpEndpoints(7000, 50_000, *ends).encode()
 
 
 @pytest.fixture(autouse=True)
@@ -24,25 +27,26 @@ def _network() -> Iterator[None]:
         yield
 
 
-def test_a_tickle_is_sent_as_soon_as_its_vip_is_usable() -> None:
-    timers = []
-    TickleSender(lambda: (VIP,), lambda _, call: timers.append(call)).send(RECORD)
+@pytest.mark.parametrize("prefix", ["fd77::", "fe80::"])
+def test_a_tickle_is_sent_as_soon_as_its_vip_is_usable(prefix: str) -> None:
+    (vip, record), timers = connection(prefix), []
+    TickleSender(lambda: (vip,), lambda _, call: timers.append(call)).send(record)
     timers.pop()()
-    for address in ("fd77::1", VIP.address):
+    for address in (f"{prefix}1", vip.address):
         ip(f"addr add {address}/64 dev v0 nodad")
-    until("both are active", lambda: ip("-6 route show table local").count("local fd77::") == 2)
+        until("the address is active", partial(ip, f"-6 route show table local {address}"))
     with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_TCP) as client:
         client.settimeout(10)
         timers.pop()()
-        assert client.recv(100)[:4] == RECORD[:4]
+        assert client.recv(100)[:4] == record[:4]
     assert timers == []
 
 
 def test_retries_use_one_timer_and_end_if_the_vip_stays_unusable() -> None:
-    timers = []
-    sender = TickleSender(lambda: (VIP,), lambda _, call: timers.append(call))
+    (vip, record), timers = connection("fd77::"), []
+    sender = TickleSender(lambda: (vip,), lambda _, call: timers.append(call))
     for _ in range(2 * WAITING_MAX):
-        sender.send(RECORD)
+        sender.send(record)
     for _ in range(RETRIES_MAX):
         assert len(timers) == 1
         timers.pop()()
