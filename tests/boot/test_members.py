@@ -102,7 +102,8 @@ def test_check_reports_a_private_key_that_only_root_can_read(tmp_path: Path, sta
         (machine.root / "etc/quorumdog/quorumdog.conf").write_text(text, encoding="utf-8")
         assert "chown" not in machine.run("sh", "-c", "quorumdog check 2>&1")
         machine.run("chown", "root", "/etc/quorumdog/key")
-        said = machine.run("sh", "-c", "quorumdog check 2>&1")
+        said = machine.run("sh", "-c", "quorumdog check 2>&1; echo exit $?")
+        assert "exit 2" in said
         assert "chown quorumdog /etc/quorumdog/key" in said
         machine.run("systemctl", "start", UNIT, check=False)
-        machine.wait("the refusal", lambda: "key: Permission denied" in machine.log())
+        machine.wait("the refusal", lambda: "cannot be read by the user quorumdog" in machine.log())
