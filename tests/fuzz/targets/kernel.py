@@ -167,7 +167,8 @@ def link_frames() -> Target:
             assert reply.claim.packed in data
         claim = arp.parse_claim(data)
         if claim is None:
-            return PAST if data[12:14] in {b"\x08\x06", b"\x86\xdd"} else REFUSED
+            is_known = data[12:14] in {b"\x08\x00", b"\x08\x06", b"\x86\xdd"}
+            return (VALID if reply else PAST) if is_known else REFUSED
         assert len(claim.mac) == 6
         assert len(claim.packed) in {4, 16}
         assert claim.mac in data
