@@ -94,12 +94,8 @@ def _never(_: Function) -> Function:
     return lambda *_: False
 
 
-def _not_extended_while_saving(right: Function) -> Function:
-    def extend(lead: Leadership, start: LeaseRound) -> None:
-        if lead.was_on:
-            right(lead, start)
-
-    return extend
+def _no_time_for_the_epoch(_: Function) -> Function:
+    return lambda lead: lead._escalation_from_ns + lead._ctx.timing.vote_wait_ns
 
 
 def _short_promise(right: Function) -> Function:
@@ -479,10 +475,10 @@ PLANTS: Final = (
     Plant("promise ignored", Voter, "may_promise", _promise_ignored, "a vote asked too late"),
     Plant("no patience with slow voters", Candidacy, "_is_supported", _never, "slow disks"),
     Plant(
-        "no lease renewal while the epoch is written",
+        "no time to write the epoch",
         Leadership,
-        "_extend",
-        _not_extended_while_saving,
+        "_escalation_end_ns",
+        _no_time_for_the_epoch,
         "slow disks",
     ),
     Plant(
