@@ -1,9 +1,9 @@
 """Connection limits of the control socket. No I/O.
 
-Other users can never lock out root or the daemon's own user, which runs the health checks and the
-web process. Each user has a connection limit, and all other users share a second limit. At a limit,
-a new connection evicts the oldest one that has not sent its request yet, so idle connections block
-no client. Some slots are reserved for single-request clients.
+Each user has a connection limit. All users except root and the daemon's user also share a total
+limit, so they can never lock out those two. (The health checks and the web process run as the
+daemon's user.) At a limit, a new connection evicts the oldest one that has not sent a request yet,
+so idle connections block no client. Some slots are reserved for single-request clients.
 """
 
 from dataclasses import dataclass

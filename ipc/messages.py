@@ -48,7 +48,7 @@ class NodeList:
 
 @dataclass(frozen=True, slots=True)
 class StatusChange:
-    """pgpool request `2`: report a node dead (1) or alive (2), or its health checks started (3)."""
+    """pgpool request `2`: a node is dead (`status` 1), is alive (2), or has started checks (3)."""
 
     node_id: int
     status: int
@@ -118,7 +118,7 @@ class Switchover:
 
 @dataclass(frozen=True, slots=True)
 class PlanWork:
-    """Command: drain `node`, pause failover on failed checks, or schedule a switchover."""
+    """Command: drain `node`, pause the cluster, or schedule a switchover."""
 
     kind: Literal["drain", "pause", "switchover"]
     node: str | None
@@ -230,7 +230,7 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class CheckSet:
-    """Command: override settings of health check `name` until a reload or the checker restarts."""
+    """Command: override settings of health check `name` until the checks reload or restart."""
 
     name: str
     settings: Mapping[str, str]
@@ -342,9 +342,10 @@ class Handler(Protocol):
         """
 
     def registered(self, client: Client, request: Register, channel: Channel) -> Reply:
-        """Answer a new subscriber with the node list. Notifications sent meanwhile follow it.
+        """Return the reply to a new subscriber, which is the node list.
 
-        A reply other than OK (type '7') closes the connection, and `gone` is then not called.
+        Notifications that are pushed during this call are sent after the reply. A reply other than
+        OK (type '7') closes the connection, and `gone` is then not called.
         """
 
     def gone(self, channel: Channel) -> None:

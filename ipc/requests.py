@@ -107,7 +107,7 @@ DEFAULT_NAME: Final = "client"
 
 
 def body_of(frame: Frame) -> dict[str, object]:
-    """Return the JSON body of a request; a subscription's may be empty. Raises FramingError."""
+    """Return a request's JSON body. Only a subscription may omit it. Raises FramingError."""
     if frame.kind == REGISTER and frame.data in (b"", b"\0"):
         return {}
     return parse_body(frame.data)

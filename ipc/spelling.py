@@ -24,7 +24,7 @@ SHOWN_MAX: Final = 40
 
 
 def refuse_misspelt(body: Mapping[str, object], fields: Sequence[str]) -> None:
-    """Raise BadRequestError if a key of `body` looks like a misspelt one of `fields`."""
+    """Raise BadRequestError if a key of `body` looks like a misspelling of a name in `fields`."""
     values: dict[str, object] = {}
     known = {bare(field): field for field in (*fields, "verb", AUTH_KEY_FIELD)}
     for key, value in body.items():

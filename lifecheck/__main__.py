@@ -1,8 +1,8 @@
 """Entry point of the health-check process, which the privileged (guardian) process starts.
 
-It inherits descriptors for the validated configuration, a socketpair to the guardian, and what it
-lacks the privileges to open (ICMP sockets, process event sources). Every exit is logged. Exit
-codes: 0 stopped on request, 2 unusable configuration, 1 any other error.
+The process inherits descriptors for the validated configuration and for a socketpair to the
+guardian. It also inherits ICMP sockets and process event sources, which need privileges to open.
+Every exit is logged. Exit codes: 0 stopped on request, 2 unusable configuration, 1 any other error.
 """
 
 import asyncio

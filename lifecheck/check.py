@@ -1,9 +1,9 @@
-"""The state of one check: its verdict, and its effect on the node while it is DOWN. No I/O.
+"""The state of one health check: its verdict, and its effect on the node while DOWN. No I/O.
 
 A check is DOWN as soon as one probe is DOWN, and UP when all probes are UP. A check with
-when=escalated counts only while this node holds the VIPs, because its service is not expected to
-run on a standby; each such period has a number, the epoch. `reason` is the probe output at the last
-verdict change. It is kept until the next change, so that it explains why the VIP moved.
+when=escalated applies only while this node holds the VIPs, because its service is not expected to
+run on a standby. The epoch identifies each period of holding the VIPs. `reason` keeps the probe
+output from the last verdict change, so that it explains why the VIP moved.
 """
 
 import operator
@@ -22,8 +22,8 @@ class CheckRestarts:
     """Counts and limits the restarts of the service that one health check monitors.
 
     At most `limit` restarts run within `within_ms`. If another is needed, the check gives up and
-    reports the node as failed until the check is UP, re-enabled or reset. Expiry of the window does
-    not undo that: after `limit` failed restarts the VIP must not move back.
+    reports the node as failed until the check is UP, re-enabled or reset. The node stays failed
+    even after `within_ms` has passed, so that the VIP does not move back to a broken service.
     """
 
     def __init__(self, limit: int, within_ms: int) -> None:
@@ -145,9 +145,9 @@ class CheckState:
         return self.is_armed and self.restarts.ticket is None
 
     def arm(self, now_ms: int, epoch: int) -> bool:
-        """Enable or disable a check that applies only while this node holds the VIPs.
+        """Enable a check that applies only while this node holds the VIPs; `epoch` 0 disables it.
 
-        `epoch` is 0 to disable. Return True on a change, which discards a running restart's result.
+        Return True if the check's epoch changed. A running restart's result is then discarded.
         """
         if self.plan.when == "always" or self.epoch == epoch:
             return False
@@ -171,16 +171,17 @@ class CheckState:
         return wants and is_down and self.restarts.is_due(now_ms)
 
     def restart_ended(self, now_ms: int, ticket: int, *, ok: bool, detail: str) -> bool:
-        """Record a restart's result and set the verdict UNKNOWN; False for a stale request ID."""
+        """Record a restart's result and reset the verdict. Return False if `ticket` is stale."""
         if not self.restarts.ended(ticket, ok=ok, detail=detail):
             return False
         self._start_over(now_ms)
         return True
 
     def set(self, now_ms: int, settings: Mapping[str, str]) -> None:
-        """Apply the overrides of `quorumdog check set`, or none if one raises SettingError.
+        """Apply the overrides of `quorumdog check set`.
 
-        Without a new `for=DURATION`, an earlier expiry time remains in effect.
+        If any override is invalid, raise SettingError and apply none. Without a new `for=DURATION`,
+        the expiry time of the earlier overrides remains in effect.
         """
         overrides = self.overrides
         wanted = read(overrides.probes or self.probes, settings)
@@ -339,7 +340,7 @@ class CheckState:
 def reconcile(
     checks: Sequence[CheckState], plans: Sequence[CheckPlan], now_ms: int, epoch: int
 ) -> list[CheckState]:
-    """Return the checks after a configuration reload; kept and renamed ones retain their state."""
+    """Return the checks after a configuration reload. Existing checks keep their state."""
     names = {plan.name for plan in plans}
     by_name = {check.plan.name: check for check in checks}
     dropped = [check for check in checks if check.plan.name not in names]

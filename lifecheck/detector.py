@@ -1,9 +1,9 @@
 """Debounces the outcomes of one probe into the verdict UP, DOWN or UNKNOWN. No I/O.
 
-A probe is DOWN after `fails` consecutive failures (or, with `window`, that many failures within the
-window), and UP again after `rises` consecutive successes. While a failure is unconfirmed, the probe
-is retried within one second, so each step of `fails` costs about a second. The first success after
-start-up counts immediately, because the probe was not DOWN before.
+A probe is DOWN after `fails` consecutive failures or, if `window` is set, after `fails` failures
+within the window. It is UP again after `rises` consecutive successes. A probe that has failed but
+is not DOWN yet is retried within one second, so reaching DOWN takes about `fails` seconds. At
+start-up one success is enough for UP, because the probe was not DOWN before.
 """
 
 from collections import deque
@@ -91,7 +91,7 @@ class Detector:
         return self.verdict is not before
 
     def record_missing(self, until_ms: int, detail: str) -> None:
-        """Record that a process is absent, which counts as a failure only from `until_ms`."""
+        """Record that a process is missing. This is not a failure until the time `until_ms`."""
         self._absent_until_ms = until_ms
         self.detail = detail[:DETAIL_MAX]
 

@@ -15,7 +15,7 @@ from watchdog.plan.model import ProbePlan
 
 
 class ProcessWatcher(Protocol):
-    """Monitors running processes, and calls back when those that match a rule have changed."""
+    """Monitors processes, and runs a callback when the processes of a process probe change."""
 
     def counts(self, rule_index: int) -> ProcessCounts | None:
         """Return the current process counts of a rule, or None before the first scan."""

@@ -1,8 +1,8 @@
 """Probe `process`: turns the number of matching processes into results for a health check.
 
-The probe is event-driven: a changed count is evaluated within the process monitor's callback. A
-timer is set only if the result depends on time: missing processes that may return (`absent_for`),
-or a verdict that needs more than one outcome (`fails`, `rises`, `start_delay`).
+The probe is event-driven: it runs in the process monitor's callback whenever a count changes. It
+sets a timer in only two cases: while missing processes may still return (`absent_for`), and while
+the verdict needs more outcomes (`fails`, `rises`, `start_delay`).
 """
 
 import asyncio

@@ -1,8 +1,8 @@
-"""Runs one probe periodically: first immediately, one run at a time, each with a timeout.
+"""Runs one probe periodically, starting immediately. Runs have a timeout and never overlap.
 
-A run that times out is cancelled and counts as failed. If it has not finished 0.25 s later, the
-probe keeps failing and is not started again until that run finishes. Each outcome is passed to a
-callback, which returns the time until the next run.
+A run that times out is cancelled and counts as failed. If the cancelled run is still active 0.25 s
+later, the probe keeps failing and is not started again until that run finishes. Each outcome is
+passed to a callback, which returns the time until the next run.
 """
 
 import asyncio

@@ -1,9 +1,9 @@
 """Parses the temporary overrides of `check set NAME key=value`. No I/O.
 
-The probe keys are every, timeout, fails, rises and window. They apply to all probes of the check
-or, with a number prefix (`2.every=10s`), to one. The limits are those of the configuration file,
-and as there, an implicit timeout is clamped to `every`. There are two check keys: with
-`on_fail=report` a failure has no effect, and `for=10m` expires all overrides after that time.
+The keys `every`, `timeout`, `fails`, `rises` and `window` apply to all probes of the check. A
+number selects one probe, as in `2.every=10s`. Values have the same limits as in the configuration
+file, and a timeout that is not set explicitly is capped at `every`. Two keys apply to the whole
+check: `on_fail=report` only reports a failure, and `for=10m` sets when all overrides expire.
 """
 
 import re

@@ -1,8 +1,8 @@
 """Combines all checks into one health report for this node. No I/O.
 
-If several checks are DOWN, the first configured one supplies the reason. A check that always
-applies takes precedence over one that applies only while this node holds the VIPs, because the
-former's verdict remains valid after the node steps down.
+If several checks are DOWN, the report gives the reason of the first in the configuration file.
+However, checks that apply only while this node holds the VIPs come last, because their verdicts
+become invalid when the node steps down.
 """
 
 from collections.abc import Sequence
@@ -43,7 +43,10 @@ def node_health(checks: Sequence[CheckState]) -> HealthSummary:
 
 
 def _elsewhere(impacts: Sequence[tuple[CheckState, CheckImpact]]) -> str | None:
-    """Return why checks place the VIPs on another node; "" if none does, None if undecided."""
+    """Return which checks with on_fail="elsewhere" are DOWN, as a text for the operator.
+
+    Return "" if none is DOWN, and None if that is not known yet or there are no such checks.
+    """
     deciding = [pair for pair in impacts if pair[0].plan.on_fail.kind == "elsewhere"]
     if absent := [check for check, impact in deciding if impact.elsewhere]:
         return _texts(absent)

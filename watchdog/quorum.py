@@ -1,9 +1,9 @@
 """The definition of a quorum.
 
-A quorum has more than half of all *configured* weight, so two quorums always share a voter. A
-tie-breaker needs no rule here: the configuration doubles every weight and adds 1 to that of the
-tie-breaker (docs/election.md, "Two nodes"). While the voters change, a quorum has more than half of
-the current list and more than half of the next one.
+A quorum has more than half of all *configured* vote weight, so two quorums always share a voter. A
+tie-breaker node needs no rule here, because the configuration doubles every weight and adds 1 to
+the tie-breaker's (docs/election.md, "Two nodes"). During a membership change, a quorum needs more
+than half of the weight in both the old and the new member list.
 """
 
 from collections.abc import Collection, Mapping
@@ -20,10 +20,10 @@ class Weights:
     def __init__(
         self, weights: Mapping[str, int], coming: "Weights | None" = None, total: int | None = None
     ) -> None:
-        """Store the weights. During a membership change, a quorum of `coming` is needed too.
+        """Store each voter's weight. If `weights` omits voters, `total` is the weight of all.
 
-        `total` is the weight of all voters, if `weights` has only some of them. `self.total`,
-        `need` and `sum` ignore `coming`.
+        During a membership change, `coming` has the new weights, and a quorum must satisfy both
+        sets of weights. `self.total`, `need` and `sum` ignore `coming`.
         """
         self._coming = coming
         self._weights = dict(weights)

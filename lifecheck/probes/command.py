@@ -1,8 +1,8 @@
 """Probe `command`: runs a program and interprets its exit code and output.
 
-The program runs without a shell, with a fixed environment and bounded output, in a process group
-that is killed when the run finishes or is cancelled. Spawning blocks until the executable can be
-read, so a thread reads it first: on a dead mount that thread hangs instead of the event loop.
+The program runs without a shell, with a fixed environment and bounded output. Its process group is
+killed when the run finishes or is cancelled. Spawning a program on a dead mount would block the
+event loop, so a thread first tests that the executable can be read.
 """
 
 import contextlib
@@ -118,7 +118,6 @@ def _diagnose(path: str) -> str:
 
 
 def _for_whom(mode: int) -> str:
-    """Return " for the user with id N" for an error text if `mode` has any execute bit, else ""."""
     return f" for the user with id {os.geteuid()}" if mode & 0o111 else ""
 
 

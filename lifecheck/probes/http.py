@@ -1,12 +1,12 @@
 """Probe `http`: checks that a GET returns an expected status and, optionally, an expected body.
 
-It sends one HTTP/1.0 request, follows no redirects and reads a bounded amount; the body is read
-only if a pattern needs it. Certificates are not verified for https: the probe tests whether the
-service works, and a certificate rarely matches a loopback address.
+The probe sends one HTTP/1.0 request, follows no redirects and reads a bounded amount. It reads the
+body only if a body pattern is configured. Certificates are not verified for https: the probe tests
+whether the service works, and a certificate rarely matches a loopback address.
 
-The header is parsed leniently, because hand-written health endpoints often send a malformed status
-line or conflicting headers, which h11 rejects. h11 decodes a chunked body. The pattern may also
-match the bytes as received, so that wrong chunking does not fail a check either.
+Hand-written health endpoints often send malformed responses. The header is therefore parsed
+leniently, and the strict h11 library is used only to decode a chunked body. The pattern may match
+either the decoded or the raw body, so that wrong chunking does not fail a check.
 """
 
 import contextlib

@@ -13,10 +13,10 @@ class LineSplitter:
         self._quiet_polls = 0
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Return the lines that `data` completes.
+        """Add `data` to the buffer, and return the lines that are now complete.
 
-        An unterminated line is returned once, after two calls without new data, because the last
-        message of a crashed program is often cut short.
+        After two calls without new data, an unterminated line is returned too, but only once. The
+        last message of a crashed program often lacks its newline.
         """
         if not data:
             return self._unchanged()

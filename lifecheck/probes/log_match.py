@@ -31,9 +31,9 @@ class LogBatch(NamedTuple):
 class LogFollower:
     """Reads the lines appended to a log file, following rotation.
 
-    Reading starts at the end of the first file. Each later file is read from its beginning, after
-    the old one has been read to its end. Any call may hang on a dead mount, so all of them run in
-    the probe's thread (see `offload`).
+    Lines that exist when reading starts are skipped. After a rotation, the old file is read to its
+    end, and then the new file from its beginning. Any method may hang on a dead mount, so all of
+    them run in the probe's thread (see `offload`).
     """
 
     def __init__(self, path: str) -> None:

@@ -1,9 +1,9 @@
 """User-supplied regular expressions, with a CPU time limit on each search.
 
-Some patterns backtrack almost indefinitely, which would block the event loop. The regex engine
-handles signals while it works and stops if a handler raises, so a timer aborts a search after 50 ms
-of CPU time; a wall-clock limit would fail checks on a busy machine. Signal handlers run only in the
-main thread, which has lifecheck's event loop; other threads have no limit.
+Some patterns backtrack almost indefinitely, which would block the event loop. A timer signal
+therefore aborts a search after 50 ms of CPU time, by raising an exception in the signal handler. A
+wall-clock limit would fail checks on a busy machine. Python runs signal handlers only in the main
+thread, where the event loop runs, so searches in other threads have no limit.
 """
 
 import re

@@ -1,7 +1,7 @@
 """Probe `ping`: checks that at least one of several addresses answers an ICMP echo request.
 
-Requests go to all addresses in parallel and are repeated every 0.5 s; one reply is enough. The run
-has no timeout of its own: the caller cancels it, and `doing` lists the addresses.
+Requests go to all addresses in parallel and are repeated every 0.5 s; one reply is enough. The
+probe has no timeout of its own, and runs until a reply arrives or the caller cancels it.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Finds the processes of a systemd unit by its cgroup: in cgroup2, else in systemd's v1 tree."""
+"""Finds the processes of a systemd unit by its cgroup, trying cgroup v2 before v1."""
 
 import os
 from typing import Final

@@ -1,8 +1,9 @@
-"""Counts the processes that match each rule. It has no event loop or timer of its own.
+"""Counts the processes that match each process probe. It has no event loop or timer of its own.
 
-A "target" is one thing to count: one command-line prefix of a rule, or a whole rule without
-prefixes. Each method that may change a count returns the affected targets, which the caller
-reports. `inspect` and `polled_changed` only read, so they may run in a thread.
+A "rule" holds the criteria of one probe. Each command-line prefix of a rule is counted separately
+and is called a "target"; a rule without prefixes is a single target. Methods that may change a
+count return the affected targets. `inspect` and `polled_changed` only read, so they may run in a
+thread.
 """
 
 import itertools
@@ -24,7 +25,7 @@ Targets = frozenset[int] | set[int]
 
 
 class MatchCounts(NamedTuple):
-    """The process counts of one check, for its command-line prefix with the fewest matches."""
+    """The process counts of a probe's command-line prefix that has the fewest live processes."""
 
     alive: int
     exiting: int
@@ -63,7 +64,8 @@ class ProcessCounter:
     def poll(self, now_ms: int, at_most: int = YOUNG_MAX) -> tuple[set[int], bool]:
         """Examine new processes, and re-examine up to `at_most` recently started ones.
 
-        Return the indexes of the patterns whose counts changed, and False if too many were new.
+        Return (indexes of the patterns whose counts changed, is_complete). `is_complete` is False
+        if there were too many new processes to examine.
         """
         suspects = [*self.matcher.refresh(), *self._newcomers.again(now_ms, at_most)]
         born = self._newcomers.since(procfs.newest())
@@ -84,7 +86,7 @@ class ProcessCounter:
         return self.examine(pid)
 
     def examine_few(self, targets: Iterable[int]) -> set[int]:
-        """Recheck the processes of the patterns `targets`, skipping any with over 16 matches."""
+        """Recheck the processes of each pattern in `targets` that has at most 16 processes."""
         touched: set[int] = set()
         for target in targets:
             members = self.table.members[target]
@@ -124,7 +126,7 @@ class ProcessCounter:
         return set(process.targets)
 
     def inspect(self, pids: Sequence[int], measure: Callable[[int], None]) -> ScanResult:
-        """Find the `pids` that newly match a pattern or whose matches changed. Runs in a thread."""
+        """Find the `pids` that have started or stopped matching a pattern. Runs in a thread."""
         started_ns = time.thread_time_ns()
         new, changed = [], []
         for pid in pids:

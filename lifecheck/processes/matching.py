@@ -1,9 +1,9 @@
 """Matches processes to a check by command line, executable, pidfile or systemd unit.
 
-All given conditions must hold. Each prefix is counted separately, because a service that has lost
-one kind of its processes is not healthy. A prefix is compared with the arguments joined by spaces,
-plus a trailing space, so `prog -x ` matches exactly that argument. Whether a process is alive is
-decided by its pidfd, not here.
+A process must meet all configured conditions. A check may list several command-line prefixes. Each
+is counted separately, because a service needs every kind of its processes. The command line is
+compared with a space after each argument, so the prefix `prog -x ` does not match `prog -xy`. This
+module does not decide whether a process is alive; its pidfd does.
 """
 
 import os
@@ -58,7 +58,7 @@ class InspectionResult(NamedTuple):
 
 
 class MatchTarget(NamedTuple):
-    """A pattern whose processes are counted: one command-line prefix, or a rule without any."""
+    """A process pattern: one command-line prefix of a probe, or a probe that has no prefixes."""
 
     rule: int
     what: str

@@ -1,10 +1,10 @@
 """Finds new processes by their pids, without scanning /proc.
 
-The kernel assigns pids in ascending order and exposes the last one, so the pids since the previous
-poll form a short range, and only those are read. A process may change its command line soon after
-it starts (fork, then exec or a new title), so young processes are examined again. A pid without a
-process is also rechecked briefly, because it is assigned before its process is visible. A slow
-background scan finds what this misses: out-of-order pids and late title changes.
+The kernel assigns pids in ascending order and exposes the last one. Each poll therefore reads only
+the pids assigned since the previous poll. New processes are examined again for a while, because an
+exec or a new process title changes the command line. A pid that is missing from /proc is rechecked
+too, because its process may not be visible yet. A slow background scan of /proc finds what the
+polls miss: out-of-order pids and late title changes.
 """
 
 import itertools
@@ -38,7 +38,7 @@ class NewPidTracker:
         return born if len(born) <= RANGE_MAX else None
 
     def again(self, now_ms: int, at_most: int = YOUNG_MAX) -> list[int]:
-        """Return up to `at_most` new pids, and as many not yet visible in /proc, to recheck."""
+        """Return pids to recheck: up to `at_most` new ones and `at_most` not yet in /proc."""
         _expire(self._young, now_ms)
         _expire(self._unused, now_ms)
         newest = (itertools.islice(reversed(t), at_most) for t in (self._young, self._unused))

@@ -1,10 +1,10 @@
 """Tracks processes through pidfds, and counts them for each pattern that they match.
 
-A process is identified by its pidfd, never by its pid, because the kernel may reuse a pid
-immediately; even the start time can then be equal. The command line is therefore read after the
-pidfd is opened, and counts only if the pidfd shows that the process is still alive. A pidfd becomes
-readable when the last thread has exited, whether reaped or not. It does not react to a stop, an
-exec or the exit of the main thread.
+The kernel may reuse a pid immediately, even with the same start time, so only a pidfd identifies a
+process. The pidfd is opened first, and then the command line is read. The command line is trusted
+only if the pidfd shows that the process is still alive afterwards. A pidfd becomes readable when
+the last thread has exited, whether or not the process is reaped. A stop, an exec or the exit of the
+main thread does not make it readable.
 """
 
 import errno

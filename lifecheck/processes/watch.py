@@ -1,9 +1,9 @@
 """Monitors the processes of all checks: pidfds report exits, and polls find new processes.
 
-When processes are missing, the watch searches for new ones before it reports the loss, because a
-daemon that double-forks or is replaced by a successor has not failed. A poll examines only new pids
-and takes microseconds (new_pids.py). A full scan is needed only at start-up, for late title changes
-and after lost events. It runs in a thread, because reading a hung process can block.
+Before it reports missing processes, the monitor searches for new ones, because a daemon that
+double-forks or is replaced has not failed. A poll examines only new pids and takes microseconds
+(new_pids.py). A full scan of /proc is needed only at start-up, after lost events, and to notice
+changed process titles. The scan runs in a thread, because reading about a hung process can block.
 """
 
 import asyncio
@@ -243,7 +243,7 @@ class ProcessWatch:
             self._report(waiting)
 
     async def _scan(self, *, is_background: bool) -> None:
-        """Examine all of /proc in batches. A background scan stops if an urgent one is wanted."""
+        """Scan all of /proc in batches. A background scan aborts when another is requested."""
         missed = self._missed
         counter, measure = self._counter, self._sources.measure
         counter.matcher.begin_scan()

@@ -1,6 +1,7 @@
-"""The client by which a resource manager asks the privileged guardian process for operations.
+"""Sends the requests of a resource manager to the privileged (guardian) process.
 
-Each request gets one reply. A closed socket needs no recovery: the manager dies with the guardian.
+Each request gets one reply. The client never reconnects, because a resource manager is killed when
+the guardian exits.
 """
 
 import asyncio

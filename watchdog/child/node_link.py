@@ -1,8 +1,8 @@
 """A child process's connection to the node's control socket, for reports and requests.
 
-`send` writes to the socket synchronously, so that a failure report is not delayed. The link never
-waits for the node process: if that process stops reading or replying, the link reconnects. After
-each registration the link resends the current status report.
+`send` writes to the socket synchronously, so that a failure report is not delayed. The child never
+waits for the node process, and reconnects if that process stops reading or replying. On each new
+connection, the child registers and then resends its current status report.
 """
 
 import asyncio

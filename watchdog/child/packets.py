@@ -2,9 +2,10 @@
 
 The layouts are fixed, so the guardian needs no parser for data that originates on the network. A
 packet is a kind byte, a reserved zero byte (node process only), and the fields of one NamedTuple
-below, big-endian. Strings are truncated and padded with NUL. `no` numbers a period of leadership,
-and `round` a lease renewal in it. `n` numbers the commands that change what the guardian holds;
-replies carry the `n` of the last executed command (docs/election.md, "The guardian").
+below, big-endian. Strings are truncated and padded with NUL. The field `no` identifies a period of
+leadership, and `round` identifies a lease renewal in that period. `n` is the sequence number of a
+command that changes what the guardian holds. Replies carry the `n` of the last executed command
+(docs/election.md, "The guardian").
 """
 
 import struct
@@ -45,14 +46,14 @@ class NodeUp(NamedTuple):
 
 
 class OpenRound(NamedTuple):
-    """Tells the guardian that lease renewal `round` of leadership period `no` is about to start."""
+    """Announces a lease renewal to the guardian; `no` identifies the period of leadership."""
 
     no: int
     round: int
 
 
 class Extend(NamedTuple):
-    """Asks the guardian to renew the lease, counting from the heartbeat's send time `s`."""
+    """Asks the guardian to renew the lease from time `s`, when the heartbeat was sent."""
 
     n: int
     no: int
@@ -79,7 +80,7 @@ class Deescalate(NamedTuple):
 
 
 class ArmExitRelease(NamedTuple):
-    """Gives the guardian an encrypted datagram that gives up the lease if the node process dies."""
+    """Gives the guardian a lease release datagram to send to the peers if the node process dies."""
 
     datagram: bytes
     addresses: tuple[tuple[str, int], ...]
@@ -129,7 +130,10 @@ class AbortConnections(NamedTuple):
 
 
 class Welcome(NamedTuple):
-    """The guardian's first packet; `gate` is True if nftables blocks the VIPs without a lease."""
+    """The first packet from the guardian to the node process.
+
+    `gate` is True if nftables rules block VIP traffic whenever this node has no valid lease.
+    """
 
     last_epoch: int
     off_clean: bool
@@ -139,7 +143,7 @@ class Welcome(NamedTuple):
 
 
 class RoundOpened(NamedTuple):
-    """Tells the node process that the guardian is ready for the heartbeat of renewal `round`."""
+    """Tells the node process that it may send the heartbeat for lease renewal number `round`."""
 
     no: int
     round: int
@@ -152,13 +156,16 @@ class ExtendRefused(NamedTuple):
 
 
 class Escalated(NamedTuple):
-    """The guardian has added and announced the VIPs or, with services, permitted them to start."""
+    """Tells the node process that the guardian has added and announced the VIPs.
+
+    If services are configured, it is sent earlier, as soon as the services are permitted to start.
+    """
 
     n: int
 
 
 class Off(NamedTuple):
-    """The VIPs are released, or acquiring them was refused. `why` is set for an unasked release."""
+    """The guardian released or refused the VIPs. `why` is set if it released them on its own."""
 
     n: int
     why: str = ""
@@ -172,7 +179,7 @@ class OffFailed(NamedTuple):
 
 
 class HookEnded(NamedTuple):
-    """The escalation hook, run after command number `n` acquired the VIPs, has exited."""
+    """Reports that the takeover hook has exited. `n` numbers the command that added the VIPs."""
 
     n: int
     ok: bool
@@ -259,7 +266,7 @@ class ServerWanted(NamedTuple):
 
 
 class VipsWanted(NamedTuple):
-    """Lets the guardian add the VIPs in `epoch`, as the services or the promotion are ready."""
+    """Tells the guardian that the services or PostgreSQL are ready for the VIPs in `epoch`."""
 
     ticket: int
     epoch: int
@@ -268,7 +275,7 @@ class VipsWanted(NamedTuple):
 class PromotionWanted(NamedTuple):
     """Asks the guardian to withhold the VIPs of `epoch` until PostgreSQL has been promoted.
 
-    The reply is positive once the guardian would kill the registered server when the lease expires.
+    A positive reply guarantees that the guardian will kill the server if the lease expires.
     """
 
     ticket: int

@@ -1,8 +1,8 @@
-"""Values that depend on several tables: final weights, timing, paths and digests.
+"""Values derived from several configuration tables: vote weights, timing, paths and digests.
 
-They depend only on the configuration file, so they are the same on every node. A tie-breaker
-doubles all weights and adds 1 to its own node, so that quorums still overlap (docs/election.md,
-"Two nodes").
+They depend only on the configuration file, so they are the same on every node. If a tie-breaker
+node is configured, all weights are doubled and that node's weight is increased by 1. Any two
+quorums then still overlap (docs/election.md, "Two nodes").
 """
 
 import hashlib
@@ -45,7 +45,7 @@ def overrides_ms(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig
 
 
 def counts_gate(cluster: ClusterConfig) -> bool:
-    """True if the timing must allow for the nftables VIP filter, which any node may be using."""
+    """True if any node may use the nftables VIP filter, so that the timing must allow for it."""
     return cluster.gate != "none"
 
 

@@ -1,7 +1,8 @@
-"""The list of all options, generated from the schema; used for hints, environment and docs.
+"""The list of all options, generated from the schema, for hints, environment variables and docs.
 
-A `*` in a path stands for a name that the user has chosen. Paths of a probe's options contain the
-kind, as in ("check", "*", "tcp", "send"); the file does not.
+In an option's path, `*` stands for a name that the user has chosen. The path of a probe option
+includes the probe's kind, as in ("check", "*", "tcp", "send"), although the configuration file has
+no such level.
 """
 
 import difflib

@@ -145,9 +145,10 @@ def _node_process(config: Config, node: str, env: Mapping[str, str]) -> dict[str
 
 
 def _listen(wanted: str | None, own: str) -> str:
-    """Return the address to listen on; a wildcard is converted to the address family of `own`.
+    """Return the address to listen on: `wanted`, or by default this node's address `own`.
 
-    An IPv6 socket would accept IPv4 peers too, but as mapped addresses, and could not send to them.
+    A wildcard is converted to the address family of `own`. An IPv6 socket would accept IPv4 peers
+    too, but as mapped addresses, and could not send to them.
     """
     if wanted is None or not ipaddress.ip_address(wanted).is_unspecified:
         return wanted or own
@@ -198,8 +199,8 @@ def _shared(table: BaseModel) -> dict[str, Any]:
 def plain_options(config: Config) -> dict[str, Any]:
     """Return the values of all options that were added after version 0.2.0, by dotted name.
 
-    Defaults are included, even for absent tables: that is how a later reload finds out which
-    options the running version supports.
+    Options that are not set are included with their defaults, even if their table is absent. A
+    later reload can therefore tell from the result which options the running version supports.
     """
     tables = [(name, model, getattr(config, name)) for name, model in TABLES.items()]
     tables += [(f"service.{name}", type(row), row) for name, row in config.service.items()]
@@ -220,8 +221,8 @@ def field_of(name: str) -> FieldInfo | None:
 def option_digests(options: Mapping[str, Any]) -> dict[str, str]:
     """Hash the cluster-wide options added after version 0.2.0, with one digest per table.
 
-    Peers compare only the digests that both have. Defaults are left out, so nodes agree with
-    versions that lack an option as long as nobody sets it.
+    Two peers compare only the digests that both have. Options at their default are not hashed, so
+    an unset option does not make a node differ from an older version that lacks the option.
     """
     tables: dict[str, dict[str, Any]] = {}
     for name, value in options.items():

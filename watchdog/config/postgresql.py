@@ -1,7 +1,7 @@
 """Builds the PostgreSQL manager's settings, and checks the local server installation.
 
-A missing data directory never prevents a start. Its volume may be mounted later, and the node must
-vote meanwhile.
+The daemon starts even if the PostgreSQL data directory is missing. The directory's volume may be
+mounted later, and the node must vote meanwhile.
 """
 
 import contextlib

@@ -1,11 +1,12 @@
 """Computes the settings (the plan) that the daemon uses after a configuration reload.
 
-The next plan is the running one, plus the changes that can be applied live. Every other option
-keeps its value and is reported as needing a restart. The digests that nodes compare describe the
-running configuration. A reload never changes the members, only their priorities.
+The new plan is the running plan plus the changes that can be applied live. Every other option keeps
+its value and is reported as needing a restart. The configuration digests that nodes compare cover
+the values in effect, not those in the file. A reload never changes the members, only their
+priorities.
 
-The running privileged process may be of version 0.2.0, which rejects unknown keys in `postgresql`,
-`services`, `fence`, `http.agent`, and a check's `on_fail` and probes.
+After a package upgrade, the privileged process may still be version 0.2.0. That version rejects
+unknown keys in `postgresql`, `services`, `fence`, `http.agent`, and a check's `on_fail` and probes.
 """
 
 import copy
@@ -55,7 +56,7 @@ def options_of(config: Config) -> Options:
 
 
 def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
-    """Yield restart-only changes that block a reload, as applying only the rest would be unsafe."""
+    """Yield the changes that need a restart and make the rest of the reload unsafe to apply."""
     if wanted["witness"] != running["witness"]:
         yield OptionProblem(
             ("nodes", running["node"], "role"),
@@ -87,7 +88,7 @@ def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator
 
 
 def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config) -> ReloadResult:
-    """Merge the reloadable changes from `wanted`, the settings for `config`, into `running`."""
+    """Return the `running` settings with those changes from `wanted` that need no restart."""
     old, new = running["source"]["options"], wanted["source"]["options"]
     differing = [name for name in {**old, **new} if _differs(name, old, new)]
     kept = {name: old.get(name) for name in differing if _needs_restart(name, running, wanted)}
@@ -135,7 +136,7 @@ def _is_live(name: str) -> bool:
 
 
 def _differs(name: str, old: Options, new: Options) -> bool:
-    """True if an option changed, ignoring added or removed nodes and other versions' options."""
+    """True if option `name` changed. Membership and options unknown to a version are ignored."""
     if name == "cluster.tie_breaker":
         return False  # it determines the weights, so it is part of the membership
     is_comparable = name.startswith(("vip.", "check.", "service.")) or (name in old and name in new)

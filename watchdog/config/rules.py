@@ -1,7 +1,7 @@
-"""Rules between options: membership, addresses, quorum and the timing inequalities.
+"""Validates options against each other: membership, addresses, quorum and timing.
 
-An error prevents the start. A warning is about a cluster that is safe but will not do what
-the user expects. docs/election.md explains the reasons (timers, small clusters).
+An error keeps the daemon from starting. A warning means that the cluster is safe but will not do
+what the user expects. docs/election.md explains the reasons (timers, small clusters).
 """
 
 import ipaddress

@@ -1,9 +1,10 @@
 """The election's timing profiles, the values derived from them, and their safety constraints.
 
-A value that is not configured comes from the profile. The VIP release deadline (`hard`) and the
-time for which voters refuse other candidates (`promise`) default to the smallest safe values. So
-all values depend only on the file, never on the machine (docs/election.md, "Timers and the
-inequalities"). Values are milliseconds here, as in the file; `Timing` has nanoseconds.
+A value that is not configured comes from the profile. Two values default to their smallest safe
+setting: `hard`, the deadline for releasing the VIPs, and `promise`, the time for which a voter
+refuses other candidates. All values depend only on the configuration file, never on the machine
+(docs/election.md, "Timers and the inequalities"). This module uses milliseconds; `Timing` uses
+nanoseconds.
 """
 
 from collections.abc import Mapping
@@ -30,7 +31,10 @@ VALUE_MAX_MS: Final = 600_000
 
 @dataclass(frozen=True, slots=True)
 class TimingProfile:
-    """A preset of election timings in ms; `deesc` applies only if a VIP release hook is set."""
+    """A preset of election timings, in milliseconds.
+
+    `deesc` is the timeout of the hook that runs on releasing the VIPs, if such a hook is set.
+    """
 
     beacon: int
     repeat: int
@@ -146,7 +150,10 @@ def _derive(ms: dict[str, int], row: TimingProfile, scheduling: str, *, gate: bo
 
 
 def promise_least(hard_ms: int) -> int:
-    """Return the minimum ms that voters must refuse other candidates for a VIP release deadline."""
+    """Return the shortest safe time, in ms, for which a voter must refuse other candidates.
+
+    That time must cover `hard_ms`, the coordinator's deadline for releasing the VIPs.
+    """
     least = covering_ms(hard_ms)
     assert promise_covers(least, hard_ms)
     return least
@@ -208,7 +215,10 @@ def _ranges(ms: Mapping[str, int]) -> list[str]:
 
 
 def _soft(ms: Mapping[str, int], scheduling: str) -> list[str]:
-    """Check that the lease outlives 3 lost heartbeats (2 if not real-time) or 8 lost retries."""
+    """Return error messages if the lease is too short to survive packet loss.
+
+    It must survive 3 lost heartbeats (2 without real-time scheduling), and also 8 lost retries.
+    """
     late = LATE_MS[scheduling]
     times = 4 if scheduling == "rt" else 3
     return _at_most(
@@ -294,10 +304,11 @@ def _at_most(
 
 
 def outage_ms(timing: Timing) -> tuple[int, int, int]:
-    """Return the outage in ms for clients if the coordinator dies silently: best, median, worst.
+    """Return the best, median and worst client outage in ms if the coordinator dies silently.
 
-    The outage is the rest of the time for which voters refuse other candidates (the last heartbeat
-    was up to one period ago), plus jitter, three round trips and the disk writes of one vote.
+    Voters first refuse other candidates for a fixed time after the last heartbeat, which was up to
+    one period before the failure. The election then adds jitter, up to three round trips and the
+    disk writes of one vote.
     """
     ms = in_ms(timing)
     best = ms["promise"] - ms["beacon"] + ms["rtt_max"] // 3

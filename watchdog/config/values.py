@@ -1,8 +1,8 @@
 """Value types of the configuration file, with their parsers.
 
-A function takes a value from TOML and returns it in the daemon's form (durations in ms), or raises
-a PydanticCustomError with what, why and a hint. Nothing is converted silently: a number without a
-unit is refused, because 200 could be milliseconds or seconds.
+Each parser converts a TOML value to the daemon's form, such as ms for a duration. On failure it
+raises a PydanticCustomError with the problem, the reason and a hint. Parsers never guess: a number
+without a unit is refused, because 200 could be milliseconds or seconds.
 """
 
 import ipaddress

@@ -1,9 +1,9 @@
-"""Tracks active alarms and the history of cleared ones.
+"""Tracks active alarms, and keeps the history of cleared ones until the process exits.
 
-Most alarms are cleared by the component that sees their cause disappear. If that cannot be
-observed, the alarm expires after ten minutes. An alarm about a problem that the guardian has
-already repaired expires after seconds, or after a minute if it recurs, which suggests that another
-program is interfering. The history lasts until the process exits.
+Most alarms are cleared by the component that sees their cause disappear. If no component can see
+that, the alarm expires after ten minutes. An alarm about a problem that is already repaired expires
+after five seconds. If the problem keeps recurring, another program is probably interfering, and the
+alarm stays for a minute.
 """
 
 from collections import deque
@@ -103,7 +103,7 @@ class Alarms:
         return True
 
     def repaired(self, name: str) -> None:
-        """Expire an alarm now, or a minute after it was last raised if it is recurring."""
+        """Expire the alarm for a repaired problem: now, or after a minute if it keeps recurring."""
         if name in self.standing:
             past = self.history[name]
             self._ends_ns[name] = past.last_ns + RECURRING_NS if past.is_recurring else self.now_ns

@@ -118,10 +118,11 @@ class NodeComponents:
         must: bool = False,
         is_pausable: bool = False,
     ) -> None:
-        """Resign gracefully, after stopping the workloads cleanly if there are any.
+        """Stop the workloads cleanly, if there are any, and then resign as leader.
 
-        Use this for every resignation that can wait. `is_asked`: an operator requested it. `must`:
-        resign even if stopping fails. `is_pausable`: pausing the cluster cancels the resignation.
+        Use this for every resignation that can wait. `is_asked` means that an operator requested
+        it. With `must`, the node resigns even if stopping fails. With `is_pausable`, pausing the
+        cluster cancels the resignation.
         """
         is_on = self.leadership is not None and self.leadership.phase is LeadershipPhase.ESCALATED
         if not is_on or not self.preparation.prepare(
@@ -138,7 +139,10 @@ class NodeComponents:
         releases: bool = True,
         is_prepared: bool = False,
     ) -> None:
-        """Drop the VIPs now. With `releases`, give up the lease once they are confirmed gone."""
+        """Resign as leader and have the VIPs removed now.
+
+        With `releases`, give up the lease once the removal is confirmed. Otherwise let it expire.
+        """
         leadership = self.leadership
         self.preparation.drop()
         if leadership is None:
@@ -170,7 +174,7 @@ class NodeComponents:
         self.handover.forget(now)
 
     def promise_ended(self, holder: str, now: Instant) -> None:
-        """Prepare for an election, because `holder` let its lease expire on this voter."""
+        """Prepare for an election, because `holder` did not renew its lease with this voter."""
         if holder != self.ctx.me:
             self.last_end = (holder, Reason(ReasonCode.SILENT, legacy.FELL_SILENT))
         self.candidacy.redraw()

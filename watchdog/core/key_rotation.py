@@ -1,12 +1,12 @@
-"""Decides which keys a node uses and accepts while the authkey is rotated.
+"""Decides which keys a node uses and accepts while the cluster's shared key (authkey) is rotated.
 
-A node passes through three stages: it has one key; it also accepts the new key; it uses the new key
-and still accepts the old one. A command retires the old key. Each stage is stored before it is
-announced. A node uses the new key only when every member has stored it, so any two members can
-always communicate. Of two new keys, the one with the higher key ID (`mark`) wins. A node generates
-a key only while it has no new one, and never returns to a lower ID, so when all members have the
-same new key, no higher one exists. The election is not involved. See docs/protocol.md, "Rotation of
-the key".
+A node first accepts the new key besides the old one. Once every member has stored the new key, the
+node uses it but still accepts the old one, so any two members can always communicate. Finally an
+operator retires the old key. Each stage is stored before it is announced to the peers.
+
+If two new keys compete, the one with the higher key ID (`mark`) wins. A node generates a key only
+while it has no new one, and never returns to a lower ID. So when all members have the same new key,
+no higher one exists. The election is not involved. See docs/protocol.md, "Rotation of the key".
 """
 
 from collections.abc import Mapping, Sequence
@@ -64,10 +64,10 @@ class PeerKeys:
 
 
 def advanced(ring: KeyRing, peers: Sequence[PeerKeys], seen_in_use: bytes | None = None) -> KeyRing:
-    """Return the next stage of the rotation that needs no command, or `ring` if none does.
+    """Return the key ring after the next automatic rotation step, or `ring` if there is none.
 
-    `seen_in_use` is the ID of a key that signed a peer's certificate. It shows a node that was
-    offline that the others have switched keys, although they refuse its connections.
+    `seen_in_use` is the ID of the key that signed a peer's certificate. From it, a node that was
+    offline learns that the others have switched keys, even though they refuse its connections.
     """
     if ring.old:
         has_ended = any(state.retired == ring.old.mark for state in _knowing(ring.used, peers))
@@ -101,7 +101,7 @@ def superseded(ring: KeyRing, configured: Key) -> tuple[Key, ...]:
 def offer_for(ring: KeyRing, state: KeyState | None) -> Key | None:
     """Return the new key if the peer still needs it, or None.
 
-    A key that is already in use is never sent, so that the old key is not enough to obtain it.
+    Once the new key is in use it is never sent, so that a thief of the old key cannot obtain it.
     """
     if ring.new is None or state is None or state.used != ring.used.mark:
         return None
@@ -154,7 +154,7 @@ def against_retiring(
     *,
     force: bool,
 ) -> str:
-    """Return why the old key may not be retired, or "". `out` has the nodes lacking the new key."""
+    """Return why the old key may not be retired, or "". `out` lists nodes without the new key."""
     if not out:
         return ""
     what = f"this may lock out {', '.join(out)}: {listed(out)}"

@@ -119,7 +119,7 @@ class Maintenance:
         self._refresh(now)
 
     def _compare(self, known: _Known, sent: _Known, now: Instant) -> None:
-        """Handle an entry of a peer that is not newer: it may still correct the age."""
+        """Handle a received entry that is not newer than ours. It may correct our entry's age."""
         if not supersedes(known.work, sent.work):
             if known.doubt_ns:
                 known.since_ns, known.doubt_ns = sent.since_ns, 0
@@ -136,10 +136,10 @@ class Maintenance:
         return not (is_about_node and self._members) or work.node in self._members
 
     def members_changed(self, members: Collection[str], now: Instant) -> None:
-        """Drop the active entries about removed members, but keep their tombstones.
+        """Replace the active entries about removed members by tombstones.
 
-        A dropped entry leaves a tombstone just below its own stamp. That keeps earlier entries
-        cancelled if the node is added again, and cancels nothing on peers with a newer member list.
+        The tombstone's timestamp is just below the entry's. So older entries stay cancelled if the
+        node is added again, but the entry itself survives on peers that have a newer member list.
         """
         self._members = members
         for known in self._known.values():
@@ -201,7 +201,7 @@ class Maintenance:
         return None if known is None or has_ended(known.work) else known.work
 
     def next_stamp(self, wall_ms: int) -> int:
-        """Return the timestamp for a new entry: the wall clock, but above all known entries."""
+        """Return a new entry's timestamp: `wall_ms`, raised if needed to exceed all known ones."""
         return max([wall_ms, *(known.work.stamp + 1 for known in self._known.values())])
 
     def next_ns(self) -> int | None:
@@ -217,8 +217,8 @@ def subject_of(work: MaintenanceEntry) -> Subject:
 def supersedes(work: MaintenanceEntry, other: MaintenanceEntry | None) -> bool:
     """Return True if `work` replaces `other`, an entry with the same subject.
 
-    The higher stamp wins, then the higher author. On a tie, a tombstone wins over the maintenance
-    that it ends, but `service stop` wins over `service start`.
+    The later timestamp wins, then the author whose name sorts last. If both are equal, a tombstone
+    wins over the entry that it cancels, except that `service stop` wins over `service start`.
     """
     return other is None or _rank(work) > _rank(other)
 
@@ -230,7 +230,7 @@ def has_entries(entries: Iterable[MaintenanceEntry], wanted: Iterable[Maintenanc
 
 
 def has_ended(work: MaintenanceEntry) -> bool:
-    """Return True for a tombstone, and for a restart or reset, which have no duration."""
+    """Return True for a tombstone, or for a service restart or reset, which has no duration."""
     return work.for_ms == 0
 
 
@@ -239,9 +239,9 @@ def entries_of(hello: Hello) -> Entries:
 
 
 def split_for_0_2(entries: Sequence[MaintenanceEntry]) -> tuple[Entries, Entries]:
-    """Return the entries that version 0.2.0 can read, and the others.
+    """Split `entries` into those that version 0.2.0 can read, and the rest.
 
-    It rejects a HELLO or a file with more than WORK_MAX entries, and knows no service commands.
+    Version 0.2.0 knows no service commands, and rejects more than WORK_MAX entries.
     """
     readable = [work for work in entries if work.kind not in SERVICE_KINDS][:WORK_MAX]
     return tuple(readable), tuple(work for work in entries if work not in readable)

@@ -148,7 +148,7 @@ class PreVoteReply:
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """A candidate's vote request (Raft's RequestVote). The voter only echoes `sent`."""
+    """A candidate's vote request (Raft's RequestVote). The voter returns `sent` unchanged."""
 
     term: int
     tenure: Tenure
@@ -259,7 +259,7 @@ class StateRequest:
 
 @dataclass(frozen=True, slots=True)
 class StateReply:
-    """A node's election state, with the newest state version that it saw from the requester."""
+    """A node's election state, and the last version of the requester's state that it has seen."""
 
     rid: int
     inc: bytes
@@ -368,7 +368,7 @@ class CheckReply:
 
 @dataclass(frozen=True, slots=True)
 class TickleRequest:
-    """Asks the new VIP holder to tickle the sender's orphaned TCP connections, to reset them."""
+    """Asks the new VIP holder to reset the sender's orphaned TCP connections by tickle ACKs."""
 
     rid: int
     connections: bytes
@@ -379,7 +379,7 @@ class TickleRequest:
 
 @dataclass(frozen=True, slots=True)
 class TickleReply:
-    """Confirms that the sender holds the VIPs and has tickled the requested connections."""
+    """Confirms that the sender holds the VIPs and has sent the requested tickle ACKs."""
 
     rid: int
 

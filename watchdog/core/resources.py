@@ -62,7 +62,7 @@ class ResourceManagers:
                 self._ctx.out.clear_alarm(name)
 
     def release_received(self, tenure: Tenure) -> None:
-        """Record that the leader that this node followed has stopped everything, if it has."""
+        """If `tenure` covers the last known leader, record that its workloads have stopped."""
         beacon = self.followed
         if beacon and beacon.tenure.inc == tenure.inc and beacon.tenure.no <= tenure.no:
             self.released = beacon.epoch
@@ -79,10 +79,10 @@ class ResourceManagers:
         return epoch > 0 and any(report.completed != epoch for report in others)
 
     def promotion_deadline_ns(self, leadership: Leadership | None) -> int | None:
-        """Return the BOOTTIME at which to step down if PostgreSQL is still not promoted, if any.
+        """Return the BOOTTIME at which to step down if PostgreSQL is still not promoted, or None.
 
-        With managed services, the takeover is confirmed before the promotion, so the takeover
-        timeout does not cover it. Fencing has its own timeouts.
+        With managed services, the guardian confirms the takeover before PostgreSQL is promoted, so
+        the promotion needs this separate timeout. It applies only once fencing is complete.
         """
         if leadership is None or leadership.phase is not LeadershipPhase.ESCALATED:
             return None
@@ -102,7 +102,7 @@ class ResourceManagers:
         return not self._ctx.settings.has_services or self._services.is_steady
 
     def has_records(self, hello: Hello | None) -> bool:
-        """Return True if the peer has stored the failover data of every local resource manager."""
+        """Return True if the peer has stored the same failover data as the local managers."""
         return all(
             hello is not None and f"{payload_of(hello, name)} ".startswith(f"{report.record} ")
             for name, report in self._reports.items()

@@ -87,17 +87,20 @@ raise their term this far, so a term shows whether it predates the removal."""
 
 
 def is_before_left_out(command_term: int, term: int) -> bool:
-    """Return True if votes were removed between `command_term` and `term`."""
+    """Return True if `quorumdog form --without` ran between `command_term` and `term`."""
     return term - command_term >= LEFT_OUT_STEP // 2
 
 
 def promise_covers(promise_ms: int, hard_ms: int) -> bool:
-    """Return True if voters stay bound longer than the leader keeps the VIPs, despite drift."""
+    """Return True if a voter's wait outlasts the leader's hold on the VIPs, despite clock drift.
+
+    The voter refuses other candidates for `promise_ms`; the leader may keep the VIPs for `hard_ms`.
+    """
     fast, slow = 1000 + RHO_PER_MILLE, 1000 - RHO_PER_MILLE
     return (promise_ms - 20) * slow >= hard_ms * fast
 
 
 def covering_ms(hard_ms: int) -> int:
-    """Return how many ms voters must stay bound to a leader that keeps the VIPs for `hard_ms`."""
+    """Return how long voters must refuse other candidates if a leader keeps VIPs for `hard_ms`."""
     fast, slow = 1000 + RHO_PER_MILLE, 1000 - RHO_PER_MILLE
     return -(-hard_ms * fast // slow) + 20

@@ -57,7 +57,7 @@ class CoreNodeStatus(TypedDict):
 
 
 class CoreStatus(ElectionStatus):
-    """The election's part of the node status. Times are relative, as it has no wall clock."""
+    """The election's part of the node status. Times are durations, not wall-clock times."""
 
     armed_epoch: int
     hook_runs_ms: int | None
@@ -165,7 +165,7 @@ def _ready_epoch(parts: NodeComponents) -> int:
 def _is_ready(parts: NodeComponents) -> bool:
     """Return whether the coordinator holds the VIPs and its escalation hook has succeeded.
 
-    A peer status that does not say COORDINATOR yet predates the election and is ignored.
+    If a peer is coordinator, its status message counts only once it reports the state COORDINATOR.
     """
     leader = parts.coordinator()
     if leader is None or leader == parts.ctx.me:

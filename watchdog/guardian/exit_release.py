@@ -1,6 +1,7 @@
-"""Sends the datagram, prepared by a node process before its death, that gives up its lease.
+"""Sends the datagram that gives up the lease of a dead node process.
 
-The datagram is repeated but not acknowledged. If all copies are lost, peers wait for lease expiry.
+The node process prepared the datagram in advance. It is sent several times and is not acknowledged.
+If all copies are lost, the peers wait for the lease to expire.
 """
 
 import contextlib

@@ -33,10 +33,10 @@ END_WITHIN_MS: Final = 300
 
 
 class HistoryProcess:
-    """The guardian's handle on the history process.
+    """The guardian's handle on the process that writes the event history.
 
-    All processes write to the `entries` socket, where data queues until `start`. The node process
-    sends queries to `questions`.
+    All processes write their events to the socket `entries`, which buffers them until `start` is
+    called. The node process sends queries to the socket `questions`.
     """
 
     def __init__(self) -> None:

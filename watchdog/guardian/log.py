@@ -80,7 +80,7 @@ class GuardianLog:
 
 
 def _without_blocking(fd: int) -> int:
-    """Reopen a pipe as non-blocking: other writers may fill it between our poll and our write."""
+    """Reopen a pipe as non-blocking, because another writer may fill it after we have polled it."""
     try:
         return os.open(f"/proc/self/fd/{fd}", os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:

@@ -35,7 +35,7 @@ class Timer:
         self._armed: int | None = None
 
     def arm(self, at_ns: int | None) -> None:
-        """Fire at `at_ns`, or up to 50 ms earlier to save a system call; never if it is None."""
+        """Set the timer to `at_ns`; None disarms it. It may fire up to 50 ms early."""
         armed = self._armed
         if at_ns is not None and armed is not None and 0 <= at_ns - armed < TIMER_EARLY_NS:
             return

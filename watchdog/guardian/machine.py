@@ -136,9 +136,10 @@ class Machine:
         return self._protected.gate is not None
 
     def clean(self, *, had_vips: bool) -> None:
-        """Remove a previous guardian's VIPs, processes and, if it `had_vips`, nftables rules.
+        """Remove the VIPs, processes and nftables rules that a previous guardian left.
 
-        No process is started here, so `node.lock` is not needed yet.
+        `had_vips` means that it had VIPs, even if none is configured now. No process is started
+        here, so `node.lock` is not needed yet.
         """
         problem = self._vips.remove()
         if problem:
@@ -374,7 +375,7 @@ class Machine:
         self._watch_changes()
 
     def propagate_plan(self, plan: Plan, sealed: SealedPlan) -> None:
-        """Start and stop children to match `plan`, and give its memfds `sealed` to future ones."""
+        """Start and stop child processes to match `plan`. New ones read it from `sealed`."""
         handles = self._prepared.handles._replace(plan=sealed)
         self._startup = self._prepared._replace(handles=handles)
         if self._prepared.history:

@@ -264,7 +264,7 @@ def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
 
 
 def _remove_former_vips(plan: Plan) -> bool:
-    """Remove the VIPs that a dead guardian recorded. Return True if it left such a list."""
+    """Remove the VIPs that a dead guardian listed on disk. Return True if there was such a list."""
     former = stored_vips.read(plan.node.data_dir)
     left = stored_vips.remove(former or (), {member.address for member in plan.node.members})
     if left:  # nftables still blocks that VIP, and its address expires within seconds

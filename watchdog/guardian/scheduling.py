@@ -1,8 +1,8 @@
 """Sets scheduling classes, so that the guardian gets a CPU in time to enforce the lease.
 
 `rt` means SCHED_RR with reset-on-fork, because a hook that inherited the class could lock up the
-host. The class is configured, never detected, because the timings of all nodes rely on its `slack`.
-If it is not permitted, the daemon refuses to start.
+host. The class is configured, never detected, because the timings of all nodes assume the
+scheduling delay (`slack`) of that class. If the class is not permitted, the daemon does not start.
 """
 
 import contextlib
@@ -102,7 +102,7 @@ def apply_to_node(pid: int, scheduling: str) -> str:
 
 
 def _make_real_time(pid: int) -> None:
-    """Set SCHED_RR on all threads, since a slower one could hold the GIL. Raises OSError."""
+    """Set SCHED_RR on all threads, as a preempted one could hold the GIL. Raises OSError."""
     priority = os.sched_param(NODE_PRIORITY)
     os.sched_setscheduler(pid, os.SCHED_RR, priority)  # first, so that new threads inherit it
     with lowest_priority():

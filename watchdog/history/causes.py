@@ -1,8 +1,9 @@
 """Explains a change of coordinator from the histories of all nodes, without I/O.
 
 The former coordinator's own history shows why it stepped down. If that node is unreachable, the
-other nodes have recorded the reason that it sent, or that it stopped responding. The event behind
-that reason is then looked up. Unrelated events and missing information are listed separately.
+other nodes' histories are used: they show either the reason that it sent, or that it stopped
+responding. The explanation adds the underlying event, such as a failed check. Unrelated events and
+missing information are listed separately.
 """
 
 import math
@@ -418,7 +419,7 @@ def _exit_status(event: NodeEvent) -> str:
 
 
 def _restarted(context: _MoveContext, index: int) -> _Cause:
-    """Explain a failover after which the former coordinator started without having shut down."""
+    """Explain a failover where the former coordinator's history shows a start but no shutdown."""
     former, entries = context.move.former, context.entries
     used = (entries[index],)
     last = _last_before(entries, index)
@@ -448,9 +449,9 @@ def _observed_by_peers(context: _MoveContext) -> _Cause:
 
 
 def _last_before(entries: Sequence[HistoryEntry], index: int) -> HistoryEntry | None:
-    """Return the last entry before the daemon start at `index`, or None if there is none.
+    """Return the last entry from before the daemon start that entry `index` records, or None.
 
-    A starting daemon writes `history_opened` before the entries that it queued during start-up.
+    The start begins at its `history_opened` entry, which precedes all entries from start-up.
     """
     opened = [number for number in range(index) if entries[number].event == OPENED]
     end = opened[-1] if opened else index
@@ -458,10 +459,10 @@ def _last_before(entries: Sequence[HistoryEntry], index: int) -> HistoryEntry | 
 
 
 def _is_other_boot(last: HistoryEntry, first: HistoryEntry) -> bool:
-    """Return whether the machine rebooted between two entries.
+    """Return whether the machine rebooted between two history entries.
 
-    CLOCK_BOOTTIME restarts at a reboot. After a short uptime it may already have passed its old
-    value, so the boot times are compared as well.
+    A reboot resets CLOCK_BOOTTIME, but the later entry may still have the higher value if the
+    earlier uptime was short. The wall-clock times of the two boots are therefore compared too.
     """
     booted_ms = [entry.at_ms - entry.boot_ms for entry in (last, first)]
     return first.boot_ms < last.boot_ms or abs(booted_ms[1] - booted_ms[0]) > CLOCK_STEP_MAX_MS

@@ -195,9 +195,9 @@ def _end_below(parts: Sequence[tuple[int, int]], end: int, before: int) -> int:
 
 
 def _end_until(parts: Sequence[tuple[int, int]], end: int, until_ms: int) -> int:
-    """Return the end offset of the last line before `end` that is not later than `until_ms`.
+    """Return the end offset of the last line before `end` whose time is at most `until_ms`.
 
-    The wall clock may have been set back, so bisection is impossible: lines are sampled backwards.
+    The search samples lines backwards. It cannot bisect, as the wall clock may have been set back.
     """
     step = max(CHUNK, end // STEPS)
     while end > 0:

@@ -55,7 +55,7 @@ class NodeHistory(NamedTuple):
     """Whether the entries were read from the files of a daemon that is not running."""
 
     def at_ms(self, entry: HistoryEntry) -> int:
-        """Return the time of the entry, corrected to the wall clock of the queried node."""
+        """Return the entry's time on the wall clock of the node that answered the query."""
         return entry.at_ms - self.ahead_ms
 
 
@@ -125,9 +125,9 @@ def reason_of(entry: HistoryEntry, field: str = "reason") -> Reason:
 
 
 def is_vips_up(entry: HistoryEntry) -> bool:
-    """Return whether the entry records that the VIPs were added.
+    """Return whether the entry records that the guardian process added the VIPs.
 
-    The node process logs the same event, but also while the service runner holds the VIPs back.
+    The node process's event of the same name is ignored, because it may precede adding the VIPs.
     """
     return entry.event == ESCALATED and entry.part == "guardian"
 
@@ -322,7 +322,10 @@ def without_foreign(history: NodeHistory) -> NodeHistory:
 
 
 def tenure(history: NodeHistory, term: int) -> tuple[HistoryEntry, ...]:
-    """Return a node's log entries from its last election win before `term` to its next win."""
+    """Return the log entries that cover a node's last period as coordinator before `term`.
+
+    They run from the election that it won up to its next win, or to the end of its history.
+    """
     entries = history.entries
     won = [n for n, entry in enumerate(entries) if entry.event == WON]
     before = [n for n in won if entries[n].integer("term") < term]

@@ -1,7 +1,7 @@
-"""Encodes pages of a node's history, and the packets with which the node process requests them.
+"""Encodes pages of a node's event history, and the packets that request and return a page.
 
-Decompression is limited in size, because a page may come from a faulty or hostile peer. A packet of
-the history process is a JSON array on one line, followed by the compressed page.
+The history process replies with a JSON array on one line, followed by the compressed page. The
+decompressed size is limited, because a page may come from a faulty or hostile peer.
 """
 
 import json

@@ -210,7 +210,7 @@ class PageCache:
         return self._moves
 
     def older(self, since_ms: int, only: str = "") -> list[Fields]:
-        """Return a request for the next older page of each node not yet read back to `since_ms`."""
+        """Return a request for an older page for each node whose pages do not reach `since_ms`."""
         if self._count >= PAGES_MAX:
             return []
         return [

@@ -1,8 +1,8 @@
-"""The main loop of the history process, which appends entries to the history and serves pages.
+"""The main loop of the history process, which stores history entries and answers queries.
 
-No other process waits for the history files. If the disk hangs, entries queue in their socket until
+No other process waits for the history files. If the disk hangs, entries queue in the socket until
 it is full. If the disk is full, entries are dropped, and their number is logged later. The fsync is
-delayed by a second so that it does not slow down the state file, which an election waits for.
+delayed by a second, so that it does not compete with an election's write to the state file.
 """
 
 import select

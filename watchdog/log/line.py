@@ -1,7 +1,7 @@
-"""Formats log lines (`event=off level=info ...`) for every process. Pure.
+"""Formats log lines as key=value pairs, for every process. No I/O.
 
-Values come from peers, operators and monitored programs, so text that could be mistaken for another
-field or line is quoted and escaped, and long values are truncated.
+Values may come from peers, operators and monitored programs. Text that could be mistaken for
+another field or line is therefore quoted and escaped, and long values are truncated.
 """
 
 import json

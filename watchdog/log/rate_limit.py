@@ -1,4 +1,4 @@
-"""Rate-limits log lines per event name, so that no client can fill the disk. Pure.
+"""Rate-limits log lines per event name, so that no client can fill the disk. No I/O.
 
 Each event has its own token bucket, so a flood of one event does not hide another. While a bucket
 is empty its lines are only counted, and the next line that is written reports the count.

@@ -1,12 +1,12 @@
 """Decodes the validated configuration (the plan) from JSON into annotated dataclasses.
 
 A field is read from the key of the same name, or from its `PlanKey`. Unknown keys are ignored, and
-a missing or null key gives the field's default, so that processes of different versions can share
+a missing or null key gives the field's default. Processes of different versions can therefore share
 a plan after a package upgrade. Values are not validated again.
 
 A field annotated with `PlainOption` also declares an option of the configuration file
-(CONTRIBUTING.md, "Adding an option"). Its value is stored in the plan's top-level `options` object
-under its dotted name: version 0.2.0 ignores that object, but rejects unknown keys in some tables.
+(CONTRIBUTING.md, "Adding an option"). Its value is stored under its dotted name in the top-level
+`options` object. Version 0.2.0 ignores that object, whereas it rejects new keys in some tables.
 """
 # ruff: noqa: ANN401
 

@@ -41,7 +41,7 @@ class FileFindings(NamedTuple):
 
 
 class PlanUpdate(NamedTuple):
-    """A reloaded configuration, with descriptors and a key that the child cannot obtain itself."""
+    """A reloaded configuration, with the privileged descriptors and the control socket's key."""
 
     plan: Plan
     opened: Mapping[str, list[int]]

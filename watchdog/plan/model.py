@@ -120,7 +120,7 @@ class PostgresqlPlan:
 
 @dataclass(frozen=True, slots=True)
 class OnFail:
-    """The action taken while a health check is DOWN. Each field after `kind` serves one kind."""
+    """The action taken while a health check is DOWN. `kind` decides which other fields apply."""
 
     kind: Literal["release", "elsewhere", "veto", "priority", "restart", "report"]
     by: int = 0

@@ -65,7 +65,7 @@ class ServicePlan:
 
     @property
     def beyond_kill(self) -> str:
-        """The kind of resource, such as "a container", if it outlives its processes; else ""."""
+        """What survives a kill of the service's processes, such as "a container"; "" if nothing."""
         name = self.target.rpartition("/")[2] if self.kind == "ocf" else ""
         return next((what for what, agents in BEYOND_KILL.items() if name in agents), "")
 

@@ -1,12 +1,12 @@
 """The interface between the election and the resource managers. No I/O.
 
-A resource manager is a process that runs a workload on the coordinator: the keeper manages
-PostgreSQL, and the service runner manages services and fencing. The node process sends each manager
-a `ClusterView` whenever it changes, and the manager answers with a `ResourceReport`.
-`watchdog.core.resources` combines the reports.
+A resource manager is a process that runs a workload on the coordinator. The *keeper* manages
+PostgreSQL, and the *service runner* manages services and fencing. The *node process* runs the
+election. On every change it sends each manager a `ClusterView`, and the manager answers with a
+`ResourceReport`. `watchdog.core.resources` combines the reports.
 
-The managers of one kind exchange their state (the *payload*) inside the election's messages. Only
-they parse it.
+Each manager also sends its state (the *payload*) to the same manager on the other nodes. The
+election's messages carry the payload, but only the managers parse it.
 """
 
 from collections.abc import Collection, Mapping
@@ -32,10 +32,10 @@ class PeerView(NamedTuple):
 
 
 class ClusterView(NamedTuple):
-    """The state of the election, as one resource manager sees it.
+    """The state of the election, as it is sent to one resource manager.
 
-    The field names are the keys of the message. After an upgrade its sender may be a process of
-    another version, so a new field needs a default that keeps the earlier behaviour.
+    The field names are the keys of the IPC message. After an upgrade, the sender may run another
+    version and omit a field. So a new field needs a default that keeps the earlier behaviour.
     """
 
     epoch: int = 0
@@ -154,7 +154,7 @@ class ResourceReport(NamedTuple):
         return self.ineligible.text if self.ineligible else ""
 
     def to_message(self) -> dict[str, object]:
-        """Encode this report for the field `own` of a `report` request to the node process."""
+        """Encode this report as the `own` field of a `report` IPC request."""
         code = self.ineligible.code if self.ineligible else ""
         return {
             "verdict": "alive",

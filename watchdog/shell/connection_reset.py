@@ -117,7 +117,7 @@ class ConnectionResetter:
             self._confirmed.set()
 
     async def flush(self) -> None:
-        """Before a clean exit, wait briefly for the next VIP holder to reset our old clients."""
+        """Before a clean exit, wait briefly for the new VIP holder to reset stale connections."""
         if self._peers():
             await _wait(self._delivered, SHUTDOWN_S)
 

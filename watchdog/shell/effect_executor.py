@@ -44,7 +44,7 @@ class EffectExecutor:
         self.exit_code: int | None = None
 
     def rearm(self, will: packets.ArmExitRelease) -> None:
-        """Replace the lease release that the privileged process sends if this process dies."""
+        """Replace the message that the guardian sends to give up the lease if this process dies."""
         self._exit_release = will
         if self._is_armed:
             self._guard.send(will)

@@ -1,8 +1,8 @@
 """The election state machine's event queue, for use only from the event loop's thread.
 
-Local events (guardian, disk, operator, links) are never dropped: their sources are few and wait for
-replies. Peer messages are dropped if too many are queued, because the protocol retransmits
-everything that matters.
+Local events (from the guardian, the disk, operators and peer links) are never dropped. They cannot
+flood the queue, because their few sources wait for replies. Peer messages are dropped if too many
+are queued, which is safe because the protocol retransmits everything that matters.
 """
 
 import asyncio

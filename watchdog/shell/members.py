@@ -1,7 +1,7 @@
-"""Pure functions that put the current member list into the validated configuration (`Plan`).
+"""Copies the current member list into the validated configuration (`Plan`). No I/O.
 
-The election core owns the member list. Every component gets a `Plan` whose `members` match it, so
-none needs to know whether the list came from the configuration file or from `quorumdog node`.
+The election core owns the member list, and every component gets a `Plan` with that list. Components
+thus need not know whether the list came from the configuration file or from `quorumdog node`.
 """
 
 from collections.abc import Iterable

@@ -38,9 +38,9 @@ def settings_for(plan: Plan, record: HardState | None) -> Settings:
 
 
 def _with_list(plan: Plan, record: HardState, stored: Membership) -> Settings:
-    """Return settings with the stored member list, or the configured one if accepted.
+    """Return settings with the stored members, or the configured ones if the operator accepted.
 
-    The operator's acceptance applies only to the list that was stored when the daemon started.
+    The acceptance is void once the stored member list has changed since the daemon started.
     Otherwise a restart of the node process would undo a later `quorumdog node` command.
     """
     node = plan.node
@@ -65,7 +65,7 @@ def _refuse_unfinished(record: HardState) -> None:
 def _with_stored_weights(plan: Plan, record: HardState) -> Settings:
     """Return settings with the members of `record`, which was stored after the daemon started.
 
-    If the configuration lacks any of them, the record was damaged and the configuration is used.
+    If one of them is not configured, `record` counts as damaged and the configuration is used.
     """
     known = {member.name: member for member in plan.node.members}
     if not known.keys() >= dict(record.members).keys():

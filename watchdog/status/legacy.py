@@ -1,10 +1,11 @@
-"""The only module that matches English text: the wording of quorumdog 0.1.0 and 0.2.0.
+"""Compatibility with quorumdog 0.1.0 and 0.2.0, which identify reasons by their English text.
 
-Those versions send and store reasons without a code, so `reason` derives one from the text.
+Those versions send and store reasons without a code, so `reason` derives one from the text. No
+other module matches English text.
 
-They also match text in what they receive from this version: peer messages, history pages and status
-replies. The public constants below list that text. It must not be reworded while a cluster may
-contain such a node; whatever follows a prefix may be.
+Those versions also match text in this version's peer messages, history pages and status replies.
+The public constants below list that text, and must not be reworded while a cluster may contain an
+old node. If a constant is a prefix, the text after it may change.
 """
 
 import re

@@ -1,8 +1,8 @@
 """Encodes and decodes the problems that would prevent a PostgreSQL failover.
 
-The PostgreSQL manager publishes them as JSON at the end of the state that it sends to its peers.
-Every node process reads that state itself, so a witness or a node whose manager is down reports the
-same problems. The sender may run another version, so malformed values count as missing.
+The PostgreSQL manager appends the problems, as JSON, to the state that it sends to its peers. Each
+node process decodes them itself, so even a witness or a node whose manager is down reports them.
+The sender may run another version, so malformed values count as missing.
 """
 
 import json

@@ -98,7 +98,7 @@ class LifecheckStatus(TypedDict):
 
 
 class ServiceInstance(TypedDict):
-    """A service on one node. `barred_s` is the time left of its ban from that node."""
+    """A service on one node. `barred_s` is how much longer the service is banned from that node."""
 
     state: str
     fail_count: int

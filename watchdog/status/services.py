@@ -1,6 +1,6 @@
 """Interprets the services in a status reply for the command line, the web page and the metrics.
 
-A service that an operator has stopped is not a problem, and neither is any on a drained standby.
+A service does not count as a problem if an operator has stopped it, or on a drained standby.
 """
 
 from collections.abc import Iterator

@@ -1,9 +1,9 @@
 """Runs a program under asyncio, in its own session and process group, with bounded output.
 
-The program has finished when its first process has exited. Its process group is only ever killed
-before that process is reaped: until then the kernel cannot reuse the group ID, so no unrelated
-process is killed. Nothing waits for a killed process, which may be stuck in the kernel; it is
-reaped whenever it exits. The privileged (guardian) process must not import this module.
+The program has finished when its main process has exited. The process group is never killed after
+the main process is reaped, because the kernel may then reuse the group ID for unrelated processes.
+Nothing waits for a killed process, which may be stuck in the kernel; it is reaped whenever it
+exits. The privileged (guardian) process must not import this module.
 """
 
 import asyncio
@@ -130,7 +130,7 @@ class ChildProcess:
 
 
 def reap_orphans() -> None:
-    """Reap exited children that no ChildProcess is watching: a subreaper's SIGCHLD handler.
+    """Handle SIGCHLD in a subreaper: reap the exited children that no ChildProcess is watching.
 
     Resource agents mistake a zombie for a running daemon, and a container's init may not reap it.
     """
@@ -150,7 +150,7 @@ def popen(argv: Sequence[str], output: int, **options: Any) -> int:  # noqa: ANN
 
 
 def posix_spawn(path: str, argv: Sequence[str], environment: Mapping[str, str], output: int) -> int:
-    """Spawn a program in a new session with default signal handling; return its pid. No fork."""
+    """Spawn a program without fork, in a new session with default signals; return its pid."""
     return os.posix_spawn(
         path,
         tuple(argv),

@@ -1,9 +1,8 @@
 """Reads process information from /proc, with as few system calls as possible.
 
-A process can exit between any two calls, so one that is gone or unreadable yields an empty result,
-not an error. A process whose main thread has exited while other threads run appears as a zombie
-with an empty command line, but is alive; its threads still have the command line. Kernel threads
-have none.
+A process can exit at any time, so a missing or unreadable process yields an empty result, not an
+error. If only the main thread has exited, a live process appears as a zombie with an empty command
+line. The command line can then be read from its other threads. Kernel threads have no command line.
 """
 
 import contextlib

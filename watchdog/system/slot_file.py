@@ -1,9 +1,10 @@
 """Reads and writes a crash-safe file that alternates between two copies (slots) of a record.
 
 A record is durable only after fdatasync has succeeded. The slot with the newest durable record is
-never overwritten: a failed write is retried on the same slot. After an I/O error the kernel may
-drop the data and still report success for the next sync, so the file is reopened if possible, and
-the next record goes to both slots. That also repairs a file that was found blank or damaged.
+never overwritten: a failed write is retried on the same slot. After an I/O error, the kernel may
+drop the data and still report success for the next sync. The file is therefore reopened if
+possible, and the next record is written to both slots. A blank or damaged file is repaired by
+writing both slots too.
 """
 
 import contextlib

@@ -1,10 +1,10 @@
-"""The format of a file with two copies (slots) of a record, so that a power cut is survivable.
+"""A file format that survives a power failure by keeping two copies (slots) of a record. No I/O.
 
 Each write goes to the slot that does not hold the newest record, so an interrupted write cannot
 damage that record. A slot is valid only if its SHA-256 matches and it belongs to this cluster and
-node. If the other slot is damaged, the valid record may be older than the last one acknowledged, so
-it is only a lower bound. Slots are 4096 bytes at fixed offsets. Except in large clusters, a record
-fits in one 512-byte sector, which disks write atomically. Pure; slot_file does the I/O.
+node. If one slot is damaged, it may have held the last acknowledged record, so the record in the
+valid slot is only a lower bound. Slots are 4096 bytes at fixed offsets. Except in large clusters, a
+record fits in one 512-byte sector, which disks write atomically. `slot_file` does the I/O.
 """
 
 import hashlib
@@ -40,9 +40,9 @@ class SlotDamage(Enum):
 class SlotContents:
     """The result of reading a crash-safe file that holds two copies (slots) of a record.
 
-    If `fault` is None, `payload` is the newest record. If it is DAMAGED, any payload may be an
-    older record, and is only a lower bound. After any fault, write the next record to both slots,
-    `next_slot` first; otherwise the next start finds the damage again.
+    If `fault` is None, `payload` is the newest record. If `fault` is DAMAGED, a newer record may
+    have been lost, so `payload` is only a lower bound. After any fault, write the next record to
+    both slots, starting with `next_slot`; otherwise the next start finds the damage again.
     """
 
     payload: bytes | None
@@ -80,7 +80,7 @@ def encode(seq: int, payload: bytes, cluster_id: bytes, node: str) -> bytes:
 
 
 def choose(raw: bytes, cluster_id: bytes, node: str) -> SlotContents:
-    """Return the newer valid one of the two record copies in the file `raw`. Never raises."""
+    """Return the newest valid record in the file contents `raw`, and any damage. Never raises."""
     if not any(raw):
         return SlotContents(None, 0, 0, SlotDamage.BLANK, "nothing was ever written")
     read = [_read(index, raw, cluster_id, node) for index in range(SLOTS)]
@@ -110,7 +110,7 @@ def _damage(raw: bytes, read: list[_Slot]) -> Iterator[str]:
 
 
 def _read(index: int, raw: bytes, cluster_id: bytes, node: str) -> _Slot:
-    """Decode copy `index` of the record, using only its lengths before the checksum is verified."""
+    """Decode copy number `index` of the record, and verify its checksum and its owner."""
     slot = raw[offset(index) : offset(index + 1)]
     if not any(slot):
         return _Slot(index, SlotDamage.BLANK)

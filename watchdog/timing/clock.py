@@ -1,7 +1,7 @@
 """Reads the system clocks on behalf of all other modules.
 
-Decisions use CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW. Wall-clock time is for display; the only
-decision that uses it is the first term after a cluster bootstrap (docs/election.md, "Clocks").
+Decisions use CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW. Wall-clock time is only for display, except
+that it determines the first election term after a cluster bootstrap (docs/election.md, "Clocks").
 """
 
 import time

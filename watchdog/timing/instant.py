@@ -24,7 +24,10 @@ class Instant(NamedTuple):
 
 
 def elapsed_hi(now: Instant, then: Instant) -> int:
-    """Return the elapsed ns by the faster of the two clocks, so a leader's lease expires early."""
+    """Return the elapsed ns on CLOCK_BOOTTIME or CLOCK_MONOTONIC_RAW, whichever is larger.
+
+    The holder of a lease uses this, so that its lease expires early rather than late.
+    """
     (boot_ns, raw_ns), (then_boot_ns, then_raw_ns) = now, then
     boot_ns -= then_boot_ns
     raw_ns -= then_raw_ns
@@ -32,7 +35,10 @@ def elapsed_hi(now: Instant, then: Instant) -> int:
 
 
 def elapsed_lo(now: Instant, then: Instant) -> int:
-    """Return the elapsed ns by the slower of the two clocks, so a voter outwaits the lease."""
+    """Return the elapsed ns on CLOCK_BOOTTIME or CLOCK_MONOTONIC_RAW, whichever is smaller.
+
+    A voter uses this, so that it refuses other candidates until the lease has surely expired.
+    """
     (boot_ns, raw_ns), (then_boot_ns, then_raw_ns) = now, then
     boot_ns -= then_boot_ns
     raw_ns -= then_raw_ns

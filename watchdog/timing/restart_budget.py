@@ -1,4 +1,4 @@
-"""Limits restarts to a number within a sliding time window. Pure."""
+"""Limits the number of restarts within a sliding time window. No I/O."""
 
 from collections.abc import Callable
 from typing import Generic, TypeVar

@@ -1,7 +1,7 @@
 """Builds the warning about network round trips that are too long for the configured timing.
 
 If round trips are much longer than `rtt_max`, elections may never succeed, and the failover times
-that `quorumdog check` prints are wrong. Both `status` and `check` print the warning. Pure.
+that `quorumdog check` prints are wrong. Both `status` and `check` print the warning.
 """
 
 from collections.abc import Mapping

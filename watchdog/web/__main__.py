@@ -1,4 +1,4 @@
-"""Entry point of the health port. The guardian starts it and passes it the plan.
+"""Entry point of the HTTP server process, which the privileged (guardian) process starts.
 
 Exit codes, each of which is logged: 0 after SIGTERM, 1 internal error, 2 unusable configuration.
 """

@@ -1,8 +1,9 @@
 """Limits the connections to the HTTP server, and chooses which one to close at the limit.
 
-A connection is idle unless a request is being answered, and is closed after 10 s of idleness. That
-includes clients that send slowly or do not read. At the limit, a new connection displaces the
-longest idle one, so idle connections never block a health check. Each source has its own limit.
+A connection counts as idle unless a request is being answered, so a client that sends slowly or
+does not read is idle too. Connections are closed after 10 s of idleness. At the limit, a new
+connection replaces the one that has been idle longest, so idle connections never block a health
+check. Each client address also has its own limit.
 """
 
 import ipaddress
@@ -70,7 +71,7 @@ class ConnectionLimiter:
 
 
 def source_of(address: str) -> str:
-    """Return the group that shares a limit: an IPv4 address, or an IPv6 network of 64 bits."""
+    """Return the key for the per-client connection limit: the IPv4 address, or the IPv6 /64."""
     try:
         found = ipaddress.ip_address(address.partition("%")[0])
     except ValueError:

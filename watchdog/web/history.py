@@ -81,7 +81,7 @@ class HistoryClient:
             return f"it refused: {error}"
 
     async def _ask(self, fields: Fields) -> Mapping[str, object]:
-        """Send a `history` request. The reply for the newest pages is cached across queries."""
+        """Send a `history` request. If `fields` is empty, a recent reply may be reused."""
         cache = CachedHistory[Mapping[str, object]]() if fields else self._newest
         if cache.value is None or self._now_s() >= cache.until_s:
             until_s = self._now_s() + FRESH_S

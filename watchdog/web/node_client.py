@@ -1,7 +1,7 @@
-"""Requests the local node's status over the control socket, once for all waiting HTTP clients.
+"""Fetches the local node's status over the control socket; waiting HTTP clients share a request.
 
 Replies and errors are cached for 0.1 s, which limits the load to ten requests per second. A reply
-that is older than one second is discarded, even if the delay was a stall of this process.
+that is older than one second is discarded, even if a stall of this process caused the delay.
 """
 
 import asyncio

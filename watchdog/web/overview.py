@@ -449,7 +449,7 @@ def _quorum(base: StatusReply) -> str:
 
 
 def _vips(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[VipRow]:
-    """Yield each VIP with its holder, assumed to be the coordinator if that sent no status."""
+    """Yield each VIP with its holder. A silent coordinator that was ready counts as the holder."""
     for vip in base["vips"]:
         address = vip["address"]
         holders = [

@@ -108,7 +108,7 @@ def _from_text(text: str) -> ParsedKey:
 
 
 def _has_key_inside(text: str) -> bool:
-    """Return whether a word of `text` is a valid key. Skip the partly public PEM and SSH keys."""
+    """Return whether a word of `text` is a valid key. PEM and SSH key files never count."""
     if _find_other_key(text):
         return False
     return any(_from_text(word).key for word in _find_long_words(text))
@@ -125,7 +125,7 @@ def _lines(text: str) -> int:
 
 
 def _same_case(text: str) -> float:
-    """Return the fraction of adjacent letters with the same case, which is high in words."""
+    """Return the fraction of adjacent letters with equal case. It is low in random base64."""
     pairs = list(itertools.pairwise(text))
     small = sum(a.islower() and b.islower() for a, b in pairs)
     capital = sum(a.isupper() and b.isupper() for a, b in pairs)

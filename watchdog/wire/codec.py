@@ -100,7 +100,7 @@ def decode(payload: bytes, peer: str) -> Message:
 
 
 def decode_numbered(payload: bytes, peer: str) -> tuple[int, Message]:
-    """Decode a message, and return it after the sequence number that identifies duplicates."""
+    """Decode `payload` into (sequence number, message). The number identifies duplicates."""
     if payload.startswith(_HELLO_HEAD) and len(payload) <= SHORT_SIZE:
         return _decode_hello(payload, peer)
     return _decode(payload, peer)
@@ -118,7 +118,7 @@ def _decode_hello(payload: bytes, peer: str) -> tuple[int, Message]:
 
 
 def _split_seq(payload: bytes, at: int) -> tuple[int, bytes]:
-    """Return the `seq` at offset `at` and the remaining bytes, which are empty if it is invalid."""
+    """Return the sequence number at offset `at` and the bytes after it; b"" if it is invalid."""
     first = payload[at] if at < len(payload) else 0
     if first <= _FIXINT_MAX:
         return first, payload[at + 1 :]

@@ -192,7 +192,7 @@ def maybe(kind: FieldKind) -> FieldKind:
 
 
 def added(kind: FieldKind) -> FieldKind:
-    """Mark a field as added after 0.1.0: it is omitted at its default, to keep old encodings."""
+    """Mark a field as newer than 0.1.0, so that it is not encoded if it has its default value."""
     return kind._replace(is_added=True)
 
 

@@ -1,10 +1,10 @@
-"""Encodes a node's authkey ring for the file `keys` in its data directory.
+"""Encodes a node's current cluster keys (key ring) for the file `keys` in its data directory.
 
-Checks and the web process run as the owner of that directory and must not obtain a key, so the file
-is encrypted. It can be decrypted with the key that `authkey_file` held when the daemon started, and
-with every later key, because the operator may have saved any of them since. Of earlier keys only
-the ID is listed, so that a restored old key file is recognised. See docs/protocol.md, "File of
-keys".
+The file is encrypted, because the health checks and the web process run as the owner of that
+directory and must not obtain a key. The key in `authkey_file` decrypts it. The operator may replace
+that key after a rotation, so the key from daemon start and every later key all work. Earlier keys
+are listed only by ID, so that a restored old `authkey_file` is recognised. See docs/protocol.md,
+"File of keys".
 """
 
 import hashlib
@@ -43,7 +43,7 @@ def key_of(secret: bytes, cluster_id: bytes) -> Key:
 
 
 def proof(key: Key, cluster_id: bytes, public_key: bytes) -> bytes:
-    """Return a proof that the owner of a TLS key knows `key`; it is bound to that TLS key."""
+    """Return a proof of knowing the cluster key `key`, valid only for the TLS key `public_key`."""
     return derive(key.secret, "proof", cluster_id, context=hashlib.sha256(public_key).digest())
 
 

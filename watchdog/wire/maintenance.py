@@ -1,8 +1,9 @@
 """Encodes the replicated operator commands, for their file and for the peer status message.
 
 The encoding is the msgpack array [version, wall clock in ms, [entry, ...]], compressed with zlib.
-The wall clock covers the time in which this node was down: entries age by as much as it advanced,
-and never become younger. Version 0.2.0 reads only the uncompressed form, with fewer entries.
+On decoding, entries are aged by the wall-clock time since encoding, to account for this node's
+downtime. They never become younger. Version 0.2.0 reads only the uncompressed form, with fewer
+entries.
 """
 
 import contextlib
@@ -83,7 +84,7 @@ def read_service_commands(rows: object) -> Entries:
 
 
 def _fit(entries: Entries, wall_ms: int, compress: Callable[[bytes], bytes]) -> bytes:
-    """Truncate the texts until the entries fit; as a last resort, omit the least important."""
+    """Encode `entries` within the size limit, truncating texts and, if needed, the list itself."""
     for size in TEXT_SIZES:
         rows = [one._replace(by=one.by[:size], reason=one.reason[:size]) for one in entries]
         plain = msgpack.packb((VERSION, max(0, wall_ms), rows))

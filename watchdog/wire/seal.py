@@ -1,11 +1,11 @@
-"""Key derivation from the authkey, and encryption of a dead process's lease release.
+"""Derives keys from the authkey, and encrypts the message that gives up a dead process's lease.
 
-An exit release ("will" in the protocol) gives up the leases of a whole incarnation, that is, one
-run of the node process. The node process encrypts it at start-up. The guardian, which has no
-cryptography library, sends it after that process has exited and teardown is complete. A replay is
-harmless because it can only name a dead incarnation, so the nonce is random and no replay window is
-needed. The cipher is ChaCha20-Poly1305; the header is authenticated and contains no node names. See
-docs/protocol.md, "Exit releases".
+That message is the exit release ("will" in the protocol). It gives up all leases of one run of the
+node process (an incarnation). The node process encrypts it at start-up, because the guardian has no
+cryptography library. The guardian sends it after that process has exited and teardown is complete.
+A replay is harmless, because the message only concerns a dead process. So the nonce is random and
+no replay window is needed. The cipher is ChaCha20-Poly1305; the header is authenticated and
+contains no node names. See docs/protocol.md, "Exit releases".
 """
 
 import struct
@@ -61,7 +61,7 @@ def derive(
 def seal_exit_release(
     authkey: bytes, cluster_id: bytes, node: str, inc: bytes, nonce: bytes, key_id: int = 0
 ) -> bytes:
-    """Encrypt the message that gives up the lease of process run `inc` after it has exited.
+    """Encrypt the message that gives up the leases of the node process with the run ID `inc`.
 
     `nonce` must be NONCE_SIZE fresh random bytes. The result has at most WILL_SIZE_MAX bytes.
     """

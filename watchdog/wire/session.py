@@ -1,10 +1,10 @@
 """Encrypts election datagrams between this node process and one peer's node process.
 
-Both incarnation IDs (one per process run) are exchanged over TLS. They yield one key per direction,
-so the strictly increasing datagram number can serve as the nonce, and datagrams to or from an
-earlier process cannot be decrypted. The header contains no node names, only a session tag that both
-sides derive; a datagram with an unknown tag is dropped before any cryptography. `ReplayWindow`
-detects replays. See docs/protocol.md, "Rounds by UDP".
+Each run of a process has a random ID (incarnation), and the two sides exchange their IDs over TLS.
+One key per direction is derived from both IDs. So the strictly increasing datagram number can serve
+as the nonce, and datagrams to or from an earlier process cannot be decrypted. The header contains
+no node names, only a session tag that both sides derive. A datagram with an unknown tag is dropped
+without decryption. `ReplayWindow` detects replays. See docs/protocol.md, "Rounds by UDP".
 """
 
 import struct
@@ -42,7 +42,7 @@ class DatagramHeader(NamedTuple):
 
 
 class OpenedDatagram(NamedTuple):
-    """A decrypted datagram: the highest number its sender has received, and the encoded message."""
+    """A decrypted datagram. `acknowledged` is the highest datagram number its sender received."""
 
     acknowledged: int
     payload: bytes
@@ -85,7 +85,7 @@ class DatagramSession:
 
 
 def is_round(datagram: bytes) -> bool:
-    """Return whether the first byte marks an election datagram, not a dead process's notice."""
+    """Return True for an election datagram, and False for others, such as an exit release."""
     return datagram[:1] == b"\x81"
 
 

@@ -1,13 +1,13 @@
 """Chooses UDP, TCP or both for each message to a peer, and drops duplicates. No I/O.
 
-Both copies of a message have the same `seq`, and the one that arrives second over the other
-transport is dropped. This loses no reply: a lease round is never retransmitted, only followed by a
-new one, and both transports are used while replies are missing. A message that arrives twice over
-the *same* transport was sent twice on purpose (RELEASE) and is delivered twice.
+Each datagram acknowledges the highest datagram number that its sender has received. While our
+latest datagram has been acknowledged recently, heartbeats and their replies use UDP alone. After
+one lost datagram they use both transports again.
 
-Each datagram acknowledges the highest number that its sender has received. UDP counts as working
-while our latest datagram has been acknowledged recently; lease renewals and their replies then use
-UDP alone. After one lost datagram they use both transports again.
+The UDP and TCP copies of a message have the same `seq`, and the copy that arrives second is
+dropped. Ignoring it is safe even if the reply to the first was lost: a new heartbeat follows, and
+both transports are used while replies are missing. A message that arrives twice over the *same*
+transport was sent twice on purpose (RELEASE), and is delivered twice.
 """
 
 from enum import Enum

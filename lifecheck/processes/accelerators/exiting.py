@@ -1,9 +1,9 @@
-"""Polls large processes, whose exit the kernel reports late.
+"""Polls processes that use much memory, because the kernel reports their exit late.
 
-After a kill, the pidfd becomes readable only after about 80 ms per GiB of memory, whereas a flag in
-/proc shows immediately that the process is exiting. Polling every 100 ms therefore helps only for
-large processes, and only if the exit tracepoint is unavailable. The regular scan finds the large
-processes.
+The pidfd of a killed process becomes readable only after about 80 ms per GiB of memory, whereas a
+flag in /proc shows immediately that the process is exiting. This module polls that flag every 100
+ms. Polling helps only for large processes, and only if the kernel's exit tracepoint is unavailable.
+The regular /proc scan determines which processes are large.
 """
 
 from collections.abc import Callable, Iterator

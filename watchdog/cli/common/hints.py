@@ -67,7 +67,7 @@ def is_file(word: str) -> bool:
 
 
 def text(_: click.Context, __: click.Parameter, value: str) -> str:
-    """Decode text from a terminal that sends Latin-1 although the locale says UTF-8."""
+    """Return `value`, decoded as Latin-1 if the terminal sent bytes that are not valid UTF-8."""
     if any("\udc80" <= letter <= "\udcff" for letter in value):
         return os.fsencode(value).decode("latin-1")
     return value

@@ -26,9 +26,10 @@ def fitted(
     least: int | None = None,
     indent: str = "  ",
 ) -> Iterator[str]:
-    """Yield the lines of a table, dropping the `spare` columns in order until it fits `width`.
+    """Yield the lines of a table, dropping columns until the table fits `width`.
 
-    `least` is the width to which the last column may be truncated before a column is dropped.
+    `spare` lists the columns that may be dropped, in order. If `least` is given, the last column is
+    assumed to need at most that width, because the caller truncates it.
     """
     sizes = {
         name: max(map(len, column))
@@ -50,7 +51,7 @@ def cut(line: str, width: int) -> str:
 
 
 def columns(fd: int, default: int) -> int:
-    """Return the width of the terminal at `fd`; otherwise COLUMNS (set by `watch`) or `default`."""
+    """Return the terminal width of `fd`, falling back to $COLUMNS and then to `default`."""
     try:
         found = os.get_terminal_size(fd).columns
     except OSError:

@@ -55,8 +55,7 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # not generic in cli
 def read_moment(text: str, now: datetime | None = None) -> int:
     """Parse a past point in time into ms since 1970. Raises click.BadParameter.
 
-    A `now` without a time zone stands for local time, so each date gets the UTC offset that applied
-    to it.
+    If `now` has no time zone, `text` is read as local time, with the UTC offset of its own date.
     """
     text, now = text.strip(), now or datetime.now()  # noqa: DTZ005
     ago_ms = parse_duration_ms(text.removesuffix(" ago"))

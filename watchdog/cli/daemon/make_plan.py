@@ -27,10 +27,11 @@ def plan_or_exit(
     accept_membership: bool = False,
     record: str | None = None,
 ) -> tuple[dict[str, Any], str | None]:
-    """Return the validated configuration, and a warning if stored members override the file's.
+    """Return the validated configuration and an optional warning about the member list.
 
-    On errors, print them and exit with 2. Other warnings go to stderr. The caller must store the
-    members' addresses (`membership.write_addresses`) once the data directory exists.
+    The warning is set if the stored members override the configured ones. Other warnings go to
+    stderr. On errors, print them and exit with 2. The caller must store the members' addresses
+    (`membership.write_addresses`) once the data directory exists.
     """
     loaded = loaded_or_exit(file, settings)
     warn(loaded.warnings)

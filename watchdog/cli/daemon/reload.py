@@ -1,7 +1,7 @@
 """`quorumdog reload`: asks the local daemon to reload its configuration file.
 
-The daemon reads and validates the file itself. This command needs the file only to find the control
-socket, and must find it also if the last edit has broken the file or changed its port.
+The daemon reads and validates the file itself. This command reads the file only to locate the
+control socket. That must work even if the last edit made the file invalid or changed the port.
 """
 
 import contextlib

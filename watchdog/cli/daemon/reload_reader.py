@@ -1,8 +1,9 @@
 """The child process that validates the configuration file for a reload, and applies nothing.
 
-It has the daemon's privileges and environment, and may block on disk I/O. It reads the file with
-the options of `run` and validates it as `check` does. It reads the running configuration from
-descriptor 3, and writes the new one (unless invalid) to descriptor 4 and a report to descriptor 5.
+The process has the daemon's privileges and environment, and may block on disk I/O. It loads the
+file with the daemon's command-line options, and validates it like `quorumdog check`. Descriptor 3
+supplies the running configuration. The new configuration, if valid, is written to descriptor 4, and
+a report to descriptor 5.
 """
 
 import contextlib

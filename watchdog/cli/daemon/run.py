@@ -74,10 +74,10 @@ def command(
 
 
 def store_addresses(plan: Mapping[str, Any]) -> str | None:
-    """Create the data directory, and store the addresses of the members there.
+    """Create the data directory and store the members' addresses in it; return a warning or None.
 
-    The addresses only help to notice a member that moves, so a failure gives a warning and the node
-    starts. Whether the node can store its vote is tested by the node process.
+    The addresses serve only to detect that a member's address has changed, so failing to write them
+    is not fatal. The node process checks separately that it can store its vote.
     """
     data_dir = plan["data_dir"]
     if locks.is_running(data_dir):

@@ -1,8 +1,8 @@
-"""A cluster of real daemons on this machine: its files, processes and status.
+"""Runs a cluster of real daemons on this machine, for the demo, system tests and benchmarks.
 
-On a virtual network, each node has its own network namespace; otherwise the nodes use 127.0.0.1, .2
-and so on. Used by the demo, the system tests and the benchmarks. The nodes' `status` only decides
-when to proceed; measurements never rely on it.
+On a virtual network, each node has its own network namespace. Otherwise the nodes use 127.0.0.1,
+127.0.0.2 and so on. The status that the nodes report is used only for waiting, never for
+measurements.
 """
 
 import json

@@ -1,9 +1,9 @@
-"""The unprivileged demo: three nodes on 127.0.0.1 to .3, with hooks that write to the journal.
+"""The unprivileged demo: three nodes on loopback addresses, with hooks that record their runs.
 
-Addresses cannot be changed without root, so a node counts as the VIP holder from the run of its
-`escalation` hook until that of its `de_escalation` hook. Partitioning a node requires a private
-network namespace. If the kernel does not allow unprivileged namespaces, the demo skips that fault
-and reports it.
+Without root there is no real VIP. A node instead counts as the VIP holder between its `escalation`
+(takeover) hook and its `de_escalation` (release) hook. Partitioning a node requires a private
+network namespace. If the kernel does not allow unprivileged namespaces, the demo reports that it
+skips the partition.
 """
 
 import os
@@ -72,7 +72,7 @@ table inet quorumdog {
 
 
 def enclosure() -> tuple[list[str], str]:
-    """Return (command prefix that enters a private network namespace, "") or ([], reason)."""
+    """Return (command prefix for a private network namespace, ""), or ([], error) on failure."""
     missing = [package for tool, package in TOOLS.items() if shutil.which(tool) is None]
     if missing:
         return [], f"it needs more packages (sudo apt install {' '.join(missing)})"

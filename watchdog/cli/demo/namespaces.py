@@ -1,4 +1,4 @@
-"""The demo as root: network namespaces, a real VIP, a client, and netlink events as evidence."""
+"""Runs the demo as root, with network namespaces, a real VIP and a client that probes the VIP."""
 
 import subprocess
 import sys

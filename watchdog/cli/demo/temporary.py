@@ -18,7 +18,7 @@ NODE_USER: Final = "quorumdog"
 
 
 def choose(usual: str | None = None) -> str:
-    """Return a directory in which the demo can put hooks and sockets, else the system default."""
+    """Return a directory suitable for the demo's hooks and sockets, or else the default one."""
     usual = usual or tempfile.gettempdir()
     home = os.environ.get("HOME", "/")
     candidates = [usual, "/tmp", "/var/tmp", home]  # noqa: S108 mkdtemp makes this safe

@@ -1,6 +1,6 @@
 """Determines this node's active key from `authkey_file` and the rotated keys in `data_dir`.
 
-The daemon is not asked: health checks can open the control socket, so it never carries a key.
+The daemon never sends a key over the control socket, because health checks can open that socket.
 """
 
 import os

@@ -1,7 +1,8 @@
 """Executes one `quorumdog node` command and prints the operator's next steps.
 
-A dry run comes first, so that the VIPs do not move for a change that would be refused. Once a
-quorum has stored the change, the nodes complete it themselves, so interrupting the command is safe.
+The command starts with a dry run, so that it does not move the VIPs for a change that would then be
+refused. Once a quorum has stored the change, the nodes complete it even if the command is
+interrupted.
 """
 
 import time
@@ -26,7 +27,7 @@ Body = Mapping[str, Any]
 
 
 class MemberOperation:
-    """Carries out one membership change. `fields` is the request; `status` precedes the change."""
+    """Carries out the membership request `fields`. `status` is the status before the change."""
 
     def __init__(
         self, daemon: DaemonSocket, status: StatusReply, fields: dict[str, Any], timeout_s: float
@@ -90,7 +91,7 @@ class MemberOperation:
         return True
 
     def _wait_for_upgrades(self, old: list[str]) -> None:
-        """Wait until the nodes in `old` are upgraded and, unless leaving, have rejoined."""
+        """Wait until the nodes in `old` are upgraded, and those that stay members have rejoined."""
         staying = set(old) - self._leaving().keys()
 
         def awaited(status: StatusReply) -> list[str]:

@@ -104,7 +104,7 @@ def command(*, as_json: bool, watch: bool, **where: Unpack[DaemonOptions]) -> No
 
 
 def _screen(body: StatusReply) -> str:
-    """Return the output of `status`, preceded by a summary of the problems on a terminal.
+    """Return the output of `status`. On a terminal, it starts with a summary of the problems.
 
     Pipes get no summary, so that scripts written for earlier versions still work.
     """
@@ -268,7 +268,6 @@ def rough_duration(seconds: float | None) -> str:
 
 
 def _check_detail(check: CheckStatus) -> str:
-    """Return a health check's DETAIL column: a state change in progress, or its state's reason."""
     pending, reason = check["pending"], check["reason"]
     if pending and reason and check["verdict"] == "down":
         return f"{pending} (down: {reason})"
@@ -392,7 +391,7 @@ def _health(body: StatusReply) -> Iterator[str]:
 
 
 def _missing_service(body: StatusReply) -> Iterator[str]:
-    """Explain a missing coordinator if no reachable node runs the service that the VIPs follow."""
+    """Yield a line if there is no coordinator because the service runs on no reachable node."""
     reached = [row for row in body["nodes"] if row["reachable"]]
     if not any(row["elsewhere"] for row in reached) or not body["quorum"]["ok"]:
         return

@@ -1,7 +1,7 @@
 """`quorumdog service test`: exercises a service's agent on this node, and prints each step.
 
-The test must not make a service run on two nodes. If the daemon is running, the service must be
-stopped in the cluster; otherwise a service on shared storage needs --force.
+The test must not make a service run on two nodes. If the daemon is running, the service must first
+be stopped in the cluster. If the daemon is not running, a service on shared storage needs --force.
 """
 
 import asyncio

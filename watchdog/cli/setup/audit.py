@@ -1,7 +1,7 @@
 """Detects whether the kernel audit log records every renewal of the nftables VIP filter.
 
-Only root may ask the kernel, which also shows the rules that exclude records. Other users can only
-see whether `auditd` is running. See linux/audit.h.
+Root can query the kernel's audit status and its exclusion rules. Other users can only see whether
+`auditd` is running. See linux/audit.h.
 """
 
 import errno
@@ -44,7 +44,7 @@ class AuditRule(NamedTuple):
 
     @property
     def excludes_gate(self) -> bool:
-        """True if the rule excludes at least some records of changed nftables rules."""
+        """True if this audit rule keeps at least some nftables changes out of the audit log."""
         wanted = (MESSAGE_TYPE, IS_EQUAL, NETFILTER_CFG)
         return self.kernel_list == EXCLUDE_LIST and wanted in self.conditions
 

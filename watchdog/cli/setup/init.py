@@ -1,7 +1,7 @@
 """`quorumdog init`: writes the configuration and key of a new cluster, and prints the next steps.
 
-The file has passed `check` before it is written, existing files are never overwritten, and after a
-failure nothing is left behind. If this machine has another cluster, the new one gets its own ports
+The configuration is validated before it is written. Existing files are never overwritten, and a
+failure leaves no files behind. If this machine has another cluster, the new one gets its own ports
 and directories.
 """
 

@@ -1,6 +1,6 @@
 """Checks whether this process may manage addresses, raise its priority and reset the machine.
 
-Scheduling classes are tried and restored at once, because the result depends on limits,
+A scheduling class is tested by switching to it and back, because the permission depends on limits,
 capabilities and control groups together (sched(7), capabilities(7)). A hardware watchdog is not
 opened, because that would start it.
 """
@@ -149,7 +149,7 @@ def _device_error(path: str) -> str:
 
 
 def as_root(argv: list[str] | None = None) -> str:
-    """Return the current command line prefixed with `sudo`, or with "as root:" without sudo.
+    """Return the current command line with `sudo` in front, or "as root:" if sudo is missing.
 
     The result can be pasted into a shell. `sudo` searches only its own `secure_path`, so a program
     installed elsewhere, such as in a virtual environment, is given with its full path.

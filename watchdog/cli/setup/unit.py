@@ -1,7 +1,7 @@
-"""Finds out how the daemon is started on this machine: with a systemd unit, if one is installed.
+"""Determines the commands that start the daemon on this machine, preferring systemd.
 
-Every printed command must work on this machine. `make install` and the Debian package install the
-units. A wheel has them in a directory beside the code, with a script that installs them.
+`make install` and the Debian package install the systemd units. A Python wheel only ships them,
+with an installer script, so the commands depend on how quorumdog was installed.
 """
 
 import sysconfig

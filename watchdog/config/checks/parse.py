@@ -1,7 +1,8 @@
 """Parses and validates one `[check.NAME]` table.
 
-A key belongs to the check, to the timing of a probe, or to the kind of a probe. The kind is read
-first, so that the message about a wrong key can say to which kind it belongs.
+A key is an option of the check, a timing option of a probe, or an option of one kind of probe. The
+probe's kind is read first, so that an error about a misplaced key can name the kind that accepts
+it.
 """
 
 from collections.abc import Mapping

@@ -1,7 +1,8 @@
 """The options of `[check.NAME]` and its probes: names, kinds, ranges and defaults.
 
-Three models read the table of a probe: one for the options of the check, one for the timing (the
-same options for every kind, with different defaults), one for the options of the kind.
+The keys of a table are split among three models: the check's options, the probe's timing, and the
+options specific to the probe's kind. All kinds have the same timing options, with different
+defaults.
 """
 
 from dataclasses import dataclass

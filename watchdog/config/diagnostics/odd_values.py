@@ -1,7 +1,7 @@
-"""Finds valid values with a character that was probably typed by mistake.
+"""Finds valid values that contain a character that was probably typed by mistake.
 
-These are only warnings, because a real name may contain such a character. But a process check with
-one in its command line finds no process, and stays DOWN.
+These are only warnings, because a real name may contain such a character. If it is a mistake in the
+command line of a process check, however, the check finds no process and stays DOWN.
 """
 
 import re
@@ -45,7 +45,10 @@ def _shell_words(data: Mapping[str, Any]) -> Iterator[OptionProblem]:
 
 
 def _texts(value: object, path: Path) -> Iterator[tuple[Path, str, bool]]:
-    """Yield (path, string, is_first) for all nested strings; False marks later array elements."""
+    """Yield (path, string, is_first) for each string in `value`, at any depth.
+
+    `is_first` is False only for the second and later elements of an array.
+    """
     match value:
         case str():
             yield path, value, True

@@ -1,9 +1,9 @@
-"""Finds the line of each key in a TOML text, because `tomllib` does not report it.
+"""Finds the line number of each key in a TOML text, because `tomllib` does not report it.
 
-The text must have been accepted by `tomllib`, so this module need not check the syntax. It goes
-through the statements (table headers and `key = value`), skips values, and notes lines. Keys in an
-inline table get the line of the statement, because TOML 1.0 has them on one line. The second table
-of `[[check.db.probe]]` is `probe[2]` in a path.
+`tomllib` must already have accepted the text, so this module does not check the syntax. It records
+the line of each table header and each `key = value` statement. Keys in an inline table get the line
+of the enclosing statement, because TOML 1.0 keeps them on one line. In a key path, `probe[2]`
+stands for the second `[[check.db.probe]]` table.
 """
 
 import re

@@ -1,7 +1,7 @@
 """Explains TOML syntax errors, and suggests corrections.
 
-A cause is reported only if the text parses further once it is corrected: each correction is tried
-first. No value is shown, because it may be a secret that was put in the wrong place.
+Each candidate correction is tried, and is suggested only if the parser then gets further in the
+text. Messages show no values, because a value may be a secret that was put in the wrong place.
 """
 
 import re

@@ -231,7 +231,7 @@ def pki_warnings(config: Config) -> Iterator[OptionProblem]:
 
 
 def hook_marks(config: Config) -> dict[str, str]:
-    """Return a digest of each hook's files, which the unprivileged daemon may be unable to read."""
+    """Return a digest of each hook's files, since the node process may lack read permission."""
     hooks = {name: getattr(config.hooks, name) for name in HOOKS}
     marks = {name: executables.mark(argv) for name, argv in hooks.items() if argv is not None}
     return {name: mark.hex() for name, mark in marks.items() if mark}
@@ -382,7 +382,7 @@ def _program(path: Path, what: str, file: str, *, as_root: bool) -> Iterator[Opt
 
 
 def _writable(file: FilePath) -> FilePath | None:
-    """Return `file` or its non-sticky directory, whichever is world-writable, or else None."""
+    """Return `file` or its directory if world-writable, else None. A sticky directory is safe."""
     for place in (file, file.parent):
         mode = place.stat().st_mode
         if mode & stat.S_IWOTH and not (place != file and mode & stat.S_ISVTX):

@@ -1,7 +1,7 @@
 """Checks the configured VIPs against this machine's network interfaces and routes.
 
-Interfaces are looked up as they are when a VIP is added, so alternative names work too. All results
-are warnings, because an interface can be corrected while the daemon runs.
+The lookup of an interface is the same as when the daemon adds a VIP, so alternative names work too.
+All results are warnings, because an interface can be corrected while the daemon runs.
 """
 
 import contextlib

@@ -1,11 +1,13 @@
 """Compares the configured members with the member list that this node has stored.
 
-The stored list takes precedence: nodes with different lists can have two separate quorums, for
-example {a,b} of 3 and {c,d,e} of 5 while a file is copied from node to node. If the file still has
-every stored member at its address, the node keeps the stored list and raises an alarm. Any other
-change needs `quorumdog accept` before the start, or `run --accept-membership`. After a `quorumdog
-node` command the record has the whole list with its addresses (`listed`). Then the node starts with
-that list, whichever members the file has.
+The stored list takes precedence, because nodes with different lists can form two separate quorums.
+For example, while a new configuration file is copied from node to node, {a,b} could be a quorum of
+3 nodes and {c,d,e} a quorum of 5. If the file still has every stored member at its address, the
+node keeps the stored list and raises an alarm. Any other change needs `quorumdog accept` before the
+start, or `run --accept-membership`.
+
+After a `quorumdog node` command, the stored list also includes the addresses (parameter `listed`).
+The node then starts with the stored list, regardless of the members in the file.
 """
 
 import contextlib
@@ -178,10 +180,10 @@ def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -
 
 
 def _refuse_too_many_dropped(plan: Mapping[str, Any], stored: Stored) -> None:
-    """Raise ConfigError if the file drops so many members that the change could never complete.
+    """Raise ConfigError if the configuration drops members that form a quorum of the stored list.
 
-    The new list takes effect once the old members that have not accepted it no longer form a quorum
-    of the old list. Dropped members never accept, so they must not be such a quorum.
+    A new list takes effect only when the old members that have not accepted it are no longer a
+    quorum of the old list. Dropped members never accept, so such a change could never complete.
     """
     weights = dict(stored)
     kept = {member["name"] for member in plan["node_process"]["members"]}
@@ -223,7 +225,7 @@ def accept(
 def is_accepted(
     plan: Mapping[str, Any], stored: Stored | None, term: int, listed: Membership | None = None
 ) -> bool:
-    """True if the operator approved this membership change, and no votes were removed since."""
+    """True if the operator approved this membership change, and no vote has been revoked since."""
     try:
         text = Path(plan["data_dir"], ACCEPTED_FILE).read_text(encoding="utf-8")
         accepted = json.loads(text)

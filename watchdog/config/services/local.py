@@ -1,7 +1,8 @@
 """Validates the resource and fence agents on this machine, and resolves their settings.
 
-An agent runs as root, so its file permissions are checked like a hook's before its `meta-data`
-action is called. Plain programs are never run here. A witness needs no agents.
+Agents run as root, so an agent's file permissions are checked before its `meta-data` action is
+called. The rules are the same as for hooks. An agent that is a plain program is never run here. A
+witness needs no agents.
 """
 
 import asyncio
@@ -47,7 +48,7 @@ def services_part(config: Config, node: str) -> list[dict[str, Any]]:
 
 
 def fence_part(config: Config) -> dict[str, Any] | None:
-    """Return the fence agent's settings, or None. A witness needs them to track the VIP holder."""
+    """Return the fence agent's settings, or None if there is none. A witness needs them too."""
     cluster, tables = config.cluster, config.cluster.fence_params or {}
     if cluster.fence is None:
         return None
@@ -168,7 +169,10 @@ def _can_promote(meta: AgentMetadata) -> bool:
 
 
 def _monitors(service: ServiceConfig, meta: AgentMetadata) -> Iterator[MonitorPlan]:
-    """Yield a monitor per OCF check level; the service's `every` and `timeout` set the lowest."""
+    """Yield one monitor action for each OCF check level.
+
+    The service's `every` and `timeout` options apply only to the first (lowest) level.
+    """
     lowest = min(meta.monitors.values(), default=MONITOR)
     levels = {lowest.level, *(n for n in meta.monitors if _is_usable(n, service, meta))}
     for place, row in enumerate(service.levels or [MonitorPlan(n, 0, 0) for n in sorted(levels)]):

@@ -1,10 +1,10 @@
 """Bootstrap and recovery: how a node with empty, lost or outdated state regains its vote.
 
-An empty directory looks the same in a new cluster and after a disk replacement, so no rule depends
-on the difference. A node without durable state (*amnesiac*) first waits until any lease that it may
-have supported has expired (the sit-out), then queries its peers. Only replies to later requests
-count. A node with intact state also queries them at startup, because it cannot tell by itself
-whether its state file is an old copy (docs/election.md, "Bootstrap and lost state").
+An empty data directory looks the same in a new cluster and after a disk replacement, so both cases
+follow the same rules. A node without durable state (*amnesiac*) first waits until any lease that it
+may have supported has expired (the sit-out). Then it queries its peers; replies to requests sent
+before that do not count. A node with intact state also queries its peers at startup, because its
+state file may be an old copy (docs/election.md, "Bootstrap and lost state").
 """
 
 from enum import Enum
@@ -80,7 +80,7 @@ class Bootstrap:
 
     @property
     def matches_config_file(self) -> bool:
-        """True if the configuration file lists the current members, ignoring removed votes."""
+        """True if the configuration file lists the current members. Removed votes are ignored."""
         seats = self._ctx.roster.membership.seats
         left_out = {seat.name for seat in seats if not seat.weight}
         file = tuple(s._replace(weight=0) if s.name in left_out else s for s in self._file_seats)
@@ -180,7 +180,7 @@ class Bootstrap:
     # --- answering queries
 
     def answer(self, peer: str, request: StateRequest, now: Instant) -> None:
-        """Send `peer` this node's election state, and the newest state version seen from `peer`."""
+        """Send `peer` this node's election state, and the last known version of `peer`'s state."""
         ctx = self._ctx
         if self.recovery is RecoveryState.ACCEPTING and not ctx.store.has_written:
             # The new member list must be on disk before another node relies on it.
@@ -264,10 +264,10 @@ class Bootstrap:
             self._recover_from_answers(now)
 
     def _accept_if_moved(self, now: Instant) -> None:
-        """Switch to the new member list once the nodes that lack it are no quorum of the old one.
+        """Switch to the new member list once the nodes still on the old list cannot form a quorum.
 
-        Leases that the switched nodes supported under the old list must have expired too, so the
-        switch is delayed by the full no-voting period that follows a restart.
+        The nodes that have switched may still support leases under the old list. To let those
+        expire, this node first refrains from voting for as long as it would after a restart.
         """
         voter, store = self._ctx.voter, self._ctx.store
         moved = {self._ctx.me, *self._answers}
@@ -306,9 +306,9 @@ class Bootstrap:
             self._recover(max([*terms, *walls, ctx.guardian.last_epoch, self.unix_ms(now)]), now)
 
     def _is_list_known(self) -> bool:
-        """Return True if the member list is settled and matches the configuration file.
+        """Return True if the member list is not changing and matches the configuration file.
 
-        Otherwise this node may have lost a newer list together with its disk.
+        Otherwise a newer list may exist that this node forgot when it lost its disk.
         """
         roster = self._ctx.roster
         return not roster.is_changing and self.matches_config_file
@@ -322,9 +322,9 @@ class Bootstrap:
     def _has_outlived_promises(self, now: Instant) -> bool:
         """Return True if every lease that this node may have supported before has expired.
 
-        Members that reply report their lease duration, which this node has already waited out. A
-        silent member that may lead could have a slower timing and hold a lease of the maximum
-        length.
+        A member that replies reports its lease duration, and this node has already waited that
+        long. A silent member could be leader with any timing, so the longest possible lease is
+        assumed.
         """
         peers = self._ctx.roster.peers
         silent = [

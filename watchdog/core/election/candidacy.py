@@ -78,7 +78,7 @@ class Candidacy:
         self._retry_ns = 0
 
     def hint(self, term: int) -> None:
-        """Record the term in a peer's rejection, which the next candidacy must exceed."""
+        """Record the term from a peer's rejection, so that the next candidacy uses a higher one."""
         self._hint = max(self._hint, term)
 
     def next_term(self) -> int:
@@ -112,7 +112,8 @@ class Candidacy:
     def yield_to_preferred(self, now: Instant) -> None:
         """Delay this node's first candidacy after bootstrap, so that a preferred node can win.
 
-        A new cluster loses no time if the preferred node is eligible, and little if it is not.
+        The preferred node itself does not wait. If it is not eligible, the election starts a bit
+        later.
         """
         timing, me = self._ctx.timing, self._ctx.roster.me
         members = (peer.member for peer in self._ctx.roster.peers.values())

@@ -1,8 +1,8 @@
 """Tracks whether the privileged (guardian) process holds the VIPs, and numbers its commands.
 
-"Off" means that the guardian has confirmed that it holds no VIPs. That ends when command n asks it
-to add them, and holds again only after a confirmation numbered n or higher: one with a lower number
-was sent before the guardian read that command (docs/election.md, "The candidate and the leader").
+"Off" means that the guardian has confirmed that it holds no VIPs. After command n has asked it to
+add them, only a confirmation numbered n or higher counts as off. A confirmation with a lower number
+was sent before the guardian read command n (docs/election.md, "The candidate and the leader").
 """
 
 from dataclasses import dataclass
@@ -50,7 +50,7 @@ class GuardianState:
         return self._n
 
     def asked(self, now: Instant) -> None:
-        """Record that a reply from the guardian is outstanding. A frozen guardian sends none."""
+        """Record that the guardian owes a reply, so that a frozen guardian can be detected."""
         if self._unanswered_since is None:
             self._unanswered_since = now
 
@@ -68,7 +68,7 @@ class GuardianState:
         return Escalate(n, no, epoch, at.round, at.s)
 
     def extend(self, no: int, epoch: int, at: LeaseRound) -> Extend:
-        """Return the command to keep the VIPs for a renewed lease. Only a refusal gets a reply."""
+        """Return the command that extends the lease on the VIPs. It is answered only if refused."""
         return Extend(self._next_n(), no, epoch, at.round, at.s)
 
     def deescalate(self, why: str, now: Instant) -> Deescalate:
@@ -78,7 +78,7 @@ class GuardianState:
         return Deescalate(self._next_n(), why)
 
     def escalated(self, n: int) -> bool:
-        """Record that command `n` has added the VIPs. Return False if it is superseded."""
+        """Record that command `n` has added the VIPs. Return False if this reply is outdated."""
         if n != self._escalate_n or self.is_off or self._is_leaving:
             return False
         self.is_on = True
@@ -88,7 +88,7 @@ class GuardianState:
         return n == self._escalate_n
 
     def went_off(self, n: int) -> bool:
-        """Record that the VIPs are removed. Return False if command `n` predates adding them."""
+        """Record that the VIPs are gone as of command `n`. Return False if that is outdated."""
         if n < self._escalate_n:
             return False
         self.is_off, self.is_on = True, False
@@ -96,7 +96,7 @@ class GuardianState:
         return True
 
     def failed_to_go_off(self, n: int, why: str) -> bool:
-        """Record a failed VIP removal. Return False if command `n` predates adding the VIPs."""
+        """Record a failed VIP removal as of command `n`. Return False if that is outdated."""
         if n < self._escalate_n:
             return False
         self.is_on = False

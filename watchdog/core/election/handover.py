@@ -118,9 +118,9 @@ class Handover:
         self._ctx.send(offer.target, Transfer(leadership.tenure), now)
 
     def ask_best(self, leadership: Leadership, reason: Reason, now: Instant) -> bool:
-        """Offer leadership to the best peer, once per election won. Return True if a reply is due.
+        """Offer leadership to the best peer. Return True if a reply to an offer is now awaited.
 
-        If a handover is already in progress, its reply is awaited, whatever its reason.
+        The offer is made only once per election won. If any other offer is pending, none is added.
         """
         has_offered, self._offered = self._offered == leadership.tenure.no, leadership.tenure.no
         if self.offer is not None:
@@ -202,7 +202,7 @@ class Handover:
             self._drop(f"{offer.target} did not answer in time", now)
 
     def obey_pause(self) -> None:
-        """Withdraw an offer caused by checks or priorities, because the cluster is paused."""
+        """When the cluster is paused, withdraw a handover offer caused by checks or priorities."""
         self._offered = None  # after the pause, the best node is asked again
         if self.offer is not None and self.offer.is_pausable:
             self.offer = None
@@ -214,9 +214,9 @@ class Handover:
             self.answer(offer.asker, offer.rid, why, now, ok=False)
 
     def target_covering_me(self, leadership: Leadership, now: Instant) -> str | None:
-        """Return a successor for a leader whose lease is longer than some voters will honour.
+        """Return a successor, if any, for when some voters reject this leader's lease as too long.
 
-        The successor's lease must be shorter, and acceptable to those voters.
+        The successor must use a shorter lease that those voters accept.
         """
         roster, hard_ms = self._ctx.roster, self._ctx.timing.hard_ms
         refusing = [name for name, why in leadership.lease.refusals.items() if why == "promise"]
@@ -327,9 +327,9 @@ class Handover:
     # --- failback
 
     def choose_failback(self, leadership: Leadership, now: Instant) -> str | None:
-        """Return a preferred node that has been eligible for the failback delay, if any.
+        """Return a preferred node that has been eligible for the whole failback delay, if any.
 
-        Every choice doubles the delay before the next one, up to an hour.
+        Each time a node is returned, the delay doubles, up to an hour.
         """
         if not self._ctx.settings.failback or self.offer is not None:
             return None

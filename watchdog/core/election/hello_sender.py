@@ -1,7 +1,8 @@
 """Sends the peer status message (HELLO) every heartbeat interval, and at once after a change.
 
-A peer that was sent a heartbeat or an acknowledgement within the interval is skipped, except every
-fifth time. Otherwise a peer that has stopped counting this node as a candidate would never resume.
+The message is skipped for a peer that was just sent a heartbeat or an acknowledgement. Every fifth
+message goes to all peers anyway, because only a HELLO makes a peer count this node as a candidate
+again.
 """
 
 from collections.abc import Collection
@@ -199,7 +200,7 @@ class HelloSender:
                 self._parts.ctx.send(name, hello, now)
 
     def _next_due_ns(self, now: Instant) -> int:
-        """Return the BOOTTIME by which to send the next status message: near the next heartbeat."""
+        """Return the BOOTTIME of the next status message, aligned with the leader's heartbeats."""
         beacon_ns, promise = self._parts.ctx.timing.beacon_ns, self._parts.voter.promise
         if promise is None:
             return now.boot_ns + beacon_ns
@@ -212,6 +213,6 @@ class HelloSender:
 
 
 def _verdicts(dead: Collection[str], leader: str | None) -> tuple[str, ...]:
-    """Return the members reported dead, coordinator first because the list is truncated."""
+    """Return a size-limited list of the members reported dead, with the leader first."""
     ranked = sorted(dead, key=lambda name: (name != leader, name))
     return tuple(ranked[:VERDICTS_SENT_MAX])

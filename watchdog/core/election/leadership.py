@@ -1,10 +1,12 @@
 """The leader role: heartbeats, lease renewal and acquiring the VIPs.
 
-The leader sends a heartbeat every interval, or sooner while the last one has no quorum. Whenever
-the lease advances, it asks the privileged (guardian) process to keep the VIPs longer. It acquires
-them only if enough of the lease is left, a quorum has acknowledged a heartbeat, its earlier VIPs
-are gone, it is eligible, its resource managers are ready, and no other host answers for the VIP. If
-a member is stuck in a higher term, the leader is re-elected above that term without an outage.
+The leader sends a heartbeat every interval, or sooner if no quorum has acknowledged the last one.
+After each lease renewal it asks the privileged (guardian) process to keep the VIPs longer. If a
+member is stuck in a higher term, the leader is re-elected above that term without an outage.
+
+The leader acquires the VIPs only when a quorum has acknowledged a heartbeat and enough of the lease
+is left. It must also be eligible, its resource managers must be ready, the removal of VIPs that it
+held earlier must be confirmed, and no other host may answer for a VIP.
 """
 
 from dataclasses import dataclass, field
@@ -34,7 +36,7 @@ class LeadershipPhase(Enum):
 
 @dataclass(slots=True)
 class Reelection:
-    """A re-election of the current leader in a higher term. Until it wins, the old term holds."""
+    """A re-election of the current leader in a higher term. It leads in the old term meanwhile."""
 
     term: int
     since: Instant
@@ -94,7 +96,7 @@ class Leadership:
         self.vote_is_durable(now)
 
     def _round_due_ns(self) -> int:
-        """Return the BOOTTIME of the next heartbeat, which is early if the last has no quorum."""
+        """Return the BOOTTIME of the next heartbeat; sooner if no quorum answered the last one."""
         timing = self._ctx.timing
         gap_ns = timing.beacon_ns if self.lease.is_granted else timing.repeat_ns
         return self._beacon_ns + gap_ns
@@ -198,10 +200,11 @@ class Leadership:
         self.act_on_lease(now)
 
     def refused(self, now: Instant) -> None:
-        """Retry a refused request to add the VIPs as soon as a later lease renewal succeeds.
+        """Handle the guardian's refusal to add the VIPs: retry after the next lease renewal.
 
-        Each renewal has an expiring nftables entry, and that of the refused one may be gone.
-        Retrying with the same renewal could take until the next one's entry has expired too.
+        Each renewal needs its own short-lived nftables entry, and the refused renewal's may be
+        gone. Retrying with that renewal could waste time until the next renewal's entry has expired
+        too.
         """
         if self.phase is LeadershipPhase.ESCALATING:
             self.phase = LeadershipPhase.ELECTED

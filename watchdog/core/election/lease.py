@@ -2,8 +2,8 @@
 
 The lease counts from the instant at which the acknowledged heartbeat (a "round") was *sent*, so
 delay, reordering and duplication can only shorten it (Gray and Cheriton, SOSP 1989). A leader must
-start releasing the VIPs when the lease expires. Its own vote counts for its newest heartbeat, and
-only while it supports its own leadership as a voter.
+start releasing the VIPs when the lease expires. The leader counts as having acknowledged its own
+newest heartbeat, but only while its own vote is still promised to itself.
 """
 
 from collections import OrderedDict
@@ -56,7 +56,10 @@ class Lease:
         return True
 
     def credit(self, voter: str, grant: Grant, now: Instant) -> bool:
-        """Count an acknowledgement. Return False if late, or of another candidacy or process."""
+        """Count a voter's acknowledgement towards the lease.
+
+        Return False if it is too late, or belongs to another candidacy or to an earlier process.
+        """
         if grant.tenure != self.tenure or grant.voter_inc != self._ctx.roster.current_inc(voter):
             return False
         sent = self._sent.get(grant.round)
@@ -93,12 +96,15 @@ class Lease:
         return {name for name in self.followers(now) if stored.get(name) == ctx.roster.digest}
 
     def forget(self, voter: str) -> None:
-        """Discard a removed member's acknowledgements, so a new one of its name inherits none."""
+        """Discard a removed member's acknowledgements, as a new member could reuse its name."""
         self._grants.pop(voter, None)
         self.refusals.pop(voter, None)
 
     def recount(self) -> bool:
-        """Restart the lease at the newest heartbeat with a quorum. Return True if it advanced."""
+        """Count the lease from the newest heartbeat that a quorum has acknowledged.
+
+        Return True if this extends the lease.
+        """
         rounds = list(self._grants.items())
         if self._newest is not None:
             rounds += [(me, self._newest) for me in self.with_own(())]
@@ -135,9 +141,9 @@ class Lease:
     # --- for the log
 
     def why_lost(self, now: Instant) -> str:
-        """Describe the age of the newest heartbeat, and of the last that each voter acknowledged.
+        """Describe when the last heartbeat was sent and when each voter last acknowledged one.
 
-        Call this when the lease expires: later it is impossible to tell whether a voter, the
+        Call this as soon as the lease expires. Later it is impossible to tell whether a voter, the
         network or this host was slow.
         """
         voters = [f"{name}: {self._grants_of(name, now)}" for name in self._ctx.roster.peers]

@@ -1,10 +1,10 @@
 """Stops the workloads of the coordinator cleanly before a planned handover.
 
-The resource managers stop one after the other, the services first and PostgreSQL last, while the
-node keeps its VIPs and its lease. The node steps down when all of them have finished and the
-successor is eligible. After a failure or a timeout it remains coordinator and raises an alarm,
-unless its daemon is stopping. An expired lease waits for nothing: it cancels the preparation, and
-the VIPs are removed on time anyway (docs/election.md, "Preparation").
+The services are stopped first and PostgreSQL last, while the node keeps its VIPs and its lease. The
+node steps down when everything has stopped and the successor is eligible. If stopping fails or
+times out, the node remains coordinator and raises an alarm, unless its daemon is shutting down. If
+the lease expires meanwhile, the handover is cancelled and the VIPs are removed on time
+(docs/election.md, "Preparation").
 """
 
 from dataclasses import dataclass
@@ -61,7 +61,7 @@ class HandoverPreparation:
 
     @property
     def awaits_handover(self) -> bool:
-        """True if the resource manager lets this node lead once the coordinator has stopped."""
+        """True if this node may take over once the coordinator has stopped its workloads."""
         return self._reports[KEEPER].is_heir
 
     def reported(self, event: PreparationReported) -> None:
@@ -73,14 +73,15 @@ class HandoverPreparation:
         self._connected.discard(source)
 
     def plan_for(self, manager: str) -> PendingResignation | None:
-        """Return the pending handover once it is the turn of `manager` to stop."""
+        """Return the pending resignation if `manager` should stop its workload by now, or None."""
         plan = self.plan
         return plan if plan is not None and STOP_ORDER.index(manager) <= plan.stage else None
 
     def _awaited(self, *, must: bool) -> list[str]:
-        """Return the resource managers to wait for. With `must`, disconnected ones are skipped.
+        """Return the resource managers that must stop their workloads before a handover.
 
-        Once the PostgreSQL primary is gone, the failover kills the services instead of waiting.
+        With `must`, disconnected managers are skipped. If the PostgreSQL primary is already gone,
+        the list is empty, because a failover kills the services instead of waiting for them.
         """
         if self.is_keeper_ineligible and not self.is_needed:
             return []

@@ -88,20 +88,20 @@ class StableStore:
         return (self.term + 1, self.next_vote) if self.next_vote else (self.term, self.voted_for)
 
     def adopt(self, term: int, voted_for: str | None = None) -> None:
-        """Advance to `term`. Its vote is unused unless `voted_for` is given."""
+        """Advance to `term`. This node has not voted in a new term unless `voted_for` is given."""
         assert term >= self.term, "terms only rise"
         if term > self.term or voted_for is not None:
             self._set_vote(term, voted_for)
 
     def promise(self, promise_ms: int, now: Instant) -> None:
-        """Record how long this node will not vote for another, so that a restart honours it."""
+        """Store for how long this node must not vote for another node, even if it restarts."""
         if promise_ms >= self.max_promise_ms:
             self._longest_at = now
         if promise_ms > self.max_promise_ms:
             self.max_promise_ms, self._is_dirty = promise_ms, True
 
     def forget_longer_promises(self, now: Instant, promise_ms: int) -> None:
-        """Lower the stored no-voting time to `promise_ms` once all longer leases have expired."""
+        """Shorten the stored wait after a restart to `promise_ms`, once longer leases expired."""
         longest = self.max_promise_ms
         if longest <= promise_ms:
             return
@@ -124,7 +124,7 @@ class StableStore:
         self.adopt(term, BLOCKED)
 
     def raise_seq(self, seq: int) -> None:
-        """Give the next state record a higher version than `seq`, which a peer remembers."""
+        """Make the next state record's version exceed `seq`, a version that a peer has seen."""
         self.seq = max(self.seq, seq)
 
     def next_save(self, now: Instant) -> Save | None:
@@ -199,9 +199,9 @@ class StableStore:
         return all(r and (r.term, r.voted_for) == (term, node) for r in records)
 
     def holds_promise(self, promise_ms: int) -> bool:
-        """Return True if the disk will make a restarted node abstain for at least `promise_ms`.
+        """Return True if the stored state would keep a restarted node from voting for `promise_ms`.
 
-        Unlike terms, this number can also fall, so a write in progress may lower it again.
+        A write in progress is checked too, because the stored duration can decrease, unlike a term.
         """
         records = (self.durable, self._started)
         return all(record and record.max_promise_ms >= promise_ms for record in records)

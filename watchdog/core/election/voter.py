@@ -1,10 +1,12 @@
 """The voter role: a voter supports one leader at a time, until its lease expires or is given up.
 
-A promise means: "until it expires by my clock, I support only this leader or candidate". A vote
-gives it, and every acknowledged heartbeat renews it. The proof that two nodes never hold the VIPs
-together rests on `may_promise` alone (docs/election.md, "The voter's rule" and "Why two nodes are
-never on together"). A promise lasts as long as its holder may hold the VIPs, whatever this node's
-timing. It is not stored: a restarted node does not vote until it must have expired (the sit-out).
+With each vote and each acknowledged heartbeat, a voter gives a *promise*: "until this expires by my
+clock, I support only this leader or candidate". The promise lasts as long as that leader may hold
+the VIPs, even if this node is configured with shorter times. Promises are not stored. Instead, a
+restarted node does not vote until any promise must have expired (the sit-out).
+
+The proof that two nodes never hold the VIPs together rests on `may_promise` alone
+(docs/election.md, "The voter's rule" and "Why two nodes are never on together").
 """
 
 from collections import OrderedDict
@@ -23,7 +25,10 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Promise:
-    """A commitment to support no other leader for `ms` after `since`, by the slower clock."""
+    """A voter's commitment to support no other leader for `ms` after `since`.
+
+    It expires only when that time has passed on both CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW.
+    """
 
     tenure: Tenure
     round: int
@@ -93,7 +98,7 @@ class Voter:
 
     @property
     def needed_ms(self) -> int:
-        """The longest time for which this node or a known peer, as leader, binds its voters."""
+        """The longest wait that this node or a known peer, as leader, requires of its voters."""
         hellos = [peer.hello or peer.old_hello for peer in self._roster.peers.values()]
         hard_ms = max([hello.hard_ms for hello in hellos if hello is not None], default=0)
         return min(self.length_ms(hard_ms), self.longest_ms)
@@ -104,9 +109,10 @@ class Voter:
         return max(self._timing.promise_ms, LENT_MAX_MS)
 
     def length_ms(self, hard_ms: int) -> int:
-        """Return how long to vote for no other node if the leader may keep the VIPs for `hard_ms`.
+        """Return for how many ms a voter must refuse other candidates after supporting a leader.
 
-        The time is per leader, because timings differ during a rolling configuration change.
+        `hard_ms` is how long that leader may keep the VIPs. It can differ between nodes during a
+        rolling configuration change.
         """
         return max(self._timing.promise_ms, covering_ms(hard_ms))
 
@@ -119,8 +125,8 @@ class Voter:
     def expire(self, now: Instant) -> str | None:
         """Lift the restrictions on this node's vote that have timed out.
 
-        Return the node whose lease has expired here, if any. It is no candidate until it reports
-        again.
+        If the lease that this voter supported has expired, return its holder. That node does not
+        count as a candidate until its next status message.
         """
         if self._is_sitting_out and not self.is_sitting_out(now):
             self._is_sitting_out = False
@@ -171,7 +177,7 @@ class Voter:
         return self.promise is None or self.promise.tenure.node == tenure.node
 
     def _agrees_on_members(self, tenure: Tenure, digest: bytes) -> bool:
-        """Require the same member list, except for a renewal: no lease waits for a list change."""
+        """Return True if the sender has this node's member list, or is only renewing its lease."""
         return self._is_own_list(digest) or self.is_promised_to(tenure)
 
     def _is_own_list(self, digest: bytes) -> bool:
@@ -208,7 +214,7 @@ class Voter:
         return ""
 
     def is_copy(self, tenure: Tenure, round_no: int) -> bool:
-        """Return True if this request repeats the last one accepted, whose lease still holds."""
+        """Return True if this is the latest request that this voter accepted and is bound by."""
         held = self.promise
         return held is not None and held.tenure == tenure and held.round == round_no
 
@@ -219,9 +225,9 @@ class Voter:
         return own_ms if self.promise is None else max(own_ms, self.promise.ms)
 
     def give(self, tenure: Tenure, round_no: int, now: Instant, hard_ms: int = 0) -> None:
-        """Promise to support only the given leader, or renew that. The caller checks the rules.
+        """Make or renew the promise to support only this leader, without checking the voting rules.
 
-        `hard_ms` is how long the leader may keep the VIPs; 0 for this node itself.
+        `hard_ms` is how long the leader may keep the VIPs; 0 if the leader is this node.
         """
         length_ms = self.length_ms(hard_ms)
         self.promise = Promise(tenure, round_no, now, length_ms)
@@ -231,7 +237,7 @@ class Voter:
     # --- a leader gives up its lease
 
     def is_released(self, tenure: Tenure) -> bool:
-        """Return True if the leader or candidate has permanently given up this claim to lead."""
+        """Return True if the node has permanently given up this candidacy or leadership."""
         known = self._released.get(tenure.node)
         return known is not None and known.get(tenure.inc, -1) >= tenure.no
 

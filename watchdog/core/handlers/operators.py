@@ -402,8 +402,8 @@ class OperatorHandler:
     ) -> str:
         """Ask `target`, or the best node, to take over. Return the error to report if it does not.
 
-        The previous target was evidently not ready, so other nodes are tried first. Only the first
-        attempt counts as an operator's request, so that retries back off after a failed handover.
+        Without a `target`, the node that was asked last time is tried last, since it was not ready.
+        Only the first attempt counts as an operator's request; retries are subject to back-off.
         """
         parts = self._parts
         is_early = leadership.phase is not LeadershipPhase.ESCALATED or now.boot_ns < self._try_ns

@@ -222,7 +222,7 @@ class PeerHandler:
                 del self._waiting[is_vote]
 
     def _still_waits(self, peer: str, grant: Grant, now: Instant) -> bool:
-        """Send an acknowledgement if its state is on disk. Return True if it must keep waiting."""
+        """Send an acknowledgement if the state that it needs is on disk. Return True to retry."""
         store, voter = self._ctx.store, self._ctx.voter
         if not voter.is_copy(grant.tenure, grant.round):
             return False
@@ -351,7 +351,7 @@ class PeerHandler:
 
 
 def _highest_in(message: Message) -> int:
-    """Return the highest number in `message` that this node might adopt and increment."""
+    """Return the highest term, state version or time in `message` that this node might adopt."""
     if isinstance(message, _WITH_TERM):
         return message.term
     if isinstance(message, PreVote):

@@ -1,9 +1,9 @@
 """Decides whether this node may lead, and if not, why.
 
 Eligibility never changes a lease. It only decides which node campaigns and which one hands over. A
-node that lost its lease or was asked to resign ranks behind all others for a second. One that
-failed to acquire the VIPs is ineligible for a doubling back-off. While the cluster is paused, a
-node with a failing check may still lead if no node with passing checks can.
+node that lost its lease or was asked to resign ranks behind all others for a second. A node that
+failed to acquire the VIPs is ineligible for a time that doubles with each failure. While the
+cluster is paused, a node with a failing check may still lead if no node with passing checks can.
 """
 
 from typing import Final
@@ -78,9 +78,10 @@ class Eligibility:
         return now.boot_ns < self._standdown_until_ns
 
     def ineligibility_reason(self, now: Instant, *, is_prepared: bool = False) -> Reason | None:
-        """Return why this node may not lead, or None. Leftover VIPs are not checked for.
+        """Return why this node may not lead, or None if it may.
 
-        With `is_prepared`, assume that the coordinator has stopped its workloads for a handover.
+        The caller must check for VIPs left from an earlier leadership. With `is_prepared`, assume
+        that the coordinator has stopped its workloads for a handover.
         """
         ctx, elsewhere = self._ctx, self.elsewhere_prepared if is_prepared else self.elsewhere
         if ctx.roster.me.witness:
@@ -147,10 +148,11 @@ class Eligibility:
         return bool(is_worse or self._paused_veto)
 
     def effective_veto(self, now: Instant) -> str:
-        """Return why this node should yield to a healthier eligible node; "" if none exists.
+        """Return this node's health problem if a healthier node could lead instead; otherwise "".
 
-        Thus a gateway or switch that is down for all nodes disqualifies none of them. A VIP without
-        a usable interface outweighs any other problem, and two such VIPs outweigh one.
+        So a gateway or switch that is down for all nodes disqualifies none of them. Nodes are
+        compared first by their number of VIPs without a usable interface, then by any other
+        problem.
         """
         roster = self._ctx.roster
         for name, peer in roster.peers.items():
@@ -160,7 +162,7 @@ class Eligibility:
         return ""
 
     def is_worse_than(self, hello: Hello) -> bool:
-        """Return True if the peer that sent `hello` is healthier, counting unusable VIPs first."""
+        """Return True if the peer is healthier. VIPs without a usable interface weigh most."""
         return (hello.vips_down, hello.vetoed) < (self.vip_links.down, self.is_vetoed)
 
     @property

@@ -1,11 +1,11 @@
 """Reacts to this node's health by abandoning a candidacy or handing over leadership.
 
-Health decides which node *should* lead, never which one may: it cuts no lease short. An unhealthy
-coordinator asks the best other node to take over, and resigns if that node is not ready. If another
-node is merely healthier (it reaches the gateway, has a working VIP interface or a higher priority),
-the coordinator stays until that node is ready. A service that runs only on the VIP holder does not
-count against a standby. If it fails, the coordinator resigns and is ineligible for a doubling
-back-off. While the cluster is paused, none of this moves the VIPs.
+Health decides only which node *should* lead; it never shortens a lease. An unhealthy coordinator
+asks the best other node to take over, and resigns even if that node is not ready. If another node
+is merely better (it reaches the gateway, has a working VIP interface or a higher priority), the
+coordinator stays until that node is ready. A service that runs only on the VIP holder is not
+expected on a standby. If it fails on the coordinator, that node resigns and is ineligible for a
+time that doubles with each failure. While the cluster is paused, none of this moves the VIPs.
 """
 
 from typing import Final
@@ -85,7 +85,7 @@ class LocalHealth:
         self._update_eligibility(now)
 
     def resource_reported(self, event: ResourceReported, now: Instant) -> None:
-        """Store a resource manager's report, and acquire the VIPs if they waited only for it."""
+        """Store a resource manager's report, and acquire the VIPs if all managers are now ready."""
         parts = self._parts
         parts.resources.reported(event, now)
         is_new = parts.resources.ready_epoch != parts.eligibility.ready_epoch

@@ -68,9 +68,10 @@ class HealthSources:
         return self._sources.setdefault(name, _Source())
 
     def forget(self, source: str) -> None:
-        """Discard the reports of a disconnected source, which must never move the VIPs.
+        """Discard the reports of a disconnected health source.
 
-        So a built-in source's last report on where the service runs stays valid.
+        A disconnection must never move the VIPs. So if the source is part of quorumdog, its last
+        report on where the service runs is kept.
         """
         self._sources.pop(source, None)
         if source not in (LIFECHECK, KEEPER, RUNNER):
@@ -105,7 +106,11 @@ class HealthSources:
         }
 
     def own_failure(self, epoch: int = ALWAYS) -> str:
-        """Return why a source reports this node dead, or "". Only reports for `epoch` count."""
+        """Return why a source reports this node dead, or "".
+
+        Only reports made for leadership `epoch` count; with ALWAYS, only those not tied to an
+        epoch.
+        """
         for verdicts in self._sources.values():
             reason, watched = verdicts.dead.get(self._me, ("", ALWAYS))
             if self._me in verdicts.dead and watched == epoch:
@@ -126,7 +131,7 @@ class HealthSources:
 
     @property
     def elsewhere(self) -> Reason | None:
-        """Why the VIP belongs to another node; None if it may be here."""
+        """Why a source reports that the VIPs belong on another node; None if no source does."""
         return self.elsewhere_without("")
 
     def elsewhere_without(self, source: str) -> Reason | None:
@@ -135,7 +140,7 @@ class HealthSources:
 
     @property
     def veto(self) -> str:
-        """Why another node should lead, if one can; "" if there is no reason."""
+        """Why a source prefers another node as leader; "" if no source does."""
         return next((verdicts.veto for verdicts in self._sources.values() if verdicts.veto), "")
 
     @property

@@ -1,9 +1,9 @@
 """Deposes a leader that the health checks of a quorum report dead.
 
-A report never cuts a lease short. A voter may only *stop renewing* it, which is always safe. It
-does so while a quorum reports the leader dead and some eligible node is not reported dead, for at
-most twice the time that a vote binds it. A second report within a minute of one that deposed a
-leader only raises an alarm, because a filtered health-check port must not cause repeated failovers.
+A report never shortens a lease. A voter may only *stop renewing* the lease, which is always safe.
+It does so while a quorum reports the leader dead and some eligible node is not reported dead, but
+for at most twice `timing.promise_ns`. If the next leader is also reported dead within a minute,
+only an alarm is raised, because a blocked health-check port must not cause repeated failovers.
 """
 
 from typing import Final
@@ -54,7 +54,7 @@ class PeerHealthPolicy:
         )
 
     def decide_to_withhold(self, leader: str, now: Instant) -> bool:
-        """Return True if this voter should stop renewing the lease of `leader`, reported dead."""
+        """Return True if this voter should stop renewing the lease of a leader reported dead."""
         if self._eligibility.maintenance.is_paused or not self.is_called_dead(leader, now):
             self._ctx.out.clear_alarm(WANDERING)
             self._withholding = None
@@ -73,7 +73,7 @@ class PeerHealthPolicy:
         return now.boot_ns - began_ns <= 2 * self._ctx.timing.promise_ns
 
     def ask_to_resign(self, leader: str, tenure: Tenure, now: Instant) -> None:
-        """Ask a leader that is reported dead to resign, at most once per beacon interval."""
+        """Ask a leader that is reported dead to resign, at most once per heartbeat interval."""
         if now.boot_ns - self._asked_ns < self._ctx.timing.beacon_ns:
             return
         self._asked_ns, self._asked = now.boot_ns, leader

@@ -1,9 +1,9 @@
-"""Tracks hosts outside the cluster that answer for a VIP, so that they block no failover.
+"""Tracks hosts outside the cluster that answer for a VIP, so that they do not block a failover.
 
-The coordinator periodically probes for other hosts that answer for its VIPs, and lists them for its
-peers. The peers report which of those MAC addresses are not their own. After a coordinator fails
-silently, its successor can therefore tell such a host from the old holder, which the probe must
-detect (docs/election.md, "A machine outside of the cluster that has the VIP").
+Before it adds a VIP, a new coordinator probes whether the old one still answers for it. It must not
+mistake a foreign host for the old coordinator. So the coordinator periodically probes for other
+hosts that answer for its VIPs, and sends their MAC addresses to its peers. Each peer reports which
+of them are not its own (docs/election.md, "A machine outside of the cluster that has the VIP").
 """
 
 from collections.abc import Collection
@@ -47,9 +47,9 @@ class VipConflicts:
             self._store_list(peer, frozenset(hello.claimants), now.boot_ns)
 
     def record(self, claims: Collection[bytes], now_ns: int) -> bool:
-        """Store who answers for the VIPs that this node holds. Return True if another host does.
+        """Store which hosts answer for the VIPs that this node holds. Return True if another does.
 
-        A second interface of this host in the same network also answers for the VIP.
+        Answers from this host's own interfaces are ignored.
         """
         others = [claim for claim in claims if claim[:MAC_SIZE] not in (self._own or ())]
         # While this machine's MAC addresses are unknown, a reply could be its own.
@@ -59,7 +59,7 @@ class VipConflicts:
         return bool(others)
 
     def may_override(self, claims: Collection[bytes], now_ns: int) -> bool:
-        """Return True if the last coordinator held the VIPs although these hosts answered."""
+        """Return True if all hosts that answered for a VIP are known to be outside the cluster."""
         return bool(claims) and not self.suspects(claims, now_ns)
 
     def suspects(self, claims: Collection[bytes], now_ns: int) -> list[str]:

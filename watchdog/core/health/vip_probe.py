@@ -1,9 +1,9 @@
 """Checks whether another host still answers for a VIP before this node takes it.
 
-If the holder fell silent, the probe starts when its lease expires. It runs concurrently with the
-election, so it adds almost no delay. If the holder confirmed removing the VIP, it is added
-immediately, and the probe only raises an alarm. The probe covers cases that no lease can prevent
-(docs/election.md, "What stays impossible").
+If the old holder fell silent, the probe starts when its lease expires. It runs concurrently with
+the election, so it adds almost no delay. If the old holder confirmed removing the VIP, this node
+adds the VIP immediately, and an answer to the probe only raises an alarm. The probe detects
+conflicts that no lease can prevent (docs/election.md, "What stays impossible").
 """
 
 from typing import Final
@@ -74,7 +74,7 @@ class VipProbe:
         return self._answered > LONG_PROBES and not is_overridden
 
     def follow_up(self, now: Instant) -> None:
-        """Check whether another host answers for a VIP that this node holds, for an alarm."""
+        """Probe for other hosts that have a VIP that this node holds. An answer raises an alarm."""
         if self._ctx.settings.has_vip:
             self._is_follow_up = True
             self._start(self._ctx.timing.probe_ns, now)
@@ -89,7 +89,7 @@ class VipProbe:
             self.follow_up(now)
 
     def answered_by(self, rid: int, claims: tuple[bytes, ...]) -> None:
-        """Store the (MAC, VIP) pairs that answered a probe. Its result arrives afterwards."""
+        """Store the (MAC, VIP) pairs that answered probe `rid`. Called before `finished`."""
         if rid == self._running:
             self._claims = claims
 

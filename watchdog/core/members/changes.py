@@ -1,9 +1,9 @@
 """Online membership changes by joint consensus, driven by the coordinator.
 
-The coordinator issues the next member list only when a quorum of the current one has stored it and
-supports its lease. Two lists with different voters are separated by a joint list, which needs a
-quorum of both. So the quorums of any two lists that can be in use together share a voter. A new
-node is first added without a vote (docs/election.md, "Changes without a stop").
+The coordinator issues the next member list only when a quorum has stored the current list and
+supports the coordinator's lease. A change of voters goes through a joint list, which needs a quorum
+of both the old and the new voters. So if two lists are in use at once, their quorums share a voter.
+A new node is first added without a vote (docs/election.md, "Changes without a stop").
 """
 
 from dataclasses import dataclass
@@ -128,7 +128,7 @@ class MemberChanges:
     # --- the steps of a change
 
     def tick(self, now: Instant) -> None:
-        """Advance or time out a membership change. Other periodic events make a timer needless."""
+        """Advance or time out a membership change. This runs often enough without its own timer."""
         if not (self._pending or self._forwarded or self._parts.roster.is_changing):
             self._cancel_unfinished(now)
             return
@@ -144,9 +144,10 @@ class MemberChanges:
             self._advance(leadership, now)
 
     def _cancel_unfinished(self, now: Instant) -> None:
-        """Reissue the member list in this term, after the VIPs are up so that no failover waits.
+        """Reissue the member list in this term, cancelling an earlier leader's unfinished change.
 
-        Otherwise the unfinished change of a dead coordinator could take effect when it returns.
+        Otherwise that change could take effect when the earlier leader returns. This is done only
+        after the VIPs are up, so that it does not delay a failover.
         """
         leadership, membership = self._parts.leadership, self._parts.roster.membership
         if leadership is None or leadership.phase is not LeadershipPhase.ESCALATED:
@@ -202,8 +203,8 @@ class MemberChanges:
     def _members_with_records(self, leadership: Leadership) -> set[str]:
         """Return the members that have stored which server is primary and where services may run.
 
-        They must be a quorum of the next voters. Otherwise that quorum could accept an outdated
-        primary, or forget a node that has to be fenced.
+        These members must form a quorum of the next member list. Otherwise a later quorum could
+        accept an outdated primary, or forget a node that has to be fenced.
         """
         parts, resources = self._parts, self._parts.resources
         if (

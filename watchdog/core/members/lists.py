@@ -54,7 +54,7 @@ class MemberLists:
             self._follow(theirs, now)
 
     def _was_missed(self, theirs: Membership) -> bool:
-        """Return True if a peer's list shows that the configured change was already made."""
+        """Return True if a peer's list already has the members that this node is switching to."""
         stored, accepted = self._parts.store.durable, self._parts.roster.membership.seats
         if stored is not None and stored.membership is not None and theirs <= stored.membership:
             return False
@@ -77,7 +77,7 @@ class MemberLists:
             self.use(theirs, now)
 
     def _has_left_out_since(self, theirs: Membership) -> bool:
-        """Return True if `quorumdog form --without` ran here after the missed list `theirs`."""
+        """Return True if this node ran `quorumdog form --without` after `theirs` was issued."""
         roster = self._parts.roster
         if roster.membership.is_stored or not roster.left_out or not theirs.number:
             return False
@@ -96,7 +96,7 @@ class MemberLists:
         )
 
     def confirm(self, leadership: Leadership, now: Instant) -> None:
-        """Stamp the current list with this term, superseding earlier coordinators' changes."""
+        """Reissue the member list in this term, overriding earlier leaders' unfinished changes."""
         ours = self._parts.roster.membership
         self.use(ours._replace(term=leadership.term, number=max(1, ours.number)), now)
 

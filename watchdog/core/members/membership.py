@@ -71,7 +71,7 @@ class Membership(NamedTuple):
 
     @property
     def present(self) -> Seats:
-        """The members to communicate with: during a change of voters, those of the old list."""
+        """The members to communicate with. While the voters change, these are the old members."""
         return self.before or self.seats
 
     def standing_of(self, own: MemberEntry) -> MemberRole:
@@ -82,7 +82,7 @@ class Membership(NamedTuple):
         return MemberRole.LEAVING if is_leaving else MemberRole.REMOVED
 
     def digest(self, cluster: bytes) -> bytes:
-        """Return a hash of the list. Until an online change, it is that of the configuration."""
+        """Return a hash of the list. Before any online change, it covers only names and weights."""
         if not self.number:
             return members_digest(cluster, votes_of(self.seats))
         both = self.seats, self.before
@@ -100,7 +100,7 @@ def votes_of(seats: Seats) -> tuple[tuple[str, int], ...]:
 
 
 def are_same(one: Seats, other: Seats) -> bool:
-    """Return True if both have the same members, in any order, whether they have joined or not."""
+    """Return True if both lists have the same members, ignoring order and the `joining` flag."""
     return {s._replace(joining=False) for s in one} == {s._replace(joining=False) for s in other}
 
 

@@ -1,9 +1,10 @@
 """Tracks the members: whether they are reachable, and whether they could lead.
 
-The roster stores each peer's last status message (HELLO) and when it was last heard. Each run of a
-peer's process has a random ID (incarnation); the current one is that of its latest HELLO over TLS.
-One that was replaced or announced its exit never becomes current again (docs/election.md, "Terms").
-Only `current_inc` matters for safety: a vote or acknowledgement of a dead process never counts.
+The roster stores each peer's last status message (HELLO) and when the peer was last heard. Each run
+of a peer's process has a random ID (incarnation). The ID in the latest HELLO over TLS is the
+current one. An ID never becomes current again after it was replaced or its process announced its
+exit (docs/election.md, "Terms"). Only `current_inc` matters for safety: it ensures that a vote or
+acknowledgement from a dead process never counts.
 """
 
 from collections import OrderedDict
@@ -173,7 +174,10 @@ class Roster:
         return True
 
     def hello_received(self, name: str, hello: Hello, now: Instant) -> bool:
-        """Store a peer's status. Return False for a dead process, or another cluster or list."""
+        """Store a peer's status message.
+
+        Return False if it is from a dead process, or has another cluster, protocol or member list.
+        """
         peer = self.peers[name]
         if hello.inc in peer.gone:
             return False
@@ -231,7 +235,7 @@ class Roster:
             self._record_alive(peer, now.boot_ns)
 
     def _record_alive(self, peer: PeerState, boot_ns: int) -> None:
-        """Record a message's arrival, and invalidate the cached weights if the peer was lost."""
+        """Record that a peer was heard. If it was unreachable, invalidate the cached quorum."""
         if peer.heard_ns is None or boot_ns - peer.heard_ns >= peer.reach_ns:
             self._weighed_until_ns = 0
         peer.heard_ns = boot_ns
@@ -255,9 +259,9 @@ class Roster:
         return self._reachable
 
     def _weigh(self, boot_ns: int) -> None:
-        """Sum the weights of the reachable voters, and cache that until one could time out.
+        """Sum the weights of the reachable voters, and cache the sum until a voter could time out.
 
-        Any earlier change must set `_weighed_until_ns` to 0.
+        Code that changes reachability before then must set `_weighed_until_ns` to 0.
         """
         reachable, covering = [self.me.name], [self.me.name]
         until_ns = boot_ns + self._reach_ns
@@ -330,7 +334,7 @@ class Roster:
         return max(names, key=self.order_of, default=None)
 
     def is_covered(self, now: Instant) -> bool:
-        """Return True if a quorum would honour a lease as long as this node needs."""
+        """Return True if a quorum of reachable voters accepts this node's lease duration."""
         if now.boot_ns >= self._weighed_until_ns:
             self._weigh(now.boot_ns)
         return self._is_covered

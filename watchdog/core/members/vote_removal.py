@@ -98,10 +98,10 @@ class VoteRemoval:
     # --- another node's member list
 
     def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
-        """Adopt a peer's member list if it is this node's list without the votes of lost nodes.
+        """Adopt a peer's member list if it differs only in that lost nodes have no vote.
 
-        The list with the higher term is the newer one. A survivor adopts it only if it cannot reach
-        the lost nodes itself, or if those that it reaches have agreed.
+        The peer must have a higher term, which shows that its list is newer. A node that keeps its
+        vote adopts the list only if each lost node is unreachable or has agreed to lose its vote.
         """
         self._agreed.discard(peer)
         if peer in hello.left_out:
@@ -123,7 +123,7 @@ class VoteRemoval:
         self._store(hello.left_out, hello.term, now)
 
     def allows(self, theirs: Membership, now: Instant) -> bool:
-        """Return True unless a reachable node disputes losing its vote in the list `theirs`."""
+        """Return False if `theirs` removes the vote of a reachable peer that has not agreed."""
         lost = {s.name for s in theirs.seats if not s.weight} - set(self._parts.roster.left_out)
         is_disputed = any(self._disagrees(name, now) for name in lost)
         return self._digest is None and (self._parts.ctx.me in lost or not is_disputed)
@@ -141,8 +141,8 @@ class VoteRemoval:
     def check_for_rival(self, peer: str, asked: Vote | Beacon, now: Instant) -> None:
         """Resign if a node whose vote was removed campaigns or leads under the old member list.
 
-        Two nodes could then hold the VIPs, so this one stays ineligible for as long as a lease of
-        that node would last.
+        Both nodes could otherwise hold the VIPs. This node then stays ineligible for one lease
+        duration of the other node.
         """
         parts = self._parts
         if peer not in parts.roster.left_out or asked.digest == parts.roster.digest:

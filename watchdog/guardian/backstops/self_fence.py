@@ -16,7 +16,10 @@ trigger_path: str = TRIGGER
 
 
 def fence(how: str, trigger: str = "") -> str:
-    """Reset this machine by sysrq, or let the `watchdog` expire. Return an error message or ""."""
+    """Reset this machine. Return an error message, or "".
+
+    If `how` is "watchdog", nothing is done here, because the hardware watchdog will expire.
+    """
     assert how in {"watchdog", "sysrq"}, how
     if how == "watchdog":
         return ""

@@ -52,7 +52,8 @@ def start(
 ) -> "Sentinel":
     """Fork the backup (sentinel) process and wait until it is ready. Raises SentinelError.
 
-    `mark` is the number that tags this guardian's descendants; `entries` is the event log socket.
+    `mark` is the number that identifies this guardian's descendants. `entries` is the socket to the
+    event history.
     """
     page = SharedPage()
     wake = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
@@ -135,7 +136,7 @@ class Sentinel:
         self._page.write_node(self._node)
 
     def node_gone(self) -> None:
-        """Clear the node process's pid, but keep its prepared message that gives up the lease."""
+        """Record that the node process has exited. Its lease release message stays stored."""
         self._node = self._node._replace(pid=0, start=0)
         self._page.write_node(self._node)
 

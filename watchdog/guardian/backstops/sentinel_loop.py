@@ -1,10 +1,11 @@
 """The backup (sentinel) process, which releases VIPs and resources if the guardian fails to.
 
-It acts if the guardian has died, or if the release is unconfirmed shortly before the lease expires
-(docs/election.md, G10). Until VIPs, hooks, primary and services are confirmed gone, it makes no
-call that another program could block. If the guardian is dead, it then tells the peers that the
-lease is given up, deletes the nftables VIP filter and exits, so that the next guardian can start. A
-guardian that was only stalled detects the expired lease by its own timer.
+It acts if the guardian has died, or has not confirmed the release shortly before the lease expires
+(docs/election.md, G10). It removes the VIPs and kills the hooks, the PostgreSQL primary and the
+services. Until they are confirmed gone, it makes no call that another program could block. If the
+guardian is dead, it then tells the peers that the lease is given up, deletes the nftables VIP
+filter and exits, so that the next guardian can start. A guardian that was only stalled detects the
+expired lease by its own timer.
 """
 
 import contextlib
@@ -121,10 +122,10 @@ def _run_child(context: SentinelContext, log: GuardianLog, problem: str) -> int:
 
 
 def may_send_exit_release(watched: WatchedClaim, now: Instant, *, has_de_escalation: bool) -> bool:
-    """Return True if peers may be told that the lease is given up. The VIPs must be gone.
+    """Return True if peers may be told that the lease is given up. Call once the VIPs are gone.
 
     The backup process cannot run the de-escalation hook, which may have to stop something on
-    another host. If such a hook is configured, the result is False until the lease expires.
+    another host. So if that hook is configured, the result is False until the lease expires.
     """
     if not has_de_escalation or not watched.hard_ns:
         return True
@@ -204,7 +205,7 @@ class SentinelLoop:
             self._log.alarm("sentinel_acted", why="the guardian did not de-escalate in time")
 
     def _read(self) -> None:
-        """Reread the guardian's shared memory. On failure keep the previous, earlier deadline."""
+        """Reread the shared memory. If that fails, keep the old deadline, which is never later."""
         self._watched = self._page.read_watched() or self._watched
         self._node = self._page.read_node() or self._node
         targets = self._page.read_targets()

@@ -1,12 +1,12 @@
 """The shared memory through which the guardian controls its backup (sentinel) process.
 
-The memory holds the lease deadline, the node process's pid and its message that gives up the lease,
-the PostgreSQL server to kill, and the VIPs after a reload.
+It holds the lease deadline, the node process's pid, that process's lease release message, the
+PostgreSQL server to kill, and the list of VIPs if a reload has changed it.
 
 The guardian may be killed or stopped in the middle of a write. Each record therefore has two slots
 that are written alternately, and a slot is valid only if its sequence number, size and CRC match.
-The reader gets the newest valid slot: at worst the previous value, whose deadline is earlier.
-Writing needs no system call.
+The reader gets the newest valid slot. At worst that is the previous value, which is safe because
+its deadline is earlier. Writing needs no system call.
 """
 
 import json
@@ -35,7 +35,7 @@ TARGETS_SIZE: Final = 16384
 
 
 class WatchedClaim(NamedTuple):
-    """The lease that the backup process enforces while `is_on`. `s` is its last renewal's time."""
+    """The lease that the backup process enforces if `is_on`. It was last renewed at time `s`."""
 
     is_on: bool
     s: Instant
@@ -44,7 +44,7 @@ class WatchedClaim(NamedTuple):
 
 
 class NodeRecord(NamedTuple):
-    """The node process's pid and start time, and its prepared message that gives up the lease."""
+    """The node process's pid and start time, and the lease release to send if it dies."""
 
     pid: int
     """0 if no node process is running."""

@@ -15,7 +15,7 @@ from watchdog.system import executables
 
 
 class HookRefusal(NamedTuple):
-    """Why a hook cannot run: `what` completes "the hook FILE ...", the rest is the remedy."""
+    """Why a hook cannot run: `what` is the problem, and `advice` and `command` are the remedy."""
 
     what: str
     advice: str = ""

@@ -38,11 +38,10 @@ def own_path(cgroup: str) -> str:
 
 
 class HookGroup:
-    """A killable process group: a cgroup, or else the guardian's descendants.
+    """Processes that are killed together: a cgroup if possible, else the guardian's descendants.
 
-    Without a cgroup, children for which `is_spared(pid)` is true are excluded with their
-    descendants. Unless `is_used`, the cgroup is not created, only opened if a previous guardian
-    left it.
+    Without a cgroup, `is_spared(pid)` selects children to exclude, along with their descendants. If
+    `is_used` is false, no cgroup is created, but one left by a previous guardian is opened.
     """
 
     def __init__(self, name: str, is_spared: Callable[[int], bool], *, is_used: bool) -> None:

@@ -70,7 +70,7 @@ class HookOutput:
         loop.watch(fd, self._on_readable)
 
     def finish(self) -> None:
-        """Read the buffered output and close the pipe. Only for hooks that leave no daemons."""
+        """Read the remaining output and close the pipe. Do not call if the hook leaves daemons."""
         for _ in range(LAST_READS):
             if self.is_open and self._left > 0:
                 self._on_readable()
@@ -159,7 +159,7 @@ def in_group(group: HookGroup, oom_score: int, argv: list[str]) -> list[str]:
 
 
 def user_of(plan: Plan) -> users.Account | None:
-    """Look up the account that runs hooks; None for the guardian's own. May block."""
+    """Look up the account that runs hooks; None if they run as the guardian's user. May block."""
     return users.find(plan.hooks.user) if plan.hooks.user else None
 
 
@@ -213,7 +213,7 @@ class HookStarter:
         self._outputs: set[HookOutput] = set()
 
     def follow(self, plan: Plan, account: users.Account | None) -> None:
-        """Switch to a reloaded configuration. `account` runs the hooks; None keeps our user."""
+        """Switch to a reloaded configuration. Hooks run as `account`, or as our user if None."""
         self._plan, self._account = plan, account
 
     def problem(self, argv: tuple[str, ...]) -> str:
@@ -250,7 +250,7 @@ class HookStarter:
         return StartedHook(pid, None if output is None else self._capture(output, data.event))
 
     def _pipe(self, event: str) -> tuple[int | None, int]:
-        """Return both ends of a hook's output pipe, or (None, /dev/null) at the pipe limit."""
+        """Return both ends of a new output pipe, or (None, /dev/null) if too many are open."""
         if self.is_crowded:
             self._log.info("hook_output", hook=event, text=NOT_KEPT)
             return None, os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)

@@ -1,9 +1,10 @@
 """Runs the restart command of a failed check at the request of the health-check process.
 
-The request has only the check's name; command, timeout and rate limit come from the guardian's own
-configuration. With `when = "always"`, the command may start a service that outlives the lease, so
-it has its own cgroup. With `when = "escalated"`, it is killed with the hooks, and runs only while
-this node holds the VIPs and its escalation hook has succeeded (docs/hooks.md).
+The request contains only the check's name. The command, its timeout and its rate limit come from
+the guardian's own configuration. If the check has `when = "always"`, the command may start a
+service that outlives the lease, so it runs in its own cgroup. If the check has `when =
+"escalated"`, the command is killed with the hooks, and runs only while this node holds the VIPs and
+its escalation hook has succeeded (docs/hooks.md).
 """
 
 from collections.abc import Callable
@@ -34,7 +35,7 @@ class _Running(NamedTuple):
 
 
 class RestartRunner:
-    """Runs checks' restart commands; for coordinator-only checks, only while the VIPs are held."""
+    """Runs the restart commands of failed health checks."""
 
     def __init__(
         self,

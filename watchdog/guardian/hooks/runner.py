@@ -143,7 +143,7 @@ class HookRunner:
         self._kill_notify()
 
     def poll(self) -> None:
-        """Report if all killed hook processes have exited. Call on SIGCHLD and cgroup events."""
+        """Report HooksKilled once all killed hooks are gone. Call on SIGCHLD and cgroup events."""
         if self._kill_ticket is None or self._running or self._guests:
             return
         if self._group.is_empty if self._group.path else self._is_rest_killed():

@@ -253,7 +253,7 @@ class AddressSocket:
     def _listed(
         self, family: int = socket.AF_UNSPEC, interface: int = 0
     ) -> Iterator[NetlinkMessage]:
-        """Yield an address dump's messages; before Linux 4.20, unfiltered. Raises OSError."""
+        """Yield an address dump's messages. Linux < 4.20 ignores `interface`. Raises OSError."""
         self._send(RTM_GETADDR, NLM_F_DUMP, ADDRESS.pack(family, 0, 0, 0, interface))
         for message in self._answers():
             if message.kind in (NLMSG_DONE, NLMSG_ERROR):

@@ -1,9 +1,10 @@
-"""Builds the frames that announce or probe a VIP, and a BPF filter for the answers. Pure.
+"""Builds the frames that announce or probe a VIP, and a BPF filter for the answers. No I/O.
 
-IPv4 uses ARP (RFC 826). An announcement is a request *and* a reply, because receivers differ in
-which they accept (RFC 5227, 3). A probe has the sender 0.0.0.0, so it claims no address. IPv6 uses
-neighbour advertisements with the override flag, and solicitations from `::` (RFC 4861, 4.3, 4.4,
-7.2.6). An advertisement without that flag comes from a proxy and claims nothing (7.2.8).
+IPv4 uses ARP (RFC 826). An announcement is sent as both a request and a reply, because some
+receivers accept only one of them (RFC 5227, 3). A probe has the sender 0.0.0.0, so it claims no
+address. IPv6 announces by neighbour advertisements with the override flag, and probes by
+solicitations from `::` (RFC 4861, 4.3, 4.4, 7.2.6). An advertisement without that flag comes from a
+proxy and does not claim the address (7.2.8).
 """
 
 import struct

@@ -1,9 +1,11 @@
 """The nftables VIP filter (gate), which passes VIP traffic only while the lease is valid.
 
-The lease is an expiring set element. Adding it consumes a ticket: another expiring element, added
-before the heartbeat was sent, so a stalled process cannot renew late (docs/election.md, "The kernel
-gate"). All nftables calls run in a thread, because other programs' transactions may delay them.
-Each request to add a ticket or the lease gets exactly one reply, in order, signalled through `fd`.
+In nftables, the lease is a set element with a timeout. Each renewal must consume a *ticket*: a
+short-lived element that was added before the heartbeat was sent. A stalled process finds its ticket
+expired, so it cannot renew late (docs/election.md, "The kernel gate").
+
+All nftables calls run in a thread, because other programs' transactions may delay them. Each
+request to add a ticket or the lease gets exactly one reply, in order, signalled through `fd`.
 """
 
 import _thread
@@ -53,10 +55,10 @@ def attempt(
 
 
 def trial(vips: tuple[VipPlan, ...], tag: str) -> str:
-    """Self-test nftables support with temporary tables. Return an error message, or "".
+    """Test nftables support with temporary tables. Return an error message, or "".
 
-    The test creates all chains on the loopback interface, and adds and renews a lease element.
-    Reusing the single-use entry that permitted the renewal must then fail.
+    The test creates all chains on the loopback interface, then adds and renews a lease. It also
+    verifies that the single-use entry that permits a renewal cannot be used twice.
     """
     kinds = sorted({vip.family for vip in vips})
     harmless = tuple(VipPlan(f"v{kind}", *_TRIAL_VIPS[kind], kind, "lo") for kind in kinds)
@@ -118,13 +120,13 @@ class Gate:
         _thread.start_new_thread(self._serve, ())
 
     def open_ticket(self, no: int, round_no: int, timeout_ns: int) -> None:
-        """Queue the addition of the expiring nftables entry that permits one lease renewal."""
+        """Queue adding a ticket: a short-lived nftables entry that permits one lease renewal."""
         self._ask(act.OpenTicket(no, round_no, timeout_ns))
 
     def arm(
         self, no: int, round_no: int, timeout_ns: int, ahead: int = 0, ahead_ns: int = 0
     ) -> None:
-        """Queue a lease renewal in nftables, consuming the entry that permits this renewal."""
+        """Queue a lease renewal in nftables. It consumes the entry that `open_ticket` added."""
         self._ask(act.ArmGate(no, round_no, timeout_ns, ahead, ahead_ns))
 
     def close_lease(self) -> None:
@@ -153,7 +155,10 @@ class Gate:
                 feed(answer)
 
     def end(self) -> None:
-        """Delete the nftables tables. On timeout they remain, and block VIPs at lease expiry."""
+        """Delete the nftables tables, waiting a limited time for the worker thread.
+
+        If that times out, the tables remain, and they block the VIPs when the lease expires.
+        """
         if self._is_ended:
             return
         self._ask(DeleteTables())

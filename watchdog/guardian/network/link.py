@@ -1,10 +1,10 @@
 """Announces and probes the VIPs on one interface, and detects other hosts that announce them.
 
 There is one AF_PACKET socket per interface and family. It stays open, because closing it waits for
-an RCU grace period. The hardware address is reread before each frame, because that of a bond or
-bridge may change. A socket filter passes only claims to our VIPs. Frames are ignored if this host
-sent them, on whichever interface they return, or if they are not addressed to it (a foreign VLAN,
-for example).
+an RCU grace period. The MAC address is reread before each frame, because a bond or bridge may
+change it. A socket filter passes only announcements of our VIPs. Frames sent by this host are
+ignored, even if they return on another interface. So are frames that are not addressed to this
+host, such as those of a foreign VLAN.
 """
 
 import contextlib
@@ -107,7 +107,7 @@ class PacketSocket:
 
 
 def _macs_of_machine(any_socket: socket.socket) -> set[bytes]:
-    """Return the hardware addresses of all local interfaces; two may share a network."""
+    """Return the MAC addresses of all local interfaces."""
     found = set()
     for _, name in socket.if_nameindex():
         with contextlib.suppress(OSError):  # the interface was just deleted

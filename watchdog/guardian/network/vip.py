@@ -48,7 +48,8 @@ def _without(vips: tuple[VipPlan, ...], others: tuple[VipPlan, ...]) -> tuple[Vi
 class VipSet:
     """The VIPs of this node, and the sockets that manage and announce them.
 
-    `watch` and `forget` (un)register descriptors. `claimed` reports another host's announcement.
+    `watch` and `forget` add descriptors to the event loop and remove them. `claimed` is called when
+    another host announces a VIP.
     """
 
     def __init__(
@@ -201,13 +202,13 @@ class VipSet:
     def _move_behind_own(
         self, address: Address, lifetime_s: int, seen: dict[int, list[AddressRank]]
     ) -> bool:
-        """Re-add a VIP that precedes the host's own addresses. Return True if it was moved.
+        """Re-add a VIP that is listed before the host's own addresses. Return True if it was moved.
 
-        This happens when a host address is re-added after the VIP, for example. The kernel uses a
-        subnet's first address as the source of connections, and the interface's first address if
-        the gateway is in no subnet. Programs that ask for "the address" also get the first one. An
-        address with a lifetime as short as ours is another daemon's VIP and is ignored; otherwise
-        the two would swap places forever.
+        The order matters because the kernel uses a subnet's first address as the source of
+        connections, or the interface's first address if the gateway is in no subnet. Many programs
+        also read only the first address. A VIP becomes first if a host address is re-added, for
+        example. Addresses with a lifetime as short as ours are another daemon's VIPs. They are
+        ignored, or the two daemons would swap places forever.
         """
         try:
             if address.interface not in seen:
@@ -239,8 +240,8 @@ class VipSet:
     def remove(self) -> str:
         """Remove all VIPs from every interface and verify it. Return what remains, or "".
 
-        Only a complete dump without VIPs proves their absence, but even a partial one shows where
-        to remove them.
+        Only a complete address dump can prove that the VIPs are gone. An interrupted dump is still
+        used to find VIPs to remove.
         """
         if not self._netlink or not self._vips:
             return ""
@@ -331,10 +332,10 @@ class VipSet:
     def _keep_others(self, address: Address) -> None:
         """Make the kernel keep the other addresses of the subnet when `address` is removed.
 
-        By default it deletes all IPv4 addresses of a subnet along with the primary one, also when
-        that expires. The interface's `promote_secondaries` prevents this, so it is set while a VIP
-        is present and before any is removed. It is never reset, because another daemon's VIP or a
-        later expiry may need it.
+        By default, when a subnet's primary IPv4 address is removed or expires, the kernel deletes
+        the secondary ones too. The interface's `promote_secondaries` setting prevents this, so it
+        is enabled while a VIP is present and before one is removed. It is never disabled again,
+        because another daemon's VIP or a later expiry may need it.
         """
         if address.family == socket.AF_INET and not _keeps_secondaries(address.interface):
             with contextlib.suppress(OSError):  # the VIP must be removed in any case
@@ -429,7 +430,7 @@ def _name_of(vip: VipPlan) -> str:
 
 
 def _obstacle(vips: Iterable[VipPlan]) -> str:
-    """Return why the first unusable VIP cannot be reached on this host, or ""."""
+    """Return why one of `vips` would be unreachable on this host, or "" if all would work."""
     for vip in vips:
         if problem := _ipv6_problem(vip):
             return f"{_title(vip)}: {problem}"

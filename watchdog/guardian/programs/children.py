@@ -155,8 +155,8 @@ def spawn(
 ) -> int:
     """Spawn a process, in a new session if `is_leader`, and return its pid. Raises OSError.
 
-    Above stderr the child gets exactly the descriptors in `inherited` (its number -> ours), plus
-    the reload socket `feed`, which is also named in its arguments.
+    `inherited` maps the child's descriptor numbers to ours. Besides stdio, the child gets only
+    these and the reload socket `feed`, whose number is appended to its arguments.
     """
     if feed is not None:
         argv, inherited = [*argv, FEED_OPTION, str(FEED_FD)], {**inherited, FEED_FD: feed}
@@ -170,7 +170,7 @@ def spawn(
 
 
 def account_for(user: str) -> tuple[users.Account | None, str]:
-    """Return the account for the node process and a warning. None keeps the guardian's user."""
+    """Return the node process's account (None for the guardian's user), and a warning or ""."""
     if os.geteuid() != 0 or not user:
         return None, ""
     account = users.find(user)
@@ -187,7 +187,7 @@ def account_for(user: str) -> tuple[users.Account | None, str]:
 
 
 def keeper_account(data: str, run_dir: str) -> users.Account | None:
-    """Return the owner of `data`, who runs the PostgreSQL manager; None keeps the current user.
+    """Return the account for the PostgreSQL manager: the owner of `data`, or None for our own user.
 
     The run directory's group is added, so that the manager can open the control socket.
     """

@@ -378,7 +378,7 @@ class Helpers:
                 helper.kill_for(why)
 
     def allow(self) -> None:
-        """Start the other child processes, now that the node process is up."""
+        """Start the helper processes, now that the node process is up."""
         for helper in self._helpers:
             helper.supervisor.allow(clock.now())
         self._wakeups.arm()

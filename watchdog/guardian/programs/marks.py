@@ -1,8 +1,9 @@
-"""Tags this guardian's descendants with a number (mark), so that its successor can find them.
+"""Tags this guardian's descendants with a number (mark), so that the next guardian can find them.
 
 Without a cgroup, only the parent chain shows what a hook has started, and the guardian's death
-breaks that chain. So the mark is a random number stored in RLIMIT_LOCKS, which has had no effect
-since Linux 2.6. It is inherited across exec and setsid, and only CAP_SYS_RESOURCE can raise it.
+breaks that chain. So a random number is stored as the RLIMIT_LOCKS limit, which has had no effect
+since Linux 2.6. The limit is inherited across exec and setsid, and raising it needs
+CAP_SYS_RESOURCE.
 """
 
 import os

@@ -73,7 +73,7 @@ class OrphanKiller:
         ]
 
     def _is_lease_independent(self, pid: int) -> bool:
-        """Return True if `pid` may outlive the lease: a daemon child or a restarted service."""
+        """Return True if `pid` may outlive the lease, as a helper or a restarted service does."""
         helpers = range(processes.HELPER_OOM_SCORE, processes.HELPER_OOM_SCORE + HELPERS_MAX)
         score = processes.oom_score_of(pid)
         if score == processes.KEPT_OOM_SCORE or score in helpers:
@@ -85,9 +85,9 @@ class OrphanKiller:
 def kill_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
     """SIGKILL the processes that a dead guardian tagged with `mark`, and return their pids.
 
-    Restart commands that outlive the lease are spared, as are services, which are killed through
-    their cgroups. Nothing is killed if the caller itself descends from that guardian, in which case
-    `inherited` equals `mark`.
+    Restart commands that may outlive the lease are spared. So are services, which are killed
+    through their cgroups instead. `inherited` is the tag that the caller started with. If it equals
+    `mark`, the caller descends from that guardian, and nothing is killed.
     """
     if mark in {0, inherited, marks.own()}:
         return []

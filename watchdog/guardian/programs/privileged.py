@@ -49,7 +49,7 @@ CPUS_MAX: Final = 1024
 
 
 def main(argv: list[str]) -> int:
-    """Open the privileged descriptors for the health checks and exec `argv`. Returns on error."""
+    """Open the privileged descriptors for the checks, then exec `argv`. Return only on error."""
     node = parse_plan(os.pread(PLAN_FD, PLAN_SIZE_MAX, 0)).node
     log = GuardianLog(sys.stderr.fileno(), is_json=node.log_json, node=node.name)
     parts = [*_without_key(argv), *_arguments(node.lifecheck, log)]

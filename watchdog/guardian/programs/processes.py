@@ -41,7 +41,7 @@ def boot_id() -> str:
 
 
 def stat_of(pid: int) -> procfs.ProcStat | None:
-    """Read /proc/PID/stat at lowered real-time priority, to avoid a livelock on a dying process."""
+    """Read /proc/PID/stat, at low real-time priority to avoid a livelock if `pid` is exiting."""
     with scheduling.lowest_priority():
         return procfs.stat(pid)
 
@@ -118,8 +118,8 @@ def has_exited(pidfd: int, wait_ms: int = 0) -> bool:
 def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
     """Return {pid: start time} of our descendants, except the subtrees of spared children.
 
-    Only processes that the guardian started may be killed, so children without its inherited tag
-    are skipped: a container's entry script started them, for example, or they are foreign orphans.
+    Children without the guardian's inherited tag are skipped too, because it did not start them and
+    must not kill them. Examples are foreign orphans and children of a container's entry script.
     """
     ours = marks.own()
     families: dict[int, list[int]] = {}
@@ -143,7 +143,7 @@ def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
 
 
 def oom_score_of(pid: int) -> int | None:
-    """Return the oom_score_adj of `pid`, or None. It is a process tag that never blocks to read."""
+    """Return the oom_score_adj of `pid`, or None. It serves as a tag, as reading never blocks."""
     try:
         with scheduling.lowest_priority(), open(f"/proc/{pid}/oom_score_adj") as file:
             return int(file.read())

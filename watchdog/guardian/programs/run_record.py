@@ -18,7 +18,7 @@ SIZE_MAX: Final = 4096
 
 
 class RunRecord(NamedTuple):
-    """A guardian's process tag, and pid and start time of it and its backup process (0 if none)."""
+    """Identifies a guardian, its descendants (`mark`) and its backup process (0 if it has none)."""
 
     mark: int
     guardian: int

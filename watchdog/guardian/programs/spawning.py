@@ -1,9 +1,9 @@
 """Spawns a process without stalling the guardian, which is suspended until the child execs.
 
-A child in the normal scheduling class could wait seconds for a CPU on a busy host. So a real-time
-guardian starts the child in its own class at a lower priority, and demotes it right after the first
-exec. That first program is part of this package and does not fork. The sentinel and the history
-process are plain forks instead; see `separate`.
+On a busy host, a child in the normal scheduling class could wait seconds for a CPU. So a real-time
+guardian starts the child as real-time too, at a lower priority, and moves it to the normal class
+right after the exec. The executed program is part of this package and does not fork. The sentinel
+and the history process are not spawned but forked; see `separate`.
 """
 
 import contextlib
@@ -25,10 +25,11 @@ def spawn(
     *,
     is_leader: bool = True,
 ) -> int:
-    """Spawn a process with the dup2 `moves` (ours, its number). Return its pid or raise OSError.
+    """Spawn a process and return its pid. Raises OSError.
 
-    The child leads a new session. Unless `is_leader`, it gets only a new process group, and so
-    shares the raised CPU weight of the guardian's session (autogroup).
+    `moves` lists dup2 pairs: (our descriptor, its number in the child). With `is_leader`, the child
+    leads a new session. Otherwise it gets only a new process group, and so shares the raised CPU
+    weight of the guardian's session (autogroup).
     """
     actions = [(os.POSIX_SPAWN_DUP2, fd, target) for fd, target in moves]
     with _our_class_is_inherited() as is_inherited:
@@ -71,7 +72,7 @@ def _our_class_is_inherited() -> Iterator[bool]:
 
 
 def separate(name: str, kept: set[int]) -> None:
-    """Detach a fork that does not exec: reset signals, start a session, keep only `kept` open."""
+    """Detach a forked child: reset signals, start a session, close all descriptors but `kept`."""
     signal.set_wakeup_fd(-1)
     for number in processes.OUR_SIGNALS:
         signal.signal(number, signal.SIG_IGN)

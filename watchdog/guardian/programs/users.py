@@ -1,8 +1,8 @@
 """Looks up the users for the node process and the hooks, and checks their file access.
 
 Privileges are dropped only if the user exists and can read the interpreter and the code. Otherwise
-the process keeps the guardian's privileges and a warning is logged, because a node that does not
-start is worse.
+the process keeps the guardian's privileges and a warning is logged, because that is better than a
+node that does not start.
 """
 
 import grp

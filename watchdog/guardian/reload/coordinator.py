@@ -52,7 +52,7 @@ class ReloadTarget(Protocol):
         """Apply the VIPs and hooks of `plan`. `done` receives "" or the reason for a refusal."""
 
     def propagate_plan(self, plan: Plan, sealed: SealedPlan) -> None:
-        """Start and stop children to match `plan`, and give its memfds `sealed` to future ones."""
+        """Start and stop child processes to match `plan`. New ones read it from `sealed`."""
 
     def replace_helper(self, name: str, why: str) -> None:
         """Kill the named helper process so that it is restarted."""

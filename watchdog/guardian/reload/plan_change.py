@@ -136,7 +136,10 @@ def _describe(vips: tuple[VipPlan, ...]) -> str:
 
 
 def _local_problem(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
-    """Return why `added` VIPs cannot be used here, or "". The `fresh` ones have new addresses."""
+    """Return why the `added` VIPs cannot be used on this host, or "".
+
+    `fresh` is the subset whose addresses were not VIPs before, and so must not be present yet.
+    """
     missing = missing_capabilities() if added else []
     if missing:
         return f"a VIP needs {' and '.join(missing)}: grant that, and restart the daemon"

@@ -1,7 +1,8 @@
-"""Updates the VIP lists of the reservation sockets, crash file, backup process and nftables.
+"""Keeps the safeguards' lists of VIPs up to date when a reload changes the VIPs.
 
-Each list must include every VIP that may be on an interface. `rules.plan_transition` decides when
-the lists grow and shrink. Blocking work runs as a background job or in the nftables thread.
+The safeguards are the sockets that reserve each VIP, the file for clean-up after a crash, the
+backup process and the nftables filter. Each must cover every VIP that may be on an interface.
+`rules.plan_transition` decides when the lists grow and shrink. Blocking work runs in threads.
 """
 
 import socket
@@ -54,7 +55,7 @@ class ProtectedVips:
         created: gate.Gate | None,
         reserved: tuple[socket.socket, ...],
     ) -> None:
-        """Take over the backup process, nftables filter and per-VIP reservation sockets."""
+        """Store the safeguards created at start-up: backup process, filter and VIP reservations."""
         self._sentinel = sentinel
         self._reserved = dict(zip(map(locks.name_of, self._targets.vips), reserved, strict=True))
         if created:
@@ -72,7 +73,10 @@ class ProtectedVips:
         )
 
     def change(self, vips: tuple[VipPlan, ...], done: Done) -> None:
-        """Safeguard exactly `vips`; other VIPs must be gone. `done` receives an error or ""."""
+        """Make the safeguards cover exactly `vips`, then call `done` with an error or "".
+
+        VIPs that are not in `vips` must already be removed from the interfaces.
+        """
         if vips == self._targets.vips and self._is_complete:
             done("")
             return

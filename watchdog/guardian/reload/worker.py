@@ -1,8 +1,8 @@
 """The reload worker: a short-lived process for privileged steps that may block.
 
-The worker gives the control socket the group from the new configuration (descriptor 3). With
-`--reload-fd`, a socket to the health-check process, it opens the descriptors that the new checks
-need and sends them there with the configuration.
+The worker reads the new configuration from descriptor 3 and sets the control socket's group. If
+`--reload-fd` is given, it also opens the descriptors that the new checks need. It sends them and
+the configuration over that socket to the health-check process.
 """
 
 import contextlib

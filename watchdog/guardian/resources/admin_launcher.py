@@ -65,7 +65,7 @@ class AdminLauncher:
         )
 
     def begin(self) -> None:
-        """Revert the changes to this host if PostgreSQL is no longer configured for failover."""
+        """Undo quorumdog's changes to the PostgreSQL setup if failover is no longer configured."""
         state = os.path.join(self._plan.node.data_dir, STATE)
         if not self._is_used and os.path.exists(state):
             self._start(RELEASE, "")
@@ -105,7 +105,7 @@ class AdminLauncher:
         return f"the command {self._running} is still running" if self._running else ""
 
     def _addresses(self) -> dict[str, str]:
-        """Map valid node names to addresses. A node that joined later is named by its address."""
+        """Map node names to addresses. For nodes added at run time, the address is also the key."""
         planned = {peer.name: peer.address for peer in self._plan.node.peers if not peer.is_witness}
         return planned | {address: address for address, _ in self.peers}
 

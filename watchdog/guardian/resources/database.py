@@ -1,13 +1,12 @@
 """Kills a PostgreSQL server immediately: postmaster, backends and the programs they started.
 
 The server is identified in advance, so killing needs no disk access and never hits a reused pid. If
-the server has its own cgroup, the kernel kills everything in one step. Otherwise the postmaster is
-stopped first, and the other processes are found as its children and by their working directory.
+the server has its own cgroup, the kernel kills everything in one step. Otherwise the postmaster
+gets SIGSTOP first, and the other processes are found by their parent or their working directory.
 
-Every server process is attached to a shared memory segment created by its postmaster, and no other
-server can start in the data directory while one is attached. The segment therefore shows whether a
-process survives, even after the postmaster has died, and a server that was started later is never
-killed.
+Every server process is attached to a shared memory segment that its postmaster created. So the
+segment shows whether a process survives, even after the postmaster has died. While one does, no
+other server can start in the data directory, so a server that was started later is never killed.
 """
 
 import contextlib
@@ -168,7 +167,7 @@ class ProcessKiller:
         return -1
 
     def _kill_tree(self, *, is_alive: bool) -> None:
-        """Kill a server that has no cgroup, using the process group that each backend leads."""
+        """Kill a server that has no cgroup: each backend's process group, then the postmaster."""
         if is_alive:
             with contextlib.suppress(ProcessLookupError):  # it may exit at any moment
                 signal.pidfd_send_signal(self._pidfd, signal.SIGSTOP)
@@ -232,7 +231,7 @@ def _segments() -> Iterator[_Segment]:
 
 
 def _own_group(pid: int, uid: int) -> tuple[str, int]:
-    """Return path and inode of the cgroup of `pid`, or ("", 0) unless `uid` owns all members."""
+    """Return path and inode of `pid`'s cgroup if only `uid` has processes in it, else ("", 0)."""
     mount = find_mount(processes.read_text("/proc/self/mountinfo"))
     path = own_path(processes.read_text(f"/proc/{pid}/cgroup"))
     ours = own_path(processes.read_text("/proc/self/cgroup"))

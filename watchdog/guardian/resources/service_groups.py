@@ -137,7 +137,7 @@ class ServiceGroups:
         return f"{self.root}/{HELD}{epoch}/{_entry(name)}"
 
     def hold(self, name: str, epoch: int) -> str:
-        """Create and return a coordinator-only service's cgroup. Raises OSError without lease."""
+        """Create a coordinator-only service's cgroup. Raises OSError if there is no lease."""
         path = self.held(name, epoch)
         with contextlib.suppress(FileExistsError):
             os.mkdir(path, 0o755)
@@ -148,7 +148,7 @@ class ServiceGroups:
         return f"{self.root}/{HELD}*/[_+]{name}"
 
     def trial_marks(self, name: str) -> list[str]:
-        """Return the marker paths that let `service test` start the unit; [] without a lease."""
+        """Return the paths whose existence lets `service test` start a unit; [] without a lease."""
         return [f"{held}/+{name}" for held in _below(self.root, HELD)]
 
     def kept(self, name: str) -> str:
@@ -158,7 +158,7 @@ class ServiceGroups:
         return f"{self.root}/readers/{_entry(name)}"
 
     def stopping(self, name: str) -> str:
-        """Return the cgroup path for stopping a service without a lease. It is never killed."""
+        """Return the cgroup in which a stop runs if there is no lease. It is never killed."""
         return f"{self.root}/stopping/{_entry(name)}"
 
     def epoch_of(self, name: str) -> int:
@@ -192,7 +192,7 @@ class ServiceGroups:
 
 
 def make(path: str) -> None:
-    """Create a cgroup and its parents, readable so that services see limits. Raises OSError."""
+    """Create a cgroup and its parents, readable by the services in them. Raises OSError."""
     if not os.path.isdir(path):
         make(os.path.dirname(path))
         with contextlib.suppress(FileExistsError):

@@ -1,9 +1,10 @@
 """The inputs and actions of the guardian's lease state machine (`Deadline`), as plain data.
 
 An input is a fact, named in the past tense. An action is a command, named in the imperative.
-`guardian.machine`, or a simulated machine in tests, executes the actions in order and must follow
-three rules. The reply to an action is a separate step, with the clock read *after* the action.
-Replies arrive in the order of the actions. A HookExited precedes the HooksKilled that covers it.
+`guardian.machine`, or a simulated machine in tests, executes the actions in order. It must:
+- deliver each action's result as a separate step, with the clock read *after* the action;
+- deliver the results in the order of the actions;
+- deliver a killed hook's HookExited before the HooksKilled for that kill.
 """
 
 from enum import Enum
@@ -170,7 +171,7 @@ class VipsProbed(NamedTuple):
 
 
 class TicketOpened(NamedTuple):
-    """The result of adding the nftables entry that permits one lease renewal, in request order."""
+    """The result of `OpenTicket`, which permits a lease renewal. Results keep the request order."""
 
     no: int
     round: int
@@ -188,7 +189,7 @@ class GateArmed(NamedTuple):
 
 
 class GateChecked(NamedTuple):
-    """The nftables VIP filter was missing or changed. If `ok`, it was recreated, blocking VIPs."""
+    """The nftables VIP filter was missing or changed. If `ok`, it was recreated and now blocks."""
 
     ok: bool
     why: str
@@ -328,7 +329,10 @@ class SaveLedger(NamedTuple):
 
 
 class OpenTicket(NamedTuple):
-    """Add an nftables entry that permits lease renewal `round` once, within `timeout_ns`."""
+    """Add a single-use nftables entry (ticket) that permits lease renewal number `round`.
+
+    The entry expires after `timeout_ns`.
+    """
 
     no: int
     round: int
@@ -336,9 +340,10 @@ class OpenTicket(NamedTuple):
 
 
 class ArmGate(NamedTuple):
-    """Let nftables pass VIP traffic for `timeout_ns`, consuming the entry permitting `round`.
+    """Let nftables pass VIP traffic for `timeout_ns`, as lease renewal number `round`.
 
-    If `ahead` is not 0, the same transaction permits that later lease renewal for `ahead_ns`.
+    This consumes the entry (ticket) that permits the renewal. If `ahead` is not 0, the same
+    transaction adds a ticket for renewal number `ahead`, valid for `ahead_ns`.
     """
 
     no: int
@@ -357,7 +362,7 @@ class CheckMachine(NamedTuple):
 
 
 class WatchClaim(NamedTuple):
-    """Have the backup process release VIPs and resources just before `s` + `hard_ns`."""
+    """Have the backup process enforce a lease that expires `hard_ns` after the time `s`."""
 
     s: Instant
     hard_ns: int
@@ -459,7 +464,7 @@ class RunNotify(NamedTuple):
 
 
 class SendExitRelease(NamedTuple):
-    """Send every peer one copy of a dead node process's prepared message giving up the lease."""
+    """Send every peer one copy of the message that gives up a dead node process's lease."""
 
     exit_release: ArmExitRelease
 
@@ -517,7 +522,7 @@ class ApplyPlan(NamedTuple):
 
 
 class UnprotectVips(NamedTuple):
-    """Drop unconfigured VIPs, now confirmed gone, from the backup process and nftables filter."""
+    """Tell the backup process and nftables filter to forget the VIPs that a reload has removed."""
 
 
 class ReplyToPlanChange(NamedTuple):

@@ -1,9 +1,9 @@
 """The state machine for acquiring the VIPs, renewing their lease, and releasing them (teardown).
 
-A claim is the leader's request to hold the VIPs. There is at most one, validated on arrival. While
-it waits for the disk, nftables or the addresses, `expire` cancels it at the end of its lease,
-before any reply is processed. Only heartbeats that were registered here before they were sent can
-renew the lease (docs/election.md, 6: G1, G2, G5, G9).
+A claim is the leader's request to hold the VIPs. At most one exists, and it is validated on
+arrival. A claim may have to wait for the disk, nftables or the addresses. If its lease ends
+meanwhile, `expire` cancels it before any reply is processed. A heartbeat can renew the lease only
+if the node process registered it here before sending it (docs/election.md, 6: G1, G2, G5, G9).
 """
 
 from dataclasses import replace
@@ -70,7 +70,10 @@ TEARING_DOWN: Final = (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
 
 
 class ClaimState:
-    """The lease on the VIPs and all that is active under it. Methods append actions to `out`."""
+    """The state of the lease, and of the VIPs, hooks and resources that depend on it.
+
+    Methods append their actions to `out`.
+    """
 
     def __init__(self, policy: Policy, ledger: act.LedgerRecord, now: Instant) -> None:
         self.phase = ClaimPhase.OFF
@@ -102,7 +105,7 @@ class ClaimState:
 
     @property
     def is_exit_release_allowed(self) -> bool:
-        """False from a failed de-escalation hook until lease expiry, so that peers must wait."""
+        """False after a de-escalation hook has failed, until the lease expires. Peers must wait."""
         return not self._no_release_before or self._no_release_before.is_past(self._now)
 
     @property
@@ -112,7 +115,7 @@ class ClaimState:
 
     @property
     def _is_lease_extended(self) -> bool:
-        """True once the lease is being renewed, which with services may long precede the VIPs."""
+        """True if the lease is being renewed. With services, this starts before VIPs are added."""
         is_early = self.phase is ClaimPhase.ADDING and self.policy.has_services
         return is_early or self.phase is ClaimPhase.ON
 
@@ -133,7 +136,10 @@ class ClaimState:
     # --- time
 
     def expire(self, now: Instant) -> None:
-        """Release the VIPs if the lease expired or the host was suspended. Precedes each input."""
+        """Release the VIPs if the lease has expired or the host was suspended.
+
+        Call this before processing each input.
+        """
         jumped = has_jumped(now, self._now)
         self._now = now
         if jumped:
@@ -224,7 +230,7 @@ class ClaimState:
             self._activate()
 
     def deescalate(self, why: str) -> None:
-        """Release the VIPs now. If that is already done or has failed, repeat the reply."""
+        """Release the VIPs now. If the release has already ended, report its result again."""
         match self.phase:
             case ClaimPhase.OFF:
                 self.out.append(act.SendToNode(Off(self.n)))
@@ -261,7 +267,10 @@ class ClaimState:
         return self._claim.lifetime_s if self._claim else 0
 
     def follow(self, policy: Policy) -> None:
-        """Switch to settings with equal lease times. A VIP release in progress is unaffected."""
+        """Switch to reloaded settings, whose lease times must be the same as before.
+
+        A VIP release that is in progress keeps the old settings.
+        """
         self.policy = policy
         self.gating.follow(policy)
         self._reconciler.follow(policy, self._now)
@@ -500,7 +509,7 @@ class ClaimState:
         self._repeat_hook()
 
     def _repeat_hook(self) -> None:
-        """Rerun the escalation hook if its routes are gone, once its first run has succeeded."""
+        """Rerun the escalation hook if it succeeded but the routes that it added may be gone."""
         if self._is_hook_stale and self._is_hook_ok:
             self._is_hook_stale = False
             bound_ns = self.policy.escalation_timeout_ns

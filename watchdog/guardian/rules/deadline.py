@@ -1,9 +1,9 @@
 """The guardian's top-level state machine, which enforces the lease on the node process.
 
 `Deadline.step(now, input)` returns the actions to execute, in order; their results come back as
-inputs. Main rule: the release of VIPs and resources begins `soft_ns` after the latest heartbeat
-that a quorum acknowledged was sent. Peers are told that the node process has died only after that
-release is confirmed (docs/election.md, 6: G1-G7, G9).
+inputs. The lease counts from the send time of the latest heartbeat that a quorum acknowledged.
+`soft_ns` after that time, the guardian begins to release VIPs and resources. If the node process
+dies, its peers are told only after that release is confirmed (docs/election.md, 6: G1-G7, G9).
 """
 
 from typing import Final, assert_never

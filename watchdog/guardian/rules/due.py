@@ -1,8 +1,8 @@
-"""Deadlines as a lease holder measures them, by the faster of two clocks.
+"""Deadlines that expire as soon as CLOCK_BOOTTIME or CLOCK_MONOTONIC_RAW reaches them. No I/O.
 
 A timer can follow only CLOCK_BOOTTIME, but CLOCK_MONOTONIC_RAW may run up to 10% faster while a
 time daemon slews. So the timer is set to 0.9 of the remaining time, and both clocks are then read
-again (docs/election.md, "The guardian"). Pure.
+again (docs/election.md, "The guardian").
 """
 
 from typing import NamedTuple

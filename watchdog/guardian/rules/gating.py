@@ -1,11 +1,12 @@
 """Tracks which heartbeats can renew the lease, and until when nftables passes VIP traffic.
 
-Each lease renewal (round) needs a ticket: an expiring nftables entry that permits one opening of
-the VIP filter (gate). The heartbeat is sent, at time `s`, only after the kernel has acknowledged
-the ticket, which is valid for `ticket_ns`. So the filter closes by `s` + `ticket_ns` + `soft_ns`,
-however long this process stalls (docs/election.md, I6). The transaction that opens the filter also
-pre-adds the next round's ticket (`ahead`), which lives longer by `lead_ns`. To keep the bound, its
-round may use it only once it is at least `lead_ns` old.
+Each lease renewal (round) opens the VIP filter (gate) for `soft_ns`. It needs a ticket: a
+single-use nftables entry that expires after `ticket_ns`. The heartbeat is sent, at time `s`, only
+after the kernel has added the ticket. So the filter closes by `s` + `ticket_ns` + `soft_ns`,
+however long this process stalls (docs/election.md, I6).
+
+Each renewal also adds the next round's ticket in advance (`ahead`). That ticket lives `lead_ns`
+longer. To keep the bound above, it may be used only once it is at least `lead_ns` old.
 """
 
 from collections import deque
@@ -24,8 +25,8 @@ ROUNDS_MAX: Final = 64
 class Rounds:
     """The times at which the node process registered its most recent lease renewals.
 
-    A heartbeat renews the lease only if it was registered before it was sent. The nftables entry
-    that permits the renewal exists from then on, so it expires within `ticket_ns` of the sending.
+    A heartbeat can renew the lease only if it was registered before it was sent. This proves that
+    its nftables entry (ticket) already existed, and so expires within `ticket_ns` of the send time.
     """
 
     def __init__(self) -> None:
@@ -65,7 +66,7 @@ class PreopenedTicket(NamedTuple):
 
 
 class LeaseRetry(NamedTuple):
-    """A second attempt to renew the lease in nftables, made after the voters have acknowledged."""
+    """A second attempt to apply an acknowledged lease renewal to the nftables VIP filter."""
 
     no: int
     round: int
@@ -94,7 +95,7 @@ class GateState:
         return [self._open_until] if self._open_until else []
 
     def follow(self, policy: Policy) -> None:
-        """Switch to reloaded settings. If they add the VIP filter, a retry later opens it."""
+        """Switch to reloaded settings. If they add the VIP filter, `arm_again` opens it later."""
         self._policy = policy
 
     # --- lease renewals
@@ -109,7 +110,7 @@ class GateState:
         return [act.SendToNode(RoundOpened(no, number))]
 
     def _opens(self, ahead: PreopenedTicket, now: Instant) -> bool:
-        """Return True if the pre-added entry permits this renewal, and its age is within range."""
+        """Return True if `ahead` is for the current renewal, and neither too new nor too old."""
         if ahead[:2] != self._last or ahead.since is None:
             return False
         lead_ns, ticket_ns = self._policy.lead_ns, self._policy.ticket_ns
@@ -126,7 +127,10 @@ class GateState:
     def on_ticket_opened(
         self, answer: act.TicketOpened, now: Instant, claim: Claim | None
     ) -> list[act.Action]:
-        """Let the heartbeat be sent. If nftables refused its entry, it cannot renew the lease."""
+        """Handle the result of adding the nftables entry that permits a lease renewal.
+
+        The heartbeat may now be sent. If adding the entry failed, it cannot renew the lease.
+        """
         assert self._asked, "a reply for a ticket that was not requested"
         counts = self._asked.popleft() and answer.ok
         if self._again and self._again[:2] == (answer.no, answer.round):
@@ -159,9 +163,9 @@ class GateState:
         return act.ArmGate(claim.no, claim.round, timeout_ns, claim.round + 1, ahead_ns)
 
     def arm_again(self, claim: Claim) -> list[act.Action]:
-        """Retry, once per renewal, to let nftables pass VIP traffic for the rest of the lease.
+        """Try again to open the VIP filter for the rest of the lease, at most once per renewal.
 
-        The usual bound holds: traffic is blocked at most `ticket_ns` after the lease ends.
+        As with a first attempt, traffic is blocked at most `ticket_ns` after the lease ends.
         """
         if self._again and self._again[:2] == (claim.no, claim.round):
             return []
@@ -169,7 +173,7 @@ class GateState:
         return self._ask_for_ticket(claim.no, claim.round)
 
     def on_answered(self, now: Instant, *, ok: bool) -> None:
-        """Count a reply to an nftables lease update. Success also permits the next renewal."""
+        """Count a result of `ArmGate`. If `ok`, the ticket that it added in advance now exists."""
         self._answers += 1
         if self._ahead and self._ahead.arm == self._answers:
             self._ahead = self._ahead._replace(since=now) if ok else None

@@ -1,8 +1,9 @@
 """Decides when the node process is started, killed and restarted, and when the daemon exits.
 
-Each node process prepares a message that gives up its leases (exit release). It is sent only after
-the process has exited and VIPs and resources are confirmed released (docs/election.md, G7). The
-next process starts then, or at lease expiry, and stays in LOADING until that confirmation.
+Each node process prepares a message that gives up its leases (exit release). The guardian sends it
+only after the process has exited and VIPs and resources are confirmed released (docs/election.md,
+G7). The next node process is started after that confirmation, or at lease expiry if that comes
+first. It stays in the state LOADING until the confirmation.
 """
 
 from collections import deque
@@ -26,7 +27,7 @@ EXIT_REFUSED: Final = 2
 
 
 class NodeSupervisor:
-    """The state of the node process, and the unsent messages that give up earlier ones' leases."""
+    """Tracks the node process, and the lease releases still to be sent for its predecessors."""
 
     def __init__(self, policy: Policy, now: Instant) -> None:
         self.is_alive = False
@@ -87,7 +88,7 @@ class NodeSupervisor:
         self.is_ignored, self.is_up = True, False
 
     def on_exited(self, now: Instant, code: int) -> None:
-        """Schedule a restart, and queue the dead process's message that gives up its lease."""
+        """Schedule a restart of the node process, and queue the release of its lease."""
         was_steady = self.is_alive and Due(self._started_at, STEADY_NS).is_past(now)
         self.is_alive = self.is_up = self._is_starting = False
         if self._exit_release:
@@ -114,7 +115,10 @@ class NodeSupervisor:
         self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
 
     def on_off(self, now: Instant, *, is_exit_release_allowed: bool) -> list[act.Action]:
-        """Schedule the messages that give up the lease, or drop them if de-escalation failed."""
+        """Schedule the queued lease releases, now that the VIPs are gone.
+
+        If the de-escalation hook failed, drop them instead, so that peers wait for lease expiry.
+        """
         if self._releases_pending and not is_exit_release_allowed:
             self._releases_pending.clear()
             return [
@@ -132,7 +136,7 @@ class NodeSupervisor:
     def poll(
         self, now: Instant, *, is_off: bool, hard: Due | None, is_saving: bool
     ) -> list[act.Action]:
-        """Return the due actions. A restart waits for the VIPs' release, at most until `hard`."""
+        """Return the due actions. A restart waits until the VIPs are gone or `hard` has passed."""
         actions: list[act.Action] = []
         while self._releases_due and self._releases_due[0][0].is_past(now):
             actions.append(act.SendExitRelease(self._releases_due.popleft()[1]))

@@ -115,7 +115,7 @@ def _lease_times(of: Policy) -> tuple[int, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The leader's request to hold the VIPs. Each renewal updates `round` and its send time `s`."""
+    """The leader's request to hold the VIPs. `s` is when its latest heartbeat `round` was sent."""
 
     n: int
     no: int

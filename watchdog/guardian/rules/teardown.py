@@ -1,10 +1,10 @@
 """The order and time limits of teardown: releasing VIPs and resources when leadership ends.
 
-The VIPs are removed (after the hook, with `hook-first`), the de-escalation hook runs within its
-timeout, and all remaining hook processes are killed. The PostgreSQL primary and the services are
-killed at the very start, because the kernel needs time to free their memory. Failed steps are
-retried every RETRY_NS. Teardown is complete only when the VIPs are verified gone and no hook,
-server or service process is alive (docs/election.md, G3-G6). Pure.
+The PostgreSQL primary and the services are killed first, because the kernel needs time to free
+their memory. Then the VIPs are removed and the de-escalation hook runs within its timeout;
+`hook-first` swaps these two steps. Finally all remaining hook processes are killed. Failed steps
+are retried every RETRY_NS. Teardown is complete only when the VIPs are verified gone and no hook,
+server or service process is alive (docs/election.md, G3-G6). This module does no I/O.
 """
 
 from enum import Enum
@@ -28,7 +28,10 @@ class TeardownStep(Enum):
 
 
 class Teardown:
-    """One release of VIPs and resources, for a lease last renewed at `s`. The hook gets `why`."""
+    """The progress of one release of VIPs and resources.
+
+    `s` is when the lease was last renewed. `why` is the reason passed to the de-escalation hook.
+    """
 
     def __init__(
         self,
@@ -73,10 +76,9 @@ class Teardown:
         return self.why == AT_START
 
     def has_failed(self, now: Instant) -> bool:
-        """Return True if an unfinished release must be reported now, just before lease expiry.
+        """Return True if the release must now be reported as failed, as the lease is nearly over.
 
-        At least 100 ms must have passed, because a stalled guardian begins the release already
-        late.
+        The release always gets at least 100 ms, because a stalled guardian may have begun it late.
         """
         is_late = self.off_by.is_past(now) and self._report_from.is_past(now)
         return is_late and not self.has_reported_failure

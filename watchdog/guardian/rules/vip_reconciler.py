@@ -1,9 +1,9 @@
-"""Announces the VIPs, and reconciles the interfaces with the state of the lease.
+"""Announces the VIPs, and keeps the interfaces consistent with the lease. No I/O.
 
-Announcements are repeated, because frames get lost (docs/election.md, G9), and whenever another
-host claims a VIP. The interfaces are checked once a second, because any root process may change
-addresses: a missing VIP is restored and a stray one removed, each with an alarm. A netlink
-notification triggers an extra check, at most five times a second. Pure.
+Each announcement is sent several times, because frames get lost (docs/election.md, G9). A VIP is
+announced again whenever another host announces it. Any root process may change addresses, so the
+interfaces are checked once a second. A missing VIP is restored and a stray one removed, each with
+an alarm. A netlink notification triggers an extra check, at most five times a second.
 """
 
 from typing import Final
@@ -88,7 +88,7 @@ class VipReconciler:
         return [act.RaiseAlarm("vip_left_out", which) if which else over]
 
     def poll(self, now: Instant, *, is_steady: bool) -> list[act.Action]:
-        """Return the due announcements and, unless VIPs are changing hands, interface checks."""
+        """Return the due announcements and interface checks. Checks run only if `is_steady`."""
         actions: list[act.Action] = []
         if self._announce and self._announce.is_past(now):
             actions += self._announce_now(now)

@@ -207,7 +207,7 @@ def open_own(path: str) -> int:
 
 
 def _distrust_reason(status: os.stat_result) -> str:
-    """Return why a file is untrusted, or "". Its directory belongs to the unprivileged user."""
+    """Return why a file may have been written by another user, or "" if it can be trusted."""
     if not stat.S_ISREG(status.st_mode):
         return "it is not a regular file; move it away"
     if status.st_uid != os.geteuid():

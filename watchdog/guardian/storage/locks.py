@@ -1,10 +1,10 @@
 """Locks that allow one guardian per data directory and run directory, and one node process.
 
-An flock lasts as long as its open file. So `guardian.lock` is held while the guardian lives, and
-`node.lock` while the node process or the backup (sentinel) process lives, since both inherit it. If
-only `node.lock` is held, a dead guardian has left processes behind. They are identified by its
-recorded process tag, never by pid or path alone, and killed. Its backup process is still cleaning
-up, and is killed only if it takes too long.
+An flock is held until its last descriptor is closed. So `guardian.lock` is held while the guardian
+lives. The node process and the backup (sentinel) process inherit `node.lock`, so it is held while
+either lives. If only `node.lock` is held, a dead guardian has left processes behind. They are
+identified by the tag that it recorded, never by pid or path alone, and are killed. Its backup
+process may still be cleaning up, and is killed only if it takes too long.
 """
 
 import contextlib

@@ -1,7 +1,8 @@
-"""Read-only memfds that pass the configuration and the cluster key to less privileged processes.
+"""Sealed memfds that pass the configuration and the cluster key to less privileged processes.
 
-Without the seals, one process could modify the data that the next one reads. Only the service
-manager and the reload reader, which run as root, get the passwords of services and fence agent.
+The seals make them read-only, so one process cannot modify the data that another reads. Only two
+root processes get the passwords of services and fence agent: the service manager, and the process
+that reads the configuration file for a reload.
 """
 
 import fcntl
@@ -24,7 +25,10 @@ def sealed(name: str, data: bytes) -> int:
 
 
 class SealedPlan(NamedTuple):
-    """Memfds of the configuration with and without passwords; identical if it has no parameters."""
+    """Two memfds of the configuration: `whole` includes passwords, and `public` omits them.
+
+    They are the same descriptor if neither services nor fencing are configured.
+    """
 
     whole: int
     public: int

@@ -87,7 +87,7 @@ class Agent:
         return await self._act("monitor", monitor)
 
     async def processes(self) -> ServiceProcesses:
-        """Return the service's main pid and its unit's cgroup, even before the unit starts."""
+        """Return the service's main pid, and the cgroup in which its unit runs or will run."""
         properties: dict[str, str] = {}
         if self.unit:
             call = systemctl("show", self.unit, self.service.monitors[0].timeout_ms)
@@ -116,9 +116,9 @@ class Agent:
 
 
 def unit_of(service: ServicePlan) -> str:
-    """Return the systemd unit that runs the service, or "".
+    """Return the systemd unit that runs the service; "" if there is none.
 
-    Under systemd, an init script that uses Debian's init functions delegates to a unit.
+    An init script can have a unit too: Debian's init functions delegate to systemd.
     """
     if service.kind == "systemd":
         return service.target
@@ -132,7 +132,7 @@ def unit_of(service: ServicePlan) -> str:
 
 
 def _provide_tools(directory: Path) -> None:
-    """Create symlinks from Pacemaker's tool names to the stub; /run may be mounted noexec."""
+    """Symlink Pacemaker's tool names to quorumdog's stub; a copy would fail on a noexec /run."""
     with contextlib.suppress(OSError):  # only root can create it, and few agents need it
         OCF_STATE.mkdir()
         OCF_STATE.chmod(0o1755)

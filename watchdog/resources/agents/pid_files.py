@@ -1,7 +1,7 @@
 """Locates and reads the pid file of a service.
 
-The pid may later be killed as root. It is therefore accepted only if the process is older than the
-file, and if the file's owner would be allowed to kill it too.
+quorumdog may later kill the process as root. A pid is therefore accepted only if its process is
+older than the file, and if the file's owner would also be allowed to kill that process.
 """
 
 import os
@@ -58,7 +58,7 @@ def pid_in(file: str) -> int:
 
 
 def text_of(file: str) -> str:
-    """Return the beginning of a file; "" if it cannot be read. A FIFO does not block."""
+    """Return the beginning of a file, without blocking on a FIFO; "" if it cannot be read."""
     try:
         descriptor = os.open(file, os.O_RDONLY | os.O_NONBLOCK)
         try:

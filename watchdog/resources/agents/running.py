@@ -1,9 +1,9 @@
-"""Runs an agent call with a timeout and a limit on the captured output.
+"""Runs an agent command with a timeout and a limit on the captured output.
 
-A call is complete when its first process exits. Daemons that it started keep running, and their
-output goes to `cat`, because a closed pipe would kill them. A call that times out or is cancelled
-is killed with its process group. Killed processes are not waited for, since they may hang in the
-kernel.
+A call is complete when the command's own process exits. Any daemons that it started keep running. A
+`cat` process drains their output, because writing to a closed pipe would kill them. On a timeout or
+a cancellation, the command's process group is killed. Killed processes are not waited for, since
+they may hang in the kernel.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ TAIL_MAX: Final = 16 << 10
 async def run(call: AgentCall, cgroup: str = "", readers: str = "") -> CallExit:
     """Run an agent command with its timeout, in the cgroup directory `cgroup` if one is given.
 
-    `readers` is the cgroup for the `cat` that drains the output of the call's daemons.
+    If the command leaves daemons running, a `cat` in the cgroup `readers` drains their output.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -82,7 +82,7 @@ def _discard_output(cgroup: str, pipe: int) -> None:
 
 
 def _reset_child(cgroup: str) -> None:
-    """In the child: drop the daemon's priority, OOM protection and signal setup; enter `cgroup`."""
+    """Reset the priority, OOM score and signals of a forked child, and move it into `cgroup`."""
     with contextlib.suppress(OSError):
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
         os.setpriority(os.PRIO_PROCESS, 0, 0)

@@ -1,9 +1,9 @@
-"""Interprets scripts that report their `status` as text, as Heartbeat's did. No I/O.
+"""Interprets the `status` output of scripts that follow Heartbeat's convention. No I/O.
 
-Such a script prints "OK" or "running" only if the service runs, and always exits with 0. Other
-scripts exit with 0 and print nothing if the service runs. So exit code 0 without those words means
-"stopped" only if the script is known to print them, and has never reported "stopped" through its
-exit code. In case of doubt, the service counts as running.
+Such a script always exits with 0, and prints "OK" or "running" only if the service runs. Other
+scripts exit with 0 and print nothing if the service runs. Exit code 0 without those words is
+therefore ambiguous. It means "stopped" only if the script is known to print the words, and has
+never reported "stopped" through its exit code. In case of doubt, the service counts as running.
 """
 
 import re

@@ -47,8 +47,8 @@ class AdminRequests:
     def progress(self) -> str:
         """The current job's progress, or why the last job failed; "" after a success.
 
-        The run directory belongs to the node's user, who must not be able to read the keeper's
-        files through a link in it.
+        The text comes from a file in the run directory, which another user owns. Links are ignored,
+        or that user could use one to read this process's files.
         """
         try:
             with open(self._report, "rb", opener=_without_following) as file:

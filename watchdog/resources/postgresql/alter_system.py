@@ -53,10 +53,11 @@ async def apply(session: PgSession, values: Mapping[str, str | None]) -> None:
 
 
 async def _apply_unlogged(session: PgSession, values: Mapping[str, str | None]) -> None:
-    """Apply settings that contain a secret, with `log_min_messages = fatal` for one reload.
+    """Apply settings that contain a secret, without the server logging their new values.
 
-    Unlike a password, `sslpassword` cannot be moved to a file. The server applies the lines in
-    order, and `fatal` ranks above its "parameter changed" message.
+    This is needed for `sslpassword`, which cannot be moved to a password file. For one reload,
+    `log_min_messages = fatal` is written ahead of the settings. The server applies the lines in
+    order, so its "parameter changed" messages are suppressed.
     """
     present = await stored_values(session)
     saved = present.get(SAVED_LOG_LEVEL, present.get(LOG_LEVEL, ""))

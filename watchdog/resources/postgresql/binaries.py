@@ -21,10 +21,10 @@ def major_version(data: Path) -> str:
 
 
 def last_start(data: Path, uid: int) -> list[str]:
-    """Return the command line of the last start; empty if it is unknown.
+    """Return the command line of the server's last start; empty if it is unknown.
 
-    The command line determines programs that will run as `uid`, so only a file of that user is
-    trusted.
+    `postmaster.opts` is trusted only if `uid` owns it, because the file determines which programs
+    will run as that user.
     """
     try:
         descriptor = os.open(data / LAST_START, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
@@ -37,7 +37,7 @@ def last_start(data: Path, uid: int) -> list[str]:
 
 
 def directory(version: str, *executables: str) -> Path:
-    """Return PostgreSQL's bin directory: that of one of `executables`, else a packaged one."""
+    """Return PostgreSQL's bin directory, trying the directories of `executables` first."""
     paths = [Path(name).parent for name in executables if name.startswith("/")]
     paths += [Path(path.format(version)) for path in PACKAGED]
     paths += [Path(found).resolve().parent for found in [shutil.which("postgres")] if found]
@@ -50,7 +50,7 @@ def directory(version: str, *executables: str) -> Path:
 
 
 def installed(data: Path) -> set[str]:
-    """Return the server's executables whose names begin with "p". Raises OSError, ValueError."""
+    """Return the `p*` programs in the server's bin directory. Raises OSError, ValueError."""
     version, started = major_version(data), last_start(data, data.stat().st_uid)[:1]
     try:
         path = directory(version, *started)

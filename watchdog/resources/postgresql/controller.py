@@ -60,7 +60,7 @@ class ServerController:
         return self._progress or self._admin.progress
 
     async def allow_vips(self, epoch: int) -> None:
-        """Let the privileged guardian process add the VIPs, held back during a promotion."""
+        """Tell the privileged guardian process to stop holding back the VIPs for a promotion."""
         await self._registration.allow_vips(epoch)
 
     async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:

@@ -21,7 +21,7 @@ _history_name: Final = re.compile(r"[0-9A-F]{8}")
 
 
 def backup_label_id(data: Path) -> str:
-    """Return an ID of the `backup_label` file that a restored copy does not share; "" if absent."""
+    """Return the inode and ctime of `backup_label`, which differ in a copy; "" if it is absent."""
     try:
         status = (data / BACKUP_LABEL).stat()
     except FileNotFoundError:
@@ -119,11 +119,11 @@ def _credentials(uid: int) -> dict[str, Any]:
 def timeline_at(data: Path, position: int, segment_size: int, lowest: int) -> int:
     """Return the timeline of the WAL that ends at `position`. Raises OSError.
 
-    `lowest` is the timeline in pg_control. A history file alone proves nothing: a standby also
-    fetches those of timelines that it cannot follow.
+    `lowest` is the timeline in pg_control. A later timeline counts only if pg_wal has its segment,
+    because a standby also fetches the history files of timelines that it cannot follow.
 
-    The file names in pg_wal are used because no SQL function reports the timeline once the WAL
-    receiver has exited, and `IDENTIFY_SYSTEM` would need a replication entry in pg_hba.conf.
+    The server cannot be asked instead: no SQL function reports the timeline once the WAL receiver
+    has exited, and `IDENTIFY_SYSTEM` would need a replication entry in pg_hba.conf.
     """
     directory = data / "pg_wal"
     segment = (position - 1) // segment_size

@@ -64,7 +64,7 @@ class Controller(Protocol):
         """Run `action`. Raises OSError, PgRefusedError, PgProtocolError or ValueError."""
 
     async def allow_vips(self, epoch: int) -> None:
-        """Let the privileged guardian process add the VIPs, held back during a promotion."""
+        """Tell the privileged guardian process to stop holding back the VIPs for a promotion."""
 
     @property
     def progress(self) -> str:
@@ -237,7 +237,7 @@ class Keeper:
             self._on_change()
 
     async def _execute(self, controller: Controller, action: Action) -> bool:
-        """Run `action`, poll the server, and record both results. Return True on success."""
+        """Run `action`, then poll the server and record the outcome. Return True on success."""
         before, result, failure = self._validator.cluster, None, ""
 
         def is_wanted() -> bool:

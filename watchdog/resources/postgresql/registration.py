@@ -1,7 +1,7 @@
 """Registers the server with the guardian process, which kills a primary when the lease expires.
 
-The guardian must know a primary before the VIPs may be added. So every poll of a primary includes
-its registration, and fails if the guardian does not reply.
+A primary must be registered before the VIPs may be added. So every poll that finds a primary also
+registers it, and the poll fails if the guardian does not reply.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ class PostmasterRegistration:
     """Reports changes of the postmaster's pid and role to the privileged guardian process."""
 
     def __init__(self, guard: GuardianClient, *, may_be_promoting: bool = False) -> None:
-        """`may_be_promoting`: a previous manager process may have called `pg_promote()`."""
+        """Set `may_be_promoting` if an earlier process may have called `pg_promote()`."""
         self._may_be_promoting = may_be_promoting
         self._lock = asyncio.Lock()
         self._guard = guard
@@ -32,14 +32,17 @@ class PostmasterRegistration:
     async def register(self, pid: int, *, is_primary: bool) -> None:
         """Send the postmaster's pid and role to the guardian process. Raises OSError.
 
-        A postmaster that was registered as a primary stays one until it exits.
+        Once a postmaster is registered as a primary, it counts as a primary until it exits.
         """
         async with self._lock:
             await self._register(pid, is_primary=is_primary or self._may_be_promoting)
             self._may_be_promoting = False
 
     async def may_promote(self, epoch: int) -> bool:
-        """Ask to hold back the VIPs; True once lease expiry is sure to kill the server."""
+        """Ask the privileged guardian process to hold back the VIPs for a promotion.
+
+        Return True once the guardian guarantees to kill the server when the lease expires.
+        """
         return not await self._guard.ask(PromotionWanted(0, epoch))
 
     async def allow_vips(self, epoch: int) -> None:
@@ -86,9 +89,9 @@ def has_own_cgroup(postmaster: int) -> bool:
 
 
 def _belongs(pid: int, postmaster: int, found: Mapping[int, procfs.ProcStat]) -> bool:
-    """Return True if `pid` is the postmaster, one of its children, or their descendant.
+    """Return True if `pid` is the postmaster or one of its descendants.
 
-    Each child leads its own session, which identifies descendants whose parent has exited.
+    Each child of the postmaster is a session leader, so the session ID also identifies orphans.
     """
     if pid == postmaster or found[pid].parent == postmaster:
         return True

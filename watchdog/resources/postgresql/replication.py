@@ -1,8 +1,8 @@
 """Configures from which server the local standby streams WAL.
 
-All changes of the server's settings and slots go through one lock, and are decided on a state that
-was read under it. So a background task cannot undo a `disconnect`. Nothing that holds the lock
-waits for DNS or for another machine.
+One lock protects the server's settings and slots. Every change reads the state and writes the new
+one while holding the lock, so a background task cannot undo a `disconnect`. The lock is never held
+while waiting for DNS or for another machine.
 """
 
 import asyncio
@@ -98,7 +98,10 @@ class Replication:
             await alter_system.apply(session, values)
 
     async def set_apply_delay(self, session: PgSession, value: str) -> None:
-        """Suspend `recovery_min_apply_delay`, or restore it unless an operator has changed it."""
+        """Suspend `recovery_min_apply_delay` if `value` is "0"; otherwise restore `value`.
+
+        Nothing is restored if an operator has changed the setting in the meantime.
+        """
         if value == NO_DELAY:
             await self.configure(session, {APPLY_DELAY: SUSPENDED})
         elif (await alter_system.stored_values(session)).get(APPLY_DELAY) == SUSPENDED:
@@ -131,7 +134,7 @@ class Replication:
             await alter_system.apply(session, {name: wanted.settings[name] for name in changed})
 
     def upstream(self, local: LocalState) -> str | None:
-        """Return the primary's node; None if there is none or this server must not reconnect."""
+        """Return the node to stream from; None if there is no primary or streaming is barred."""
         is_disconnected = topology.route_of(local.conninfo).host == conninfo.STOPPED
         if not local.is_standby or is_disconnected or local.started_at == self._frozen_start:
             return None

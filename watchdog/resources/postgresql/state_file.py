@@ -1,6 +1,6 @@
-"""The PostgreSQL manager's state file, which is crash-safe by alternating between two copies.
+"""The PostgreSQL manager's state file. Writes alternate between two copies to survive a crash.
 
-The guardian opens the file, because the keeper has no access to quorumdog's data directory.
+The privileged guardian process opens the file, because the manager cannot access `data_dir`.
 """
 
 import json

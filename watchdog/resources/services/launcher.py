@@ -1,8 +1,9 @@
 """Starts quorumdog's service manager process (the runner) in a separate systemd unit.
 
-Inside the daemon's unit, agents could not open devices, and their mounts would be private. This
-process stays in that unit as the guardian's child, and passes its file descriptors to the runner
-over a socket in the run directory. When either process exits, so does the other.
+Inside quorumdog's own unit, agents could not open devices, and their mounts would be private. The
+launcher stays in that unit as a child of the guardian process. It passes its file descriptors to
+the runner over a socket in the run directory. If the launcher or the runner exits, so does the
+other.
 """
 
 import os

@@ -132,7 +132,7 @@ class ServiceRunner:
         self._changed.clear()
 
     def _observe(self) -> None:
-        """Pass the election state to the planner, with epoch 0 if the lease has since ended."""
+        """Pass the election state to the planner; its epoch is 0 if the lease has ended."""
         configured = {x.name: x.address for x in self._node.file_members if not x.is_witness}
         election = self._election._replace(servers=self._addresses, configured=configured)
         if not self._groups.is_permitted(election.epoch):
@@ -155,7 +155,7 @@ class ServiceRunner:
         self._may_save.set()
 
     def _sync_task(self, key: str, wanted: object, work: Callable[[Any], Work]) -> None:
-        """Ensure that the task under `key` runs `work(wanted)`; first cancel an outdated one."""
+        """Ensure that the task named `key` runs `work(wanted)`, cancelling any outdated task."""
         known, task = self._running.get(key, (None, None))
         if known is wanted:
             return

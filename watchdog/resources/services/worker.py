@@ -86,7 +86,7 @@ class ServiceWorker:
             return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
 
     def has_emptied(self) -> bool:
-        """Return True, once, when a service without a known main pid has no process left."""
+        """Return True if a service without a known main pid has newly lost its last process."""
         if not self._had_processes or self.pid or self._has_processes():
             return False
         self._had_processes = False
@@ -176,7 +176,7 @@ class ServiceWorker:
         return result.state, ""
 
     async def _bind_to_lease(self, epoch: int) -> str:
-        """Register the cgroups to kill when the lease expires. Return the one for the action."""
+        """Register the cgroups to kill at lease expiry; return the cgroup to run the agent in."""
         plan, groups = self._plan, self._groups
         if self.agent.unit:
             await self._units.bind(self.agent.unit, self._plan)
@@ -228,7 +228,7 @@ class ServiceWorker:
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
 
     async def _poll(self, is_reached: Callable[[AgentResult], bool], until_ms: int) -> AgentResult:
-        """Repeat the monitor until `is_reached` or `until_ms`; stop early if no process runs."""
+        """Monitor until `is_reached` is true, `until_ms` passes, or the service has no process."""
         soon_ms, pause_s = clock.now_ms() + SETTLE_MS, PAUSE_MIN_S
         while not is_reached(result := await self._monitor()):
             is_alive = result.ok or self._has_processes() or is_populated(self._readers)
@@ -244,7 +244,10 @@ class ServiceWorker:
         return any(map(is_populated, self._groups.all_of(self._plan.name)))
 
     def _is_killable(self) -> bool:
-        """Return True if a cgroup kill reaches the main process or, if that is unknown, any."""
+        """Return True if killing the service's cgroups would kill its main process.
+
+        If the main process is unknown, any process in those cgroups counts.
+        """
         if self._plan.beyond_kill:
             return False
         if not self.pid:
@@ -288,7 +291,10 @@ class ServiceWorker:
             _move_tree(pid, self._start_cgroup)
 
     async def _watch(self, pid: int) -> None:
-        """Report the main process's exit, unless the pid file has a new pid (nginx upgrades)."""
+        """Wait for the main process to exit, and report the exit.
+
+        If the pid file names a new process, as after an nginx upgrade, watch that one instead.
+        """
         while True:
             await _wait_for_exit(pid)
             new_pid, cgroup = await self.agent.processes() if self._plan.pid_file else (0, "")
@@ -317,9 +323,9 @@ def cgroup_of(pid: int) -> str:
 
 
 def _move_tree(pid: int, cgroup: str) -> None:
-    """Move a process that left its cgroup (through `su`, for example) back, with its descendants.
+    """Move a process and its descendants back into `cgroup`, which `su` may have made them leave.
 
-    Each is moved before its children are listed, so that no new child is missed. Raises OSError.
+    A process is moved before its children are listed, so no new child is missed. Raises OSError.
     """
     generation = {pid}
     while generation:
@@ -337,9 +343,10 @@ def _is_inside(path: str, cgroups: list[str]) -> bool:
 
 
 def _has_stopped(stop: AgentResult, found: AgentResult, *, needs_proof: bool) -> bool:
-    """Return True if the results of `stop` and of the following monitor show a stopped service.
+    """Return True if the results of `stop` and of the next monitor show a stopped service.
 
-    With `needs_proof`, a failed monitor is not enough, nor is "not installed" after a failed stop.
+    With `needs_proof`, the monitor (`found`) must report "stopped" and not just fail. If the stop
+    has failed, "not installed" is not accepted either.
     """
     if needs_proof:
         return found.state == "stopped" and (stop.ok or not found.is_hard)

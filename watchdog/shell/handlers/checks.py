@@ -1,8 +1,8 @@
 """Handles `check set --all` and `check reset --all` on the requesting node and on its peers.
 
-A peer can do no more than `check set` and `check reset` can: its request is validated by the
-control socket's parser and then by the health-check process, and is never forwarded. Peers that run
-an earlier version are skipped, because they close the connection on an unknown message.
+A peer's request is validated like a local one, by the control socket's parser and then by the
+health-check process. It can therefore only set or reset a check, and it is never forwarded. Peers
+that run an earlier version are skipped, because they close the connection on an unknown message.
 """
 
 import asyncio

@@ -1,8 +1,9 @@
 """Handles control socket requests, answering queries and passing commands to the election core.
 
-Any client that can open the socket may read. `report_uids` may also report nodes as dead or alive,
-and `admin_uids` may make changes. Root and the daemon's user may do everything. A command waits for
-the core's reply; the IPC server limits that wait, so a disconnected client holds no resources.
+Any client that can open the socket may query. Users in `report_uids` may also report nodes as dead
+or alive, and users in `admin_uids` may make changes. Root and the daemon's user may do everything.
+The IPC server limits how long a command waits for the core's reply, so a disconnected client holds
+no resources.
 """
 
 import asyncio

@@ -1,9 +1,9 @@
-"""Tracks the clients that report nodes as alive or dead, and forwards these verdicts to the core.
+"""Receives clients' verdicts that a node is alive or dead, and passes them to the election core.
 
-Each registered client is a separate source. Its verdicts become unknown when it disconnects, or
-`valid_ms` after its last report. Verdicts sent with `inform` share one source and do not expire.
-The election core combines the sources (docs/election.md, "Verdicts"). Requests to the built-in
-health-check process (lifecheck) and to the PostgreSQL and service managers also pass through here.
+Each registered client is a separate source of verdicts. Its verdicts become unknown when it
+disconnects, or `valid_ms` after its last report. Verdicts from `quorumdog inform` count as one
+source and do not expire. The core combines the sources (docs/election.md, "Verdicts"). This module
+also forwards requests to the health-check process and to the PostgreSQL and service managers.
 """
 
 import asyncio
@@ -128,8 +128,8 @@ class HealthRegistry:
     def register(self, client: Client, request: Register, channel: Channel) -> str:
         """Register a client that may report node health; return the name that labels its reports.
 
-        The built-in health-check process and the resource managers have fixed names. The newest
-        client of such a name replaces the earlier one, provided that it runs as the right user.
+        The built-in health-check process and the resource managers have fixed names. A client that
+        registers with such a name replaces the previous one, provided it runs as the right user.
         """
         is_ours = client.uid in (0, os.geteuid())
         is_builtin = is_ours and request.native and request.name == LIFECHECK
@@ -281,7 +281,7 @@ class HealthRegistry:
         source.timer = loop.call_later(valid_ms / 1000, self._withdraw, source, why)
 
     def inform(self, client: Client, inform: Inform) -> Reply:
-        """Record one node as dead or alive. A registered client's report ends on disconnect."""
+        """Record a node as dead or alive; if the client is registered, until it disconnects."""
         if inform.node not in self._names:
             return bad(f"no node is called {inform.node}; the nodes are: {', '.join(self._names)}")
         if self._inbox.is_crowded:

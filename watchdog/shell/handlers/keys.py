@@ -1,9 +1,10 @@
 """Carries out the rotation of the cluster's shared key (authkey).
 
-Each stage is first stored, then applied to TLS, UDP and the lease release sent after a crash, and
-only then announced to the peers. Connections are not reopened for a new key: a peer proves on its
-existing connection that it has the key. When a key is retired, every connection without such a
-proof is closed. Key messages never reach the core, so they appear in no recording.
+Each stage of a rotation is first stored on disk, then applied, and only then announced to the
+peers. The keys protect TLS, UDP, and the message that gives up the lease after a crash. A peer
+proves on its existing connection that it has a new key, so connections are not reopened. When a key
+is retired, every connection without such a proof is closed. Key messages never reach the election
+core, so `run --record` never records them.
 """
 
 import asyncio

@@ -1,8 +1,8 @@
-"""Computes the member list that a `quorumdog node` command requests, and its [nodes] lines.
+"""Computes the member list after a `quorumdog node` command, and the matching [nodes] lines.
 
-A configuration file with those lines must yield exactly the same member entries. A stored list has
-only effective weights, and this node's file may be outdated, so the tie-breaker is inferred from
-the weights: it is the only member with an odd weight. This module does no I/O.
+A configuration file with those lines must yield exactly the same member list. The stored list does
+not name the tie-breaker node, and this node's configuration file may be outdated. The tie-breaker
+is therefore identified as the only member with an odd weight. This module does no I/O.
 """
 
 import ipaddress
@@ -55,7 +55,7 @@ class MemberTable:
 
 
 def table_of(seats: Seats, plan: Plan) -> MemberTable:
-    """Convert stored members to configured form; one without a vote gets the file's weight."""
+    """Convert stored members to configuration form. A non-voter gets its configured weight."""
     configured = {member.name: member.weight for member in in_file(plan)}
     least = min(entry.weight for entry in seats if entry.weight)
     weights = {entry.name: entry.weight or configured.get(entry.name, least) for entry in seats}

@@ -35,7 +35,7 @@ def events_of(manager: str, own: NodeHealth) -> list[Event]:
 
 
 class ResourceRegistry:
-    """The latest data from this node's PostgreSQL and service managers; no reload adds one."""
+    """Holds the latest data from this node's PostgreSQL manager and service manager."""
 
     def __init__(self, node: NodePlan, inbox: Inbox) -> None:
         self._node = node
@@ -104,7 +104,7 @@ class ResourceRegistry:
             self._keeper_timer = loop.call_later(within_s, self._publish_missing_keeper)
 
     def _publish_missing_keeper(self) -> None:
-        """Tell the peers that the PostgreSQL manager is down, by amending its last state."""
+        """Republish the PostgreSQL manager's last state to the peers, marking the manager down."""
         cause = "the keeper process is not running or hangs"
         remedy = "see quorumdog's log on that node, or restart quorumdog there"
         self.problems = [NodeProblem(self._node.name, "keeper_down", cause, remedy)]

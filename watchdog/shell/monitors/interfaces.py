@@ -62,8 +62,6 @@ _SIZES: Final[dict[int, int]] = {
 
 
 class _AddressEntry(NamedTuple):
-    """One address on an interface; it may occur again with another prefix length or peer."""
-
     interface: int
     address: str
     prefix: int

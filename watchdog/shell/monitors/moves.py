@@ -1,6 +1,6 @@
 """Tracks the last change of coordinator, with its time and reason, for `status`.
 
-The reason comes from the former coordinator's message that gave up the lease. Without one, this
+The former coordinator sends the reason when it gives up its lease. If no such message arrived, this
 node only knows that the former coordinator became unreachable.
 """
 

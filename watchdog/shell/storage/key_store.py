@@ -1,9 +1,9 @@
-"""Stores this node's rotated keys. The file is created by the first rotation.
+"""Stores this node's rotated keys in a file that the first key rotation creates.
 
-The daemon cannot write `authkey_file`, so newer keys are kept in the data directory and override an
-older key in that file. If `authkey_file` holds a key that is not among the stored keys, it was
-replaced manually, and only that key is used. A thread does the slow work of writing and
-fingerprinting.
+The daemon cannot write `authkey_file`, so it keeps newer keys in the data directory. They override
+an older key in `authkey_file`. However, a key in `authkey_file` that is not among the stored keys
+must have been put there manually, and then only that key is used. A thread does the slow work of
+writing and fingerprinting.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from watchdog.wire import authkey, keyring
 
 
 class KeyStore:
-    """This node's current and former authkeys on disk. Refuses to load a retired configured key."""
+    """Stores this node's current and former keys, and rejects a configured key that is retired."""
 
     def __init__(self, plan: Plan, configured: Secret) -> None:
         self.path = Path(plan.node.data_dir, keyring.FILE_NAME)

@@ -1,7 +1,7 @@
-"""Reads and writes this node's election state file, which alternates between two copies.
+"""Reads and writes this node's election state file, which holds two alternately written copies.
 
-A damaged file is treated as lost state and repaired. A file that belongs to another user or cluster
-is rejected (docs/election.md, "Persistent state").
+If the file is damaged, the state counts as lost and the file is repaired. A file that belongs to
+another user or cluster is rejected (docs/election.md, "Persistent state").
 """
 
 import asyncio

@@ -234,7 +234,7 @@ class Connection(asyncio.BufferedProtocol):
         self._owner.authenticated(self, name)
 
     def _limit_frame(self) -> None:
-        """Run the frame timeout while a frame is incomplete, even if bytes keep trickling in."""
+        """Keep a timeout running while a frame is incomplete; more bytes do not restart it."""
         if not self._splitter.pending:
             self._set_timer(0, CloseReason(""))
         elif self._timer is None:

@@ -31,8 +31,8 @@ class PacketLoss:
 
     No extra packets are needed: datagrams are numbered, and each acknowledges the highest number
     that its sender has received. A gap in the peer's numbers is an incoming loss. An outgoing
-    datagram counts as lost if a later one was acknowledged instead, unless both were sent within
-    one round trip, because one reply may then cover both.
+    datagram counts as lost if the peer's acknowledgements skip it. The exception is a datagram sent
+    within one round trip of the acknowledged one, because one reply may cover both.
     """
 
     __slots__ = (
@@ -216,7 +216,10 @@ class DatagramPaths:
         self._derive(path, inc)
 
     def rekey(self, authkeys: tuple[Secret, ...]) -> None:
-        """Encrypt with the first key and decrypt with any; counters go on, so no nonce repeats."""
+        """Switch to `authkeys`: encrypt with the first key, and decrypt with any of them.
+
+        The sequence numbers are not reset, so no nonce is reused.
+        """
         self._authkeys = authkeys
         for path in self._paths.values():
             if path.session is not None and path.inc is not None:

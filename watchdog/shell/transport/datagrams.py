@@ -1,9 +1,9 @@
-"""The node's UDP port, which carries election messages and the lease releases of dead processes.
+"""The node's UDP port, which carries election messages and lease releases.
 
-An election datagram is accepted if it was encrypted by the peer process that last identified itself
-over TLS, and is neither a replay nor a duplicate. A release that a peer's privileged process sends
-for its dead node process is accepted if it authenticates. Everything else is counted and never
-answered. The cheap checks (size, version, session, number) precede decryption. After too many
+An election datagram must be encrypted by the peer process that last identified itself over TLS, and
+must be neither a replay nor a duplicate. A lease release is sent by a peer's privileged process
+after its node process has died, and only needs to be authentic. Other datagrams are counted and
+never answered. The cheap checks (size, version, session, number) precede decryption. After too many
 invalid datagrams, reading pauses briefly.
 """
 

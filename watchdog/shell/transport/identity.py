@@ -107,7 +107,7 @@ def from_authkey(
 
 
 def rekeyed(identity: Identity, authkeys: Sequence[Secret], cluster_id: bytes) -> Identity:
-    """Return `identity` with its certificate signed by the first authkey, trusting every key."""
+    """Return `identity` re-signed with the first of `authkeys`, and trusting all of them."""
     assert identity.leaf is not None
     server, client = _derived_contexts(identity.leaf, authkeys, cluster_id)
     return replace(identity, server_context=server, client_context=client)
@@ -208,7 +208,7 @@ def _read(path: Path) -> bytes:
 
 
 def _mint_ca(key: Ed25519PrivateKey) -> x509.Certificate:
-    """Build the CA certificate. Only its key and subject matter; they match on every node."""
+    """Build the CA certificate. TLS relies only on its key and subject, which all nodes share."""
     name = _name("quorumdog ca")
     return (
         x509.CertificateBuilder()

@@ -1,14 +1,14 @@
 """The connections to one peer, and the backoff for redialling it.
 
 At most one connection is `current` and carries messages. `pending` connections, at most one per
-direction, have completed TLS and are waiting for the peer's first message. While there is neither,
-`idle` is set and the peer is dialled.
+direction, have completed TLS and are waiting for the peer's first message. While the peer has no
+connection of either kind, `idle` is set and the peer is dialled.
 
-`arbitrate` chooses between two connections. Both sides use the same facts (the peer process's ID,
+`arbitrate` chooses between two connections. Both nodes use the same facts (the peer process's ID,
 and which node opened the connection), so they keep the same one without negotiating. A restarted
-peer's connection supersedes every connection of its old process. If two connections were opened
-simultaneously, the one opened by the node with the lower name is kept. If one arrived much later,
-the peer has lost the earlier one, so the later one is kept.
+peer's connection supersedes every connection of its old process. Of two simultaneous connections,
+the one opened by the node with the lower name is kept. A connection that is opened much later
+replaces the earlier one, which the peer must have lost.
 """
 
 import asyncio
@@ -62,7 +62,7 @@ class Contender:
 def arbitrate(
     newcomer: Contender, current: Contender | None, replaced: Container[bytes]
 ) -> ArbitrationResult:
-    """Choose between a peer's new and current connection; `replaced` has its old process IDs."""
+    """Choose a peer's new or current connection. `replaced` has its earlier processes' IDs."""
     if newcomer.inc in replaced:
         return ArbitrationResult.OLD_PROCESS
     if current is None:

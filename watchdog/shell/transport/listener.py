@@ -31,9 +31,9 @@ _IPV6_FREEBIND: Final = 78
 class HandshakeLimiter:
     """Counts and limits incoming connections that have not completed their TLS handshake.
 
-    Member addresses have reserved slots, so that other hosts cannot lock out a member. An address
-    may be spoofed or shared (a cluster on loopback), but even then this node's outgoing connection
-    to the peer succeeds, and one direction is enough.
+    Member addresses have reserved slots, so that other hosts cannot lock out a member. A spoofed or
+    shared address (as on loopback) can still use up a member's slots. This node's own outgoing
+    connection to that member then still succeeds, and one connection is enough.
     """
 
     def __init__(self, members: Collection[str]) -> None:

@@ -1,10 +1,10 @@
 """Maintains one TLS connection to each peer, dialling and accepting as needed.
 
-Both sides dial and accept, and one connection is kept. The core receives LinkOpened after the
-handshake, then the peer's messages, and finally one LinkClosed. The first frame in each direction
-is the node's status message (HELLO). A certificate must name the member configured at the
-connection's address; otherwise it is rejected, even if signed with the right key. Once the member
-list is stored, a rejected node is sent one HELLO, from which it learns that it is not a member.
+Both nodes dial and accept, and one connection is kept. The election core receives LinkOpened after
+the handshake, then the peer's messages, and finally one LinkClosed. The first frame in each
+direction is the node's status message (HELLO). A peer's certificate must name the member that is
+configured at the peer's address; a valid signature is not enough. If this node has stored a member
+list, it sends a rejected node one HELLO, which shows that node that it is not a member.
 """
 
 import asyncio

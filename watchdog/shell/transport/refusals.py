@@ -60,7 +60,7 @@ class RefusalCounter:
     def record(
         self, kind: RefusalKind, address: str, detail: str, *, is_expected: bool = False
     ) -> None:
-        """Count a refusal. If `is_expected`, it is not logged but counted in the next log line."""
+        """Count a refusal and log it. An expected refusal only adds to the next logged count."""
         tally = self._tallies.setdefault(kind, _Tally())
         now_ns = self._now_ns()
         tally.count += 1

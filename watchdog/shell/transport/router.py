@@ -1,8 +1,8 @@
 """Sends messages to peers over UDP, TCP or both, depending on whether UDP is getting through.
 
-A message is encoded once for all peers and both transports. Each peer has its own sequence number,
-which is the same in both copies. A message that cannot be sent over UDP (too long, buffer full, no
-route) is sent over TCP.
+A message is encoded once for all peers and both transports. Messages are numbered per peer, and the
+UDP and TCP copies of a message have the same number. A message that cannot be sent over UDP (too
+long, buffer full, no route) is sent over TCP.
 """
 
 from collections.abc import Callable

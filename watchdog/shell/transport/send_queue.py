@@ -1,9 +1,9 @@
 """The queue of frames waiting for a slow peer, in which newer frames replace outdated ones.
 
-Only the latest heartbeat and the latest heartbeat acknowledgement matter, so each removes an unsent
-older one and is appended. A newer status message (HELLO) replaces the older one in place, because
-it must be the first frame. If the queue exceeds its limit, the peer is not reading and the
-connection is closed.
+A new heartbeat is appended to the queue, and any older heartbeat is removed. The same applies to
+heartbeat acknowledgements. A new status message (HELLO) takes the position of the older one,
+because HELLO must be the first frame. If the queue exceeds its limit, the peer is not reading and
+the connection is closed.
 """
 
 from enum import Enum

@@ -1,8 +1,9 @@
 """The bounded priority queue of jobs for the thread that updates the nftables VIP filter.
 
-The order is: delete the tables, block traffic, renew the lease, permit a renewal, update the VIPs,
-check. A newer renewal replaces a queued one. Blocking refuses all queued renewals and permits, so
-that none can unblock the VIPs afterwards. The caller holds the lock.
+The jobs, most urgent first: delete the tables, block traffic, renew the lease, add the entry that
+permits a renewal (ticket), update the VIPs, check the tables. A newer renewal replaces a queued
+one. A job that blocks traffic cancels all queued renewals and tickets, so that none of them can
+unblock the VIPs afterwards. The caller must do the locking.
 """
 
 from collections import deque

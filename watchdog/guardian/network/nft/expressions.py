@@ -48,9 +48,9 @@ def is_to_this_machine() -> bytes:
 
 
 def unless_in(name: str) -> bytes:
-    """Match all packets while the nftables set `name` lacks the key 0, which marks a lease.
+    """Match all packets while the nftables set `name` lacks the key 0, which represents the lease.
 
-    The key is the packet mark with all bits cleared: a constant that `nft` can list and reload.
+    The constant key is computed as the packet mark AND 0, a form that `nft` can list and reload.
     """
     mark = _expression("meta", u32(2, _META_MARK), u32(1, REGISTER))
     no_bit = (u32(1, REGISTER), u32(2, REGISTER), u32(6, 0), u32(3, len(ZERO)))

@@ -1,9 +1,9 @@
 """Prebuilt nftables transactions that renew the VIP filter's lease; only numbers are patched in.
 
-A ticket is the expiring set element that permits one renewal. It is deleted last, so if only that
-message fails, the ticket had expired. A lease is added, deleted and added again, because adding an
-existing element may keep its old timeout. docs/election.md explains when the kernel reads its
-clock.
+Each renewal consumes a ticket, which is a short-lived set element. The last message of the
+transaction deletes it, so a failure of only that message means that the ticket had expired. The
+lease element is added, deleted and added again, because adding an existing element may keep its old
+timeout. docs/election.md explains when the kernel reads its clock.
 """
 
 import struct
@@ -79,9 +79,9 @@ def opening(table: str) -> list[NftRequest]:
 
 
 def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> list[NftRequest]:
-    """Return requests that add the lease element, then delete the element that permitted this.
+    """Return the requests that renew the lease and consume the renewal's single-use ticket.
 
-    With `is_ahead`, they also add the element that permits the next renewal, unless it exists.
+    With `is_ahead`, they also add the ticket for the next renewal, unless it exists.
     """
     requests = []
     if is_ahead:

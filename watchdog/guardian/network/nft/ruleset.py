@@ -74,7 +74,7 @@ class GateSetup(NamedTuple):
 
     @property
     def families(self) -> tuple[int, ...]:
-        """The nftables families that need a table. The first also stores permitted renewals."""
+        """The nftables families that need a table. The first is inet, which has the ticket set."""
         has_v4 = any(vip.family == 4 for vip in self.vips)
         return (INET, ARP, NETDEV) if has_v4 else (INET, NETDEV)
 
@@ -102,7 +102,7 @@ def creation(setup: GateSetup) -> list[NftRequest]:
 
 
 def replacement(old: GateSetup, new: GateSetup) -> list[NftRequest]:
-    """Return requests that replace the rules of `old` by `new`. An added table has no lease yet."""
+    """Return requests that replace the rules of `old` by `new`. New tables block VIP traffic."""
     table = text(1, new.table)
     kept = [family for family in old.families if family in new.families]
     requests = removal(old.table, [family for family in old.families if family not in kept])

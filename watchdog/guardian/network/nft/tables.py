@@ -21,9 +21,10 @@ _GENERATIONS: Final = 1 << 32
 
 
 class GateResult(NamedTuple):
-    """The result of changing the nftables VIP filter. `remade` says why tables were recreated.
+    """The result of changing the nftables VIP filter. `why` is the error, or "" on success.
 
-    `is_lost` means that the filter is unusable. A lease that could not be deleted merely expires.
+    `remade` is the reason if the tables were recreated. `is_lost` means that the filter is
+    unusable. Failing to delete the lease element does not count as that, since it expires.
     """
 
     why: str
@@ -113,10 +114,10 @@ class GateTables:
     def arm(
         self, no: int, round_no: int, timeout_ms: int, ahead: int = 0, ahead_ms: int = 0
     ) -> GateResult:
-        """Pass VIP traffic for `timeout_ms`, consuming the entry that permits renewal `round_no`.
+        """Let VIP traffic pass for `timeout_ms`, as lease renewal number `round_no`.
 
-        Without that entry nothing changes. Unless `ahead` is 0, that later renewal is permitted
-        too.
+        This consumes the entry (ticket) that permits the renewal; without it, nothing changes. If
+        `ahead` is not 0, a ticket for renewal number `ahead` is added too, valid for `ahead_ms`.
         """
         how = self._renewing if ahead else self._arming
         how.fill(no, round_no, timeout_ms, ahead, ahead_ms)
@@ -200,7 +201,7 @@ class GateTables:
         return GateResult("", remade)
 
     def _prove(self) -> str:
-        """Read back the first lease element after acquiring the VIPs. Return an error, or ""."""
+        """Verify, once per opening of the filter, that the lease is set. Return an error or ""."""
         if self._is_proven:
             return ""
         for family in self._families:

@@ -1,9 +1,9 @@
-"""The admin program, which starts, stops or rebuilds the server. Only the guardian runs it.
+"""The admin program, which starts, stops or rebuilds the PostgreSQL server as root.
 
-It runs as root outside the sandbox of quorumdog's unit, where the data directory is read-only and a
-started server would be killed with quorumdog. The keeper chooses the job and the node; all other
-arguments come from the plan. Progress and the reason for a failure go to a report file. The exit
-code is 0 on success and 1 on failure.
+Only the privileged guardian process runs it, outside the sandbox of quorumdog's systemd unit.
+Inside that unit the data directory is read-only, and a started server would be killed with
+quorumdog. The PostgreSQL manager chooses only the job and the node; all other arguments come from
+the configuration. Progress and errors go to a report file. The exit code is 0 on success, else 1.
 """
 
 import argparse
@@ -62,7 +62,7 @@ class AdminJob:
                 rejoin.remove_leftovers(instance.data)
 
     def write_report(self, text: str) -> None:
-        """Replace the job's progress or error file atomically, without following symlinks."""
+        """Write the job's progress or error to its report file, atomically and symlink-safe."""
         new = self._report.with_name(f"{self._report.name}.{os.getpid()}")
         with as_root(), suppress(OSError):  # stopping quorumdog removes its directory
             new.unlink(missing_ok=True)

@@ -41,7 +41,7 @@ redirect a connection."""
 
 @contextmanager
 def opened(data: Path, state: AdoptionFile) -> Iterator[Installation]:
-    """Yield the installation, acting as the data's owner, after repairing an interrupted job."""
+    """Switch to the data's owner, repair any interrupted job, and yield the installation."""
     owner = pinned_owner(data, state)
     os.chdir("/")
     with owner.privileges():
@@ -81,10 +81,10 @@ def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
 
 
 def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
-    """Disable the server's automatic starts, recording each change first.
+    """Disable the server's automatic starts. Raises AdminError, OSError.
 
-    A server that is down the first time is left alone: it may be the only one. Raises AdminError,
-    OSError.
+    Each change is recorded before it is made. A server that quorumdog has never seen running is
+    left alone, because it may be the cluster's only server.
     """
     found = postmaster.find(instance.data)
     if found is None:
@@ -138,7 +138,7 @@ def _take_unit(state: AdoptionFile, pid: int) -> None:
 
 
 def _guard_boot(instance: Installation, state: AdoptionFile) -> None:
-    """Keep the server's unit from starting it as a primary at boot, even as a dependency."""
+    """Prevent systemd from starting the server as a primary at boot, even as a dependency."""
     unit = state.changes.guarded or state.changes.unit or units.configured_for(instance)
     if unit:
         state.update(guarded=unit)
@@ -146,7 +146,7 @@ def _guard_boot(instance: Installation, state: AdoptionFile) -> None:
 
 
 def undo(state: AdoptionFile) -> None:
-    """Restore the server's own start at boot and its restarts. Raises AdminError, OSError."""
+    """Re-enable the server's automatic starts and restarts. Raises AdminError, OSError."""
     changes = state.changes
     uid = changes.owner.partition(":")[0]
     if uid or changes.start_conf:

@@ -1,7 +1,7 @@
 """Archives the WAL that a former primary had not archived yet.
 
 No other server archives that WAL: a standby marks what it has streamed as archived, and runs no
-archiver itself. The gap would end every point-in-time recovery from an earlier base backup.
+archiver itself. A point-in-time recovery from an earlier base backup could not get past the gap.
 """
 
 import stat
@@ -42,7 +42,7 @@ def before_start(
 
 
 def while_streaming(instance: Installation, on_progress: ProgressCallback) -> None:
-    """Archive pending files of a streaming standby that started before there was a primary."""
+    """Archive the WAL files still pending on a standby that was started without a primary."""
     ready = files.unarchived_wal(instance.data)
     if ready and instance.setting("archive_mode") == "on" and instance.query(IS_STREAMING):
         _archive(instance, ready, on_progress)
@@ -95,7 +95,7 @@ def _shared_files(wal: LocalWal, source: SourceServer, diverged_at: int | None) 
 
 
 def _keep(instance: Installation, names: Sequence[str]) -> None:
-    """Save unarchived WAL files beside the data directory, oldest first, as far as they fit."""
+    """Copy unarchived WAL files next to the data directory; only the oldest if space is short."""
     wal = LocalWal(instance)
     instance.make_workspace()
     target = diverged_wal.unarchived(instance.data)

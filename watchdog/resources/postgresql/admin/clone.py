@@ -1,8 +1,9 @@
 """Re-clones the data with `pg_basebackup`.
 
-The clone is staged inside the data directory and inside `pg_wal`, and their entries are then
-exchanged by renames. So either may be a link or a mount point, and the node's own files are never
-touched. A journal lists the renames, so that the next run can finish them without the primary.
+The clone is written to staging directories inside the data directory and inside `pg_wal`. Renames
+then swap the old entries for the new ones. Both directories stay in place, so they may be symlinks
+or mount points, and the node's configuration, keys and logs are never touched. A journal lists the
+renames, so that the next run can finish an interrupted swap without the primary.
 """
 
 import json

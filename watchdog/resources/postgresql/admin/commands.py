@@ -37,7 +37,7 @@ class ExitStatusError(AdminError):
 
 
 class RunningProgram:
-    """A child process whose output goes to memory files, as a daemon would keep a pipe open."""
+    """A child process. Its output goes to memfd files, since a daemon would hold a pipe open."""
 
     def __init__(self, name: str, process: "subprocess.Popen[bytes]", out: int, err: int) -> None:
         self.name, self.process = name, process
@@ -68,7 +68,10 @@ def _tail(descriptor: int) -> str:
 def spawn(
     argv: Sequence[str], popen_args: Mapping[str, Any] | None = None
 ) -> Iterator[RunningProgram]:
-    """Run a program, by default as root. Leaving the block kills its group unless it succeeded."""
+    """Start a program, by default as root.
+
+    When the `with` block ends, its process group is killed unless the program has exited with 0.
+    """
     name = Path(argv[0]).name
     with os.fdopen(os.memfd_create("out")) as out, os.fdopen(os.memfd_create("err")) as err:
         streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": err}
@@ -118,7 +121,7 @@ def run_while_progressing(
 
 
 def _activity(pid: int) -> list[object]:
-    """Return CPU time and context switches, which also advance during replay and fsync."""
+    """Return a process's CPU time and context switches, as evidence that it has not stalled."""
     status, stat = procfs.read_all(f"/proc/{pid}/status").splitlines(), procfs.stat(pid)
     return [stat and stat.cpu_ticks, *(line for line in status if b"ctxt_switches" in line)]
 
@@ -134,9 +137,10 @@ def processes(matches: Callable[[Path], bool]) -> list[int]:
 
 
 def kill_all(matches: Callable[[Path], bool], name: str) -> None:
-    """Kill processes and wait for their exit.
+    """Kill the matching processes, and wait until they have exited.
 
-    Raises TimeoutError rather than AdminError: no fallback may run while one of them is left.
+    Raises TimeoutError if one survives. An AdminError could make the caller try a fallback, which
+    is unsafe while the process still runs.
     """
     end = time.monotonic() + KILL_S
     while found := processes(matches):

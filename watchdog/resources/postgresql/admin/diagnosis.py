@@ -42,11 +42,11 @@ def divergence(wal: LocalWal, source: SourceServer) -> RebuildCause | None:
 
 
 def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> RebuildCause | None:
-    """Detect a divergence that the timeline histories hide, by comparing the last shared WAL.
+    """Compare the last WAL that both servers should share, to detect a hidden divergence.
 
-    Two standbys that are promoted at the same position write identical histories. Neither
-    PostgreSQL nor `pg_rewind` notices, and the result would be corrupt. So a server that may have
-    been promoted needs proof that its timeline is the primary's.
+    Two standbys that are promoted at the same position write identical timeline histories. Neither
+    PostgreSQL nor `pg_rewind` notices that they have diverged, so following would corrupt the data.
+    A server that may have been promoted therefore needs proof that its timeline is the primary's.
     """
     shared = timelines.last_shared(wal.lineage, source.lineage)
     is_same = _is_same_wal(wal, source, shared)

@@ -33,7 +33,7 @@ def directory_for(instance: Installation, wal: LocalWal, position: int) -> Path:
 
 
 def save(instance: Installation, wal: LocalWal, position: int) -> None:
-    """Save a copy of the diverged WAL from `position` on; only the oldest if space is short."""
+    """Copy the diverged WAL from `position` on; only the oldest segments if space is short."""
     present = {segment_number(name, wal.size) for name in wal.segments}
     first = position // wal.size
     numbers = sorted(n for n in present if n >= first and wal.name_of(n) in wal.segments)

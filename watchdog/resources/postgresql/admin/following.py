@@ -81,7 +81,7 @@ class StandbyStarter:
             self._repair_running()
 
     def rejoin(self) -> None:
-        """Make a possibly promoted server a standby; on success it has no diverged WAL left."""
+        """Turn a server that may have been promoted into a standby without diverged WAL."""
         instance = self._instance
         if self._state.changes.half_done:
             self._replace_half_rewound()
@@ -246,7 +246,7 @@ class StandbyStarter:
 
 
 def _can_reach(wal: LocalWal, source: SourceServer, target: str) -> bool:
-    """Return False if a standby with `recovery_target_timeline = target` must restart to follow."""
+    """Return True if a standby with the target timeline `target` can follow without a restart."""
     if target.isdecimal():
         return int(target) == source.timeline
     if target == "current":

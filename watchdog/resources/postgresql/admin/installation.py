@@ -42,7 +42,7 @@ class Installation(NamedTuple):
 
     @property
     def location_args(self) -> tuple[str, ...]:
-        """The `postgres` options for the data directory and config file, plus the last start's."""
+        """The `postgres` options: data directory, config file, and those of the last start."""
         return "-D", str(self.data), "-c", f"config_file={self.config}", *self.options
 
     def popen_args(self, extra: Mapping[str, str] | None = None) -> dict[str, Any]:
@@ -89,7 +89,7 @@ class Installation(NamedTuple):
             raise AdminError(f"{workspace} belongs to another user; move it away")
 
     def _make_as_root(self, workspace: Path) -> None:
-        """Create the workspace as root, only if root alone can modify the parent directory."""
+        """Create `workspace` as root; refuse if other users can modify its parent directory."""
         with as_root():
             parent = os.open(workspace.parent, os.O_RDONLY | os.O_DIRECTORY)
             try:

@@ -78,10 +78,11 @@ class LocalWal:
 
     @contextmanager
     def preserving(self, fork: int) -> Iterator[None]:
-        """Restore the WAL before position `fork` that `pg_rewind` deletes but replay needs.
+        """Wrap a `pg_rewind` run, and afterwards restore deleted WAL that replay still needs.
 
-        In version 13, and in other versions' releases before November 2024, it deletes all segments
-        that the source server lacks.
+        `fork` is the position of the divergence; only earlier segments are restored. `pg_rewind`
+        deletes all segments that the source lacks in version 13, and in releases before November
+        2024.
         """
         end = fork // self.size
         names = {number: self.name_of(number) for number in range(max(0, end - OPEN_MAX), end)}
@@ -98,7 +99,7 @@ class LocalWal:
                     durable.write(self.directory / names[number], file.read())
 
     def latest_timeline(self) -> int | None:
-        """What `recovery_target_timeline = 'latest'` would choose; None if the archive fails."""
+        """Return the timeline that the target `latest` selects; None if the archive fails."""
         timeline, _ = timelines.replayed(self.control)
         try:
             while True:

@@ -1,7 +1,8 @@
 """The files in a data directory that belong to the node: configuration, keys, links and logs.
 
-`pg_rewind` replaces them with the primary's, so they are saved beside the data first. The backup
-appears and disappears by a rename: while it exists it is complete, and has to be restored.
+`pg_rewind` replaces them with the primary's, so they are first backed up next to the data
+directory. The backup is created and removed by atomic renames. So if a backup exists, it is
+complete and must still be restored.
 """
 
 import os
@@ -88,9 +89,10 @@ def save(instance: Installation) -> None:
 
 
 def _make_plain(path: Path) -> None:
-    """Turn links and read-only files into writable copies.
+    """Replace symlinks and read-only files with writable copies.
 
-    `pg_rewind` fails on a read-only file and writes through a link, but its login may need them.
+    `pg_rewind` fails on a read-only file, and would overwrite a symlink's target. The files cannot
+    simply be removed, because `pg_rewind` may need them to log in to the primary.
     """
     if path.is_symlink():
         target = path.resolve()

@@ -1,6 +1,7 @@
-"""The owner of the data directory. All work is done as this user, except where root is needed.
+"""Switches between root and the user who owns the data directory.
 
-So no link in the data directory can lead root to a file of another user.
+All work that does not need root is done as that user. A symlink in the data directory therefore
+cannot trick root into accessing another user's files.
 """
 
 import os
@@ -67,7 +68,7 @@ def _become(uid: int, gid: int, groups: list[int]) -> None:
 
 
 def owner_of(data: Path) -> DataOwner:
-    """Return the owner of `data`. Raises AdminError for root, or behind another user's symlink."""
+    """Return the owner of `data`. Raises AdminError if it is root or a symlink is untrusted."""
     uid = data.stat().st_uid
     if uid == 0:
         raise AdminError(f"{data} belongs to root, who may not run PostgreSQL")

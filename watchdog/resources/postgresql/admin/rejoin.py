@@ -1,7 +1,7 @@
-"""Rebuilds the data of a server that cannot follow: with `pg_rewind`, or else from a new clone.
+"""Rebuilds the data of a server that cannot follow the primary, by `pg_rewind` or a re-clone.
 
-Each step leaves enough on the disk for the next job to finish or undo it first. At
-no moment can the server be started as a primary, or on half-written data.
+If a job is interrupted, the next job finds enough on disk to finish or undo the interrupted step.
+At no moment can the server be started as a primary, or on half-written data.
 """
 
 import os
@@ -50,7 +50,7 @@ def beside(data: Path, suffix: str) -> Path:
 
 
 def finish_interrupted(data: Path, state: AdoptionFile) -> None:
-    """Finish or undo an interrupted rewind or re-clone; half-rewound data stays blocked."""
+    """Finish or undo an interrupted rewind or re-clone. Half-rewound data remains unstartable."""
     commands.kill_orphans(data)
     if not data.exists():
         durable.rename(beside(data, OLD), data)
@@ -79,7 +79,7 @@ def remove_leftovers(data: Path) -> None:
 
 
 class DataRebuild:
-    """One attempt to rewind or re-clone the data. `allowed`, the `rejoin` option, limits which."""
+    """One attempt to rewind or re-clone the data. `allowed` is the value of the `rejoin` option."""
 
     def __init__(
         self,
@@ -189,7 +189,7 @@ class DataRebuild:
             raise AdminError("pg_rewind found nothing to rewind")
 
     def _recover(self, wal: LocalWal) -> None:
-        """Replay all local WAL and write a checkpoint, where `pg_rewind` finds the timeline."""
+        """Replay all local WAL and write a checkpoint: `pg_rewind` reads the timeline from it."""
         instance = self._instance
         self._on_progress("recovers before pg_rewind")
         standby.change(instance, NO_POSTMASTER)  # undone when the node's files are restored

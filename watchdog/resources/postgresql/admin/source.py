@@ -66,10 +66,11 @@ class SourceServer:
         return timelines.segment_name(timeline, number, size)
 
     def read_wal(self, end: int, size: int) -> bytes | None:
-        """Fetch the primary's WAL segment that contains `end`, up to `end`; None if removed.
+        """Fetch the primary's WAL from the start of a segment up to the position `end`.
 
-        This needs no privilege beyond those of a standby. Without a slot `pg_receivewal` reports no
-        flush position, so it cannot confirm a synchronous commit. Raises AdminError.
+        Return None if the primary has removed the segment. Raises AdminError. The fetch uses
+        `pg_receivewal`, which needs only a standby's privileges. It runs without a slot, so it
+        reports no flush position and cannot confirm a synchronous commit.
         """
         number = (end - 1) // size
         name = self.name_of(number, size)

@@ -26,8 +26,8 @@ POLL_S: Final = 0.05
 def mark(data: Path) -> None:
     """Write `standby.signal` if the server is down. Raises AdminError, OSError.
 
-    In the directory of a running primary, the file would turn it into a standby after a backend
-    crash. So the file is removed again if a concurrent start has missed it.
+    A running primary must not have this file, or a backend crash would turn it into a standby. So
+    the file is removed again if the server was started as a primary at the same moment.
     """
     if postmaster.find(data) is not None or (data / SIGNAL).exists():
         return
@@ -48,7 +48,7 @@ def unmark(data: Path) -> None:
 
 
 def block_starts(data: Path) -> None:
-    """Keep PostgreSQL from starting, by a directory mode that it rejects and `pg_rewind` keeps."""
+    """Block starts with directory permissions that PostgreSQL rejects and `pg_rewind` keeps."""
     data.chmod(data.stat().st_mode | BLOCKED)
     durable.sync(data)
     if postmaster.find(data) is not None:
@@ -70,7 +70,7 @@ def change(instance: Installation, values: Mapping[str, str]) -> None:
 
 
 def override(instance: Installation, values: Mapping[str, str]) -> None:
-    """Replace the lines in `postgresql.auto.conf` that are marked as valid for one start only."""
+    """Write `values` to `postgresql.auto.conf` for one start, removing earlier such overrides."""
     file = instance.data / CHANGED
     lines = [f"{line}\n" for line in durable.read(file).splitlines()]
     kept = [line for line in lines if not line.endswith(ONE_START)]

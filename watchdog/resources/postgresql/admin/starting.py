@@ -97,7 +97,7 @@ def _has_manual_options(instance: Installation) -> bool:
 
 
 def _wait_for_last_server(instance: Installation, unit: str) -> None:
-    """Wait until the old postmaster has exited and its unit is down, or a new start would fail."""
+    """Wait until the old postmaster has exited and its unit is down, so that a start can work."""
     stopping.kill_remains(instance.data)
     pid = durable.read(instance.data / postmaster.FILE).partition("\n")[0].lstrip("-")
     end = time.monotonic() + EXIT_S
@@ -135,13 +135,13 @@ def _launch(instance: Installation, unit: str) -> AbstractContextManager[Running
 
 
 def _leave_the_daemon() -> None:
-    """Reset RLIMIT_LOCKS, which marks quorumdog's processes, so the server is not killed as one."""
+    """Clear quorumdog's process marker (RLIMIT_LOCKS), or the server could be killed by mistake."""
     with as_root(), suppress(OSError, ValueError):  # on failure, its OOM score protects it
         resource.setrlimit(RLIMIT_LOCKS, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
 
 
 def _wait_for_postmaster(instance: Installation, unit: str, launcher: RunningProgram) -> None:
-    """Wait for `postmaster.pid`. A unit of Type=simple or exec is active before it exists."""
+    """Wait for `postmaster.pid`; a Type=simple or exec unit is active before that file exists."""
     end = time.monotonic() + LAUNCH_S
     while True:
         is_over = launcher.has_exited() and (not unit or units.is_down(unit))

@@ -17,9 +17,9 @@ POLL_S: Final = 0.02
 
 
 def stop(data: Path) -> None:
-    """Stop the server, and let it start only as a standby. Raises OSError, AdminError.
+    """Stop the server, and ensure that it next starts as a standby. Raises OSError, AdminError.
 
-    A primary gets no shutdown checkpoint, which would recycle or archive its diverged WAL.
+    A primary is stopped in immediate mode: a checkpoint would recycle or archive its diverged WAL.
     """
     is_standby = (data / standby.SIGNAL).exists()
     for number in (signal.SIGINT, signal.SIGQUIT) if is_standby else (signal.SIGQUIT,):

@@ -1,7 +1,8 @@
-"""Returns the servers to their systemd units before the package is removed.
+"""Returns control of the PostgreSQL servers to systemd before the package is removed.
 
-The daemons have been stopped. A server that is down is started as a standby, of the primary if one
-answers. It is never promoted: without a quorum nothing proves that no other node has a primary.
+quorumdog has already been stopped. A server that is down is started as a standby, and follows the
+primary if one answers. It is never promoted, because without a quorum nothing proves that no other
+node has a primary.
 """
 
 import os

@@ -34,7 +34,7 @@ def is_down(unit: str) -> bool:
 
 
 def cancel(unit: str) -> None:
-    """Stop and kill the unit, cancelling its start job, which outlives `systemctl start`."""
+    """Stop and kill the unit, and cancel any start job that `systemctl start` has left behind."""
     end = time.monotonic() + KILL_S
     while not is_down(unit):
         if time.monotonic() > end:
@@ -46,7 +46,7 @@ def cancel(unit: str) -> None:
 
 
 def forget_failure(unit: str) -> None:
-    """Reset the unit's failed state, which Debian's ExecStop= causes after a kill or a signal."""
+    """Reset the unit's failed state. Debian's ExecStop= fails if a signal stopped the server."""
     with suppress(AdminError):  # a unit that has not failed may not be loaded
         run("systemctl", "reset-failed", unit)
 
@@ -90,7 +90,7 @@ def configured_for(instance: Installation) -> str:
 def guard(unit: str, data: Path) -> None:
     """Install a drop-in so that, after a boot, the unit starts the server only as a standby.
 
-    The restriction ends when this function runs again after that boot.
+    Each call also lifts that restriction until the next boot.
     """
     file, adopted = _guard_files(unit)
     signal = str(data / standby.SIGNAL).replace("%", "%%")
@@ -118,10 +118,11 @@ def _guard_files(unit: str) -> tuple[Path, Path]:
 
 
 def stop_after_quorumdog(unit: str) -> None:
-    """Order the units so that a system shutdown stops quorumdog first, and it can switch over.
+    """Make a system shutdown stop quorumdog before `unit`, so that a switchover is possible.
 
-    An idle unit between the two orders them only when it is stopped as well. With a direct Before=,
-    a restart of quorumdog would wait for a starting server, which may be waiting for quorumdog.
+    The order comes from an idle helper unit between the two, and applies only when that helper is
+    stopped as well. With a direct Before=, a restart of quorumdog would wait for a starting server,
+    which may itself be waiting for quorumdog.
     """
     listed = run("systemctl", "list-units", "--plain", "--no-legend", "--full", *DAEMONS)
     daemons = " ".join(line.split()[0] for line in listed.splitlines()) or DAEMONS[0]

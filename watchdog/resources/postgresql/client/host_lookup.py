@@ -27,10 +27,10 @@ def resolve(host: str) -> list[str]:
 
 
 def names_for(address: str, known: Iterable[str], passfile: Path) -> dict[str, list[str]]:
-    """Return names that `address` may have, each with the addresses that it resolves to.
+    """Return candidate host names for `address`, each with the addresses that it resolves to.
 
-    A name from `passfile` counts only if it resolves to `address`; otherwise the password of
-    another server would be sent.
+    They come from `known`, reverse DNS and `passfile`. A name that is only in `passfile` must
+    resolve to `address`; otherwise the password of another server would be sent.
     """
     names, listed = list(known), []
     with contextlib.suppress(OSError):

@@ -85,15 +85,16 @@ class ShutDown(NamedTuple):
 
 
 class ReleaseServer(NamedTuple):
-    """Leave the primary running after the daemon exits, because no other node would promote."""
+    """Let the primary outlive the daemon, because no other node would promote its standby."""
 
     epoch: int
 
 
 class RestartPrimary(NamedTuple):
-    """Restart the server after a failed switchover, as a standby without an upstream.
+    """Restart the server after a failed switchover, as a standby that will then be promoted.
 
-    A promotion follows. A start as a primary could complete after the lease has expired.
+    The standby has no upstream. Starting the server directly as a primary would be unsafe, because
+    the start could complete after the lease has expired.
     """
 
     epoch: int

@@ -34,6 +34,6 @@ def expand_command(command: str, values: Mapping[str, str]) -> str:
 
 
 def with_suspension(auto_conf: str, *, is_suspended: bool) -> str:
-    """Add or remove a final line that overrides `restore_command` but keeps the operator's line."""
+    """Add or remove the line that suspends `restore_command`; the original setting is kept."""
     lines = [line for line in auto_conf.splitlines() if line != _LINE] + [_LINE] * is_suspended
     return "".join(f"{line}\n" for line in lines)

@@ -163,8 +163,9 @@ def choose(
 def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:
     """Return True if the interrupted promotion of `promoted` must be completed on that node.
 
-    That holds if it came after the last primary, unless the node is ineligible and a standby has
-    all the WAL that it had before (`end` is the standbys' highest position).
+    This applies if the promotion is no older than the last primary (`record`). The exception is a
+    node that cannot become coordinator, if a standby has all WAL up to the point of its promotion.
+    `end` is the highest WAL position among the standbys.
     """
     profile = _profile(promoted)
     is_replaceable = promoted.node != record.node and 0 < profile.promoted_at <= end
@@ -173,7 +174,10 @@ def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:
 
 
 def _without_unreachable_wal(on_timeline: list[Candidate], last: LastPrimary) -> list[Candidate]:
-    """Drop the ineligible standbys if replication is asynchronous and a WAL fetch was tried."""
+    """Exclude standbys that cannot become coordinator, once fetching their WAL has been tried.
+
+    With synchronous replication, no standby is excluded.
+    """
     eligible = [a for a in on_timeline if Drawback.INELIGIBLE not in _profile(a).drawbacks]
     has_tried = any(_profile(answer).has_fetched for answer in eligible)
     return (
@@ -184,7 +188,7 @@ def _without_unreachable_wal(on_timeline: list[Candidate], last: LastPrimary) ->
 def _with_last_primary(
     own: Candidate, on_timeline: Sequence[Candidate], lost: int | None
 ) -> CandidateChoice:
-    """Choose a server without waiting for other nodes, as the last primary (`own`) is back."""
+    """Choose between the last primary (`own`), which is back, and the standbys that answered."""
     itself = CandidateChoice(own.node, "it was the last primary", lost)
     if not own.position or not all(answer.profile for answer in on_timeline):
         return itself

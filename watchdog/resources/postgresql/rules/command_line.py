@@ -26,7 +26,7 @@ def join(args: Sequence[str]) -> str:
 
 
 def options_of(arguments: Sequence[str]) -> StartOptions:
-    """Parse postmaster arguments, keeping each option's last value so that none accumulates."""
+    """Parse postmaster arguments. If an option is repeated, only its last value is kept."""
     short = [f"-c{arg[2:]}" if arg.startswith("--") else arg for arg in arguments]
     try:
         pairs, _ = getopt.getopt(short, FLAGS)

@@ -77,7 +77,7 @@ def _quoted(value: str) -> str:
 
 
 def passfile_with(password: str) -> str:
-    """Return a password file that uses `password` for every server."""
+    """Return the text of a password file that uses `password` for every server."""
     return _ANY_SERVER + re.sub(r"[\\:]", r"\\\g<0>", password) + "\n"
 
 

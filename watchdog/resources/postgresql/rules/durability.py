@@ -46,10 +46,11 @@ class CommitPolicy(NamedTuple):
         return self.waits and synchronous.read(self.names).need > 0
 
     def with_members(self, standbys: Mapping[str, str], senders: Collection[str]) -> "CommitPolicy":
-        """Add the members' `application_name`s, and check the connected `senders` for outsiders.
+        """Return a copy of this policy with the members' `application_name`s (`standbys`).
 
-        A non-member can confirm commits if it matches `*` or uses a member's `application_name`. A
-        failover never queries it, so the policy then counts as asynchronous.
+        `senders` names all connected standbys. A non-member among them can confirm commits if it
+        matches `*` or uses a member's name. A failover never queries non-members, so the policy
+        counts as asynchronous if they alone could confirm a commit.
         """
         aliases = sorted((node, name) for node, name in standbys.items() if name != node)
         outsiders = Counter(map(str.lower, senders)) - Counter(map(str.lower, standbys.values()))

@@ -117,7 +117,7 @@ class PrimaryHandover:
         return any(name in self._payloads for name in self._members)
 
     def _is_last(self) -> bool:
-        """Return True if all other servers' nodes are reachable and have failover turned off."""
+        """Return True if every other node with a server is reachable and has failover off."""
         others = [self._payloads.get(name) for name in self._members if name != self._node]
         return bool(others) and all(payload is not None and payload.is_manual for payload in others)
 

@@ -57,7 +57,7 @@ class LocalState(NamedTuple):
 
     @property
     def slot(self) -> str:
-        """The slot that this server uses as a standby whenever the primary has it."""
+        """The name of this server's slot on the primary, even while it streams without it."""
         return self.settings["primary_slot_name"] or self.stored.suspended_slot
 
     def after(self, changes: Mapping[str, str]) -> "LocalState":

@@ -1,8 +1,8 @@
 """The text format of the state that each PostgreSQL manager (keeper) sends in every heartbeat.
 
-This payload holds the sender's newest record of which node is the primary and, during a failover,
-the state of its server in that epoch. The coordinator publishes its state first, which prompts the
-other keepers to publish theirs.
+This *payload* names the latest primary that the sender knows. During a failover it also holds the
+state of the sender's server in the current epoch. The coordinator sends its server's state first,
+which prompts the other nodes to send theirs.
 """
 
 import json
@@ -75,7 +75,7 @@ class KeeperPayload(NamedTuple):
 
 
 def header(record: PrimaryRecord) -> str:
-    """Return the text with which a node's peer message begins once it has stored `record`."""
+    """Encode `record` as the prefix of the state that a node sends in its heartbeats."""
     return f"1 {record.epoch} {record.system:x} {record.timeline} {record.node}"
 
 
@@ -188,6 +188,6 @@ class WalProgress:
         self.reached = max(self.reached, *known, 0)
 
     def to_report(self, server: ServerState, *, is_asked: bool) -> int:
-        """Return the primary's WAL position for the peers; rounded on a standby unless asked."""
+        """Return the primary's WAL position for the peers. Standbys round it unless `is_asked`."""
         is_exact = server.role is ServerRole.PRIMARY or is_asked
         return self.reached if is_exact else self.reached - self.reached % COARSE

@@ -3,14 +3,14 @@
 PostgreSQL cannot cancel `pg_promote()`: a request that has timed out may complete at any later
 time. So a server that was asked to promote counts as a primary until it has been seen stopped.
 
-1. The keeper stores the new timeline as unconfirmed (`KeeperRecord.fork`).
-2. It registers the server with the guardian, and lets the node ask for the VIPs.
-3. The guardian accepts the lease and holds the VIPs back. From now on it kills the server when the
-   lease expires, whatever happens to the keeper (docs/election.md, rule G15).
-4. With `fence`, the service runner fences the former coordinator.
-5. The keeper calls `pg_promote()`. The VIPs follow when a quorum has confirmed the new primary.
+1. The PostgreSQL manager (keeper) stores the new timeline as unconfirmed (`KeeperRecord.fork`).
+2. It registers the server with the privileged guardian process, and lets the node request the VIPs.
+3. The guardian accepts the lease but does not add the VIPs yet. From now on it kills the server
+   when the lease expires, whatever happens to the keeper (docs/election.md, rule G15).
+4. If `fence` is configured, the former coordinator is fenced.
+5. The keeper calls `pg_promote()`. The VIPs are added once a quorum has confirmed the new primary.
 
-If the call fails or the node stops being coordinator first, the keeper stops the server itself.
+The keeper stops the server if the call fails, or if the node steps down before the call completes.
 """
 
 from typing import Final

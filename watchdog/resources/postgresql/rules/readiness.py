@@ -1,8 +1,8 @@
 """Finds what would prevent a failover, from one sample of the local server.
 
-Each node checks its own server. The primary's node adds what only it can see: standbys that are
-disconnected or far behind, and `synchronous_standby_names`. The texts contain no changing figures,
-because every change is sent to all nodes and logged.
+Each node checks its own server. The primary's node also checks `synchronous_standby_names`, and
+looks for standbys that are disconnected or far behind. Problem descriptions contain no changing
+numbers, because every change of a description is sent to all nodes and logged.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -175,7 +175,7 @@ def login_refused(sqlstate: str, reason: str) -> ReadinessProblem:
 
 
 def limits_of(settings: Mapping[str, str]) -> list[int | None]:
-    """Return `max_connections` and the other limits that a standby must match, for the peers."""
+    """Return `max_connections` and the other limits in which a standby must match its primary."""
     return [requirements.number(settings.get(name, "")) for name in control.LIMITS]
 
 
@@ -300,8 +300,8 @@ class ReadinessRules:
     def _senders(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
         """Yield the standbys' problems as seen from the primary.
 
-        A frozen WAL receiver still reports itself as streaming, and nodes of version 0.2.0 report
-        nothing.
+        The standbys' own reports are not enough: a frozen WAL receiver still shows as streaming,
+        and nodes of version 0.2.0 report nothing.
         """
         connected = {row["node"]: row for row in facts["standbys"]}
         names = self.standby_names()

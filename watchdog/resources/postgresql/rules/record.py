@@ -1,8 +1,8 @@
 """The primary record: which node accepts writes on which timeline, and since which epoch.
 
-Every node stores one. A coordinator proposes (claims) its own record before the VIPs are added, and
-every other node checks it against the record that it has stored. A server with stale data therefore
-cannot obtain a quorum.
+Every node stores one. Before the VIPs are added, the coordinator proposes a record that names its
+own server (a *claim*). Every other node checks the claim against its stored record. A server with
+stale data therefore cannot obtain a quorum.
 """
 
 from typing import NamedTuple

@@ -1,10 +1,10 @@
-"""Decides when to start a stopped server, and when to rebuild one that cannot follow.
+"""Decides when to start a stopped server, and when to rebuild one that cannot follow the primary.
 
-A server is only ever started as a standby, so starting a daemon never creates a primary. An old
-primary becomes a standby of the new one. After an outage of all nodes it starts as a standby
-without an upstream, and an ordinary failover (`takeover`) promotes it.
+A server is only ever started as a standby, so starting quorumdog never creates a primary. An old
+primary becomes a standby of the new one. After an outage of all nodes, the old primary starts as a
+standby without an upstream, and an ordinary failover (`takeover`) promotes it.
 
-A second primary, started or promoted by cron or an operator, is stopped and made a standby too.
+If cron or an operator starts or promotes a second primary, it is stopped and made a standby too.
 Otherwise clients that connect to it directly would make commits that are later lost.
 """
 
@@ -48,9 +48,9 @@ class RecoveryPolicy:
     ) -> Action | None:
         """Return the action that starts, rewinds or re-clones the local server, if one is due.
 
-        `is_led` means that a quorum has confirmed the latest primary and that primary is running. A
-        server on an unconfirmed timeline must rejoin: PostgreSQL does not notice the divergence if
-        both timelines have the same ID.
+        `is_led` means that the latest primary is running and confirmed by a quorum. A server whose
+        timeline no quorum has confirmed needs `Rejoin` rather than a plain start, because
+        PostgreSQL does not notice a divergence between two timelines with the same ID.
         """
         record = stored.line
         if is_led and is_rival(server, stored, cluster) and is_outdated(server, stored):
@@ -91,7 +91,7 @@ class RecoveryPolicy:
         return False
 
     def done(self, action: Action) -> None:
-        """Restart and double the wait for streaming after a start or repair of the standby."""
+        """After a start or repair, reset the timer for streaming to begin, and double its limit."""
         if isinstance(action, StartStandby | Rejoin):
             self._stuck_ms, self._patience_ms = None, min(2 * self._patience_ms, STUCK_MAX_MS)
 
@@ -110,11 +110,11 @@ def is_rival(server: ServerState, stored: KeeperRecord, cluster: ClusterView) ->
 
 
 def is_outdated(server: ServerState, stored: KeeperRecord) -> bool:
-    """Return True if the data of a second primary is certainly not the authoritative data.
+    """Return True if the local server, a second primary, certainly has outdated data.
 
-    That holds if its timeline is not newer than the recorded primary's, or began while that primary
-    was running. At the first start, or after a manual promotion with all daemons stopped, no node
-    can tell.
+    This is certain if its timeline is not newer than that of the cluster's recorded primary, or
+    began while the recorded primary was running. It is not certain when quorumdog first starts, or
+    after a manual promotion while quorumdog was stopped on all nodes.
     """
     record, epoch = stored.line, stored.member_in
     is_old = record is not None and epoch > 0 and server.timeline <= record.timeline

@@ -1,10 +1,10 @@
-"""Decides when the keeper overrides whatever holds up WAL replay on its standby.
+"""Decides when to override whatever holds up WAL replay on the local standby.
 
-A standby must replay all WAL on its disk before it can be promoted, before it connects to another
-primary, and, after a restart, before it knows where that WAL ends. Conflicting queries are
-terminated whenever the primary changes. A pause or `recovery_min_apply_delay` is deliberate, so it
-is overridden only if the cluster cannot accept commits otherwise. The delay is stored before it is
-suspended, and restored afterwards.
+A standby must replay all WAL on its disk before it can be promoted or connect to another primary.
+After a restart, it must also do so to find the end of its WAL. Queries that block replay are
+therefore terminated whenever the primary changes. A replay pause or `recovery_min_apply_delay` is
+deliberate, so it is overridden only if the cluster cannot accept commits otherwise. The delay is
+saved before it is suspended, and restored afterwards.
 """
 
 from enum import IntEnum
@@ -38,7 +38,7 @@ class ReplayControl:
         """The delay is in effect again, and its stored copy has yet to be removed."""
 
     def to_store(self, server: ServerState, urgency: Urgency, suspended: str) -> str:
-        """Return the `recovery_min_apply_delay` to save on disk while it is suspended, or ""."""
+        """Return the original `recovery_min_apply_delay` if it must be kept on disk, else ""."""
         if self._is_restored:
             return ""
         if urgency is Urgency.REQUIRED and server.replay is ReplayState.DELAYED:

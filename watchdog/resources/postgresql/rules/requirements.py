@@ -123,7 +123,7 @@ def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, l
 def rejoin_problems(
     rejoin: str, unreadable: Collection[str], *, can_rewind: bool, has_tablespaces: bool
 ) -> Iterator[ReadinessProblem]:
-    """Yield what would prevent a rewind or re-clone; the data's owner cannot read `unreadable`."""
+    """Yield what would prevent a rewind or re-clone, such as the `unreadable` data files."""
     if rejoin == "off":
         return
     if unreadable:

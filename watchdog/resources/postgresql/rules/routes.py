@@ -20,9 +20,9 @@ COMMON_BITS_MIN: Final = 8
 def addresses_to_try(address: str, others: Collection[str], network: str, stored: str) -> list[str]:
     """Return the addresses at which to try a member, best first.
 
-    `address` is the one in `[nodes]`, `others` are those that the member has published, and
-    `network` is any address of a separate replication network. Once that network has worked
-    (`stored`), an outage does not move replication off it.
+    `address` is the member's address in `[nodes]`, and `others` are those that it has published.
+    `network` is any address in a separate replication network, and `stored` is the address that
+    last worked. Once the replication network has worked, there is no fallback to `address`.
     """
     if not network:
         return [address, *(other for other in others if other == stored != address)]
@@ -37,10 +37,10 @@ def _common_bits(first: str, second: str) -> int:
 
 
 def hosts_to_try(address: str, origin: str, names: Mapping[str, Collection[str]]) -> list[str]:
-    """Return the `host` values to try for `address`, best first.
+    """Return the libpq `host` values to try for `address`, best first.
 
-    `names` maps host names to their addresses. A name that resolves to another address may still be
-    the one in a shared certificate or password file.
+    `names` maps host names to their addresses. Names that resolve to another address are tried
+    last, because a shared certificate or password file may still require one of them.
     """
     matching = [name for name, addresses in names.items() if address in addresses]
     rest = [name for name in names if name not in matching]
@@ -71,7 +71,8 @@ def following(
 ) -> LocalState:
     """Return `local` configured to follow the member at `address`, and none of `others`.
 
-    A working connection to an unknown target is kept until a login has verified another route.
+    If the server is streaming from a host that matches no member, that connection is kept until a
+    test login has verified a replacement.
     """
     stored, present = local.stored, topology.route_of(local.conninfo)
     port = (primary and primary.port) or local.settings["port"]

@@ -1,8 +1,8 @@
 """Selects the next primary: each node reports its WAL position and collects those of its peers.
 
-The elected node stops its standby's streaming and publishes the WAL position, which asks all other
-nodes to do the same. Once they have answered, every node computes the same result (`choice`). A
-planned switchover skips this, because the successor has proved that it has all WAL.
+The new coordinator stops streaming on its standby and publishes the standby's WAL position. This
+prompts all other nodes to do the same. Once they have answered, every node computes the same result
+(`choice`). A planned switchover skips this, because the successor has proved that it has all WAL.
 """
 
 from collections.abc import Collection
@@ -78,7 +78,7 @@ class Selection:
         self._timed_out_in = epoch
 
     def accept_loss(self, record: PrimaryRecord) -> None:
-        """Choose the local standby to succeed the primary of `record`, whatever WAL it lacks."""
+        """Select the local standby to replace the primary in `record`, even if it lacks WAL."""
         self._accepted = record
 
     # --- the request for positions
@@ -178,7 +178,7 @@ class Selection:
 
     @property
     def may_settle_choice(self) -> bool:
-        """True if this standby's WAL position could end a failover's wait for other nodes."""
+        """True if a failover that waits for more standbys could proceed once this one answers."""
         view = self._view
         if synchronous.read(view.policy.names).need:
             return self.may_acknowledge
@@ -207,7 +207,7 @@ class Selection:
         return choose(answers, last, self._members, self.lag_max)
 
     def _answers(self) -> list[Candidate] | None:
-        """Return the servers that could be promoted; None while a reachable node's is awaited."""
+        """Return the servers that could be promoted; None while waiting for a node's answer."""
         view, answers = self._view, []
         for name in self._members:
             payload = view.payloads.get(name)

@@ -73,9 +73,9 @@ class ServerState(NamedTuple):
         return self.is_end_known and is_close
 
     def with_idle_carried_over(self, earlier: "ServerState") -> "ServerState":
-        """Return this poll, with replay marked idle if it was idle before and has not advanced.
+        """Return this state with replay marked idle, if it was idle `earlier` and has not moved.
 
-        A standby whose last record is incomplete rereads it continually, and is rarely seen idle.
+        A standby keeps rereading an incomplete last WAL record, so a poll rarely finds it idle.
         """
         is_unchanged = (self.position, self.backlog) == (earlier.position, earlier.backlog)
         is_rereading = self.replay is ReplayState.RUNNING and earlier.replay is ReplayState.IDLE

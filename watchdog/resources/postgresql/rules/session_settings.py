@@ -44,7 +44,7 @@ FOR_SUPERUSER: Final = {
 
 
 def for_version(major: int, *, is_superuser: bool) -> dict[str, str]:
-    """Return the session settings for PostgreSQL `major`; an unknown one would fail the login."""
+    """Return the session settings that version `major` supports; others would fail the login."""
     found = FOR_ANY_ROLE | (FOR_SUPERUSER if is_superuser and major >= 13 else {})
     if major >= 14:
         found["idle_session_timeout"] = "0"

@@ -1,8 +1,8 @@
-"""Which replication slots a server must have.
+"""Decides which replication slots a server must have.
 
-A *member slot* is the `primary_slot_name` of a member. It exists only on the primary. All other
-slots belong to someone else and are only reported, except for the copy of a failover slot that a
-former primary has kept: PostgreSQL cannot synchronize the slot until that is gone.
+A *member slot* is the `primary_slot_name` of a member. It exists only on the primary. Other slots
+are not quorumdog's, so they are reported but not dropped. The exception is a logical failover slot
+left on a former primary: PostgreSQL cannot synchronize that slot until the old copy is dropped.
 """
 
 import re
@@ -50,7 +50,7 @@ def learning(
 ) -> LocalState:
     """Return `local` updated with the slot names that the other members use.
 
-    If they use slots, a primary also gets a `primary_slot_name`, for when it becomes a standby.
+    If they use slots, a local primary also gets a `primary_slot_name`, for later use as a standby.
     """
     stored = local.stored
     known = {**stored.slots, **{node: info.slot for node, info in peers.items() if info.is_up}}
@@ -72,7 +72,7 @@ def learning(
 def using_free_slot(local: LocalState, primary: MemberInfo | None) -> LocalState:
     """Return `local` with `primary_slot_name` set only if that slot is free on the primary.
 
-    Otherwise the standby streams without a slot, because commits may be waiting for it.
+    Otherwise the standby streams without a slot, because commits may be waiting for this standby.
     """
     is_free = primary is not None and local.slot in primary.free_slots
     used, suspended = (local.slot, "") if is_free else ("", local.slot)
@@ -89,7 +89,7 @@ def is_member_slot(local: LocalState, slot: ReplicationSlot) -> bool:
 def obsolete_on_primary(local: LocalState, slot: ReplicationSlot, limit_mib: int | None) -> bool:
     """Return True if the primary must drop `slot`. A current member's slot is then recreated.
 
-    `limit_mib` is the WAL that is kept without any slot; None if the operator allows more.
+    `limit_mib` is how much WAL an abandoned slot may retain; None for no limit.
     """
     if slot.is_active or not is_member_slot(local, slot):
         return False
@@ -105,9 +105,9 @@ def obsolete_on_standby(local: LocalState, slot: ReplicationSlot, primary: Membe
 
 
 def inheriting_awaited(local: LocalState, primary: MemberInfo) -> LocalState:
-    """Return `local` with the `synchronized_standby_slots` to use after its own promotion.
+    """Return `local` with the `synchronized_standby_slots` to use once this standby is promoted.
 
-    These are the primary's, with the primary's own slot in place of the local one.
+    The list is copied from the primary, with this standby's slot replaced by the primary's slot.
     """
     turned = {primary.slot if name == local.slot else name for name in primary.awaited_slots}
     awaited = sorted(turned & {*local.stored.slots.values()})
@@ -117,8 +117,8 @@ def inheriting_awaited(local: LocalState, primary: MemberInfo) -> LocalState:
 def awaiting(local: LocalState, kept: Iterable[str], available: Collection[str]) -> LocalState:
     """Return `local` with `synchronized_standby_slots` set to `kept` plus inherited slots.
 
-    A slot inherited from the former primary is added only once it is `available`. Otherwise logical
-    decoding would wait for a node that is down.
+    Inherited slots come from the former primary's list. Each is added only once it is in
+    `available`; otherwise logical decoding would wait for a node that is down.
     """
     pending = local.stored.awaited_slots
     wanted = tuple(dict.fromkeys([*kept, *(name for name in pending if name in available)]))

@@ -1,7 +1,8 @@
 """Computes replication statistics for `status`: standby lag, and what a failover would lose.
 
-Only the primary knows its standbys' positions. No acknowledged commit is lost if every commit waits
-until a member has flushed it; `synchronous_standby_names` alone does not ensure that.
+Only the primary knows its standbys' positions. A failover loses no acknowledged commit if every
+commit waits until a member's standby has flushed it. Setting `synchronous_standby_names` is not
+enough to ensure that.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -70,7 +71,7 @@ class SynchronousSince:
         self.position: int | None = None
 
     def update(self, found: Mapping[str, Any]) -> None:
-        """Note the flush position when commits become synchronous; clear it when they are not."""
+        """Store the flush position when commits become synchronous; clear it when that ends."""
         if not (found["flush_lsn"] and _is_synchronous(found)):
             self.position = None
         elif self.position is None:
@@ -90,8 +91,8 @@ def facts(
 ) -> dict[str, Any]:
     """Return the replication statistics in `sample`, plus what a failover would lose.
 
-    `members` maps the other nodes with a server to their addresses, and `names` to their
-    `application_name` where known. A loss of None is unknown.
+    `members` maps the other nodes with a server to their addresses. `names` maps them to their
+    `application_name`, where known. `loss_bytes` and `loss_s` are None if the loss is unknown.
     """
     standbys, others = _assign(sample["standbys"], members, names)
     # A standby that has reconnected may still have its old WAL sender.
@@ -119,10 +120,10 @@ def _client(row: Mapping[str, Any]) -> tuple[str, str | None]:
 def _assign(
     rows: list[dict[str, Any]], members: Mapping[str, str], names: Mapping[str, str]
 ) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-    """Split WAL senders into those of members and the rest.
+    """Split the `pg_stat_replication` rows into those of members and the rest.
 
-    Names need not be unique, and a replication network has other addresses, so a match of both
-    goes first, then one of the name, then one of the address.
+    Rows are matched first by both name and address, then by name, then by address. Neither is
+    reliable alone: names need not be unique, and a replication network uses other addresses.
     """
     assigned: dict[str, dict[str, Any]] = {}
     rest = list(rows)
@@ -149,7 +150,7 @@ def standby_name(settings: Mapping[str, str], node: str, *, is_standby: bool) ->
 
 
 def hard_needed(memory: int, limits: LeaseTimes) -> int:
-    """Return the `hard` timing option, in ms, that lets a killed server free `memory` bytes."""
+    """Return the `hard` timing option, in ms, that a killed server needs to free `memory` bytes."""
     least = limits.soft + limits.slack + memory * FREE_MS // GIB
     return -(-least // STEP_MS) * STEP_MS
 

@@ -26,11 +26,10 @@ class SynchronousStandbys(NamedTuple):
     def missing(
         self, answering: Collection[str], primary: str, members: Iterable[str]
     ) -> tuple[str, ...]:
-        """Return the absent standbys that may hold a commit which none of `answering` has.
+        """Return the absent standbys that may hold a commit that no standby in `answering` has.
 
-        The result is empty if every set of standbys that could have confirmed a commit contains one
-        that answers. `members` are all nodes with a server, for `*`. A primary never waits for
-        itself.
+        The result is empty if too few standbys are absent to have confirmed a commit by themselves.
+        `*` stands for `members`, the nodes with a server. `primary` never counts as a standby.
         """
         if not self.need:
             return ()

@@ -58,7 +58,7 @@ class Takeover:
         self._is_released = False
 
     def update(self, view: KeeperView, seen: ServerState) -> None:
-        """Advance failover and switchover. `seen` is the latest poll, even if inconclusive."""
+        """Advance any failover or switchover. `seen` is the latest poll, even a failed one."""
         self._view = view
         self.handover.update(seen, view.stored.line, view.cluster, view.payloads, view.now_ms)
         self.promotion.update(seen, view.stored, view.cluster.epoch, view.now_ms)
@@ -203,7 +203,10 @@ class Takeover:
 
     @property
     def wal_position(self) -> WalPosition | None:
-        """The WAL position to publish in a switchover: the coordinator's request, or the reply."""
+        """The WAL position to publish during a switchover; None if there is none.
+
+        The coordinator publishes the position to reach; a standby, the position it has reached.
+        """
         view = self._view
         if view.cluster.epoch:
             return self.handover.wal_position
@@ -276,7 +279,7 @@ class Takeover:
 
     @property
     def next_timeline(self) -> int:
-        """The lowest timeline that the due promotion may start; 0 if no promotion is due."""
+        """The lowest timeline ID that the upcoming promotion could create; 0 if none is due."""
         return 0 if self._promotion() is None else self._view.server.timeline + 1
 
     def _promotion(self) -> Promote | None:

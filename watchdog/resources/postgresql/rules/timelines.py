@@ -48,7 +48,7 @@ def replayed(control: ControlData) -> tuple[int, int]:
 
 
 def newest_reachable(control: ControlData, on_disk: Iterable[Lineage]) -> int:
-    """Return the timeline on which all local WAL is replayed, among those `on_disk`."""
+    """Return the newest timeline in `on_disk` that replay can reach from the current data."""
     timeline, position = replayed(control)
     if control.state in (SHUT_DOWN, IN_PRODUCTION):
         return timeline  # a primary has received nothing that it has yet to replay

@@ -46,14 +46,14 @@ class Topology(NamedTuple):
     """`max_slot_wal_keep_size` is known to be set by the operator, not by version 0.2.0."""
 
     def route_to(self, address: str, port: str, present: str) -> ServerRoute:
-        """Return the stored route to `address`, else one derived from the conninfo `present`."""
+        """Return the stored route to `address`, or derive one from `present`, a conninfo string."""
         if address == conninfo.STOPPED:
             return ServerRoute(address, "", port)
         names = filter(is_host_name, (route_of(present).host, self.origin.host))
         return self.routes.get(address) or ServerRoute(next(names, address), address, port)
 
     def with_origin(self, present: str) -> "Topology":
-        """Remember the target of `primary_conninfo` before it is replaced for the first time."""
+        """Return a copy that remembers the operator's original target in `primary_conninfo`."""
         route = route_of(present)
         is_ours = route.host in ("", conninfo.STOPPED)
         return self if self.origin.host or is_ours else self._replace(origin=route)
@@ -137,10 +137,11 @@ def effective_name(settings: Mapping[str, str]) -> str:
 
 
 def application_name(settings: Mapping[str, str], node: str, primary_names: str = "") -> str:
-    """Return the standby's `application_name`: its node's name, unless it has one configured.
+    """Return the standby's `application_name`: the configured one, or else the node's name.
 
-    PostgreSQL's fallback is `cluster_name`, which is `15/main` on every Debian. It is kept only
-    if `synchronous_standby_names` refers to it, here or on the primary (`primary_names`).
+    PostgreSQL itself falls back to `cluster_name`, which is the same (`15/main`) on all Debian
+    hosts. That name is kept only if the local or the primary's `synchronous_standby_names` lists
+    it. `primary_names` is the primary's value.
     """
     name = effective_name(settings)
     lists = settings.get("synchronous_standby_names", ""), primary_names

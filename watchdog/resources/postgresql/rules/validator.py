@@ -1,9 +1,9 @@
 """Decides whether the VIPs may point to the local server.
 
 In its heartbeats, the coordinator claims that its server is the primary. Every other node stores
-and echoes the claim, unless it conflicts with the record that it has stored. The coordinator
-reports the epoch as ready once a quorum echoes the claim. Every later claim therefore meets a voter
-that has stored this one.
+and echoes the claim, unless it conflicts with the primary that the node has already recorded. The
+coordinator reports the epoch as ready once a quorum echoes the claim. Because quorums intersect,
+every later claim is checked by at least one voter that has stored this one.
 """
 
 from collections.abc import Mapping
@@ -146,7 +146,7 @@ class PrimaryValidator:
 
     @property
     def is_urgent(self) -> bool:
-        """True if a poll is due soon: peers await the WAL position, or a cluster pause ended."""
+        """True if a poll is urgent: peers need the WAL position, or a cluster pause just ended."""
         is_asked = self._takeover is not None and self._takeover.is_urgent
         return is_asked or self._was_paused
 
@@ -166,7 +166,7 @@ class PrimaryValidator:
         return {node: payload.published or {} for node, payload in self._payloads.items()}
 
     def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
-        """Handle `quorumdog takeover`: return whether it is possible, and the loss or refusal."""
+        """Handle `quorumdog takeover`: return (True, what may be lost) or (False, why not)."""
         if self._takeover is None:
             return False, 'quorumdog promotes only with failover = "auto" in [postgresql]'
         return self._takeover.take_over(is_accepted=is_accepted)
@@ -178,11 +178,11 @@ class PrimaryValidator:
 
     @property
     def confirmed_epoch(self) -> int:
-        """The last epoch in which a quorum confirmed the local primary, which allows the VIPs."""
+        """The last epoch in which a quorum confirmed the local server as primary; 0 if none."""
         return 0 if self._confirmed is None else self._confirmed.epoch
 
     def decide(self, published: Mapping[str, object] | None = None) -> ResourceReport:
-        """Return the report for the election, first noting if a quorum confirms the primary."""
+        """Note whether a quorum confirms the local primary, and return the election's report."""
         reason, epoch, record = self._ineligibility_reason(), self.cluster.epoch, self._stored.line
         is_primary = self._last_poll.role is ServerRole.PRIMARY
         if epoch and not reason and is_primary and self._is_agreed():
@@ -229,7 +229,7 @@ class PrimaryValidator:
     # --- the stored state
 
     def _record_to_store(self) -> PrimaryRecord | None:
-        """Return the primary to record: the coordinator's if acceptable, else the stored one."""
+        """Return the primary to store: the coordinator's claim if valid, else the known one."""
         cluster, known = self.cluster, self._stored.line
         if cluster.epoch:
             claim = None if self._ineligibility_reason() else self._own_record()
@@ -249,8 +249,8 @@ class PrimaryValidator:
     def _fork(self) -> int:
         """Return the local server's first timeline that no quorum has confirmed, or 0.
 
-        The stored value is cleared only once it is confirmed, rewound, or known never to have
-        started.
+        A stored timeline is forgotten only once a quorum has confirmed it, the server has been
+        rewound, or the timeline is known never to have been created.
         """
         stored, server, takeover = self._stored, self._server, self._takeover
         if self._is_confirmed or self._is_rejoined:
@@ -363,7 +363,7 @@ class PrimaryValidator:
         return self._takeover is not None and self._takeover.handover.is_excused
 
     def _was_promoted_after(self, known: PrimaryRecord | None) -> bool:
-        """Return True if this node promoted its server and `known` is not a later primary."""
+        """Return True if this node promoted its server in the epoch of `known` or later."""
         epoch = self._stored.promoted_in
         return epoch > 0 and (known is None or known.epoch <= epoch)
 

@@ -40,7 +40,7 @@ class KeeperView(NamedTuple):
 
     @property
     def is_fork(self) -> bool:
-        """True if the local server is on an unconfirmed timeline that no node has accepted."""
+        """True if no quorum has confirmed the server's timeline and no node has recorded it."""
         record, own = self.last_record, (self.node, self.server.timeline)
         is_claimed = record is not None and (record.node, record.timeline) == own
         return is_fork(self.server, self.stored) and not is_claimed
@@ -60,7 +60,10 @@ class KeeperView(NamedTuple):
 
     @property
     def hears_quorum(self) -> bool:
-        """True if a quorum runs the PostgreSQL manager. Fewer may not know the last primary."""
+        """True if the reachable PostgreSQL managers, including this one, form a quorum.
+
+        With fewer, it is possible that none of them knows the last primary.
+        """
         running = (other.node for other in self.cluster.others if other.note.startswith(NO_RECORD))
         return self.cluster.has_quorum({self.node, *running}, self.node)
 

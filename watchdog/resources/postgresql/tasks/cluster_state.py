@@ -55,7 +55,7 @@ class ClusterState:
 
 
 class ServerMembers:
-    """The nodes with a server: first as configured, then as the election reports them."""
+    """The nodes with a server: the configured ones, until the election reports the membership."""
 
     def __init__(self, members: Iterable[MemberPlan] = ()) -> None:
         self._planned = {m.name: m.address for m in members if not m.is_witness}
@@ -67,6 +67,9 @@ class ServerMembers:
         self.addresses.update(servers)
 
     def for_guardian(self, node: str) -> str:
-        """Return `node` if the configuration has its current address, otherwise that address."""
+        """Return how to identify `node` to the guardian process, which knows only the config.
+
+        This is the node's name, or its current address if that differs from the configured one.
+        """
         address = self.addresses.get(node)
         return node if address is None or address == self._planned.get(node) else address

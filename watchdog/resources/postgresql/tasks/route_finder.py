@@ -64,7 +64,7 @@ class RouteFinder:
         return next((present._replace(hostaddr=one) for one in addresses if one in own), None)
 
     async def origin(self, local: LocalState) -> ServerRoute:
-        """Return the connection that the operator configured, here or else on another member."""
+        """Return the target of the operator's `primary_conninfo`, from this server or a peer."""
         origin = local.stored.with_origin(local.conninfo).origin
         if not local.is_standby and not local.stored.origin.host:
             peers = (ServerRoute(*info.origin[:3]) for info in self._replication.peers.values())
@@ -73,7 +73,7 @@ class RouteFinder:
         return origin._replace(hostaddr=next(iter(addresses), ""))
 
     async def find(self, server: Postmaster, local: LocalState, node: str) -> VerifiedRoute:
-        """Log in to `node` over the stored route, then others. Raises the first OSError."""
+        """Find a route for a replication login to `node`. If all fail, raise the first OSError."""
         address = self._replication.servers.get(node, "")
         info = self._replication.peers.get(node, MemberInfo())
         stored = local.stored.routes.get(address, ServerRoute())

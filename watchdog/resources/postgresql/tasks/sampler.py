@@ -1,7 +1,7 @@
-"""Samples the local server for `status`, on a connection of its own so that no decision waits.
+"""Samples the local server for `status`, on a separate connection so as not to delay a failover.
 
-An open connection proves nothing about the next one, so it is replaced regularly and after every
-reload. The settings are read only then, which keeps the other polls cheap.
+An open connection does not prove that a new login would work, so the sampler reconnects regularly
+and after every reload. The settings are read only on reconnecting, which keeps other polls cheap.
 """
 
 import asyncio
@@ -137,9 +137,9 @@ class ServerSampler:
 async def _restart_problems(
     session: PgSession, data: Path, running: Mapping[str, str], in_files: Mapping[str, str]
 ) -> tuple[ReadinessProblem, ...]:
-    """Return what would keep the server from restarting, as an old primary must after a failover.
+    """Return what would prevent a restart of the server, which a former primary needs to rejoin.
 
-    The server reads the files itself, in a superuser session: the keeper's sandbox may hide them.
+    The files are read through a superuser session, because this process's sandbox may hide them.
     """
     setting, rule, libraries = await session.ask(FILE_ERRORS)
     found = []

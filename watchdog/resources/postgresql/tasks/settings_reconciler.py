@@ -146,7 +146,7 @@ class SettingsReconciler:
             await alter_system.apply(session, {"wal_keep_size": value})
 
     async def _inherit_login(self, session: PgSession, local: LocalState) -> None:
-        """Give a primary without `primary_conninfo` the user and the TLS options of a standby."""
+        """Copy a standby's user and TLS options into a primary's unset `primary_conninfo`."""
         present = conninfo.read(local.conninfo) or {"host": conninfo.STOPPED}
         is_ours = present.get("host") == conninfo.STOPPED
         if local.is_standby or not is_ours or present.keys() - {"host", "user", "application_name"}:

@@ -1,8 +1,8 @@
 """Decides which node must be fenced before PostgreSQL is promoted or a service is started.
 
 A *holder* is a node that may have run a workload in some epoch and has not confirmed that it has
-stopped. A coordinator starts nothing until a quorum has stored that it is a holder. Because two
-quorums intersect, the payloads of that quorum list every earlier holder, even after restarts.
+stopped. A coordinator starts nothing until a quorum has stored it as a holder. Any two quorums
+intersect, so the coordinator learns of every earlier holder from its quorum, even after restarts.
 """
 
 import hashlib
@@ -67,17 +67,17 @@ class Fencing:
 
     @property
     def payload_prefix(self) -> str:
-        """The start of the state sent to peers: a digest of the stored fencing records.
+        """The prefix of the state that is sent to peers: a digest of the stored fencing records.
 
-        An epoch follows the digest, because a node process of version 0.2.0 parses it.
+        The digest is followed by an epoch, because version 0.2.0 expects one there.
         """
         epoch = self._informed if self._on_disk == _unreleased(self.holders) else 0
         return f"{self._digest} {epoch} " if self._is_enabled else ""
 
     def record(self, epoch: int) -> str | None:
-        """Return a digest of the fencing records on disk, which a quorum must share.
+        """Return a digest of the fencing records on disk; a quorum must report the same digest.
 
-        Return None unless they are complete up to `epoch`, and "" if fencing is disabled.
+        Return None if the records are not complete up to `epoch`, and "" if fencing is disabled.
         """
         if not self._is_enabled:
             return ""

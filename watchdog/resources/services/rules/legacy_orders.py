@@ -1,7 +1,8 @@
-"""Service commands in the format of version 0.2.0, whose node process does not store them.
+"""Converts `quorumdog service` commands to and from the format of version 0.2.0.
 
-Runners of that version exchange commands in their payloads and store them in `guardian.services`.
-This runner does so too, to support old peers, an old node process and a downgrade.
+In that version, the service runners themselves exchange the commands in heartbeats and store them
+in `guardian.services`. The current runner does so too, to support old peers, an old node process
+and a downgrade.
 """
 
 from collections.abc import Iterable
@@ -30,7 +31,7 @@ def orders_of(entries: Iterable[MaintenanceEntry]) -> dict[str, LegacyOrder]:
 
 
 def witness_warning(election: ElectionState, me: str) -> str:
-    """Return a warning if a quorum could miss a new command, as a 0.2.0 witness cannot store it."""
+    """Return a warning unless a quorum can store a new command; a 0.2.0 witness cannot."""
     storing = {peer.name for peer in election.peers if not peer.is_witness or peer.has_store}
     absent = ", ".join(sorted(election.servers.keys() - storing - {me}))
     if not absent or election.is_quorum(storing):

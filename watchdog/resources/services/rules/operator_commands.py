@@ -42,7 +42,7 @@ class OperatorCommands:
         return None if entry is None or has_ended(entry) else entry
 
     def issue(self, entry: MaintenanceEntry) -> None:
-        """Add an operator command, with a timestamp that supersedes the one it replaces."""
+        """Add an operator command, timestamped later than any command that it replaces."""
         if earlier := self.known.get(subject_of(entry)):
             entry = entry._replace(stamp=max(entry.stamp, earlier.stamp + 1))
         by, reason = cut(entry.by, BY_SIZE_MAX), cut(entry.reason, REASON_SIZE_MAX)

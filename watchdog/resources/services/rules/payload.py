@@ -36,7 +36,10 @@ class LegacyOrder(NamedTuple):
 
 
 class StorageHolder(NamedTuple):
-    """The last epoch in which a node could start services. Merging keeps the greater value."""
+    """A fencing record: the last epoch in which a node was allowed to start services.
+
+    When two records of a node are merged, the greater one is kept.
+    """
 
     epoch: int = 0
     is_over: bool = False

@@ -1,8 +1,9 @@
 """Decides which agent action (start, stop, promote, demote, monitor) each service needs next.
 
-Services start in configuration order and stop in reverse order; exclusive ones, which only the
-coordinator may run or promote, do so one at a time. An exclusive service is started or promoted
-only after every reachable node has probed it and confirmed that it is not active there.
+Services start in configuration order and stop in reverse order. An *exclusive* service is one that
+only the coordinator may run or promote. Exclusive services start and stop one at a time. Each is
+started or promoted only after every reachable node has confirmed by a probe that it is not active
+on that node.
 """
 
 from collections.abc import Sequence
@@ -124,7 +125,7 @@ class ServicePlanner:
 
     @property
     def banned(self) -> ServiceState | None:
-        """The first service that a coordinator needs but failures have banned here, if any."""
+        """The first service that a coordinator needs but that is banned here after failures."""
         found = (service for service in self.needed if self.now < service.banned_until_ms)
         return next((service for service in found if not self.is_disabled(service)), None)
 
@@ -136,7 +137,10 @@ class ServicePlanner:
 
     @property
     def ineligible(self) -> Reason | None:
-        """Why this node must not be coordinator; a failure ban counts only if a peer has none."""
+        """Why this node must not be coordinator; None if it may.
+
+        A ban after failures counts only if some peer without a ban could take over.
+        """
         for service in self.services.values():
             if service.is_exclusive and service.state == "stop_failed":
                 text = f"service {service.plan.name} could not be stopped: {service.why}"
@@ -157,7 +161,7 @@ class ServicePlanner:
 
     @property
     def unsuitable(self) -> str:
-        """With PostgreSQL, the service failure that makes this node less preferred; or ""."""
+        """The service failure that lowers this node's rank in a PostgreSQL cluster; "" if none."""
         return self._failure if self._has_database else ""
 
     @property
@@ -169,7 +173,7 @@ class ServicePlanner:
 
     @property
     def _prerequisite(self) -> str:
-        """What all services wait for, fencing or PostgreSQL's promotion; "" if nothing."""
+        """Why the coordinator's services must wait (fencing or the promotion); "" if not."""
         promotion = "waiting until PostgreSQL is the primary" if self.election.is_blocked else ""
         return self.fencing.waiting or promotion
 
@@ -333,7 +337,7 @@ class ServicePlanner:
         return "" if is_confirmed else f"waiting for the monitor of {name}"
 
     def _schedule_local_job(self, service: ServiceState) -> None:
-        """Schedule a job that needs no lease: monitor, notify, or start an every-node service."""
+        """Schedule a job that needs no lease: a monitor, a notify, or an unpromoted clone start."""
         due_ms, monitor = service.next_monitor
         request, leader = service.probe_request, self._promoted_on(service)
         must_probe = request not in ("", service.confirmed_probe) and not service.is_active

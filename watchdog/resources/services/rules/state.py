@@ -40,7 +40,10 @@ class AgentJob:
 
 
 class ServiceState:
-    """One service on this node. `epoch` is nonzero if an earlier process had activated it."""
+    """The state of one service on this node.
+
+    `epoch` is the epoch in which an earlier process started or promoted the service; 0 if none did.
+    """
 
     def __init__(self, plan: ServicePlan, epoch: int = 0) -> None:
         self.plan = plan

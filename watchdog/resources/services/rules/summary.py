@@ -59,7 +59,7 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) 
 
 
 def _banned_until(planner: ServicePlanner, service: ServiceState) -> int:
-    """Return the end of the ban or, if the service should run here, the time of the next retry."""
+    """Return the next retry time if the service should run here, otherwise the end of its ban."""
     should_run = planner.election.epoch or not service.is_exclusive
     return service.retry_ms if should_run else service.banned_until_ms
 
