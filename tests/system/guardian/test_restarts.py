@@ -139,7 +139,7 @@ def test_an_action_of_an_escalated_check_runs_only_while_escalated(
     node = start(bench, check("db", argv, when="escalated"))
     helper = relayed.next()
     refused = helper.restart("db")
-    assert (refused.ok, "not escalated" in refused.detail) == (False, True)
+    assert (refused.ok, "does not hold the VIPs" in refused.detail) == (False, True)
     node.escalate(epoch=1)
     assert node.hear(HookEnded).ok
     assert helper.restart("db").ok

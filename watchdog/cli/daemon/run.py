@@ -35,7 +35,9 @@ EXIT_FAILED: Final = 1
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 @click.option(
-    "--record", type=click.Path(dir_okay=False), help="Record every event and effect in this file."
+    "--record",
+    type=click.Path(dir_okay=False),
+    help="Record the election in this file for `replay`.",
 )
 @click.option("--accept-membership", is_flag=True, help="Adopt the configured member list.")
 def command(

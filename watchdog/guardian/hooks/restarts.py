@@ -126,7 +126,7 @@ class RestartRunner:
         if self._is_stopping:
             return "the daemon is being stopped"
         if check.when == "escalated" and not self.is_settled():
-            return "this node is not escalated, or its escalation hook has not succeeded"
+            return "this node does not hold the VIPs, or its escalation hook has not succeeded"
         if self._starter.is_crowded:
             return "processes left by earlier hooks hold too many pipes; redirect their output"
         if check.name in self._running:

@@ -35,8 +35,8 @@ _TRIAL_VIPS: Final = {4: ("192.0.2.1", 32), 6: ("2001:db8::1", 128)}
 _ABSENT: Final = (errno.EPROTONOSUPPORT, errno.EOPNOTSUPP, errno.EAFNOSUPPORT, errno.EINVAL)
 """Errors of a kernel without nf_tables."""
 REQUIRED: Final = (
-    'cluster.gate = "nft", but this kernel cannot: {why}; a Linux of 5.16 or newer with '
-    'nf_tables is needed, or gate = "auto" or "none" on all nodes (docs/operations.md)'
+    'cluster.gate = "nft", but this kernel does not support it: {why}; use Linux 5.16 or newer '
+    'with nf_tables, or gate = "auto" or "none" on all nodes (docs/operations.md)'
 )
 UNAVAILABLE: Final = "{why}; a frozen machine may answer beyond its lease"
 

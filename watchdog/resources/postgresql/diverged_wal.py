@@ -46,8 +46,8 @@ def notices(data: Path) -> Iterator[str]:
     if os.path.isdir(unarchived(data)):  # noqa: PTH112 Path.is_dir raises without permission
         yield (
             "the WAL archive has a gap: this server could not archive the files in "
-            f"{unarchived(data)}; archive them (the first may be there incompletely) or take a new "
-            "base backup, then delete the directory"
+            f"{unarchived(data)}; archive them (the archive may have a partial copy of the first) "
+            "or take a new base backup, then delete the directory"
         )
 
 

@@ -59,7 +59,7 @@ MANAGER_SILENT_S: Final = 8.0
 REPLACED: Final = "another lifecheck of this node has registered since"
 NOT_RUNNING: Final = "the built-in lifecheck does not run here"
 NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
-NO_KEEPER: Final = "the keeper does not run, so PostgreSQL is not monitored: see the guardian's log"
+NO_KEEPER: Final = "PostgreSQL is not monitored, because its manager (keeper) is down; see the log"
 NO_CHECK: Final = (
     "this node has no check, so there is none to change: add a [check.NAME] to the configuration "
     "and run `quorumdog reload` (a witness never has one)"

@@ -369,7 +369,7 @@ def test_a_missing_keeper_and_its_warning_are_shown(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(health, "START_S", 0)
 
     async def story(stage: Stage) -> None:
-        assert "the keeper does not run" in " ".join(stage.registry.warnings())
+        assert "PostgreSQL is not monitored" in " ".join(stage.registry.warnings())
         keeper = stage.join("keeper", 1, uid=26)
         own = NodeHealth("alive", "", 0, "", 0, elsewhere="")
         stage.registry.report(keeper, Report(own, {}, 1000))
