@@ -16,6 +16,7 @@ from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6, bridge_port, run
 from watchdog.cli.demo.observer_loop import inside
 from watchdog.guardian.network import arp
 from watchdog.guardian.network.holders import Suspect, find_holders
+from watchdog.guardian.network.link import BURST
 
 pytestmark = pytest.mark.root
 PACKED: Final = {
@@ -83,6 +84,33 @@ def test_a_host_is_a_holder_even_if_its_firewall_drops_everything(hosts: Hosts) 
     _hold(hosts)
     _close_firewall(hosts)
     assert _holders(hosts) == [VIP, VIP6]
+
+
+def test_a_host_behind_a_firewall_is_a_holder_although_it_announces_the_vip(hosts: Hosts) -> None:
+    """Its announcements arrive together with the decoys, but do not answer them."""
+    _hold(hosts)
+    _close_firewall(hosts)
+    mac = bytes.fromhex(_mac(hosts, "beta").replace(":", ""))
+    namespace = hosts.lab.places["beta"].namespace
+    is_done = threading.Event()
+
+    def announce() -> None:
+        """Send one burst, as a coordinator does, when the first decoy arrives."""
+        while not is_done.is_set():
+            if select.select([packet], [], [], 0.05)[0] and packet.recv(2048)[38:42] == PACKED[VIP]:
+                for frame in arp.announcements(mac, PACKED[VIP]) * BURST:
+                    packet.send(frame)
+                return
+
+    with inside(namespace, lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)) as packet:
+        packet.bind((INTERFACE, arp.ETH_ARP))
+        thread = threading.Thread(target=announce)
+        thread.start()
+        try:
+            assert _holders(hosts) == [VIP, VIP6]
+        finally:
+            is_done.set()
+            thread.join()
 
 
 @pytest.mark.parametrize(

@@ -26,6 +26,7 @@ _HOPS: Final = 64
 _SYN: Final = 0x5002
 _ND_SOLICITED: Final = 0x40
 _IP_START: Final = 14
+_ARP_TARGET: Final = 38
 
 
 class _Family(NamedTuple):
@@ -59,6 +60,7 @@ class ReplyKind(Enum):
     NEIGHBOUR = auto()
     """An ARP reply or a solicited neighbour advertisement."""
     IP = auto()
+    """An IP packet or a gratuitous ARP reply. Only a host that has the address sends these."""
     FORWARDED = auto()
     """A router's report that the hop limit of a ping was exceeded."""
 
@@ -148,7 +150,9 @@ def parse_reply(frame: bytes, port: int) -> ChallengeReply | None:
     kind = int.from_bytes(frame[12:14])
     if kind == ETH_ARP:
         claim = arp.parse_claim(frame)
-        return ChallengeReply(ReplyKind.NEIGHBOUR, claim) if claim else None
+        is_announcement = claim and frame[_ARP_TARGET:].startswith(claim.packed)
+        reply_kind = ReplyKind.IP if is_announcement else ReplyKind.NEIGHBOUR
+        return ChallengeReply(reply_kind, claim) if claim else None
     family, packet = _V4 if kind == ETH_IP else _V6, frame[_IP_START:]
     message, size = packet[family.header_size :], family.address_size
     if len(message) < 8:
