@@ -104,9 +104,9 @@ def why_json(found: Explanation) -> dict[str, object]:
 def move_json(move: Move) -> dict[str, object]:
     return {
         "at": clock.timestamp(move.at_ms),
-        "term": move.term if move.winner else None,
+        "term": move.term,
         "from": move.former or None,
-        "to": move.winner or None,
+        "to": move.winner,
         "reason": move.reason.text,
         "reason_code": move.reason.code,
         "state": move.state,

@@ -62,7 +62,8 @@ def test_an_outage_is_explained_with_what_prevents_a_takeover():
         "  now:      b has the alarm VIP_CONFLICT",
     ]
     body = why_json(found)
-    assert (body["state"], body["from"], body["to"], body["term"]) == ("outage", "a", None, None)
+    assert (body["state"], body["from"], body["to"]) == ("outage", "a", "")
+    assert isinstance(body["term"], int), "a field keeps the type that it has after a move"
 
 
 @pytest.mark.parametrize("winner", ["a", "b"])
