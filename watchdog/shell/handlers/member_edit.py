@@ -220,9 +220,13 @@ def prepare(verb: ChangeMembers, plan: Plan, core: CoreStatus) -> PreparedChange
     before = table_of(base, plan)
     table = edited(before, verb, plan)
     is_new = table != before
+    if is_new and has_left:
+        raise EditError(NOT_A_MEMBER)
+    # A change is atomic and stores the list. Unless it is repeated, an unknown name is a mistake.
+    if is_new or not membership["stored"]:
+        for name in verb.remove:
+            _require_member(name, before.rows)
     if is_new:
-        if has_left:
-            raise EditError(NOT_A_MEMBER)
         _require_coordinator(core)
         _require_quorum_of(table.seats, core)
     body: dict[str, object] = {

@@ -37,7 +37,7 @@ class FakeCluster:
         except EditError as error:
             return bad(str(error))
         if not (body["dry_run"] or order.body["unchanged"]):
-            self.core["membership"]["seats"] = order.body["seats"]
+            self.core["membership"] |= {"seats": order.body["seats"], "stored": True}
             self.done.append("change")
         return ok(order.body)
 
@@ -149,3 +149,25 @@ def test_a_node_without_a_quorum_does_not_confirm_a_change(tmp_path: Path) -> No
     cluster = FakeCluster()
     cluster.core["quorum"]["ok"] = False
     assert "has no quorum" in cluster.run(tmp_path, "remove d").stderr
+
+
+@pytest.mark.parametrize(
+    ("earlier", "words"),
+    [
+        ("", "remove gama"),
+        ("", "remove gama --dry-run"),
+        ("add d=10.0.0.14", "remove d gama"),
+        ("add d=10.0.0.14", "remove gama --tie-breaker beta"),
+    ],
+)
+def test_a_misspelled_name_fails_if_the_command_cannot_be_a_repetition(
+    tmp_path: Path, earlier: str, words: str
+) -> None:
+    """No command has changed the members yet, or another part of this one is not in effect."""
+    cluster = FakeCluster()
+    if earlier:
+        assert cluster.run(tmp_path, earlier).exit_code == 0
+    done = list(cluster.done)
+    found = cluster.run(tmp_path, words)
+    assert (found.exit_code, cluster.done) == (1, done)
+    assert "no member is called gama" in found.stderr
