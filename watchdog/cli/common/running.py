@@ -20,6 +20,7 @@ class RunningDaemon(NamedTuple):
     """A local daemon: its configuration file, names, control socket and that socket's key file."""
 
     file: str
+    """Empty if unknown, or if the path names another file here than in the daemon's container."""
     cluster: str
     node: str
     socket: Path
@@ -42,7 +43,8 @@ def daemons(uids: Collection[int] = ()) -> list[RunningDaemon]:
                 daemon = daemon_of(pid)
                 run_dir = daemon.socket.parent
                 if run_dir.samefile(f"/proc/{pid}/root{run_dir}"):  # not in another container
-                    found.append(daemon)
+                    is_ours = _identity(daemon.file) == _identity(f"/proc/{pid}/root{daemon.file}")
+                    found.append(daemon if is_ours else daemon._replace(file=""))
     # The forks of a main process have its command line, and possibly an older configuration.
     return list({one.socket: one for one in sorted(found, key=lambda one: one.reloads)}.values())
 
@@ -67,6 +69,15 @@ def daemon_of(pid: int) -> RunningDaemon:
         key_file=ipc["authkey_file"],
         reloads=source.get("number", 0),
     )
+
+
+def _identity(file: str) -> tuple[int, int] | None:
+    """Return the device and inode of `file`, or None if it is missing or hidden."""
+    try:
+        found = Path(file).stat()
+    except OSError:
+        return None
+    return found.st_dev, found.st_ino
 
 
 def _pids() -> list[int]:

@@ -29,7 +29,7 @@ def start(tmp_path, monkeypatch):
     monkeypatch.setattr(clusters, "RUN_DIR", str(tmp_path / "default"))
     with ExitStack() as stack:
 
-        def start(cluster, directory, node="a", key_file=None):
+        def start(cluster, directory, node="a", key_file=None, prefix=()):
             file, run_dir = tmp_path / f"{cluster}.conf", tmp_path / directory
             run_dir.mkdir()
             file.write_text(f'[cluster]\nname = "{cluster}"\nrun_dir = "{run_dir}"\n')
@@ -40,7 +40,8 @@ def start(tmp_path, monkeypatch):
             os.write(fd, json.dumps(plan | {"config_file": str(file)}).encode())
             words = ["-c", "print(flush=True); input()", "-m", "watchdog.guardian", "--plan-fd"]
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-            process = subprocess.Popen([sys.executable, *words, str(fd)], pass_fds=[fd], **pipes)
+            command = [*prefix, sys.executable, *words, str(fd)]
+            process = subprocess.Popen(command, pass_fds=[fd], **pipes)
             stack.enter_context(process)
             stack.callback(process.kill)
             process.stdout.readline()
@@ -97,3 +98,15 @@ def test_a_cluster_is_found_by_name_without_its_file(start, tmp_path):
     file, _ = start("one", "own")
     file.unlink()
     assert clusters.find("one", tmp_path) == file
+
+
+@pytest.mark.root
+def test_a_container_with_another_file_at_the_same_path_is_not_selected(start, tmp_path):
+    """Its run directory is shared with the host, whose own daemon is stopped."""
+    inner = tmp_path / "inner"
+    inner.touch()
+    mount = f'mount --bind {inner} {tmp_path / "one.conf"} && exec "$@"'
+    file, socket = start("one", "shared", prefix=["unshare", "-m", "sh", "-c", mount, "sh"])
+    file.write_text(f'[cluster]\nname = "host"\nrun_dir = "{tmp_path}"\n')
+    assert locate(str(file), None, {}, None).socket == tmp_path / SOCKET
+    assert locate(str(file), None, {}, str(socket)).socket == socket
