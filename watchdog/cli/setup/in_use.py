@@ -4,9 +4,9 @@ The results are meaningful only while this node's own daemon is stopped (`is_act
 """
 
 import errno
-import os
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 from watchdog.cli.common import running
@@ -22,12 +22,16 @@ def is_active(node: NodePlan) -> bool:
     return locks.is_running(node.data_dir) or locks.is_held(node.data_dir, locks.NODE_LOCK)
 
 
-def runs_elsewhere(node: NodePlan) -> bool:
-    """Return whether this node's daemon runs with the same port and other directories."""
+def runs_elsewhere(node: NodePlan, file: str) -> bool:
+    """Return whether this node's daemon runs with another data directory.
+
+    It was started with the configuration `file`, or has the same cluster name and port.
+    """
+    same = node.cluster, Path(node.ipc.path).name
     return any(
-        (one.cluster, one.node, one.socket.name)
-        == (node.cluster, node.name, os.path.basename(node.ipc.path))  # noqa: PTH119 a string
+        (one.cluster, one.socket.name) == same or Path(one.file).resolve() == Path(file).resolve()
         for one in running.daemons()
+        if one.node == node.name
     )
 
 

@@ -282,7 +282,8 @@ def _start(report: ConfigReport) -> None:
         report.refuse([data_files.ledger_problem(node)])
     locked = list(data_files.lock_problems(node))
     # A running daemon has its ports, and a starting one kills the processes of its predecessor.
-    if not in_use.is_active(node) and (report.is_start or not in_use.runs_elsewhere(node)):
+    is_running = not report.is_start and in_use.runs_elsewhere(node, report.loaded.file)
+    if not (is_running or in_use.is_active(node)):
         locked += in_use.other_daemons(plan)
         report.refuse([in_use.port_problem(node), None if report.errors else _gate(plan)])
     if locked:

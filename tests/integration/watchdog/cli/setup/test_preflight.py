@@ -9,6 +9,7 @@ import pytest
 
 from tests.unit.watchdog.cli.members.test_stored import write_state
 from tests.unit.watchdog.cli.runs import configured, run
+from watchdog.cli.common import running
 from watchdog.cli.daemon.make_plan import plan_or_exit
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="`check` tests these only for root")
@@ -104,3 +105,18 @@ def test_the_port_of_this_nodes_own_processes_is_not_an_error(data, held):
 def test_check_says_that_it_has_not_tested_another_machine(data):
     result = run("check", "--config", configured(data))
     assert "not checked: whether the daemon would start" in result.stdout
+
+
+def test_check_accepts_a_new_name_and_data_dir_beside_the_daemon_of_the_file(data, monkeypatch):
+    """A restart frees the port and the run directory. A second daemon is still refused."""
+    file = configured(data)
+    with ExitStack() as stack:
+        lock(data / "r/guardian.run.lock", stack)
+        settings = [f"cluster.run_dir={data}/r", *take_port(socket.SOCK_DGRAM, stack)]
+        daemon = running.RunningDaemon(str(file), "former", "a", data / "r/socket", None, 0)
+        monkeypatch.setattr(running, "daemons", lambda: [daemon])
+        assert check(file, settings).exit_code == 0
+        with pytest.raises(SystemExit):
+            plan_or_exit(file, "a", settings)
+        daemon = daemon._replace(file=str(data / "other.conf"))
+        assert check(file, settings).exit_code == 2
