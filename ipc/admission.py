@@ -47,7 +47,7 @@ class Admission:
         return True
 
     def make_room(self, entry: Entry) -> Entry | None:
-        """Evict and return the oldest idle connection whose removal makes room for `entry`."""
+        """Evict and return the oldest connection that sent no request, if that admits `entry`."""
         group = self._full_group(entry) or []
         idle = next((other for other in group if other.idle), None)
         if idle is not None:

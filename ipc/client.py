@@ -143,7 +143,7 @@ class Subscription:
         self.close()
 
     def close(self) -> None:
-        """Close the connection. The daemon then forgets the node verdicts that were sent on it."""
+        """Close the connection. The daemon then forgets the dead or alive reports sent on it."""
         self._connection.close()
 
     def __iter__(self) -> Iterator[dict[str, object]]:

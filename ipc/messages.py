@@ -48,7 +48,7 @@ class NodeList:
 
 @dataclass(frozen=True, slots=True)
 class StatusChange:
-    """pgpool request `2`: a node is dead (`status` 1), is alive (2), or has started checks (3)."""
+    """pgpool request `2`: `status` is 1 (node dead), 2 (node alive) or 3 (health checks began)."""
 
     node_id: int
     status: int

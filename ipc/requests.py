@@ -219,7 +219,7 @@ def _status_change(body: Mapping[str, object]) -> StatusChange:
 
 
 def _maintenance_fields(body: Mapping[str, object]) -> tuple[int | None, str, str]:
-    """Return (duration, reason, user) of a drain or pause; `forever` gives a duration of None."""
+    """Return (duration in ms, reason, user) of a drain or pause request; None means forever."""
     is_open, reason, by = _flag(body, "forever"), _text(body, "reason"), _text(body, "by")
     if is_open == (find(body, "for_ms") is not None):
         raise BadRequestError("a duration is required: set either for_ms or forever")

@@ -40,13 +40,13 @@ class CheckRestarts:
         return len(self.budget.spent)
 
     def change(self, limit: int, within_ms: int) -> None:
-        """Set a new restart limit. Earlier restarts, and a decision to give up, still stand."""
+        """Allow `limit` restarts per `within_ms`. Past restarts and a reached limit still count."""
         if not limit or not self.budget.limit:
             self.has_given_up = limit == 0
         self.budget.limit, self.budget.window = limit, within_ms
 
     def is_due(self, now_ms: int) -> bool:
-        """Return whether to restart a DOWN service now; give up if the limit is reached."""
+        """Return whether to restart a DOWN service now. At the limit, stop further restarts."""
         if self.ticket is not None or self.has_given_up:
             return False
         self.has_given_up = self.budget.is_exhausted(now_ms)
@@ -147,7 +147,7 @@ class CheckState:
     def arm(self, now_ms: int, epoch: int) -> bool:
         """Enable a check that applies only while this node holds the VIPs; `epoch` 0 disables it.
 
-        Return True if the check's epoch changed. A running restart's result is then discarded.
+        If `epoch` is new, reset the verdict, ignore any running restart's result, and return True.
         """
         if self.plan.when == "always" or self.epoch == epoch:
             return False
@@ -171,7 +171,7 @@ class CheckState:
         return wants and is_down and self.restarts.is_due(now_ms)
 
     def restart_ended(self, now_ms: int, ticket: int, *, ok: bool, detail: str) -> bool:
-        """Record a restart's result and reset the verdict. Return False if `ticket` is stale."""
+        """Record a restart's result; reset the verdict. False if request `ticket` is obsolete."""
         if not self.restarts.ended(ticket, ok=ok, detail=detail):
             return False
         self._start_over(now_ms)
@@ -284,7 +284,7 @@ class CheckState:
         return self.is_counting and any(found.has_failed(probe.fails) for found, probe in pairs)
 
     def latest_detail(self) -> str:
-        """Return the latest probe output that agrees with the verdict, for `status`."""
+        """Return the latest output of a probe that explains why the check is UP or DOWN."""
         if self.verdict is CheckVerdict.UP:
             return self._detail_for(CheckVerdict.UP)
         failing = (d for d in self.detectors if d.verdict is CheckVerdict.DOWN and d.is_settled)

@@ -64,7 +64,7 @@ def row(check: CheckState, now_ms: int) -> dict[str, object]:
 
 
 def _last_run_ms(kind: str, detector: Detector, now_ms: int) -> int | None:
-    """Return when a probe last ran; a process probe runs continuously, so that is now."""
+    """Return when a probe last ran, or None; `now_ms` for the always active `process` kind."""
     is_watched = kind == "process" and detector.last_ms is not None
     return now_ms if is_watched else detector.last_ms
 

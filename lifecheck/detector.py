@@ -118,7 +118,7 @@ class Detector:
         return f"works, but failed {count} of {self.thresholds.fails} times lately"
 
     def has_failed(self, fails: int) -> bool:
-        """Return whether the probe has failed `fails` times but is not DOWN."""
+        """True if not DOWN despite at least `fails` failures in a row or in the time window."""
         return self.verdict is not CheckVerdict.DOWN and len(self._failed_at_ms) >= fails
 
     @property
@@ -129,7 +129,7 @@ class Detector:
         return self.verdict is (CheckVerdict.UP if self._was_ok else CheckVerdict.DOWN)
 
     def pause_ms(self, every_ms: int) -> int:
-        """Return the time between two probe starts, shortened while a failure is unconfirmed."""
+        """Return the probe interval: `every_ms`, but at most 1 s while failing but not yet DOWN."""
         is_unconfirmed = not self._was_ok and not self.is_settled
         return min(every_ms, REPEAT_MS) if is_unconfirmed else every_ms
 

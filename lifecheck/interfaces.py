@@ -18,13 +18,13 @@ class ProcessWatcher(Protocol):
     """Monitors processes, and runs a callback when the processes of a process probe change."""
 
     def counts(self, rule_index: int) -> ProcessCounts | None:
-        """Return the current process counts of a rule, or None before the first scan."""
+        """Return how many processes match a process probe; None before the first /proc scan."""
 
     def rescan(self, rule_index: int) -> None:
-        """Scan all processes now, and call back for the rule even if nothing has changed."""
+        """Scan /proc now, then report this process probe's counts even if they are unchanged."""
 
     def set_interval(self, rule_index: int, every_ms: int) -> None:
-        """Set the interval at which to poll for new processes matching a rule."""
+        """Set how often to poll for new processes that match the process probe `rule_index`."""
 
     def accelerators(self) -> list[str]:
         """Return the names of the optional mechanisms in use that detect process exits sooner."""

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class ProcessCountOutcome(NamedTuple):
-    """Whether enough processes run; `ok` is None during a grace period, which ends at `due_ms`."""
+    """Whether enough processes run; `ok` is None while a shortfall is tolerated, until `due_ms`."""
 
     ok: bool | None
     due_ms: int | None

@@ -352,7 +352,7 @@ class CheckRunner:
         self._schedules[check.plan.name, index] = schedule
 
     def _make_watch(self, accelerators: Accelerators) -> None:
-        """Create the process monitor, unless its rules and event sources are unchanged."""
+        """Create the process monitor, unless process probes and event sources are unchanged."""
         probes = [self._find(name).probes[index] for name, index in self._rules]
         wanted = [probe.options for probe in probes], accelerators.wanted
         if wanted == self._watching:

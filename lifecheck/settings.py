@@ -82,7 +82,7 @@ def apply(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> list[Prob
 
 
 def shortened(probes: Sequence[ProbePlan]) -> dict[str, str]:
-    """Return the settings that cap each probe's timeout at the interval between its runs."""
+    """Return the `check set` overrides that cap each probe's timeout at the probe's interval."""
     found = {
         f"{number}.timeout": _format_ms(probe.every_ms)
         for number, probe in enumerate(probes, 1)

@@ -43,7 +43,7 @@ class PingSockets:
     """The `EchoSocket` that reads each raw socket, by file descriptor."""
 
     def add(self, icmp: Sequence[int], icmp6: Sequence[int]) -> None:
-        """Keep one of the given sockets for each IP version that has none; close the others."""
+        """Keep one ICMP and one ICMPv6 socket, preferring those already held; close the rest."""
         self.icmp, self.icmp6 = _first(self.icmp, icmp), _first(self.icmp6, icmp6)
 
 

@@ -132,7 +132,7 @@ class PingProbe:
     def _expect(
         self, pending: dict[bytes, tuple[EchoSocket, str]], first: "asyncio.Future[str]"
     ) -> list[str]:
-        """Register a reply callback per address before anything is sent. Return the errors."""
+        """Add a nonce per address to `pending`; any reply completes `first`. Return the errors."""
         errors = []
         for address in self._addresses:
             version = _version(address)

@@ -32,7 +32,7 @@ class UsageProbe:
     def __init__(
         self, verb: str, subject: str, limit: UsageLimit, read: Callable[[], tuple[float, str]]
     ) -> None:
-        """`verb` and `subject` describe the probe in messages, such as "checking" and a path."""
+        """`verb` and `subject` form a phrase for messages, such as "checking /var"."""
         self.doing = f"{verb} {subject}"
         self._subject = subject
         self._limit, self._read = limit, read

@@ -25,7 +25,7 @@ Targets = frozenset[int] | set[int]
 
 
 class MatchCounts(NamedTuple):
-    """The process counts of a probe's command-line prefix that has the fewest live processes."""
+    """A probe's process counts, for the command-line prefix that has the fewest live processes."""
 
     alive: int
     exiting: int
@@ -86,7 +86,7 @@ class ProcessCounter:
         return self.examine(pid)
 
     def examine_few(self, targets: Iterable[int]) -> set[int]:
-        """Recheck the processes of each pattern in `targets` that has at most 16 processes."""
+        """Recheck the processes matching the patterns `targets`; skip patterns with over 16."""
         touched: set[int] = set()
         for target in targets:
             members = self.table.members[target]
@@ -156,7 +156,7 @@ class ProcessCounter:
         return touched
 
     def polled_changed(self, polled: Sequence[TrackedProcess]) -> list[int]:
-        """Return the `polled` pids that have exited or now match differently. Runs in a thread."""
+        """Return the pids in `polled` that exited or match other patterns now. Runs in a thread."""
         return [
             process.pid
             for process in polled

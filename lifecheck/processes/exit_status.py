@@ -33,14 +33,14 @@ _EXIT_CODE_FIELD: Final = 49
 
 
 class ExitStatusReader:
-    """Calls `report` with the pid of each followed process and `signal 9` or `exit code 1`."""
+    """Finds out how a process exited, and calls `report(pid, text)`, as with "exit code 1"."""
 
     def __init__(self, report: Callable[[int, str], None]) -> None:
         self._report = report
         self._pending: dict[int, TrackedProcess] = {}
 
     def follow(self, process: TrackedProcess, is_needed: Callable[[], bool]) -> None:
-        """Look up the status of an exited process, if `is_needed` after the current callback."""
+        """Schedule a lookup of the exit status, which is skipped if `is_needed()` is then false."""
         if len(self._pending) >= PENDING_MAX or process.pid in self._pending:
             return
         try:
@@ -87,7 +87,7 @@ def describe(status: int) -> str:
 
 
 def reaped_status(fd: int) -> int | None:
-    """Return the wait status of a pidfd's process; None until it is reaped, and before 6.15."""
+    """Return the wait status for the pidfd `fd`; None before reaping, or before Linux 6.15."""
     info = bytearray(_INFO.pack(_WITH_EXIT, 0))
     try:
         fcntl.ioctl(fd, _GET_INFO, info)
@@ -98,7 +98,7 @@ def reaped_status(fd: int) -> int | None:
 
 
 def zombie_status(pid: int, fd: int) -> int | None:
-    """Return the wait status of an unreaped process; None if it is 0, which may mean hidden."""
+    """Return a zombie's wait status, or None. /proc shows 0 to other users, so 0 yields None."""
     fields = procfs.read_all(f"/proc/{pid}/stat").rpartition(b")")[2].split()
     if len(fields) <= _EXIT_CODE_FIELD or fields[0] != b"Z":
         return None

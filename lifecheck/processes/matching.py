@@ -91,7 +91,7 @@ class Matcher:
         self._own = os.getpid()
 
     def named(self, index: int) -> frozenset[int]:
-        """Return the pids last read from the pidfile and systemd unit of rule `index`."""
+        """Return the pids last read from the pidfile and systemd unit of process probe `index`."""
         return self._listed.get(index, EMPTY)
 
     def refresh(self) -> set[int]:
@@ -130,7 +130,7 @@ class Matcher:
         self._forbidden = set()
 
     def error(self, index: int) -> str:
-        """Return why some processes of a rule cannot be examined; "" if all can."""
+        """Return why process probe `index` cannot examine some processes; "" if it can."""
         forbidden = max(len(self._forbidden), self._forbidden_before)
         if self._rules[index].exe is not None and forbidden:
             return (
@@ -207,7 +207,7 @@ def scan_once(rule: ProcessRule) -> InspectionResult:
 
 
 def _other_than_named(pidfile: str, named: frozenset[int]) -> str:
-    """Explain why the process named in a pidfile does not match the rule."""
+    """Describe the process whose pid (`named`) is in `pidfile`, to explain why a probe fails."""
     pid = next(iter(named), 0)
     if not pid:
         return ""

@@ -28,7 +28,7 @@ class NewPidTracker:
         self._unused: dict[int, int] = {}
 
     def since(self, newest: int) -> range | list[int] | None:
-        """Return the pids assigned since the last call, or None if there are too many."""
+        """Return the pids assigned since the last call, up to pid `newest`; None if too many."""
         first, self._last = self._last + 1, newest
         if newest >= first - 1:
             born: range | list[int] = range(first, newest + 1)
@@ -38,7 +38,7 @@ class NewPidTracker:
         return born if len(born) <= RANGE_MAX else None
 
     def again(self, now_ms: int, at_most: int = YOUNG_MAX) -> list[int]:
-        """Return pids to recheck: up to `at_most` new ones and `at_most` not yet in /proc."""
+        """Return pids to recheck: up to `at_most` recent ones, and as many not yet in /proc."""
         _expire(self._young, now_ms)
         _expire(self._unused, now_ms)
         newest = (itertools.islice(reversed(t), at_most) for t in (self._young, self._unused))

@@ -51,7 +51,7 @@ class WatchLog(Protocol):
 
 
 class ProcessWatch:
-    """Counts the processes of each rule, and calls `changed` with a rule's index on a change."""
+    """Counts the processes that match each process probe; calls `changed(index)` on a change."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class ProcessWatch:
         self._limited = asyncio.Event()
 
     def counts(self, index: int) -> MatchCounts | None:
-        """Return the process counts of a rule, or None before the first scan has finished."""
+        """Return how many processes match probe `index`; None until the first /proc scan ends."""
         return self._counter.counts(index) if self._has_scanned else None
 
     def accelerators(self) -> list[str]:
@@ -95,7 +95,7 @@ class ProcessWatch:
         self._poll_fast()
 
     def rescan(self, index: int) -> None:
-        """Request a full /proc scan, then call back for rule `index` even if nothing changed."""
+        """Request a full /proc scan, then report the counts of probe `index` even if unchanged."""
         self._waiting.add(index)
         self._scan_wanted.set()
 
@@ -243,7 +243,7 @@ class ProcessWatch:
             self._report(waiting)
 
     async def _scan(self, *, is_background: bool) -> None:
-        """Scan all of /proc in batches. A background scan aborts when another is requested."""
+        """Scan all of /proc in batches. A background scan stops early if a new one is requested."""
         missed = self._missed
         counter, measure = self._counter, self._sources.measure
         counter.matcher.begin_scan()
@@ -282,7 +282,6 @@ class ProcessWatch:
 
 
 async def _within(event: asyncio.Event, seconds: float) -> bool:
-    """Wait up to `seconds` for `event`, and return whether it was set."""
     try:
         async with asyncio.timeout(seconds):
             return await event.wait()

@@ -46,7 +46,7 @@ class NodeUp(NamedTuple):
 
 
 class OpenRound(NamedTuple):
-    """Announces a lease renewal to the guardian; `no` identifies the period of leadership."""
+    """Tells the guardian that lease renewal `round` of leadership period `no` is about to start."""
 
     no: int
     round: int
@@ -63,7 +63,7 @@ class Extend(NamedTuple):
 
 
 class Escalate(NamedTuple):
-    """Asks the guardian to add the VIPs and run the escalation hook. `s` is the lease's start."""
+    """Asks the guardian to add the VIPs and run the escalation hook; the lease began at `s`."""
 
     n: int
     no: int
@@ -100,7 +100,7 @@ class CheckReady(NamedTuple):
 
 
 class Reannounce(NamedTuple):
-    """Asks the guardian to announce the VIPs again, after part of the network became reachable."""
+    """Asks the guardian to announce the VIPs again, because an interface or peer link came up."""
 
 
 class Notify(NamedTuple):
@@ -150,7 +150,7 @@ class RoundOpened(NamedTuple):
 
 
 class ExtendRefused(NamedTuple):
-    """The guardian refused the lease renewal with command number `n`. Success gets no reply."""
+    """Tells the node process that its lease renewal request `n` was refused. Success is silent."""
 
     n: int
 
@@ -165,7 +165,7 @@ class Escalated(NamedTuple):
 
 
 class Off(NamedTuple):
-    """The guardian released or refused the VIPs. `why` is set if it released them on its own."""
+    """Reports that the VIPs are released or were refused; `why` explains an unrequested release."""
 
     n: int
     why: str = ""
@@ -179,7 +179,7 @@ class OffFailed(NamedTuple):
 
 
 class HookEnded(NamedTuple):
-    """Reports that the takeover hook has exited. `n` numbers the command that added the VIPs."""
+    """Reports that the escalation hook has exited; `n` is the number of the Escalate request."""
 
     n: int
     ok: bool
@@ -195,9 +195,9 @@ class ProbeFinished(NamedTuple):
 
 
 class VipClaims(NamedTuple):
-    """The MAC address and VIP of each machine that answered probe `rid`; precedes ProbeFinished.
+    """The MAC address and VIP of each machine that answered the ARP or NDP probe with ID `rid`.
 
-    The packet is omitted if more than CLAIMS_MAX machines answered; they then count as unknown.
+    It precedes ProbeFinished, and is omitted (senders unknown) if more than CLAIMS_MAX answered.
     """
 
     rid: int

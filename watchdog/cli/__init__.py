@@ -143,7 +143,7 @@ def _fail_unknown_command(ctx: click.Context, subcommand: str) -> NoReturn:
 
 
 def _select_cluster(ctx: click.Context, name: str) -> None:
-    """Default `--config` to the configuration file of the cluster `name`."""
+    """Make the configuration file of the cluster `name` the default value of `--config`."""
     from watchdog.cli.common import clusters
 
     subcommand = ctx.invoked_subcommand or ""

@@ -1,4 +1,4 @@
-"""The reload validator under its 0.2.0 module path, for daemons still running after an upgrade."""
+"""Runs `daemon.reload_reader`. A 0.2.0 daemon still calls this path after a package upgrade."""
 
 import runpy
 

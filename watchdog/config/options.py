@@ -185,7 +185,7 @@ SECRETS: Final = frozenset(
 
 
 def variable_for(name: str) -> str:
-    """Correct the underscores in a QUORUMDOG__ environment variable; "" if no option matches."""
+    """Fix the underscores in the name of a QUORUMDOG__ variable; "" if it matches no option."""
     words = "_".join(filter(None, name.removeprefix(PREFIX.rstrip("_")).lower().split("_")))
     for path in OPTIONS:
         before, user, after = "_".join(path).partition(ANY)

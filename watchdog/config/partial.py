@@ -157,7 +157,7 @@ def _named(
 
 
 def _rest_of_name(model: type[BaseModel], value: Mapping[str, Any]) -> str:
-    """Return `example.org` if TOML split the unquoted name `beta.example.org`; otherwise ""."""
+    """Return the rest of a name that TOML split into nested tables (`b.c` of `a.b.c`), or ""."""
     rest: list[str] = []
     while len(value) == 1:
         ((key, value),) = value.items()

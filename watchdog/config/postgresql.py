@@ -42,7 +42,7 @@ def postgresql_plan(config: Config, node: str | None) -> PostgresqlPlan | None:
 
 
 def owner_of(data: str) -> int | None:
-    """Return the UID that owns `data` and so runs the PostgreSQL manager; None if it is missing."""
+    """Return the UID that owns the PostgreSQL data directory `data`; None if it is inaccessible."""
     try:
         return FilePath(data).stat().st_uid if data else None
     except OSError:

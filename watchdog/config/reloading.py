@@ -136,7 +136,7 @@ def _is_live(name: str) -> bool:
 
 
 def _differs(name: str, old: Options, new: Options) -> bool:
-    """True if option `name` changed. Membership and options unknown to a version are ignored."""
+    """True if option `name` changed; ignores `tie_breaker` and options that one version lacks."""
     if name == "cluster.tie_breaker":
         return False  # it determines the weights, so it is part of the membership
     is_comparable = name.startswith(("vip.", "check.", "service.")) or (name in old and name in new)

@@ -207,7 +207,7 @@ def _addresses(partial: PartialConfig) -> Iterator[OptionProblem]:
 
 
 def _vip_addresses(partial: PartialConfig, seen: dict[str, Path]) -> Iterator[OptionProblem]:
-    """Report VIP addresses that are already in use; a link-local one may repeat on other links."""
+    """Report VIP addresses that are configured twice; link-local ones only if on one interface."""
     on_links: dict[tuple[str, str], Path] = {}
     for name, vip in partial.vip.items():
         path, address = ("vip", name, "address"), vip.address.partition("/")[0]

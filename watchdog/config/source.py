@@ -69,7 +69,7 @@ def _ignored_variables(env: Mapping[str, str]) -> Iterator[ConfigDiagnostic]:
 
 
 def _known_names(data: Mapping[str, Any], words: list[str]) -> Path:
-    """Map a variable name's parts to an option path; `node_1` also matches `node-1` or `node.1`."""
+    """Map an environment variable's words to an option path; `_` also matches `-` or `.`."""
     path: list[str] = []
     table: Any = data
     for word in words:

@@ -159,7 +159,7 @@ class NodeComponents:
             self.end_tenure(now)
 
     def end_tenure(self, now: Instant) -> None:
-        """Stop being leader and give up the lease. The VIPs must be confirmed as removed."""
+        """Stop leading and give up the lease. Call only once the VIP removal is confirmed."""
         leadership = self.leadership
         assert leadership is not None, "no tenure to end"
         self.leadership = None

@@ -23,7 +23,7 @@ PROBLEMS_MAX: Final = 64
 
 
 class Impact(IntEnum):
-    """What a problem prevents. Each level includes the lower ones."""
+    """Whether a problem keeps a node from leading, also from voting, or blocks every failover."""
 
     NONE = 0
     LEAD = 1
@@ -40,7 +40,7 @@ class Obstacle(NamedTuple):
 
 
 class Workloads(NamedTuple):
-    """What the failover verdict must know about PostgreSQL and the services."""
+    """The facts about PostgreSQL and the services that decide whether a failover would work."""
 
     postgresql: Sequence[NodeProblem] = ()
     promotes: bool = False
@@ -278,7 +278,7 @@ def _weights(core: CoreStatus) -> Weights:
 
 
 def _in_member_order(core: CoreStatus) -> list[CoreNodeStatus]:
-    """Return the members that have a vote or will keep one, in the same order on every node."""
+    """Return the voting members, in an order that is the same on every node."""
     order = [*dict.fromkeys(name for votes in core["votes"] for name in votes)]
     rows = {row["name"]: row for row in core["nodes"]}
     return [rows[name] for name in order if name in rows]
@@ -307,7 +307,7 @@ def _candidates(
     workloads: Workloads,
     restored: Collection[str] = (),
 ) -> list[str]:
-    """Return the survivors that could win an election. Those in `restored` count as healthy."""
+    """Return who could be elected if the coordinator died, taking `restored` nodes as healthy."""
     if any(one.impact is Impact.FAILOVER for one in obstacles):
         return []
 
@@ -345,7 +345,7 @@ def _candidates(
 def _awaited(
     reached: Collection[str], obstacles: Sequence[Obstacle], confirming: ConfirmingMembers
 ) -> list[str]:
-    """Return the absent synchronous standbys, if they alone may have an acknowledged commit."""
+    """Return the unavailable synchronous standbys if a commit may exist only on them; else []."""
     silent = {one.node for one in obstacles if one.code in NO_WAL_POSITION}
     absent = [name for name in confirming.nodes if name in silent or name not in reached]
     return absent if 0 < confirming.number <= len(absent) else []
@@ -367,7 +367,7 @@ def _hears(listener: CoreNodeStatus, name: str) -> bool | None:
 
 
 def _are_linked(one: CoreNodeStatus, other: CoreNodeStatus) -> bool:
-    """Return True if two members reach each other. Two reachable old versions are assumed to."""
+    """Return True if two members reach each other; if neither reports it, if we reach both."""
     reports = _hears(one, other["name"]), _hears(other, one["name"])
     return False not in reports and (True in reports or (one["reachable"] and other["reachable"]))
 
@@ -378,7 +378,7 @@ def _are_linked(one: CoreNodeStatus, other: CoreNodeStatus) -> bool:
 def _obstacles(
     rows: Sequence[CoreNodeStatus], leader: str | None, workloads: Workloads
 ) -> Iterator[Obstacle]:
-    """Yield the problems of all members. Those of the coordinator rarely block its replacement."""
+    """Yield each member's problems. The coordinator's have no impact unless they block failover."""
     present = []
     for row in rows:
         name = row["name"]
@@ -407,7 +407,7 @@ def _obstacles(
 
 
 def _of_node(row: CoreNodeStatus, workloads: Workloads) -> list[Obstacle]:
-    """Return the problems of one member. Those of PostgreSQL come first: they name a cause."""
+    """Return one member's problems, with PostgreSQL's first because they explain the others."""
     return [*_of_postgresql(row["name"], workloads.postgresql), *_of_member(row, workloads)]
 
 
@@ -446,7 +446,7 @@ def _of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Obstacle]:
 
 
 def _ineligibility(row: CoreNodeStatus) -> Reason:
-    """Return why a member is ineligible, apart from being a standby of the coordinator."""
+    """Return why a member cannot lead, preferring a reason that would outlast the coordinator."""
     for code, text in row["findings"] or ():
         if code in HIDDEN_REASONS:
             return Reason(HIDDEN_REASONS[code], text)

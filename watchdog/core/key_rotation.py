@@ -28,7 +28,7 @@ class Key:
 
     @property
     def number(self) -> int:
-        """The first 64 bits of the ID, for packets between the processes of a node."""
+        """The first 64 bits of the key's ID, by which local processes refer to the key."""
         return int.from_bytes(self.mark[:8])
 
 
@@ -89,9 +89,9 @@ def retired(ring: KeyRing) -> KeyRing:
 
 
 def superseded(ring: KeyRing, configured: Key) -> tuple[Key, ...]:
-    """Return the retired keys with which the node cannot start any more.
+    """Return the retired keys that the daemon would reject in `authkey_file` at its next start.
 
-    These are the keys before `configured`, the key that `authkey_file` had at the last start.
+    These are the keys older than `configured`, the key that the file had at the last start.
     """
     if configured in ring.retired:
         return ring.retired[: ring.retired.index(configured)]

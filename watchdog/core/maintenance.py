@@ -48,14 +48,14 @@ Entries = tuple[MaintenanceEntry, ...]
 
 
 class MaintenanceChange(NamedTuple):
-    """Maintenance has begun or ended. `before` is the entry that was active until now, if any."""
+    """A drain, pause or similar command began or ended. `before` is the one it replaces, if any."""
 
     before: MaintenanceEntry | None
     after: MaintenanceEntry
 
     @property
     def is_due(self) -> bool:
-        """True if the entry has expired; False if an operator has cancelled or replaced it."""
+        """True if the command ended because its time ran out, not by an operator's action."""
         return self.before is not None and self.after.for_ms == 0 and _is_same(*self)
 
 
@@ -119,7 +119,7 @@ class Maintenance:
         self._refresh(now)
 
     def _compare(self, known: _Known, sent: _Known, now: Instant) -> None:
-        """Handle a received entry that is not newer than ours. It may correct our entry's age."""
+        """Handle a received command that is not newer than ours; if equal, correct our age."""
         if not supersedes(known.work, sent.work):
             if known.doubt_ns:
                 known.since_ns, known.doubt_ns = sent.since_ns, 0
@@ -210,7 +210,7 @@ class Maintenance:
 
 
 def subject_of(work: MaintenanceEntry) -> Subject:
-    """Return the key of an entry in the store. A cluster has one pause and one switchover."""
+    """Return a command's key, (kind, node). A pause or switchover is cluster-wide: node is None."""
     return work.kind, None if work.kind in (PAUSE, SWITCHOVER) else work.node
 
 

@@ -148,7 +148,7 @@ class PreVoteReply:
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """A candidate's vote request (Raft's RequestVote). The voter returns `sent` unchanged."""
+    """A candidate's vote request (Raft's RequestVote). The reply echoes the timestamp `sent`."""
 
     term: int
     tenure: Tenure
@@ -335,7 +335,7 @@ class KeyOffer:
 
 @dataclass(frozen=True, slots=True)
 class MembersRequest:
-    """Asks the leader to change the members to `seats`, provided that they are still `base`."""
+    """Asks the leader to replace the member list `base` by `seats`, unless `base` is outdated."""
 
     rid: int
     base: Seats

@@ -62,27 +62,27 @@ class ResourceManagers:
                 self._ctx.out.clear_alarm(name)
 
     def release_received(self, tenure: Tenure) -> None:
-        """If `tenure` covers the last known leader, record that its workloads have stopped."""
+        """If the last known leader gave up its lease, record that its workloads have stopped."""
         beacon = self.followed
         if beacon and beacon.tenure.inc == tenure.inc and beacon.tenure.no <= tenure.no:
             self.released = beacon.epoch
 
     @property
     def ready_epoch(self) -> int:
-        """The epoch for which every resource manager is ready; 0 if they differ."""
+        """The epoch in which all resource managers allow adding the VIPs; 0 if they disagree."""
         epochs = {report.consent for report in self._reports.values()}
         return epochs.pop() if len(epochs) == 1 else 0
 
     def is_blocked(self, manager: str, epoch: int) -> bool:
-        """Return True while `manager` must wait for a step of the other manager."""
+        """Return True while `manager` must wait for the other resource manager's takeover step."""
         others = (report for name, report in self._reports.items() if name != manager)
         return epoch > 0 and any(report.completed != epoch for report in others)
 
     def promotion_deadline_ns(self, leadership: Leadership | None) -> int | None:
         """Return the BOOTTIME at which to step down if PostgreSQL is still not promoted, or None.
 
-        With managed services, the guardian confirms the takeover before PostgreSQL is promoted, so
-        the promotion needs this separate timeout. It applies only once fencing is complete.
+        With managed services, acquiring the VIPs completes before the promotion, so the timeout for
+        that does not cover it. This separate timeout applies only once fencing is complete.
         """
         if leadership is None or leadership.phase is not LeadershipPhase.ESCALATED:
             return None
@@ -98,11 +98,11 @@ class ResourceManagers:
 
     @property
     def is_steady(self) -> bool:
-        """False while a service is down or restarting; health checks of it do not count then."""
+        """False while a managed service is down or restarting, when its checks are ignored."""
         return not self._ctx.settings.has_services or self._services.is_steady
 
     def has_records(self, hello: Hello | None) -> bool:
-        """Return True if the peer has stored the same failover data as the local managers."""
+        """Return True if a peer has our records of the primary and of where services may run."""
         return all(
             hello is not None and f"{payload_of(hello, name)} ".startswith(f"{report.record} ")
             for name, report in self._reports.items()

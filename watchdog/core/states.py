@@ -109,7 +109,7 @@ class NodeState:
             )
 
     def follow(self, facts: StateInputs) -> Transition | None:
-        """Take and return one transition, or return None if the state matches the inputs."""
+        """Make one state transition that `facts` require and return it; None if none is due."""
         if facts == self._settled:
             return None
         self.uplink_up, self.loaded, self.quorum, self.leading = facts

@@ -163,9 +163,9 @@ def _ready_epoch(parts: NodeComponents) -> int:
 
 
 def _is_ready(parts: NodeComponents) -> bool:
-    """Return whether the coordinator holds the VIPs and its escalation hook has succeeded.
+    """Return whether the coordinator holds the VIPs and its takeover hook has succeeded.
 
-    If a peer is coordinator, its status message counts only once it reports the state COORDINATOR.
+    For a peer, its last status message must show the state COORDINATOR and no running hook.
     """
     leader = parts.coordinator()
     if leader is None or leader == parts.ctx.me:

@@ -75,7 +75,7 @@ class StartupState(NamedTuple):
 
 
 class Machine:
-    """Executes the lease state machine's actions on the host. `feed` returns the results to it."""
+    """Executes the lease state machine's actions on this host, and passes the results to `feed`."""
 
     def __init__(
         self,
@@ -325,7 +325,7 @@ class Machine:
         return self._prepared.sentinel
 
     def _check(self) -> None:
-        """Count the present and missing VIPs. Report no mismatch if addresses cannot be listed."""
+        """Report how many VIPs are present and missing; both are 0 if listing addresses fails."""
         present = self._vips.present()
         known = present >= 0
         absent = len(self._vips.usable) - present if known else 0

@@ -244,7 +244,7 @@ def _fork_sentinel(
 def _write_run_record(
     plan: Plan, mark: int, sentinel_process: sentinel.Sentinel | None, log: GuardianLog
 ) -> None:
-    """Store this guardian's pid and process tag, so that the next one can kill our orphans."""
+    """Store the tag `mark` that our descendants inherit, so the next guardian can kill them."""
     try:
         pid = sentinel_process.pid if sentinel_process else 0
         run_record.write(plan.node.run_dir, plan.node.data_dir, mark, pid)

@@ -75,10 +75,10 @@ def boost_session(scheduling: str) -> None:
 
 
 def apply_to_starting_node(pid: int, scheduling: str) -> bool:
-    """Give a starting node process moderate priority. Return True if real time must be set later.
+    """Give a starting node process moderate priority. Return True if SCHED_RR must be set later.
 
-    Its imports take about 0.4 s of CPU time, which at real-time priority would stall the user's
-    service even on a multi-core host. The process holds no lease yet.
+    Its Python imports take about 0.4 s of CPU time, which at real-time priority would stall the
+    user's service even on a multi-core host. The process holds no lease yet, so it can wait.
     """
     if scheduling != "rt":
         return False
@@ -102,7 +102,7 @@ def apply_to_node(pid: int, scheduling: str) -> str:
 
 
 def _make_real_time(pid: int) -> None:
-    """Set SCHED_RR on all threads, as a preempted one could hold the GIL. Raises OSError."""
+    """Set SCHED_RR on all threads, so that none is preempted holding the GIL. Raises OSError."""
     priority = os.sched_param(NODE_PRIORITY)
     os.sched_setscheduler(pid, os.SCHED_RR, priority)  # first, so that new threads inherit it
     with lowest_priority():

@@ -114,7 +114,7 @@ def move_json(move: Move) -> dict[str, object]:
 
 
 def event_json(event: NodeEvent) -> dict[str, object]:
-    """Return an entry as JSON. Its fields are nested, so that their names cannot collide."""
+    """Return a history entry as JSON, with its event-specific values nested under `fields`."""
     entry = event.entry
     return {
         "at": clock.timestamp(event.at_ms),

@@ -248,7 +248,7 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
 
 
 def away_text(found: Explanation) -> str:
-    """Return the length of the outage with its bound, such as `at least 0.04 s`; "" if unknown."""
+    """Return how long the VIPs were unavailable, such as `at least 0.04 s`; "" if unknown."""
     if found.away_ms is None:
         return ""
     return f"{found.away_bound.replace('_', ' ')} {found.away_ms / 1000:.2f} s"
@@ -354,7 +354,7 @@ def _reply_text(reply: legacy.VoterReply) -> str:
 
 
 def _stopped_voters(context: _MoveContext) -> _Cause | None:
-    """Blame a lost quorum on stopped daemons, if one of them was among the last to reply."""
+    """Blame a lost quorum on voters whose daemon was stopped, if one was among the last heard."""
     replies = legacy.voter_replies(_lease_report(context))
     ages = [reply.age_ms for reply in replies if reply.age_ms is not None]
     newest_ms = min(ages, default=0) + NOTICEABLE_MS
@@ -449,9 +449,9 @@ def _observed_by_peers(context: _MoveContext) -> _Cause:
 
 
 def _last_before(entries: Sequence[HistoryEntry], index: int) -> HistoryEntry | None:
-    """Return the last entry from before the daemon start that entry `index` records, or None.
+    """Return the last entry of the daemon's previous run, or None; entry `index` logs a start.
 
-    The start begins at its `history_opened` entry, which precedes all entries from start-up.
+    The new run begins at its `history_opened` entry, which precedes all other start-up entries.
     """
     opened = [number for number in range(index) if entries[number].event == OPENED]
     end = opened[-1] if opened else index
@@ -574,7 +574,7 @@ def _takeover_steps(context: _MoveContext) -> Iterator[tuple[int, str]]:
 
 
 def _pending_fence(context: _MoveContext, since_ms: int) -> str:
-    """Return the node that the winner has been trying to fence since `since_ms`, or ""."""
+    """Return the node that the new coordinator is still fencing (tried after `since_ms`), or ""."""
     entries = _winner_entries(context)
     if context.move.delay_ms is not None or entries[-1:] != context.winner.entries[-1:]:
         return ""  # it has taken the VIPs, or has resigned
@@ -632,11 +632,11 @@ def _teardown(context: _MoveContext) -> HistoryEntry | None:
 
 
 def _away(context: _MoveContext, cause: _Cause) -> tuple[int | None, str]:
-    """Return how long the VIPs were unavailable (None if unknown), and which bound that is.
+    """Return how long the VIPs were unavailable in ms (None if unknown), and the kind of bound.
 
-    A node that fell silent served its clients at least until its last message, which gives an
-    upper bound. Any other start is the latest possible one, which gives a lower bound unless
-    clients are known to have been served until then.
+    If the former coordinator fell silent, it served clients at least until its last message, so
+    measuring from there gives an upper bound. Otherwise the outage is measured from its latest
+    possible start. That is a lower bound, unless clients are known to have been served until then.
     """
     move, up, off = context.move, _vips_up(context), _teardown(context)
     is_silent = move.reason.code is ReasonCode.SILENT or _end_code(context) in _CUT_OFF
@@ -750,7 +750,7 @@ def obstacles(local: NodeHistory) -> tuple[str, ...]:
 
 
 def _is_certain(context: _MoveContext) -> bool:
-    """Return whether it is known that no node that did not answer can have been elected."""
+    """Return False if a node that did not send its history may have been elected unnoticed."""
     state = context.histories[0].current
     if context.move.winner or not any(history.error for history in context.histories):
         return True
@@ -762,7 +762,7 @@ def _is_certain(context: _MoveContext) -> bool:
 
 
 def _since(context: _MoveContext) -> tuple[str, ...]:
-    """Describe the newest handovers after a move that failed, or whose result is not recorded."""
+    """Describe the new coordinator's latest failed handovers and step-downs since it took over."""
     move = context.move
     if move.delay_ms is None:
         return ()
@@ -777,7 +777,7 @@ def _since(context: _MoveContext) -> tuple[str, ...]:
 
 
 def _is_same(event: NodeEvent, result: _Cause) -> bool:
-    """Return whether `event` is another process's report of the cause already found."""
+    """Return whether `event` is the same node's second report of the failover's cause `result`."""
     entries = (event.entry, *result.used)
     kind, *kinds = (one.event.removeprefix("guardian_").removeprefix("node_") for one in entries)
     return kind in kinds and event.history.name == result.node
@@ -814,7 +814,7 @@ def _unknown(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
 
 
 def _is_time_unknown(context: _MoveContext) -> bool:
-    """Return whether the move is dated only by a node that started after it."""
+    """Return whether the failover's time is only that at which a starting node learned of it."""
     move = context.move
     if not move.former or _winner_entries(context):
         return False

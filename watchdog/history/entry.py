@@ -76,7 +76,7 @@ def line(no: int, packed: bytes) -> bytes:
 
 
 def head(data: bytes) -> tuple[int, int] | None:
-    """Return a line's sequence number and time, ignoring its checksum; None if it is malformed."""
+    """Return a history line's (sequence number, time in ms), unverified; None if malformed."""
     columns = data.split(b" ", COLUMNS - 1)
     if len(columns) != COLUMNS or columns[0] != VERSION:
         return None
@@ -113,7 +113,7 @@ def _checked(text: bytes) -> tuple[int, bytes] | None:
 
 
 def _arrays(valid: list[tuple[int, bytes]]) -> list[object]:
-    """Decode the JSON arrays of all lines, in one call if possible, which takes half the time."""
+    """Decode each line's JSON array. One parser call for all lines is tried first, for speed."""
     arrays = loads(b"[%s]" % b",".join(packed for _, packed in valid))
     if isinstance(arrays, list) and len(arrays) == len(valid):
         return arrays

@@ -176,7 +176,7 @@ def _offsets(data: bytes, marker: bytes) -> Iterator[int]:
 
 
 def _end_of_matches(parts: Sequence[tuple[int, int]], query: HistoryQuery) -> int:
-    """Return the end offset of the last line that matches the query."""
+    """Return the end offset of the last line that matches `query`, in the concatenated files."""
     end = sum(size for _, size in parts)
     if query.before:
         end = _end_below(parts, end, query.before)
@@ -224,7 +224,7 @@ class _Line(NamedTuple):
 
 
 def _first_line(parts: Sequence[tuple[int, int]], start: int, end: int) -> _Line | None:
-    """Return the first complete line that begins at or after the offset `start`."""
+    """Return the first complete history line between the offsets `start` and `end`, or None."""
     at = max(0, start - 1)  # a line begins there only if a line ends before it
     while at < end:
         data = _read(parts, at, min(end, at + PROBE))
@@ -240,7 +240,7 @@ def _first_line(parts: Sequence[tuple[int, int]], start: int, end: int) -> _Line
 
 
 def _lines_before(parts: Sequence[tuple[int, int]], end: int, size: int) -> tuple[int, list[bytes]]:
-    """Return the start offset and the lines of the last `size` bytes before `end`."""
+    """Return (offset of the first line, lines) for the `size` history bytes that precede `end`."""
     start = max(0, end - size)
     data = _read(parts, start, end)
     cut = data.find(b"\n") + 1 if start > 0 else 0

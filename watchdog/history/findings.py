@@ -92,7 +92,7 @@ STEAL_PERIOD_MS: Final = 1_000
 
 
 def is_cpu_steal(entry: HistoryEntry) -> bool:
-    """Return whether CPU steal accounts for at least half of a logged stall."""
+    """Return whether CPU time stolen by the hypervisor explains at least half of a logged stall."""
     return 0 < entry.integer("late_ms") <= 2 * entry.integer("stolen_ms")
 
 

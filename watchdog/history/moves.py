@@ -216,7 +216,7 @@ def _noticed_ms(histories: Sequence[NodeHistory]) -> int:
 
 
 def _tenures(histories: Sequence[NodeHistory]) -> list[_Tenure]:
-    """Return the tenures in term order, from each winner's history or else from its peers'."""
+    """Return each coordinator's period in office, in term order; its own history is preferred."""
     own = {one.term: one for history in histories for one in _own_tenures(history)}
     tenures = [own[term] for term in sorted(own)]
     events = [
@@ -266,10 +266,10 @@ def _own_tenures(history: NodeHistory) -> list[_Tenure]:
 
 
 def _observed_tenure(tenures: list[_Tenure], event: NodeEvent) -> _Tenure | None:
-    """Return the tenure that a peer's entry is about, and insert it into `tenures` if it is new.
+    """Return the coordinator's tenure that another node's entry is about; add it if it is new.
 
-    The epoch is the term of the election. Entries of 0.2.0 have only the node's own term, which
-    may be higher; they are about the newest tenure up to that term, if it has the same winner.
+    The entry's epoch equals the term in which that coordinator was elected. Version 0.2.0 logs only
+    its own term, which may be higher; then the newest tenure up to it is used if the winners match.
     """
     entry = event.entry
     winner = entry.text("was" if entry.event == LOST else "coordinator")

@@ -58,7 +58,7 @@ class HistoryPage(NamedTuple):
 
 
 def packed(page: HistoryPage, size_max: int = PACKED_MAX) -> HistoryPage:
-    """Compress a page, leaving its oldest lines for the next page if it exceeds `size_max`."""
+    """Compress a history page, omitting its oldest lines until it fits into `size_max` bytes."""
     lines, before = page
     while len(data := zlib.compress(lines, LEVEL)) > size_max:
         lines = lines[lines.find(b"\n", len(lines) // 2) + 1 :]

@@ -67,7 +67,7 @@ def last_move(last: int = 1) -> Steps[MoveDetails]:
 
 
 def nearest_move(at_ms: int) -> Steps[MoveDetails]:
-    """Fetch the move that was under way at `at_ms`, or else the nearest, with its log entries."""
+    """Fetch the change of coordinator at or nearest to `at_ms`, with the log entries around it."""
 
     def is_enough(found: PageCache) -> bool:
         earlier = [one.at_ms for one in found.moves if one.at_ms <= at_ms]
@@ -88,7 +88,7 @@ def newest() -> Steps[list[NodeHistory]]:
 
 
 def all_moves(since_ms: int) -> Steps[list[NodeHistory]]:
-    """Read every entry since `since_ms`, and as many earlier ones as explain the first move."""
+    """Fetch the history entries that explain every change of coordinator since `since_ms`."""
     index = yield from _index(
         lambda found: (
             any(one.at_ms < since_ms and one.delay_ms is not None for one in found.moves)
@@ -154,7 +154,7 @@ def _index(
 
 
 def _with_context(move: Move | None, index: "PageCache") -> Steps[MoveDetails]:
-    """Read the entries near the start and the end of `move` from every reachable node."""
+    """Fetch every reachable node's log entries around the change of coordinator `move`."""
     if move is None:
         return MoveDetails(None, len(index.moves), False, index.all)
     pages = PageCache()
@@ -171,7 +171,7 @@ def _with_context(move: Move | None, index: "PageCache") -> Steps[MoveDetails]:
 
 
 def _periods(move: Move) -> list[tuple[int, int]]:
-    """Return the periods whose entries explain a move. The middle of a long outage is omitted."""
+    """Return the time ranges to read to explain `move`, omitting the middle of a long outage."""
     first = move.began_ms - BEFORE_MS, move.lost_ms + MARGIN_MS
     second = move.at_ms - BEFORE_MS, _end_ms(move)
     return [(first[0], second[1])] if second[0] <= first[1] else [first, second]
@@ -210,7 +210,7 @@ class PageCache:
         return self._moves
 
     def older(self, since_ms: int, only: str = "") -> list[Fields]:
-        """Return a request for an older page for each node whose pages do not reach `since_ms`."""
+        """Return a page request for each node whose history is not yet read back to `since_ms`."""
         if self._count >= PAGES_MAX:
             return []
         return [

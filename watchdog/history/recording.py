@@ -93,9 +93,9 @@ class Recording:
         """Becomes false during replay if the recorder had to stop early, as on a slow disk."""
 
     def replay(self, *, is_strict: bool = True) -> Iterator[ReplayedStep]:
-        """Feed the recorded events to a new state machine and yield each step's outcome.
+        """Feed the recorded events to a new state machine; yield each step. Raises RecordingError.
 
-        Without `is_strict`, steps after the first difference are only read. Raises RecordingError.
+        Unless `is_strict`, steps after the first deviation from the recording are yielded, not run.
         """
         is_running = True
         node = self.start.node()

@@ -35,7 +35,7 @@ def open_pair() -> tuple[socket.socket, socket.socket]:
 
 
 class HistorySink:
-    """Sends the log entries of one process to the history. `part` is its name in the log."""
+    """Sends one process's log entries to the history process. `part` names the sending process."""
 
     def __init__(self, writable: socket.socket, part: str) -> None:
         self._socket = writable

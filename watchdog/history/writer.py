@@ -44,7 +44,7 @@ class HistoryWriter:
         outage_ms: int = 0,
         node: str = "",
     ) -> None:
-        """The worst-case failover time `outage_ms` and the node's name are noted at start-up."""
+        """`outage_ms`, the worst-case failover time, and `node` are written to the first entry."""
         self._first: dict[str, Value] = {"version": __version__, "outage_ms": outage_ms}
         if node:
             self._first["node"] = node

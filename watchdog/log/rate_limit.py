@@ -23,7 +23,7 @@ class EventRateLimiter:
         self._suppressed: dict[str, int] = {}
 
     def admit(self, event: str, now_s: float) -> int | None:
-        """Return None to suppress a log line, or else how many lines were suppressed before it."""
+        """Return None to drop this log line, else how many lines of `event` were just dropped."""
         key = event if event in self._buckets or len(self._buckets) < EVENTS_MAX else OTHER
         left, at_s = self._buckets.get(key, (float(BURST), now_s))
         left = min(float(BURST), left + max(0.0, now_s - at_s) * self._per_s)

@@ -26,7 +26,7 @@ INLINE: Final = "inline"
 
 
 class PlanKey(NamedTuple):
-    """The dotted path of a field in its JSON object; "" is the object itself."""
+    """Annotates a dataclass field with its dotted JSON path; "" selects the enclosing object."""
 
     path: str
     convert: Callable[[Any], object] | None = None

@@ -41,7 +41,7 @@ class FileFindings(NamedTuple):
 
 
 class PlanUpdate(NamedTuple):
-    """A reloaded configuration, with the privileged descriptors and the control socket's key."""
+    """A reloaded configuration, with descriptors that root opened and the control socket's key."""
 
     plan: Plan
     opened: Mapping[str, list[int]]
@@ -72,7 +72,7 @@ def send(feed: socket.socket, message: Mapping[str, object], fds: Sequence[int] 
 
 
 class PlanFeed:
-    """A child's socket for reloaded configurations. `number` is the version it started with."""
+    """Receives reloaded configurations from the guardian; `number` is the initial one's version."""
 
     def __init__(self, descriptor: int, number: int) -> None:
         os.set_inheritable(descriptor, False)
@@ -88,7 +88,7 @@ class PlanFeed:
         self.notify(TAKEN, self._number)
 
     def notify(self, kind: int, number: int) -> None:
-        """Send a packet to the guardian. If it is lost, the reload times out."""
+        """Send the guardian the version in use, a reload requester's uid or a saved key's ID."""
         with contextlib.suppress(OSError):
             self._socket.send(PACKET.pack(kind, number), socket.MSG_NOSIGNAL)
 

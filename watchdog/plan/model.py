@@ -114,7 +114,7 @@ class PostgresqlPlan:
 
     @property
     def handover_ms(self) -> int:
-        """How long a planned handover may take; 0 if the server is not stopped for it."""
+        """How long a planned PostgreSQL switchover may take; 0 if this server is never promoted."""
         return self.drain_ms + HANDOVER_MS if self.takes_over else 0
 
 

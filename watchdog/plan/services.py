@@ -71,7 +71,7 @@ class ServicePlan:
 
     @property
     def handover_ms(self) -> int:
-        """Worst-case stop time: demote and stop, the monitors that confirm them, and a kill."""
+        """Worst-case time to demote and stop the service, confirm both, and kill it if needed."""
         if self.where == "everywhere":
             return 0
         demote_ms = self.demote_timeout_ms if self.where == "promoted" else 0

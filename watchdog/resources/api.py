@@ -154,7 +154,7 @@ class ResourceReport(NamedTuple):
         return self.ineligible.text if self.ineligible else ""
 
     def to_message(self) -> dict[str, object]:
-        """Encode this report as the `own` field of a `report` IPC request."""
+        """Encode this report for the IPC request that carries it to the node process."""
         code = self.ineligible.code if self.ineligible else ""
         return {
             "verdict": "alive",

@@ -1,4 +1,4 @@
-"""The process around a resource manager: its start-up, its log and its link to the node process."""
+"""Runs a resource manager as a process: start-up, logging and the connection to the election."""
 
 import argparse
 import asyncio

@@ -48,14 +48,14 @@ class ConnectionMirror:
         self._partial: list[bytes] = []
 
     def store(self, request: TickleRequest) -> None:
-        """Store one batch of a holder's list. The previous list stays until this one is whole."""
+        """Store a batch of the VIP holder's TCP connections; the last one replaces the old list."""
         if len(self._partial) < BATCHES_MAX:
             self._partial.append(request.connections)
         if request.remaining == 0:
             self._complete, self._partial = self._partial, []
 
     def take(self) -> list[bytes]:
-        """Return and forget the stored batches of connections."""
+        """Return and forget the batches of TCP connections received from the VIP holder."""
         batches = dict.fromkeys(filter(None, self._complete + self._partial))
         self._complete, self._partial = [], []
         return list(batches)

@@ -150,7 +150,7 @@ class ConnectionResetter:
         return batches
 
     async def _deliver(self, records: bytes) -> None:
-        """Offer a batch of connections until a VIP holder confirms it; there is no timeout."""
+        """Resend a batch of TCP connections until the VIP holder confirms it, with no timeout."""
         self._rid += 1
         self._confirmed.clear()
         request = TickleRequest(self._rid, records)

@@ -481,7 +481,7 @@ class NodeDaemon:
         self._inbox.put_local(CommandReceived(STOP_RID, Command.STOP, None, "SIGTERM"))
 
     def _restart_superseded(self) -> None:
-        """Exit, to be replaced by a process that the peers accept. A VIP holder keeps running."""
+        """Restart this process, which peers reject in favour of a clone, unless it has the VIPs."""
         if not self._is_superseded and not self._summary().is_on:
             self._log.warning("superseded", why="the other instance of this node is gone")
             self._is_superseded = True

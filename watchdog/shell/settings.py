@@ -38,10 +38,10 @@ def settings_for(plan: Plan, record: HardState | None) -> Settings:
 
 
 def _with_list(plan: Plan, record: HardState, stored: Membership) -> Settings:
-    """Return settings with the stored members, or the configured ones if the operator accepted.
+    """Return settings with the stored members, or the configured ones after `quorumdog accept`.
 
-    The acceptance is void once the stored member list has changed since the daemon started.
-    Otherwise a restart of the node process would undo a later `quorumdog node` command.
+    That approval is void if the stored member list has changed since the daemon started. Otherwise
+    a restart of the node process would undo a later `quorumdog node` command.
     """
     node = plan.node
     settings, seats = _settings(plan, node.members), seats_of(node.members)
@@ -63,7 +63,7 @@ def _refuse_unfinished(record: HardState) -> None:
 
 
 def _with_stored_weights(plan: Plan, record: HardState) -> Settings:
-    """Return settings with the members of `record`, which was stored after the daemon started.
+    """Return settings with the members and vote weights from the election state `record`.
 
     If one of them is not configured, `record` counts as damaged and the configuration is used.
     """

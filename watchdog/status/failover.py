@@ -95,9 +95,9 @@ def main_problem(failover: FailoverStatus) -> FailoverProblem | None:
 
 
 def degradations(body: StatusReply) -> list[FailoverProblem]:
-    """Return the failover problems that make `quorumdog status` exit with 1 by themselves.
+    """Return the failover problems that are enough to make `quorumdog status` exit with 1.
 
-    These are the cause of a lost failover, and failed checks that would make a switchover fail.
+    These are the reason why no failover is possible, or failed checks that would fail a switchover.
     """
     failover = body["failover"]
     if failover is None:

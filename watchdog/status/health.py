@@ -13,7 +13,7 @@ def is_removed(body: StatusReply) -> bool:
 
 
 def is_taking_over(body: StatusReply) -> bool:
-    """Return whether the coordinator is not ready yet, although no service has failed on it."""
+    """Return whether the coordinator is still taking over: not ready, but no service has failed."""
     return not body["coordinator_ready"] and not services.failure(body)
 
 
@@ -33,5 +33,5 @@ def is_elsewhere(check: CheckStatus) -> bool:
 
 
 def is_failing(check: CheckStatus) -> bool:
-    """Return whether a check is down, or is up only because `check set` raised its limits."""
+    """Return whether a check is down, or is up only because `quorumdog check set` relaxed it."""
     return bool(check["overdue"]) or (check["verdict"] == "down" and not is_elsewhere(check))

@@ -76,14 +76,14 @@ def _derive_code(text: str) -> ReasonCode:
 
 
 def detail(text: str) -> str:
-    """Return the text of a reason without its prefix and its scheduling delay."""
+    """Return a reason's text without its category prefix and its "; it woke ... late" suffix."""
     text = text.partition(WOKE_LATE)[0]
     prefix = next((prefix for prefix in _PREFIXES if text.startswith(prefix)), None)
     return text.removeprefix(prefix) if prefix else text.partition(": ")[2] or text
 
 
 def scheduling_delay(text: str) -> str:
-    """Return the delay at the end of a reason, such as `900 ms late`; "" if there is none."""
+    """Return how late a process woke according to a reason's text, as in `900 ms late`; or ""."""
     return text.partition(WOKE_LATE)[2]
 
 
@@ -119,7 +119,7 @@ def exited_process(text: str) -> str:
 
 
 def is_release_without_vips(text: str, node: str) -> bool:
-    """Return whether a node's reason for a move implies that `node` never held the VIPs."""
+    """Return whether the failover reason `text` implies that coordinator `node` never held VIPs."""
     return text == node + HANDED_OVER
 
 

@@ -28,7 +28,7 @@ _password: Final = re.compile(
 
 
 class NodeProblem(NamedTuple):
-    """An obstacle to a PostgreSQL failover. `node` is affected; another node may have found it."""
+    """A problem on `node` that hinders a PostgreSQL failover; a peer may have detected it."""
 
     node: str
     code: str
@@ -40,9 +40,9 @@ class NodeProblem(NamedTuple):
 
 
 class ConfirmingMembers(NamedTuple):
-    """Any `number` of the standbys on `nodes` may be the only ones with an acknowledged commit.
+    """The synchronous standbys (`nodes`), any `number` of which suffice to confirm a commit.
 
-    A failover therefore waits while that many are absent. `number` is 0 for asynchronous commits.
+    A failover waits while that many are absent, as they may have a commit's only copies. 0: async.
     """
 
     number: int = 0
@@ -77,7 +77,7 @@ def in_note(note: str) -> list[NodeProblem]:
 
 
 def confirming_in_note(note: str) -> ConfirmingMembers:
-    """Return the synchronous standbys that the primary's manager lists in its published state."""
+    """Return the synchronous standbys listed in `note`, the state that the primary's node sends."""
     match _split(note)[1]["published"].get(SYNCHRONOUS_KEY):
         case [int(number), list(nodes), int(awaited), *_]:
             return ConfirmingMembers(number, tuple(x for x in nodes if isinstance(x, str)), awaited)

@@ -75,7 +75,7 @@ class HeartbeatStatus(TypedDict):
 
 
 class ClientStatus(TypedDict):
-    """A client of the control socket that reports health."""
+    """A client of the control socket that sends health-check results."""
 
     name: str
     pid: int
@@ -113,7 +113,7 @@ class StopRequest(TypedDict):
 
 
 class ServiceStatus(TypedDict):
-    """A service across the cluster. The probe times are those of the local node."""
+    """A service across the cluster. The `probe_*` fields time its monitor on the local node."""
 
     name: str
     agent: str
@@ -291,7 +291,7 @@ class ElectionStatus(TypedDict):
 
 
 class StatusReply(ElectionStatus):
-    """The whole reply. `NotRequired` marks a field whose absence identifies an older daemon."""
+    """The whole `status` reply. Older daemons omit the fields that are marked `NotRequired`."""
 
     schema: int
     cluster: str

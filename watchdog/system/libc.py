@@ -60,7 +60,7 @@ def ioctl(fd: int, request: int, argument: ctypes.c_char_p) -> int:
 
 @contextlib.contextmanager
 def as_user(uid: int, gid: int) -> Iterator[None]:
-    """If running as root, switch the fsuid and fsgid, in order to read a user's /proc files."""
+    """Access files as `uid` and `gid` within the `with` block. Has no effect unless run as root."""
     if os.geteuid() != 0:
         yield
         return

@@ -99,7 +99,7 @@ class SlotFile:
         return contents
 
     def read(self) -> tuple[bytes | None, str]:
-        """Return the newest record, and a warning if the file is damaged or another node's."""
+        """Return the newest record or None, and a warning if the file is damaged or not our own."""
         contents = self.load()
         return contents.payload, "" if contents.fault is SlotDamage.BLANK else contents.detail
 

@@ -90,7 +90,7 @@ def abort(connection: TcpEndpoints, interface: int) -> None:
 
 
 def abort_half_open_clients(connections: Iterable[TcpEndpoints], interface: int) -> None:
-    """Abort local client sockets of `connections` that have no server socket. Raises OSError."""
+    """Abort local clients of `connections` whose local server socket is gone. Raises OSError."""
     with _open_netlink() as kernel:
         for server in connections:
             ends = TcpEndpoints(server.remote_port, server.local_port, server.remote, server.local)

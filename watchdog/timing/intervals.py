@@ -58,10 +58,10 @@ class Timing:
 
     @property
     def hard_ms(self) -> int:
-        """The deadline for releasing the VIPs, as sent to peers: in whole ms, rounded up."""
+        """Time from the last lease renewal by which the VIPs must be released, in ms rounded up."""
         return -(-self.hard_ns // MS)
 
     @property
     def promise_ms(self) -> int:
-        """How long this voter refuses other candidates, as sent to peers: in ms, rounded down."""
+        """How long this voter refuses other candidates after a heartbeat, in ms rounded down."""
         return self.promise_ns // MS

@@ -100,7 +100,7 @@ class PageCollector:
         self._keep(found)
 
     def _keep(self, explanations: list[Explanation]) -> None:
-        """Cache explanations, unless a cached one of the same move says more."""
+        """Cache the explanations of VIP moves, keeping the more complete one for each move."""
         # An outage or a pending move is part of whichever move completes it.
         found = {term: one for term, one in self._moves.items() if one.move.delay_ms is not None}
         for new in explanations:

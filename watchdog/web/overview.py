@@ -218,7 +218,7 @@ def _problems(
 
 
 def _failover_problems(base: StatusReply) -> Iterator[ProblemRow]:
-    """Yield why a failover would not work, and the problems that have no other row."""
+    """Yield a table row for each obstacle to a failover that the page does not show elsewhere."""
     readiness, degrading = base["failover"], failover.degradations(base)
     if readiness is None:
         return
@@ -449,7 +449,7 @@ def _quorum(base: StatusReply) -> str:
 
 
 def _vips(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[VipRow]:
-    """Yield each VIP with its holder. A silent coordinator that was ready counts as the holder."""
+    """Yield each VIP and its holder. If the coordinator sent no status, use what `base` reports."""
     for vip in base["vips"]:
         address = vip["address"]
         holders = [

@@ -158,7 +158,7 @@ def _top(view: Overview, level: str) -> Markup:
 
 
 def _reassurance(view: Overview) -> str | None:
-    """Return a sentence saying which node leads, or None if the problems affect the VIPs."""
+    """Return a sentence naming the coordinator; None if it is not ready or there is a fault."""
     is_away = any(problem.level is Severity.FAULT for problem in view.problems)
     if is_away or not view.leader or not view.is_ready:
         return None

@@ -118,7 +118,7 @@ def _decode_hello(payload: bytes, peer: str) -> tuple[int, Message]:
 
 
 def _split_seq(payload: bytes, at: int) -> tuple[int, bytes]:
-    """Return the sequence number at offset `at` and the bytes after it; b"" if it is invalid."""
+    """Return (sequence number at offset `at`, remaining bytes); the bytes are empty on an error."""
     first = payload[at] if at < len(payload) else 0
     if first <= _FIXINT_MAX:
         return first, payload[at + 1 :]

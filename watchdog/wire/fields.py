@@ -157,7 +157,7 @@ def _is_address(value: object) -> bool:
 
 
 def read_seats(value: object) -> Seats:
-    """Validate a member list with unique names. The limits let two lists fit in one record."""
+    """Validate a member list: unique names, and short enough that the state file can hold two."""
     if isinstance(value, tuple) and len(value) <= SEATS_MAX:
         seats = tuple([_read_seat(item) for item in value])
         if len({seat.name for seat in seats}) == len(seats):
@@ -192,7 +192,7 @@ def maybe(kind: FieldKind) -> FieldKind:
 
 
 def added(kind: FieldKind) -> FieldKind:
-    """Mark a field as newer than 0.1.0, so that it is not encoded if it has its default value."""
+    """Mark a field as added after release 0.1.0. It is omitted if it has its default value."""
     return kind._replace(is_added=True)
 
 

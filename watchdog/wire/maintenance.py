@@ -56,7 +56,7 @@ def pack_work(entries: Entries, wall_ms: int) -> bytes:
 
 
 def unpack_work(packed: bytes, wall_ms: int) -> Entries:
-    """Decode uncompressed entries, aged to `wall_ms`, or raise MaintenanceRecordError."""
+    """Decode uncompressed operator commands, aged to `wall_ms`. Raises MaintenanceRecordError."""
     try:
         check_limits(packed)
         array = msgpack.unpackb(

@@ -110,7 +110,7 @@ class TransportSelector:
     )
 
     def __init__(self, reach_ns: int, sent: int = 0) -> None:
-        """Start tracking a peer process. Datagram numbers continue after `sent`."""
+        """Start tracking a peer process. `sent` is the last datagram number already used."""
         self._reach_ns = reach_ns
         self._window = ReplayWindow()
         self._seq = 0
@@ -144,7 +144,7 @@ class TransportSelector:
         return _UDP if self.works(now_ns) else _BOTH
 
     def next_datagram(self, now_ns: int) -> tuple[int, int]:
-        """Record a datagram as sent; return its number and the number that it acknowledges."""
+        """Record a datagram as sent; return its number and the highest number received so far."""
         self.sent += 1
         sent_ns, self._sent_ns = self._sent_ns, now_ns
         if self._waiting_ns is None or sent_ns is None or now_ns - sent_ns > TRIED_NS:

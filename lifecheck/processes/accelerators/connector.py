@@ -1,8 +1,8 @@
-"""The netlink process connector, which reports each exec, rename, core dump and failure.
+"""Receives process events (exec, rename, core dump, failed exit) from the netlink connector.
 
 A kernel-side filter drops all other events, so that frequent forks cause no wake-ups. A pidfd
-reports exits just as early, so only those with a non-zero status pass, for the sake of that status.
-Forks are filtered because a child still has its parent's command line; the next poll finds it. If
+reports exits just as early, so exit events are needed only to learn a non-zero exit status. Fork
+events are dropped because a child still has its parent's command line; the next poll finds it. If
 the socket's queue overflows, events are lost and all processes are rescanned.
 """
 
@@ -86,14 +86,14 @@ class Connector:
         return changed, dumping, is_lost
 
     def close(self) -> None:
-        """Unsubscribe and close; the kernel generates events as long as it counts a subscriber."""
+        """Unsubscribe from process events, so that the kernel stops generating them, and close."""
         with contextlib.suppress(OSError):
             self._socket.send(_IGNORE)
         self._socket.close()
 
 
 def program() -> list[tuple[int, int, int, int]]:
-    """Return a BPF filter that passes core dumps, and a main thread's exec, rename or failure."""
+    """Return a BPF filter for core dumps and for a main thread's exec, rename or non-zero exit."""
     at = _EVENT_AT + 16
     return [
         (_LOAD_WORD, 0, 0, _EVENT_AT),

@@ -144,7 +144,7 @@ async def _run_with_timeout(
 
 
 def _processes(probe: ProbePlan) -> ProbeResult:
-    """Scan the process table once and require `min_count` matches for each command prefix."""
+    """Run a process probe: each configured command prefix must match `min_count` processes."""
     rule = matching.ProcessRule.of(probe.options)
     lines: list[str] = []
     details: list[str] = []

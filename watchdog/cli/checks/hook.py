@@ -151,7 +151,7 @@ def _command_line(plan: Mapping[str, Any], argv: Sequence[str], kind: str) -> li
 
 
 def _with_env_and_timeout(command_line: Sequence[str], environment: Mapping[str, str]) -> list[str]:
-    """Wrap a command in `env` and `timeout`, because systemd passes on no environment or timer."""
+    """Wrap a hook's command in env(1) and timeout(1), to run it in a transient systemd unit."""
     variables = [f"{name}={value}" for name, value in environment.items()]
     timeout_s = int(environment["QUORUMDOG_DEADLINE_MS"]) / 1000
     timer = ["timeout", "--preserve-status", "--signal=ALRM", "--kill-after=1", str(timeout_s)]

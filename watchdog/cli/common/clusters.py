@@ -69,7 +69,7 @@ def run_dir_of(file: Path) -> str:
 
 
 def port_in(run_dir: str) -> int:
-    """Return the port number in the name of the only control socket in `run_dir`, else 9000."""
+    """Return the port from the control socket's file name; 9000 unless `run_dir` has just one."""
     with contextlib.suppress(OSError):
         ports = [_port(path.name, SOCKET) for path in Path(run_dir).glob(f"{SOCKET}*")]
         if len(ports) == 1:

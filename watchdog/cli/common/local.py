@@ -126,7 +126,7 @@ class DaemonSocket:
         return normalize(self.raw_status())
 
     def raw_status(self) -> dict[str, Any]:
-        """Return the unprocessed status reply; exit if the daemon is not the node in --node."""
+        """Return the status reply as sent; exit if the daemon's node name differs from --node."""
         body = self.ask("status")
         self._verify_node(body.get("local"))
         return body

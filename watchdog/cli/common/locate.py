@@ -60,7 +60,7 @@ def locate(
 
 
 def _owners(config: str) -> list[int]:
-    """Return the owner of the file, or else of its directory. That user controls it anyway."""
+    """Return [UID] of the owner of `config` or else its directory, whose daemons are trusted."""
     for path in (Path(config), Path(config).parent):
         with contextlib.suppress(OSError):
             return [path.stat().st_uid]
@@ -78,7 +78,7 @@ def _given(overrides: Mapping[str, str]) -> dict[str, str]:
 
 
 def _configured_socket(config: Path, file: SalvagedConfig, given: Mapping[str, str]) -> Path | None:
-    """Return the socket according to the overrides and the file; None if it cannot be inferred."""
+    """Return the control socket path from the overrides `given` or else `file`; None if unknown."""
     run_dir = given.get("run_dir") or file.option("cluster", "run_dir")
     port = given.get("port") or file.option("cluster", "port")
     if not file.problem:

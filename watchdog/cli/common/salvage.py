@@ -27,7 +27,7 @@ class SalvagedConfig(NamedTuple):
 
 
 def read(file: Path) -> SalvagedConfig:
-    """Parse `file`. After a syntax error, return the name, port, run_dir and key file options."""
+    """Parse a configuration file. If it is invalid, keep the options that locate the daemon."""
     try:
         raw = file.read_bytes()
     except OSError as error:

@@ -137,9 +137,9 @@ def _offset_if_repeated(local: datetime) -> str:
 
 
 def _occurrences_ms(text: str, now: datetime) -> list[int]:
-    """Return when the clock shows the time of day `text`, from yesterday until tomorrow.
+    """Return the Unix times in ms of the time of day `text` yesterday, today and tomorrow.
 
-    A time that the start of daylight saving time skips counts by the offset before the change.
+    A time that is skipped when daylight saving time begins uses the UTC offset before the change.
     """
     days = [_time_today(text, now) + timedelta(days=count) for count in (-1, 0, 1)]
     folds = [[_ms(day.replace(fold=fold)) for fold in (0, 1)] for day in days]

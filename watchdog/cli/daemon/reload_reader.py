@@ -52,7 +52,7 @@ FIRST_FREE_PORT: Final = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 
 
 def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str, Any]]:
-    """Reread the file; return the new configuration (None if it is invalid) and a report."""
+    """Reread the configuration file; return the new settings (None if invalid) and a report."""
     try:
         checked = _checked(running)
         result = _next(running, checked)
@@ -88,7 +88,7 @@ def _file_changes(running: Mapping[str, Any], plan: Mapping[str, Any]) -> Iterat
 
 
 def _refusal(error: ConfigError) -> dict[str, Any]:
-    """Report a failed reload. Errors may quote passwords, so the text for `status` omits them."""
+    """Describe a failed reload. The text for `status` omits errors, which may quote passwords."""
     report = {"code": error.exit_code, "faults": _lines(error.errors)}
     if error.exit_code == EXIT_INVALID:
         first = error.errors[0].where

@@ -31,10 +31,10 @@ REMEDY: Final = "run `quorumdog check` for the details, and correct it"
 
 
 def inspect_files(running: Mapping[str, Any]) -> dict[str, Any]:
-    """Validate the files of the daemon whose configuration is `running`.
+    """Check whether the daemon could restart with the configuration and key files now on disk.
 
-    Returns the `findings`, the `stamps` of the files before they were read, and whether an error
-    `depends_on_host`, so that it may be repaired without a change of these files.
+    `running` is its current configuration. The result has the errors (`findings`), the metadata of
+    the files before reading (`stamps`), and `depends_on_host` if a fix may need no edit of them.
     """
     source = running["source"]
     stamps = stamps_of([source["file"]])
@@ -93,7 +93,7 @@ def _host_errors(loaded: LoadedConfig, running: Mapping[str, Any]) -> list[Confi
 
 
 def _key(option: str, cluster_id: str) -> tuple[str, int]:
-    """Return why the authkey file is unusable, or "" and the number that identifies its key."""
+    """Check the `authkey_file` named by `option`. Return (error or "", key ID or 0 if unknown)."""
     if option.startswith(files.CREDENTIAL) and os.environ.get(files.CREDENTIALS_ENV):
         return "", 0  # systemd copied it at the start, and does not reveal the original
     file = files.key_file(option, os.environ)

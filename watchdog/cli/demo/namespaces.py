@@ -59,7 +59,7 @@ def built(lab: Lab) -> Iterator[None]:
 def observed(
     lab: Lab, journal: Path, vips: tuple[str, ...], *, serves: bool = True
 ) -> Iterator[None]:
-    """Record VIP moves in `lab` from a child process, which also answers probes if `serves`."""
+    """Record VIP moves in `lab` from a child process; with `serves` it also answers on the VIPs."""
     nodes = {place.nsid: (place.name, place.namespace) for place in lab.places.values()}
     observer = ObserverProcess(ObserverSpec(str(journal), lab.network, nodes, vips, ASK_MS, serves))
     try:

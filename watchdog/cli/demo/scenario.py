@@ -86,7 +86,7 @@ def cut_off(scene: DemoContext, coordinator: str) -> str:
 
 
 def switch_over(scene: DemoContext, giver: str, taker: str | None, title: str) -> str:
-    """Run `quorumdog switchover`, retrying until it is accepted; return the new coordinator."""
+    """Switch over from `giver` to `taker` (None: any node), with retries; return the successor."""
     arguments = ["--to", taker] if taker else []
     config = ["--config", str(scene.cluster.config(giver)), "--reason", "demo"]
     command = scene.cluster.command(giver, "switchover", *config, *arguments)

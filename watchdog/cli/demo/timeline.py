@@ -20,7 +20,7 @@ GAP_SHOWN_NS: Final = 50 * NS_PER_MS
 
 @dataclass(frozen=True, slots=True)
 class HolderChange:
-    """A node started (`is_up`) or stopped holding the service; `what` is the address."""
+    """A node acquired (`is_up`) or released the VIP `what` at time `t` (BOOTTIME in ns)."""
 
     t: int
     node: str

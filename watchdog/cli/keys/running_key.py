@@ -1,7 +1,7 @@
-"""Obtains the authkey with which the running daemon was started, if the key file has lost it.
+"""Recovers the authkey from the running daemon, in case the key file was deleted or changed.
 
-The key is read from the guardian's memfd through /proc, which only the guardian's user and root may
-do. The control socket is not used: health checks can open it, and could even replace it.
+The key is read from a memfd of the daemon's main process through /proc, which only root and that
+process's user may do. The control socket is not used: health checks could open or even replace it.
 """
 
 import contextlib
@@ -36,7 +36,7 @@ def startup_key(data_dir: str) -> bytes | None:
 
 
 def _is_trusted(process: Path) -> bool:
-    """Return whether root or this user runs `process`. Health checks can alter the lock file."""
+    """Return whether root or this user runs `process`, whose PID is from an untrusted lock file."""
     lines = (process / "status").read_bytes().splitlines()
     uids = {int(uid) for line in lines if line.startswith(b"Uid:") for uid in line.split()[1:]}
     return bool(uids) and uids <= {0, os.geteuid()}

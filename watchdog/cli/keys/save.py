@@ -88,7 +88,7 @@ def _refuse_key_problems(loaded: LoadedConfig) -> None:
 
 
 def _is_foreign(secret: bytes, keys: LocalKeys, loaded: LoadedConfig) -> bool:
-    """Return whether `secret` never was a key of this node, so that another cluster may need it."""
+    """Return whether `secret` is unrelated to this node's keys, so it may be another cluster's."""
     try:
         return keys_from(secret, loaded.config).used != keys.used
     except (OSError, keyring.KeyringError, keyring.RetiredKeyError):

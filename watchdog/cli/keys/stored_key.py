@@ -33,7 +33,7 @@ def keys_of(config: Config) -> LocalKeys:
 
 
 def keys_from(secret: bytes, config: Config) -> LocalKeys:
-    """Return the keys of a daemon that was started with `secret`. Raises as `keys_of` does."""
+    """Return the start-up key `secret` with the key now in use. Raises the errors of `keys_of`."""
     cluster = config.cluster
     try:
         data = private_file.read(Path(cluster.data_dir, keyring.FILE_NAME), keyring.SIZE_MAX)

@@ -76,7 +76,7 @@ command.params += DAEMON_PARAMS
 
 
 def _quorum_warnings(status: StatusReply, name: str) -> Iterator[str]:
-    """Warn if the quorum needs the vote of `name`, or of one of the drained nodes."""
+    """Yield a warning if stopping node `name`, or all drained nodes, would lose the quorum."""
     seats = status["membership"]["seats"] if status["membership"] else []
     reachable = {row["name"] for row in status["nodes"] if row["reachable"]}
     votes = {seat["name"]: seat["weight"] for seat in seats if not seat["joining"]}

@@ -138,8 +138,8 @@ def _schedule(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> 
 def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
     """Wait for a new coordinator, and return its name. The old one may first stop PostgreSQL.
 
-    `initial` is the status from before the switchover. The successor may have stepped down again
-    between two polls.
+    `initial` is the status from before the switchover. A node that took over but handed back to the
+    old coordinator between two polls is returned too.
     """
     before, started_s = initial["coordinator"], time.monotonic()
     while True:
@@ -161,7 +161,7 @@ def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
 
 
 def _failure(body: StatusReply, before: str | None) -> str:
-    """Return why the handover from `before` failed, or "" if it may still succeed."""
+    """Return why the coordinator `before` failed to hand over, or "" if it may still succeed."""
     rows = [row for row in body["nodes"] if row["name"] == before]
     if not rows or HANDOVER_FAILED not in rows[0].get("alarms", ()):
         return ""
@@ -170,9 +170,9 @@ def _failure(body: StatusReply, before: str | None) -> str:
 
 
 def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
-    """Wait until `successor` has the VIPs and its hook has succeeded; exit on failure.
+    """Wait until `successor` has the VIPs and its takeover hook has succeeded; exit on failure.
 
-    The daemon kills a hook that times out. Daemons of earlier versions do not report hooks.
+    The daemon kills a hook that times out. Older daemons do not report whether the hook has ended.
     """
     advice = f"`quorumdog status` and the log on {successor} show the reason"
     started_s = time.monotonic()

@@ -27,7 +27,7 @@ Body = Mapping[str, Any]
 
 
 class MemberOperation:
-    """Carries out the membership request `fields`. `status` is the status before the change."""
+    """Adds, removes or replaces nodes as requested in `fields`. `status` is the state before."""
 
     def __init__(
         self, daemon: DaemonSocket, status: StatusReply, fields: dict[str, Any], timeout_s: float
@@ -199,7 +199,7 @@ def _file_lines(reply: Body) -> Iterator[str]:
 
 
 def _is_finished(status: StatusReply) -> bool:
-    """Return whether the change is complete. A leaving node may never learn of the last step."""
+    """Return whether the membership change is complete, or the local node has left the cluster."""
     return not _membership(status)["changing"] or _has_left(status)
 
 

@@ -331,7 +331,7 @@ def _footer(body: StatusReply) -> Iterator[str]:
 
 
 def _failover(body: StatusReply) -> Iterator[str]:
-    """Yield the failover readiness with its remedy, and the problems that no other line shows."""
+    """Yield whether a failover would work, the remedy if not, and problems not shown elsewhere."""
     readiness = body["failover"]
     if readiness is None:
         return
@@ -391,7 +391,7 @@ def _health(body: StatusReply) -> Iterator[str]:
 
 
 def _missing_service(body: StatusReply) -> Iterator[str]:
-    """Yield a line if there is no coordinator because the service runs on no reachable node."""
+    """Yield a line if no node is coordinator because none runs the required service or primary."""
     reached = [row for row in body["nodes"] if row["reachable"]]
     if not any(row["elsewhere"] for row in reached) or not body["quorum"]["ok"]:
         return
@@ -459,13 +459,13 @@ def _host_summary(body: StatusReply) -> str:
 
 
 def _answering(body: StatusReply) -> list[str]:
-    """Return the unreachable peers whose daemons are running."""
+    """Return the peers whose daemons run but cannot work with this node, as with a wrong key."""
     rows = (row for row in body["nodes"] if not row["reachable"])
     return [row["name"] for row in rows if row["reason_code"] in ANSWERING_CODES]
 
 
 def _quorum_advice(body: StatusReply) -> Iterator[str]:
-    """Yield how to regain the quorum. Removing the votes of running nodes would be dangerous."""
+    """Yield advice on regaining the quorum; never to remove votes while an absent peer answers."""
     if names := ", ".join(_answering(body)):
         yield (
             f"running, but unable to work with this node: {names}. Correct the cause shown above "

@@ -79,7 +79,7 @@ def try_agent(
 
 @contextlib.contextmanager
 def _unit_allowed(name: str, data_dir: str) -> Iterator[None]:
-    """On the coordinator, temporarily allow systemd to start the unit of the tested service."""
+    """On the coordinator, temporarily lift quorumdog's block on starting the service's unit."""
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):  # no daemon has run here, or the start shows the error
             tree = service_groups.PREFIX + directories.group_tag_of(data_dir)

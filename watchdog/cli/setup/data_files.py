@@ -56,7 +56,7 @@ def state_problem(data_dir: str, account: Account | None) -> OptionProblem | Non
 
 
 def ledger_problem(node: NodePlan) -> OptionProblem | None:
-    """Report if a daemon of the current user would refuse `guardian.ledger`."""
+    """Report if the daemon, run as this user, would reject the file that stores its last epoch."""
     try:
         ledger.LedgerFile(node.data_dir, node.cluster_id, node.name).verify()
     except ledger.LedgerError as error:

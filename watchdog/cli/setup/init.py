@@ -255,7 +255,7 @@ def _completed(entry: str, address: str, interface: str) -> tuple[str, str]:
 
 
 def _is_in(address: str, network: Network) -> bool:
-    """True if the address belongs to the network; its own prefix, if any, must be the same."""
+    """True if `address` is in `network`. If it has a prefix length, that must match too."""
     try:
         vip = ipaddress.ip_interface(address)
     except ValueError:

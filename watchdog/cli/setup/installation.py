@@ -26,7 +26,7 @@ SHOWN_MAX: Final = 2
 
 
 def require_system_calls() -> None:
-    """Exit with 2 and one line if Python or the kernel lacks a system call of the daemon."""
+    """Exit with 2 if Python or the kernel lacks a system call that the daemon needs."""
     missing = [
         f"{module}.{name}"
         for module, names in REQUIRED.items()

@@ -82,7 +82,7 @@ class ConfigReport:
 
     @property
     def has_daemon_privileges(self) -> bool:
-        """Whether this process can do what the daemon can, so that a failed trial is an error."""
+        """True if the daemon is starting, or if root validates the configuration on its node."""
         return self.is_start or (self.is_here and os.geteuid() == 0)
 
     @property
@@ -106,7 +106,7 @@ class ConfigReport:
         ]
 
     def refuse_as_root(self, problems: Iterable[OptionProblem | None]) -> None:
-        """Report missing privileges: as errors for root and at a start, otherwise as warnings."""
+        """Report `problems` as errors if we have the daemon's privileges, else as warnings."""
         (self.refuse if self.has_daemon_privileges else self.warn)(problems)
 
 
@@ -247,7 +247,7 @@ def _membership(report: ConfigReport) -> None:
 
 
 def _second_change(members: list[dict[str, Any]], memory: StoredState) -> OptionProblem | None:
-    """Report if `members` would be accepted while the previously accepted list is not in effect."""
+    """Report a problem if `members` starts a membership change while another is unfinished."""
     stored = dict(memory.members or ())
     if not memory.is_unfinished or stored == {row["name"]: row["weight"] for row in members}:
         return None

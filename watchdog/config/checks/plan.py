@@ -72,7 +72,7 @@ def check_row(name: str, check: CheckConfig) -> dict[str, Any]:
 
 
 def shared_row(name: str, check: CheckConfig) -> dict[str, Any]:
-    """Return a check's settings for comparison between nodes, masking the local pidfile path."""
+    """Return a check's settings to compare between nodes, without pidfile paths, which may vary."""
     row = check_row(name, check)
     for probe in row["probes"]:
         if probe["options"].get("pidfile") is not None:

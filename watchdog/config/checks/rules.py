@@ -199,7 +199,7 @@ def lifecheck_notices(
 
 
 def http_warnings(http: HttpConfig | None) -> Iterator[OptionProblem]:
-    """Warn if `[http]` listens on one machine's address, because all nodes share the same file."""
+    """Warn if `[http]` listens on an address that only one node has; all nodes use this setting."""
     for key, listen, _ in () if http is None else _http_ports(http):
         host = ipaddress.ip_address(listen.host)
         if host.is_unspecified or host.is_loopback:

@@ -231,7 +231,7 @@ class CheckConfig:
     probes: tuple[ProbeConfig, ...]
 
     def failure_action(self) -> tuple[str, int]:
-        """Return a failed check's (action, priority penalty); the default depends on its probes."""
+        """Return the (action, priority penalty) that applies while this check is DOWN."""
         if self.options.on_fail is not None:
             return self.options.on_fail
         only_pings = all(probe.kind == "ping" for probe in self.probes)

@@ -46,7 +46,7 @@ class SuspiciousCharacter(NamedTuple):
 
 
 def first_odd(text: str, corrected: str) -> SuspiciousCharacter | None:
-    """Describe the first non-ASCII character of `text` that differs in `corrected`, if any."""
+    """Describe the first non-ASCII character from where `text` and `corrected` differ, or None."""
     for place, char in enumerate(text):
         if not char.isascii() and not corrected.startswith(text[: place + 1]):
             what = f"{named(char)} as character {place + 1}"

@@ -115,7 +115,7 @@ def written(value: object) -> str:
 
 
 def guesses(kind: str, value: object) -> Iterator[object]:
-    """Yield candidate corrections for a rejected value, most likely first."""
+    """Yield corrections, most likely first, for a rejected value of an option of type `kind`."""
     if isinstance(value, list) and len(value) == 1 and not isinstance(value[0], list):
         yield value[0]
         yield from guesses(kind, value[0])

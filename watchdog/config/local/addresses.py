@@ -104,7 +104,7 @@ def is_local(address: str, machine: Iterable[str]) -> bool:
 def is_behind_nat(
     nodes: Mapping[str, NodeConfig], machine: frozenset[str], listen: str | None
 ) -> bool:
-    """Return True if this machine has no node's address, but can listen on `listen`."""
+    """Return True if no node's address is among the local ones (`machine`), but `listen` works."""
     if listen is None or any(is_local(node.address, machine) for node in nodes.values()):
         return False
     return ipaddress.ip_address(listen).is_unspecified or is_local(listen, machine)
@@ -125,7 +125,7 @@ def find_node(
     machine: frozenset[str],
     listen: str | None = None,
 ) -> tuple[str | None, OptionProblem | None]:
-    """Identify the local node; return (name, optional warning), or (None, error) on failure."""
+    """Find this node by name (`wanted`) or address; return (name, any warning) or (None, error)."""
     if wanted is not None:
         is_translated = wanted in nodes and is_behind_nat(nodes, machine, listen)
         return (wanted, None) if is_translated else _named(nodes, wanted, machine)

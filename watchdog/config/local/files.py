@@ -231,7 +231,7 @@ def pki_warnings(config: Config) -> Iterator[OptionProblem]:
 
 
 def hook_marks(config: Config) -> dict[str, str]:
-    """Return a digest of each hook's files, since the node process may lack read permission."""
+    """Return a digest of each hook's program and script, so that nodes can compare their hooks."""
     hooks = {name: getattr(config.hooks, name) for name in HOOKS}
     marks = {name: executables.mark(argv) for name, argv in hooks.items() if argv is not None}
     return {name: mark.hex() for name, mark in marks.items() if mark}

@@ -113,7 +113,7 @@ def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> Me
 
 
 def version_of(listed: Membership | None) -> list[int]:
-    """Return a member list's two-part version, which elections do not change; [] for None."""
+    """Return a member list's version as [forced replacements, changes since then]; [] for None."""
     return [] if listed is None else [listed.era, listed.number]
 
 
@@ -225,7 +225,7 @@ def accept(
 def is_accepted(
     plan: Mapping[str, Any], stored: Stored | None, term: int, listed: Membership | None = None
 ) -> bool:
-    """True if the operator approved this membership change, and no vote has been revoked since."""
+    """True if the operator approved this member change, and `form --without` has not run since."""
     try:
         text = Path(plan["data_dir"], ACCEPTED_FILE).read_text(encoding="utf-8")
         accepted = json.loads(text)

@@ -48,7 +48,7 @@ def services_part(config: Config, node: str) -> list[dict[str, Any]]:
 
 
 def fence_part(config: Config) -> dict[str, Any] | None:
-    """Return the fence agent's settings, or None if there is none. A witness needs them too."""
+    """Return the fence agent's settings for any node, even a witness; None if there is no agent."""
     cluster, tables = config.cluster, config.cluster.fence_params or {}
     if cluster.fence is None:
         return None
@@ -223,7 +223,7 @@ def _describe(name: str, agent: AgentName) -> AgentMetadata | OptionProblem:
 
 @functools.lru_cache(maxsize=64)
 def _ask(name: str, file: str, _changed_ns: int) -> results.CallExit:
-    """Run an OCF agent's `meta-data` action, cached so that validation and later use agree."""
+    """Run an OCF agent's `meta-data` action; cache the result until the file's ctime changes."""
     return asyncio.run(running.run(calls.meta_data_call(name, file)))
 
 

@@ -24,7 +24,7 @@ class AdvanceVotes:
     # --- the voter
 
     def follow(self) -> None:
-        """Start the disk writes for the successor that the current leader has named, if any."""
+        """If the leader has named a successor, start storing a next-term vote for that node."""
         ctx, successor = self._ctx, self.named
         if successor is None:
             leader = ctx.voter.follows()
@@ -44,7 +44,7 @@ class AdvanceVotes:
 
     @property
     def stored_for(self) -> str:
-        """The node whose election in the next term needs no disk write here; "" if none."""
+        """The successor for which this node has finished storing a next-term vote; "" if none."""
         store, node = self._ctx.store, self._ctx.store.next_vote
         if node is None or not store.holds_vote(store.term + 1, node):
             return ""
@@ -54,12 +54,12 @@ class AdvanceVotes:
     # --- the leader
 
     def is_supported_by(self, peer: str) -> bool:
-        """Return True if the version of `peer` stores votes in advance."""
+        """Return True if `peer` runs a release that can store its vote before a handover."""
         hello = self._ctx.roster.peers[peer].hello
         return hello is not None and hello.stored_for is not None
 
     def has_stored(self, node: str) -> bool:
-        """Return True if `node` has finished its disk writes for the named successor."""
+        """Return True if `node` has stored its next-term vote for the leader's successor."""
         if node == self._ctx.me:
             return self.stored_for == self.named
         hello = self._ctx.roster.peers[node].hello
@@ -67,7 +67,7 @@ class AdvanceVotes:
         return hello is not None and (hello.term, hello.stored_for) == (term, self.named)
 
     def is_complete(self, now: Instant) -> bool:
-        """Return True if the successor has stored its vote, and so has a quorum or all who can."""
+        """True once the successor, and a quorum or all who can, have stored the next-term vote."""
         roster = self._ctx.roster
         able = [n for n in roster.peers if roster.is_reachable(n, now) and self.is_supported_by(n)]
         done = [name for name in (self._ctx.me, *able) if self.has_stored(name)]

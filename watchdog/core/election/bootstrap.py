@@ -80,14 +80,14 @@ class Bootstrap:
 
     @property
     def matches_config_file(self) -> bool:
-        """True if the configuration file lists the current members. Removed votes are ignored."""
+        """True if the configuration file lists the current members; revoked votes may differ."""
         seats = self._ctx.roster.membership.seats
         left_out = {seat.name for seat in seats if not seat.weight}
         file = tuple(s._replace(weight=0) if s.name in left_out else s for s in self._file_seats)
         return are_same(file, seats)
 
     def members_changed(self, now: Instant) -> None:
-        """Handle a new member list: replies that were based on the old one no longer count."""
+        """Handle a new member list during recovery. The peers' earlier replies no longer count."""
         if self.recovery is RecoveryState.ACCEPTING:
             self._become_intact(now)
         elif self.recovery is RecoveryState.AMNESIAC:
@@ -180,7 +180,7 @@ class Bootstrap:
     # --- answering queries
 
     def answer(self, peer: str, request: StateRequest, now: Instant) -> None:
-        """Send `peer` this node's election state, and the last known version of `peer`'s state."""
+        """Send `peer` this node's election state, and the version of its own that we last saw."""
         ctx = self._ctx
         if self.recovery is RecoveryState.ACCEPTING and not ctx.store.has_written:
             # The new member list must be on disk before another node relies on it.
@@ -314,17 +314,17 @@ class Bootstrap:
         return not roster.is_changing and self.matches_config_file
 
     def _have_all_answered(self) -> bool:
-        """Return True if all voters and configured nodes replied, so none has a newer list."""
+        """True if all voters and configured nodes replied, which rules out a newer member list."""
         membership = self._ctx.roster.membership
         asked = {s.machine for s in membership.present if s.name in (self._ctx.me, *self._answers)}
         return not self.waiting_for() and all(seat.machine in asked for seat in self._file_seats)
 
     def _has_outlived_promises(self, now: Instant) -> bool:
-        """Return True if every lease that this node may have supported before has expired.
+        """Return True if every lease that this node may have supported before restarting is over.
 
-        A member that replies reports its lease duration, and this node has already waited that
-        long. A silent member could be leader with any timing, so the longest possible lease is
-        assumed.
+        A member that replies to the state query reports its lease duration, and this node has
+        already waited that long. A silent member could be leader with any timing, so the longest
+        possible lease is assumed.
         """
         peers = self._ctx.roster.peers
         silent = [

@@ -73,7 +73,7 @@ class Candidacy:
         return CandidacyPhase.PRE_VOTE if self.pre is not None else None
 
     def redraw(self) -> None:
-        """Choose a new random start delay, and reset the retry time."""
+        """Choose a new random delay before this node campaigns, and clear the retry timer."""
         self._jitter_ns = self._ctx.rng.randrange(self._ctx.timing.jitter_ns + 1)
         self._retry_ns = 0
 
@@ -239,7 +239,7 @@ class Candidacy:
         self._ctx.out.put(ask)
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
-        """Request the votes of all peers. Return True if the election is won."""
+        """Send vote request `round_no` of candidacy `no`. Return True if the election is won."""
         ballot = self.ballot
         if ballot is None or not ballot.lease.round_opened(no, round_no, now):
             return False

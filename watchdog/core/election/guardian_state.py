@@ -59,7 +59,7 @@ class GuardianState:
         self._unanswered_since = None
 
     def escalate(self, no: int, epoch: int, at: LeaseRound, now: Instant) -> Escalate:
-        """Return the command to add the VIPs. From now on this node may be holding them."""
+        """Return the command to add the VIPs for candidacy `no`; from now on they may be up."""
         assert self.is_off, "escalation of a node that is not off"
         self.asked(now)
         self._escalate_n = n = self._next_n()
@@ -78,7 +78,7 @@ class GuardianState:
         return Deescalate(self._next_n(), why)
 
     def escalated(self, n: int) -> bool:
-        """Record that command `n` has added the VIPs. Return False if this reply is outdated."""
+        """Record that guardian command number `n` added the VIPs. Return False if outdated."""
         if n != self._escalate_n or self.is_off or self._is_leaving:
             return False
         self.is_on = True
@@ -88,7 +88,7 @@ class GuardianState:
         return n == self._escalate_n
 
     def went_off(self, n: int) -> bool:
-        """Record that the VIPs are gone as of command `n`. Return False if that is outdated."""
+        """Record that the VIPs are removed. Return False if command `n` predates the last add."""
         if n < self._escalate_n:
             return False
         self.is_off, self.is_on = True, False
@@ -96,7 +96,7 @@ class GuardianState:
         return True
 
     def failed_to_go_off(self, n: int, why: str) -> bool:
-        """Record a failed VIP removal as of command `n`. Return False if that is outdated."""
+        """Record that removing the VIPs failed. Return False if command `n` predates their add."""
         if n < self._escalate_n:
             return False
         self.is_on = False

@@ -166,13 +166,13 @@ class Handover:
         return None
 
     def _is_steady(self, leadership: Leadership, successor: str) -> bool:
-        """Return True if this node serves, and the votes for `successor` can be stored early."""
+        """True if we hold the VIPs in the current term and `successor` can store votes early."""
         is_on = leadership.phase is LeadershipPhase.ESCALATED
         is_current = leadership.term == self._ctx.store.term
         return is_on and is_current and self.votes.is_supported_by(successor)
 
     def take_due_offer(self, leadership: Leadership, now: Instant) -> TransferOffer | None:
-        """Return the accepted offer once the votes are stored. Cancel it if the successor fails."""
+        """Return the accepted handover offer when it is time to resign; drop it if it fails."""
         offer, roster = self.offer, self._ctx.roster
         if offer is None or not offer.is_accepted:
             return None
@@ -214,9 +214,9 @@ class Handover:
             self.answer(offer.asker, offer.rid, why, now, ok=False)
 
     def target_covering_me(self, leadership: Leadership, now: Instant) -> str | None:
-        """Return a successor, if any, for when some voters reject this leader's lease as too long.
+        """Return a peer to hand over to because voters reject this leader's lease as too long.
 
-        The successor must use a shorter lease that those voters accept.
+        That peer must use a shorter lease that those voters accept. Return None if there is none.
         """
         roster, hard_ms = self._ctx.roster, self._ctx.timing.hard_ms
         refusing = [name for name, why in leadership.lease.refusals.items() if why == "promise"]
@@ -282,7 +282,7 @@ class Handover:
             self._ctx.out.put(self._ctx.guardian.deescalate(reason.text, now))
 
     def release(self, leadership: Leadership, now: Instant) -> None:
-        """Tell the peers three times that the lease is given up. The VIPs must be gone already."""
+        """Announce that the lease is given up, in three copies. The VIPs must already be gone."""
         assert self._ctx.guardian.is_off, "release before off"
         resignation, self.resignation = self.resignation, None
         successor = resignation.successor if resignation else None
@@ -329,7 +329,7 @@ class Handover:
     def choose_failback(self, leadership: Leadership, now: Instant) -> str | None:
         """Return a preferred node that has been eligible for the whole failback delay, if any.
 
-        Each time a node is returned, the delay doubles, up to an hour.
+        Every non-None result doubles that delay, up to an hour.
         """
         if not self._ctx.settings.failback or self.offer is not None:
             return None

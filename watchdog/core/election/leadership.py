@@ -102,7 +102,7 @@ class Leadership:
         return self._beacon_ns + gap_ns
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> None:
-        """Send a heartbeat once the privileged process has registered the lease renewal."""
+        """Send heartbeat `round_no` of candidacy `no`, now that the guardian has registered it."""
         if self.phase is LeadershipPhase.RESIGNING or not self.lease.round_opened(
             no, round_no, now
         ):
@@ -202,9 +202,9 @@ class Leadership:
     def refused(self, now: Instant) -> None:
         """Handle the guardian's refusal to add the VIPs: retry after the next lease renewal.
 
-        Each renewal needs its own short-lived nftables entry, and the refused renewal's may be
-        gone. Retrying with that renewal could waste time until the next renewal's entry has expired
-        too.
+        Each renewal creates a short-lived nftables entry, without which the VIPs cannot be added.
+        The entry of the refused renewal may have expired. A retry with that renewal could take so
+        long that the next renewal's entry expires too.
         """
         if self.phase is LeadershipPhase.ESCALATING:
             self.phase = LeadershipPhase.ELECTED
@@ -224,7 +224,7 @@ class Leadership:
         return None
 
     def _escalation_end_ns(self) -> int:
-        """Return the BOOTTIME by which the VIPs must be up. The guardian's disk has extra time."""
+        """Return the BOOTTIME deadline for adding the VIPs, allowing for slow disk writes."""
         is_asked = self.phase is LeadershipPhase.ESCALATING
         disk_ns = WRITE_TIMEOUT_NS if is_asked else min(self._waited_ns, WRITE_TIMEOUT_NS)
         end_ns = self._escalation_from_ns + self._ctx.timing.vote_wait_ns + disk_ns

@@ -44,7 +44,7 @@ class Lease:
         return OpenRound(self.tenure.no, self._last_round)
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
-        """Record that lease renewal `round_no` is sent at `now`. Return False if it is outdated."""
+        """Record that renewal `round_no` of candidacy `no` is sent now; False if it is stale."""
         if no != self.tenure.no or round_no != self._opening:
             return False
         self._opening = None
@@ -58,7 +58,7 @@ class Lease:
     def credit(self, voter: str, grant: Grant, now: Instant) -> bool:
         """Count a voter's acknowledgement towards the lease.
 
-        Return False if it is too late, or belongs to another candidacy or to an earlier process.
+        Return False if it is too late, is for another candidacy, or predates the voter's restart.
         """
         if grant.tenure != self.tenure or grant.voter_inc != self._ctx.roster.current_inc(voter):
             return False
@@ -83,7 +83,7 @@ class Lease:
         return {*voters, self._ctx.me} if is_own else set(voters)
 
     def followers(self, now: Instant) -> set[str]:
-        """Return the reachable members whose acknowledgements are recent enough for the lease."""
+        """Return the reachable members whose last acknowledgement still supports the lease."""
         soft_ns, roster = self._ctx.timing.soft_ns, self._ctx.roster
         fresh = [name for name in self._grants if self.granted_within(name, soft_ns, now)]
         return self.with_own([name for name in fresh if roster.is_reachable(name, now)])

@@ -56,7 +56,7 @@ class HandoverPreparation:
 
     @property
     def is_needed(self) -> bool:
-        """True if the main resource manager (PostgreSQL's, if any) must stop before a handover."""
+        """True if PostgreSQL, or else the managed services, must be stopped before a handover."""
         return self._reports[KEEPER].is_needed
 
     @property
@@ -69,11 +69,11 @@ class HandoverPreparation:
         self._connected.add(event.manager)
 
     def lost(self, source: str) -> None:
-        """Record that a manager has disconnected. Its last report stays valid."""
+        """Record that the resource manager `source` disconnected. Its last report stays valid."""
         self._connected.discard(source)
 
     def plan_for(self, manager: str) -> PendingResignation | None:
-        """Return the pending resignation if `manager` should stop its workload by now, or None."""
+        """Return the pending resignation once it is `manager`'s turn to stop; otherwise None."""
         plan = self.plan
         return plan if plan is not None and STOP_ORDER.index(manager) <= plan.stage else None
 
@@ -100,9 +100,9 @@ class HandoverPreparation:
         must: bool,
         is_pausable: bool,
     ) -> bool:
-        """Ask the resource managers to stop. Return False if this node can resign immediately.
+        """Ask the resource managers to stop their workloads. Return False if none has to.
 
-        `is_asked`: an operator requested the handover, so no back-off applies.
+        Return True if the resignation must wait. `is_asked` (by an operator) skips the back-off.
         """
         awaited = self._awaited(must=must)
         if not awaited:

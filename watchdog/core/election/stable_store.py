@@ -72,7 +72,7 @@ class StableStore:
             self.next_vote, self._is_dirty = node, True
 
     def withdraw_own_vote(self, term: int) -> None:
-        """Free the vote of `term`, which this node gave itself. No message may have used it."""
+        """Take back this node's vote for itself in `term`. Only safe if no peer has seen it."""
         if (self.term, self.voted_for) == (term, self._settings.name):
             self._set_vote(term, None)
 
@@ -101,7 +101,7 @@ class StableStore:
             self.max_promise_ms, self._is_dirty = promise_ms, True
 
     def forget_longer_promises(self, now: Instant, promise_ms: int) -> None:
-        """Shorten the stored wait after a restart to `promise_ms`, once longer leases expired."""
+        """Lower the stored post-restart voting ban to `promise_ms` once longer leases expire."""
         longest = self.max_promise_ms
         if longest <= promise_ms:
             return
@@ -112,19 +112,19 @@ class StableStore:
         self.old_members, self._is_dirty = (), True
 
     def use(self, membership: Membership) -> None:
-        """Store a new member list. Later coordinators must have a term above the list's term."""
+        """Store a new member list, and advance to the term in which it was issued if higher."""
         self._list = membership, membership.digest(self._settings.cluster_id)
         self.old_members, self._is_dirty = (), True
         self.adopt(max(self.term, membership.term))
 
     def replace_members(self, membership: Membership, term: int) -> None:
-        """Store a new member list for the next process, and mark the vote of `term` as used."""
+        """Store a member list to use after a restart, and block any further vote in `term`."""
         self.use(membership)
         self.is_held = False
         self.adopt(term, BLOCKED)
 
     def raise_seq(self, seq: int) -> None:
-        """Make the next state record's version exceed `seq`, a version that a peer has seen."""
+        """Number the next state record above `seq`, a record number that a peer has seen."""
         self.seq = max(self.seq, seq)
 
     def next_save(self, now: Instant) -> Save | None:
@@ -166,7 +166,7 @@ class StableStore:
         return took_ns if took_ns >= SLOW_WRITE_NS else 0
 
     def stretched(self, limit_ns: int) -> int:
-        """Return a resource manager's time limit, raised if the disk is slow; 0 remains 0."""
+        """Return the timeout `limit_ns`, raised if recent disk writes were slow; 0 remains 0."""
         return limit_ns and max(limit_ns, MANAGER_SYNCS * self.slow_write_ns)
 
     def saved(self, ticket: int) -> None:
@@ -199,7 +199,7 @@ class StableStore:
         return all(r and (r.term, r.voted_for) == (term, node) for r in records)
 
     def holds_promise(self, promise_ms: int) -> bool:
-        """Return True if the stored state would keep a restarted node from voting for `promise_ms`.
+        """Return True if the state on disk bars voting for at least `promise_ms` after a restart.
 
         A write in progress is checked too, because the stored duration can decrease, unlike a term.
         """

@@ -38,7 +38,7 @@ class Promise:
 
 @dataclass(frozen=True, slots=True)
 class VoteReservation:
-    """Reserves this node's vote for the successor `node` of a transfer, until `until_ns`."""
+    """Reserves this node's vote for `node`, the successor in a handover, until `until_ns`."""
 
     node: str
     until_ns: int
@@ -82,7 +82,7 @@ class Voter:
         return max(0, self._sitout_ns - elapsed_lo(now, self._sitout_since))
 
     def restart_sitout(self, now: Instant) -> None:
-        """Restart the no-voting period, such as after a suspend made elapsed time unreliable."""
+        """Restart the period in which this node must not vote, for example after a suspend."""
         self._sitout_ns = max(self._sitout_ns, self._store.max_promise_ms * MS)
         self._sitout_since, self._is_sitting_out = now, True
 
@@ -98,7 +98,7 @@ class Voter:
 
     @property
     def needed_ms(self) -> int:
-        """The longest wait that this node or a known peer, as leader, requires of its voters."""
+        """The longest time that any known node, as leader, needs voters to reject other nodes."""
         hellos = [peer.hello or peer.old_hello for peer in self._roster.peers.values()]
         hard_ms = max([hello.hard_ms for hello in hellos if hello is not None], default=0)
         return min(self.length_ms(hard_ms), self.longest_ms)
@@ -164,7 +164,7 @@ class Voter:
         return self.promise is not None and self.promise.tenure == tenure
 
     def may_promise(self, tenure: Tenure, round_no: int, digest: bytes) -> bool:
-        """Return True if this voter may back the given leader. VIP exclusivity rests on this."""
+        """Return True if this voter may support `tenure`. This check prevents two VIP holders."""
         mine = tenure.node == self._me
         if self.is_amnesiac or not self._agrees_on_members(tenure, digest):
             return False
@@ -177,7 +177,7 @@ class Voter:
         return self.promise is None or self.promise.tenure.node == tenure.node
 
     def _agrees_on_members(self, tenure: Tenure, digest: bytes) -> bool:
-        """Return True if the sender has this node's member list, or is only renewing its lease."""
+        """Return True if `digest` matches our member list, or we already support `tenure`."""
         return self._is_own_list(digest) or self.is_promised_to(tenure)
 
     def _is_own_list(self, digest: bytes) -> bool:
@@ -214,7 +214,7 @@ class Voter:
         return ""
 
     def is_copy(self, tenure: Tenure, round_no: int) -> bool:
-        """Return True if this is the latest request that this voter accepted and is bound by."""
+        """Return True if a vote request or heartbeat repeats the one that this voter supports."""
         held = self.promise
         return held is not None and held.tenure == tenure and held.round == round_no
 
@@ -237,7 +237,7 @@ class Voter:
     # --- a leader gives up its lease
 
     def is_released(self, tenure: Tenure) -> bool:
-        """Return True if the node has permanently given up this candidacy or leadership."""
+        """Return True if `tenure.node` has permanently given up this candidacy or leadership."""
         known = self._released.get(tenure.node)
         return known is not None and known.get(tenure.inc, -1) >= tenure.no
 
@@ -269,7 +269,7 @@ class Voter:
             self.cancel_reservation(tenure.node)
 
     def cancel_reservation(self, node: str) -> None:
-        """Cancel the vote reservation for the successor `node`, which cannot take over."""
+        """Stop reserving this node's vote for `node`, a successor that cannot take over."""
         if self.reserve is not None and self.reserve.node == node:
             self.reserve = None
 

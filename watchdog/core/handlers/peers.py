@@ -222,7 +222,7 @@ class PeerHandler:
                 del self._waiting[is_vote]
 
     def _still_waits(self, peer: str, grant: Grant, now: Instant) -> bool:
-        """Send an acknowledgement if the state that it needs is on disk. Return True to retry."""
+        """Send `grant` once its term and vote are on disk. Return True while it has to wait."""
         store, voter = self._ctx.store, self._ctx.voter
         if not voter.is_copy(grant.tenure, grant.round):
             return False
@@ -269,7 +269,7 @@ class PeerHandler:
             leadership.reelect(nack, now)
 
     def _alarm_about_refusals(self, leadership: Leadership, now: Instant) -> None:
-        """Raise an alarm while voters reject this leader's timing, which reduces redundancy."""
+        """Raise an alarm while reachable voters reject this leader's lease as too long."""
         refusals, roster = leadership.lease.refusals.items(), self._ctx.roster
         refusing = sorted(n for n, w in refusals if w == "promise" and roster.is_reachable(n, now))
         if not refusing:
@@ -351,7 +351,7 @@ class PeerHandler:
 
 
 def _highest_in(message: Message) -> int:
-    """Return the highest term, state version or time in `message` that this node might adopt."""
+    """Return the largest term, state version or timestamp that we could adopt from `message`."""
     if isinstance(message, _WITH_TERM):
         return message.term
     if isinstance(message, PreVote):

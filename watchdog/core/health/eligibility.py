@@ -80,8 +80,8 @@ class Eligibility:
     def ineligibility_reason(self, now: Instant, *, is_prepared: bool = False) -> Reason | None:
         """Return why this node may not lead, or None if it may.
 
-        The caller must check for VIPs left from an earlier leadership. With `is_prepared`, assume
-        that the coordinator has stopped its workloads for a handover.
+        This does not check whether the node still holds VIPs from an earlier leadership; the caller
+        must. `is_prepared` assumes that the coordinator has stopped its workloads for a handover.
         """
         ctx, elsewhere = self._ctx, self.elsewhere_prepared if is_prepared else self.elsewhere
         if ctx.roster.me.witness:
@@ -143,7 +143,7 @@ class Eligibility:
 
     @property
     def is_vetoed(self) -> bool:
-        """True if this node should lead only when no healthier node can."""
+        """True if this node has a problem that lets it lead only when no healthier node can."""
         is_worse = self.veto or self.guardian_error or self.vip_links.down
         return bool(is_worse or self._paused_veto)
 
@@ -162,7 +162,7 @@ class Eligibility:
         return ""
 
     def is_worse_than(self, hello: Hello) -> bool:
-        """Return True if the peer is healthier. VIPs without a usable interface weigh most."""
+        """Return True if the sender of `hello` is healthier. Down VIP interfaces count first."""
         return (hello.vips_down, hello.vetoed) < (self.vip_links.down, self.is_vetoed)
 
     @property

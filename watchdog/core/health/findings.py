@@ -51,7 +51,7 @@ def own_findings(parts: NodeComponents, now: Instant) -> Findings | None:
 
 
 def _workload_finding(parts: NodeComponents, now: Instant) -> tuple[str, str] | None:
-    """Return why this node could not lead even if the coordinator's workloads were gone."""
+    """Return (code, text) if this node could not lead even with the coordinator gone, or None."""
     eligibility, why = parts.eligibility, parts.eligibility.elsewhere
     if why is NOT_SEEN:
         return FailoverCode.STARTING, ""

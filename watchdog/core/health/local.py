@@ -199,7 +199,7 @@ class LocalHealth:
         return Reason.of(ReasonCode.UNHEALTHY, fault) if fault else None
 
     def _veto_settled_ns(self) -> int | None:
-        """Return the BOOTTIME from which the coordinator yields to a healthier node, if any."""
+        """Return the BOOTTIME at which a lasting health problem makes us hand over, if any."""
         if self._vetoed is None:
             return None
         is_link = self._parts.eligibility.vip_links.down > 0

@@ -38,7 +38,7 @@ class _Source:
 
 class HealthSources:
     def __init__(self, me: str, deciding: Collection[str] = ()) -> None:
-        """`deciding`: the sources that must all report before this node may hold the VIPs."""
+        """Each health source in `deciding` must report before the node `me` may hold the VIPs."""
         self._me = me
         self._sources: dict[str, _Source] = {}
         self._elsewhere: dict[str, Reason | None] = dict.fromkeys(deciding, NOT_SEEN)
@@ -68,10 +68,10 @@ class HealthSources:
         return self._sources.setdefault(name, _Source())
 
     def forget(self, source: str) -> None:
-        """Discard the reports of a disconnected health source.
+        """Discard the reports of a disconnected health source, such as a health checker.
 
-        A disconnection must never move the VIPs. So if the source is part of quorumdog, its last
-        report on where the service runs is kept.
+        A disconnection must never move the VIPs. So for quorumdog's own processes, the last report
+        on whether the VIPs belong on another node is kept.
         """
         self._sources.pop(source, None)
         if source not in (LIFECHECK, KEEPER, RUNNER):
@@ -82,7 +82,7 @@ class HealthSources:
         return source in self._sources
 
     def follow(self, source: str) -> None:
-        """Keep this node ineligible until `source` has reported where the service runs."""
+        """Keep this node ineligible until `source` reports whether the VIPs may be here."""
         self._elsewhere.setdefault(source, NOT_SEEN)
 
     def stop_following(self, source: str) -> None:
@@ -106,10 +106,10 @@ class HealthSources:
         }
 
     def own_failure(self, epoch: int = ALWAYS) -> str:
-        """Return why a source reports this node dead, or "".
+        """Return why a health source reports this node dead, or "".
 
-        Only reports made for leadership `epoch` count; with ALWAYS, only those not tied to an
-        epoch.
+        A report can be tied to the epoch in which this node was leader. Only reports tied to
+        `epoch` count. The default, ALWAYS, selects the reports that are tied to no epoch.
         """
         for verdicts in self._sources.values():
             reason, watched = verdicts.dead.get(self._me, ("", ALWAYS))
@@ -145,7 +145,7 @@ class HealthSources:
 
     @property
     def check_veto(self) -> str:
-        """Why a health check prefers another leader, or "". Managed services are ignored."""
+        """Why a health source other than the service manager prefers another leader, or ""."""
         vetoes = (source.veto for name, source in self._sources.items() if name != RUNNER)
         return next(filter(None, vetoes), "")
 

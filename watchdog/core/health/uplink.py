@@ -41,5 +41,5 @@ class Uplink:
             self.is_up = self._is_reported_up
 
     def next_ns(self) -> int | None:
-        """Return the BOOTTIME at which a pending change of the link state counts, if any."""
+        """Return the BOOTTIME at which a debounced link state change takes effect, if any."""
         return self._due_ns()

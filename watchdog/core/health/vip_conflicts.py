@@ -47,9 +47,9 @@ class VipConflicts:
             self._store_list(peer, frozenset(hello.claimants), now.boot_ns)
 
     def record(self, claims: Collection[bytes], now_ns: int) -> bool:
-        """Store which hosts answer for the VIPs that this node holds. Return True if another does.
+        """Store the (MAC, VIP) pairs that answered a probe for the VIPs that this node holds.
 
-        Answers from this host's own interfaces are ignored.
+        Answers from this host's own interfaces are ignored. Return True if any other host answered.
         """
         others = [claim for claim in claims if claim[:MAC_SIZE] not in (self._own or ())]
         # While this machine's MAC addresses are unknown, a reply could be its own.
@@ -63,10 +63,10 @@ class VipConflicts:
         return bool(claims) and not self.suspects(claims, now_ns)
 
     def suspects(self, claims: Collection[bytes], now_ns: int) -> list[str]:
-        """Return the MAC addresses in `claims` that may belong to the old holder or a member.
+        """Return the MAC addresses that answered for a VIP and may belong to a cluster member.
 
-        An address is known to be foreign if the last coordinator listed it while holding the VIPs,
-        and every other member reports that it is not its own.
+        `claims` has (MAC, VIP) pairs. A MAC is ruled out only if the last coordinator saw it answer
+        while holding the VIPs itself, and every other member reports that the MAC is not its own.
         """
         is_current = self._own is not None and now_ns - self._listed_ns <= KEPT_NS
         others = [name for name in self._ctx.roster.peers if name != self._holder]

@@ -94,14 +94,14 @@ class VipProbe:
             self._claims = claims
 
     def claimed(self, now: Instant, *, leads: bool) -> None:
-        """Check whether a host that announced one of the VIPs still answers for it."""
+        """Handle another host's announcement of a VIP: if this node leads, probe for conflicts."""
         if not leads:
             self._ctx.out.clear_alarm(CLAIMED)
         elif self._running is None:
             self.follow_up(now)
 
     def finished(self, rid: int, *, answered: bool, detail: str, leads: bool = True) -> bool:
-        """Process a probe result. Return True if the leader may try again to add the VIPs.
+        """Handle the result of a VIP conflict probe. Return True to retry adding the VIPs.
 
         If this node does not lead, an answer comes from the legitimate holder and raises no alarm.
         """

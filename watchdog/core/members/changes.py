@@ -121,7 +121,7 @@ class MemberChanges:
         return ""
 
     def _with_joining(self, seats: Seats) -> Seats:
-        """Return `seats` with the members that are about to gain a vote marked as joining."""
+        """Return the member list `seats`, with `joining` set on each member that gains a vote."""
         voters = _voters(self._parts.roster.membership.seats)
         return tuple(s._replace(joining=s.weight > 0 and s.machine not in voters) for s in seats)
 

@@ -54,7 +54,7 @@ class MemberLists:
             self._follow(theirs, now)
 
     def _was_missed(self, theirs: Membership) -> bool:
-        """Return True if a peer's list already has the members that this node is switching to."""
+        """Return True if a peer's list shows that the change we are making is already complete."""
         stored, accepted = self._parts.store.durable, self._parts.roster.membership.seats
         if stored is not None and stored.membership is not None and theirs <= stored.membership:
             return False
@@ -77,7 +77,7 @@ class MemberLists:
             self.use(theirs, now)
 
     def _has_left_out_since(self, theirs: Membership) -> bool:
-        """Return True if this node ran `quorumdog form --without` after `theirs` was issued."""
+        """Return True if we revoked votes (`form --without`) after the list `theirs` was made."""
         roster = self._parts.roster
         if roster.membership.is_stored or not roster.left_out or not theirs.number:
             return False

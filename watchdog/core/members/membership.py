@@ -45,7 +45,7 @@ Seats = tuple[MemberEntry, ...]
 
 
 class MemberChange(NamedTuple):
-    """An operator's request to change the members to `seats`, provided they are still `base`."""
+    """An operator's request to replace the member list `base` by `seats`, if `base` is current."""
 
     base: Seats
     seats: Seats
@@ -71,7 +71,7 @@ class Membership(NamedTuple):
 
     @property
     def present(self) -> Seats:
-        """The members to communicate with. While the voters change, these are the old members."""
+        """The members to communicate with: the old ones until a change of voters is complete."""
         return self.before or self.seats
 
     def standing_of(self, own: MemberEntry) -> MemberRole:
@@ -91,7 +91,7 @@ class Membership(NamedTuple):
         return hashlib.sha256(cluster + text.encode()).digest()
 
     def replaced_by(self, seats: Seats, term: int = 0) -> "Membership":
-        """Return the list with which an operator replaces this one, without a coordinator."""
+        """Return a newer list of the members `seats`, forced by an operator without consensus."""
         return Membership(self.era + 1, term, 0, seats)
 
 

@@ -142,7 +142,7 @@ class Roster:
         return Weights(dict(votes_of(membership.before)), weights) if membership.before else weights
 
     def is_trusted(self, name: str, hello: Hello) -> bool:
-        """Return True if the status message is from a live process of this cluster."""
+        """Return True if `hello` has our cluster and protocol, and its sender has not exited."""
         is_ours = hello.cluster_id == self._settings.cluster_id and hello.proto == PROTOCOL
         return is_ours and hello.inc not in self.peers[name].gone
 

@@ -129,7 +129,7 @@ class VoteRemoval:
         return self._digest is None and (self._parts.ctx.me in lost or not is_disputed)
 
     def _is_old_list(self, digest: bytes) -> bool:
-        """Return True if `digest` is that of the list that `quorumdog accept` is replacing."""
+        """Return True if `digest` is the hash of the member list before `quorumdog accept`."""
         old = self._parts.store.old_members
         return digest == members_digest(self._settings.cluster_id, old)
 
@@ -156,7 +156,7 @@ class VoteRemoval:
     # --- storing the list and restarting
 
     def _without(self, names: Collection[str], term: int = 0) -> Membership:
-        """Return the current list without the votes of `names`. An unfinished change is dropped."""
+        """Return the member list with weight 0 for `names`, dropping any unfinished change."""
         was = self._parts.roster.membership
         seats = tuple(s._replace(weight=0) if s.name in names else s for s in was.present)
         return was.replaced_by(seats, term) if was.is_stored else was._replace(seats=seats)

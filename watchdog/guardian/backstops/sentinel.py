@@ -136,12 +136,12 @@ class Sentinel:
         self._page.write_node(self._node)
 
     def node_gone(self) -> None:
-        """Record that the node process has exited. Its lease release message stays stored."""
+        """Tell the backup process that the node process exited; keep its lease release message."""
         self._node = self._node._replace(pid=0, start=0)
         self._page.write_node(self._node)
 
     def arm_exit_release(self, exit_release: ArmExitRelease) -> None:
-        """Store the message by which the backup process gives up a dead guardian's lease."""
+        """Store the lease release that the backup process sends to peers if the guardian dies."""
         self._node = self._node._replace(exit_release=pack(exit_release))
         self._page.write_node(self._node)
 

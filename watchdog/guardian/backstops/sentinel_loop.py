@@ -205,7 +205,7 @@ class SentinelLoop:
             self._log.alarm("sentinel_acted", why="the guardian did not de-escalate in time")
 
     def _read(self) -> None:
-        """Reread the shared memory. If that fails, keep the old deadline, which is never later."""
+        """Reread the guardian's shared memory. On failure, the earlier deadline safely remains."""
         self._watched = self._page.read_watched() or self._watched
         self._node = self._page.read_node() or self._node
         targets = self._page.read_targets()
@@ -222,7 +222,7 @@ class SentinelLoop:
             self._server, self._killer = server, ProcessKiller.of(server)
 
     def _tear_down(self, node: int, *, is_again: bool) -> str:
-        """Remove the VIPs and kill hooks, server and services. Return what remains, or ""."""
+        """Remove the VIPs; kill hooks, PostgreSQL and services. Describe what remains, or ""."""
         vip = self._vips.remove()
         # A primary that quorumdog has not taken over yet may run without a lease, and is spared.
         server = self._killer.end() if self._killer and self._watched.is_on else ""

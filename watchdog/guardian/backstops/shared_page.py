@@ -44,7 +44,7 @@ class WatchedClaim(NamedTuple):
 
 
 class NodeRecord(NamedTuple):
-    """The node process's pid and start time, and the lease release to send if it dies."""
+    """The node process's pid and start time, and its message to peers that gives up the lease."""
 
     pid: int
     """0 if no node process is running."""
@@ -102,7 +102,7 @@ class SharedRecord:
 
 
 def record_size(size_max: int) -> int:
-    """Return the size of a record in bytes, with each slot aligned to a cache line."""
+    """Return the bytes needed for two cache-aligned copies of a value of up to `size_max` bytes."""
     return SLOTS * -(-(_HEAD.size + size_max) // 64) * 64
 
 

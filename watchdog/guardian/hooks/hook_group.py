@@ -56,7 +56,7 @@ class HookGroup:
             self._open(self._place, is_used)
 
     def use(self) -> None:
-        """Create the cgroup of a previously unused group. Call `watch` again afterwards."""
+        """Create the cgroup if `is_used=False` had skipped that. Call `watch` again afterwards."""
         if self._place and not self.path and not self._is_used:
             self._open(self._place, is_used=True)
         self._is_used = True
@@ -84,7 +84,7 @@ class HookGroup:
         return not processes.descendants(self._is_spared)
 
     def kill_the_rest(self) -> bool:
-        """Without a cgroup, scan /proc and SIGKILL the members. Return True if there were none."""
+        """SIGKILL the group's processes by scanning /proc. Return True if none was found."""
         found = processes.descendants(self._is_spared)
         for pid, start in found.items():
             processes.kill(pid, start)

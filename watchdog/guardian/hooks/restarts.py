@@ -1,10 +1,10 @@
 """Runs the restart command of a failed check at the request of the health-check process.
 
 The request contains only the check's name. The command, its timeout and its rate limit come from
-the guardian's own configuration. If the check has `when = "always"`, the command may start a
-service that outlives the lease, so it runs in its own cgroup. If the check has `when =
-"escalated"`, the command is killed with the hooks, and runs only while this node holds the VIPs and
-its escalation hook has succeeded (docs/hooks.md).
+the guardian's own configuration. With `when = "always"`, the restarted service must survive when
+the hooks are killed at the end of the lease, so the command runs in a separate cgroup. With
+`when = "escalated"`, the command is killed with the hooks, and runs only while this node holds the
+VIPs and its escalation hook has succeeded (docs/hooks.md).
 """
 
 from collections.abc import Callable
@@ -35,8 +35,6 @@ class _Running(NamedTuple):
 
 
 class RestartRunner:
-    """Runs the restart commands of failed health checks."""
-
     def __init__(
         self,
         plan: Plan,
@@ -78,7 +76,7 @@ class RestartRunner:
             self._group = HookGroup(self._group_name, lambda _: True, is_used=True)
 
     def keeps(self, pid: int) -> bool:
-        """Return True if child `pid` belongs to a restart action that outlives the lease."""
+        """True if child `pid` comes from a restart command and must survive the lease's end."""
         if any(pid == r.pid and r.check.when == "always" for r in self._running.values()):
             return True
         return processes.oom_score_of(pid) == processes.KEPT_OOM_SCORE
@@ -88,7 +86,7 @@ class RestartRunner:
         return check in self._limits
 
     def run(self, wanted: RestartWanted, answer: Callable[[RestartEnded], None]) -> None:
-        """Run a known check's restart action. `answer` is called once, possibly immediately."""
+        """Run a health check's restart command. `answer` is called once, possibly immediately."""
         if wanted.check not in self._checks:
             answer(RestartEnded(wanted.ticket, ok=False, detail="a reload has removed the action"))
             return

@@ -88,7 +88,7 @@ def parse_claim(frame: bytes) -> VipClaim | None:
 def parse_advertisement(frame: bytes) -> VipClaim | None:
     """Return the MAC and IP address in a neighbour advertisement; None if it is truncated.
 
-    The MAC address in the option takes precedence: a cache may send the frame from its own.
+    The target link-layer address option overrides the frame's source, which may be a cache's MAC.
     """
     target, option = frame[_ND_TARGET:][:16], frame[_ND_TARGET + 16 :][:8]
     has_mac = len(option) == 8 and option.startswith(b"\x02\x01")
@@ -150,10 +150,10 @@ def _words(packed: bytes, offset: int) -> list[FrameField]:
 
 
 def filter_of(cases: list[list[FrameField]], required: Iterable[FrameField] = ()) -> bytes:
-    """Build a classic BPF program that passes frames with the `required` fields and one case.
+    """Build a classic BPF program that passes frames matching `required` and any one of `cases`.
 
-    Each test jumps at most to the end of its own case, so the range of a jump does not limit the
-    number of cases.
+    BPF jumps have a short range. Each test jumps at most to the end of its own case, so that range
+    does not limit the number of cases.
     """
     loads = {1: _LOAD_BYTE, 2: _LOAD_HALF, 4: _LOAD_WORD}
     program: list[_Instruction] = []

@@ -49,7 +49,7 @@ _V6: Final = _Family(ETH_IPV6, 40, 6, 8, 16, ICMPV6, 128, 129, 1, 3)
 
 
 class ChallengeSource(NamedTuple):
-    """This host's MAC address, binary IP address and TCP port; the port is also the ping ID."""
+    """The source MAC, binary IP and TCP port (also the ping ID) for testing who has a VIP."""
 
     mac: bytes
     packed: bytes
@@ -66,7 +66,7 @@ class ReplyKind(Enum):
 
 
 class ChallengeReply(NamedTuple):
-    """A reply for IP address `claim.packed`. With FORWARDED, `number` is that of the ping."""
+    """A reply to a test of who has a VIP. For kind FORWARDED, `number` is the ping's sequence."""
 
     kind: ReplyKind
     claim: VipClaim
@@ -75,7 +75,7 @@ class ChallengeReply(NamedTuple):
 
 @dataclass(slots=True)
 class HolderEvidence:
-    """The replies to the challenges of one MAC address; decoys and direct requests are as many."""
+    """The replies that show whether a MAC address belongs to a VIP's holder, a cache or a proxy."""
 
     decoy_replies: int = 0
     direct_replies: int = 0
@@ -84,7 +84,11 @@ class HolderEvidence:
 
     @property
     def is_holder(self) -> bool:
-        """True if a host has the address. A host behind a cache may double the direct replies."""
+        """True if the replies come from a host that has the VIP, not just a cache or a proxy.
+
+        Without an IP reply, direct requests must get over 1.5 times as many replies as the equally
+        many decoys: a cache answers both kinds, and a host behind it doubles the direct replies.
+        """
         answers_itself = 2 * self.direct_replies > 3 * self.decoy_replies
         return self.has_ip_reply or (answers_itself and not self.is_forwarder)
 
@@ -129,7 +133,7 @@ def _with_checksum(data: bytes, offset: int, pseudo_header: bytes) -> bytes:
 
 
 def reply_filter(port: int) -> bytes:
-    """Build a classic BPF program that passes the replies to challenges that came from `port`."""
+    """Build a BPF filter for ARP, NDP, ICMP and TCP replies to tests sent from local `port`."""
     cases: list[list[arp.FrameField]] = [[(12, 2, ETH_ARP), (20, 2, arp.ARP_REPLY)]]
     for family in (_V4, _V6):
         is_family, protocol_at = (12, 2, family.ether_type), _IP_START + family.protocol_at
@@ -146,7 +150,7 @@ def reply_filter(port: int) -> bytes:
 
 
 def parse_reply(frame: bytes, port: int) -> ChallengeReply | None:
-    """Interpret a frame that passed `reply_filter(port)`. Return None if it proves nothing."""
+    """Parse a reply to a VIP holder test sent from local `port`; None if it proves nothing."""
     kind = int.from_bytes(frame[12:14])
     if kind == ETH_ARP:
         claim = arp.parse_claim(frame)

@@ -130,7 +130,7 @@ class Gate:
         self._ask(act.ArmGate(no, round_no, timeout_ns, ahead, ahead_ns))
 
     def close_lease(self) -> None:
-        """Block VIP traffic and revoke all permitted lease renewals, ahead of all queued jobs."""
+        """Block VIP traffic and cancel pending lease renewals, before any other queued job runs."""
         self._ask(act.CloseGate())
 
     def check(self) -> None:

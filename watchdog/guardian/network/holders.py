@@ -1,4 +1,4 @@
-"""Sends the challenges of `challenge` to the MAC addresses that answered for a VIP.
+"""Tests whether the MAC addresses that answered for a VIP really have it (see `challenge`).
 
 The frames bypass this host's neighbour table and firewall. IP replies are accepted on every
 interface, because the holder's route back may differ. Everything here blocks: use a background job.
@@ -38,10 +38,10 @@ class Suspect(NamedTuple):
 
 
 def find_holders(suspects: Sequence[Suspect], port: int | None) -> list[Suspect]:
-    """Return the suspects that have their VIP, as opposed to caches and proxies. Raises OSError.
+    """Return the ARP or NDP answers from real VIP holders, not caches or proxies. Raises OSError.
 
-    The SYN goes to `port`. With None no IP packet is sent, which predicts the verdict on this
-    host's own MAC address after its death.
+    The test includes pings and a TCP SYN to `port`. If `port` is None, no IP packet is sent. That
+    predicts how another node would judge answers with this host's MAC address after this host died.
     """
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_ALL)) as packet:
         evidence = _Examination(packet, suspects, port).run()
@@ -67,7 +67,7 @@ class _Examination:
         self._poll.register(packet, select.POLLIN)
 
     def run(self) -> list[HolderEvidence]:
-        """Send all decoys, then all direct requests; only the time tells their replies apart."""
+        """Query an unused MAC address, then the tested ones; only timing tells replies apart."""
         sources = [self._source(suspect) for suspect in self._suspects]
         decoy = b"\x02" + os.urandom(5)
         self._socket.setblocking(False)
@@ -90,7 +90,7 @@ class _Examination:
         return self._evidence
 
     def _source(self, suspect: Suspect) -> ChallengeSource:
-        """Return the addresses from which the kernel would send to the suspect."""
+        """Return the source addresses that the kernel would use to reach the VIP under test."""
         packed = suspect.claim.packed
         family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
         with socket.socket(family, socket.SOCK_DGRAM) as udp:

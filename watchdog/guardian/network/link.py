@@ -107,7 +107,6 @@ class PacketSocket:
 
 
 def _macs_of_machine(any_socket: socket.socket) -> set[bytes]:
-    """Return the MAC addresses of all local interfaces."""
     found = set()
     for _, name in socket.if_nameindex():
         with contextlib.suppress(OSError):  # the interface was just deleted

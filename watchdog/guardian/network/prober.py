@@ -1,11 +1,11 @@
-"""Runs the node process's probes for other hosts that answer for a VIP, and reports the results.
+"""Probes by ARP or NDP whether other hosts have a VIP, at the request of the node process.
 
-A short probe reports every answer. A new coordinator whose short probe was answered continues with
-long ones. These challenge each answer (`challenge`) and leave out those of caches and proxies. An
-answer that could not be challenged counts as a holder.
+A short probe reports every answer. If a new coordinator gets one, it continues with long probes.
+These verify each answer (module `challenge`) and omit those of caches and proxies. An answer that
+could not be verified counts as coming from a host that has the VIP.
 
-A coordinator that gets answers with its own MAC address challenges these too. If they would pass
-for a holder, no successor could take over after its death, so it raises an alarm in advance.
+A coordinator also verifies answers that carry its own MAC address. If a successor would mistake
+them for a live host, failover would be blocked, so the coordinator raises an alarm in advance.
 """
 
 from collections.abc import Callable
@@ -44,7 +44,7 @@ class _RunningProbe:
 
 
 class VipProber:
-    """Probes the network for the VIPs of `vips`, and passes the results to `feed`."""
+    """Probes by ARP or NDP whether other hosts have the VIPs, and passes the results to `feed`."""
 
     def __init__(
         self,
@@ -113,7 +113,7 @@ class VipProber:
         self._feed(act.VipsProbed(probe.rid, bool(probe.answers), detail, tuple(keys)))
 
     def _test_own_address(self) -> None:
-        """Check whether a cache that answered with this host's MAC would block a failover."""
+        """Test whether an ARP or NDP cache that answers for this host would block a failover."""
         if self._jobs.is_busy:
             return
         suspects = self._suspects(self._vips.take_own_claims())
@@ -134,7 +134,7 @@ class VipProber:
         self._is_alarmed = bool(misleading)
 
     def _suspects(self, claims: list[arp.VipClaim]) -> list[Suspect]:
-        """Pair each claim with every interface of its VIP. Return [] if that makes too many."""
+        """Pair each ARP or NDP answer with its VIP's interfaces; [] if there are too many."""
         vips = self._plan().held_vips
         found = [
             Suspect(vip.interface, claim)
@@ -152,7 +152,7 @@ class VipProber:
         *,
         on_error: list[Suspect],
     ) -> None:
-        """Run `find_holders` in the background, and pass its result, or `on_error`, to `done`."""
+        """Find the real VIP holders in a thread; pass them, or `on_error` on failure, to `done`."""
         holders: list[Suspect] = []
 
         def work() -> str:

@@ -35,10 +35,10 @@ WAITING_MAX: Final = 32
 
 
 class TickleSender:
-    """Sends tickle ACKs, and retries those whose VIP is not usable yet.
+    """Sends tickle ACKs, which reset clients' stale TCP connections after a VIP has moved.
 
-    The kernel activates an IPv6 address some milliseconds after it was added. `vips` returns the
-    VIPs that this node holds at the moment. One batch is retried at a time, to keep the loop free.
+    A new IPv6 VIP becomes usable only after some milliseconds, so its ACKs are retried, one batch
+    at a time to keep the event loop responsive. `vips()` returns the VIPs that this node now holds.
     """
 
     def __init__(
@@ -98,7 +98,7 @@ def tickle(vips: tuple[VipPlan, ...], records: bytes) -> bytes:
 def _lacks_local_route(packed: bytes, interface: int) -> bool:
     """Return True if packets to this IPv6 address are not delivered locally. Raises OSError.
 
-    The client's answer would be lost then, and Linux ignores further tickle ACKs for half a second.
+    A client's reply to a tickle ACK would then be lost, and Linux ignores further ones for 0.5 s.
     """
     body = _ROUTE.pack(socket.AF_INET6, 128, 0) + netlink.attribute(_RTA_DST, packed)
     body += netlink.attribute(_RTA_OIF, struct.pack("=I", interface))
@@ -112,7 +112,7 @@ def _lacks_local_route(packed: bytes, interface: int) -> bool:
 
 
 def abort(vips: tuple[VipPlan, ...], records: bytes) -> None:
-    """Abort the local sockets of the listed connections. Call only after releasing the VIPs."""
+    """Abort the local sockets of the TCP connections in `records`. Release the VIPs first."""
     for vip, connections in _by_vip(vips, records):
         with contextlib.suppress(OSError):
             interface = socket.if_nametoindex(vip.interface)

@@ -290,7 +290,7 @@ class VipSet:
         return self._each_link(lambda link: link.probe())
 
     def take_own_claims(self) -> list[arp.VipClaim]:
-        """Return and forget the claims that were received with this host's own MAC address."""
+        """Return and clear the received ARP or NDP answers that carry this host's MAC address."""
         claims = {claim for link in self._links.values() for claim in link.own_claims}
         for link in self._links.values():
             link.own_claims.clear()

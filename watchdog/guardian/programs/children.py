@@ -75,7 +75,7 @@ class NodeProcess:
         processes.set_oom_score(self.pid, NODE_OOM_SCORE)
 
     def apply_class(self) -> str:
-        """Apply the deferred scheduling class, once. Return an error message, or ""."""
+        """Set the node process's scheduling class, unless already done. Return an error or ""."""
         due, self._class_due = self._class_due, ""
         return scheduling.apply_to_node(self.pid, due) if due else ""
 
@@ -187,7 +187,7 @@ def account_for(user: str) -> tuple[users.Account | None, str]:
 
 
 def keeper_account(data: str, run_dir: str) -> users.Account | None:
-    """Return the account for the PostgreSQL manager: the owner of `data`, or None for our own user.
+    """Return the owner of PGDATA (`data`) to run the PostgreSQL manager as; None to keep our user.
 
     The run directory's group is added, so that the manager can open the control socket.
     """

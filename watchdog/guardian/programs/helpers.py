@@ -130,7 +130,7 @@ class Helper:
         self.changed: Callable[[], None] = lambda: None
 
     def owns(self, pid: int) -> bool:
-        """Return True if child `pid` is this helper or one of its orphans."""
+        """Return True if `pid` is this helper process or an orphan that descends from it."""
         return pid == self.pid or processes.oom_score_of(pid) == self._oom_score
 
     def poll(self, setup: HelperSetup) -> None:

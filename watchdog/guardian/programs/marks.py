@@ -40,7 +40,7 @@ def own() -> int:
 
 
 def mark_in(limits: bytes) -> int:
-    """Return the process tag (hard RLIMIT_LOCKS) in the text of /proc/PID/limits, or 0."""
+    """Parse the hard RLIMIT_LOCKS, used to tag a guardian's descendants; 0 if it has no number."""
     for line in limits.splitlines():
         if line.startswith(_LINE):
             hard = line[len(_LINE) :].split()[1:2]

@@ -118,8 +118,8 @@ def has_exited(pidfd: int, wait_ms: int = 0) -> bool:
 def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
     """Return {pid: start time} of our descendants, except the subtrees of spared children.
 
-    Children without the guardian's inherited tag are skipped too, because it did not start them and
-    must not kill them. Examples are foreign orphans and children of a container's entry script.
+    Children that the guardian did not start, such as those of a container's entry script, must not
+    be killed and are skipped too. They lack the RLIMIT_LOCKS value that it passes on (`marks`).
     """
     ours = marks.own()
     families: dict[int, list[int]] = {}
@@ -143,7 +143,7 @@ def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
 
 
 def oom_score_of(pid: int) -> int | None:
-    """Return the oom_score_adj of `pid`, or None. It serves as a tag, as reading never blocks."""
+    """Return the oom_score_adj of `pid`, or None. We tag children by it, as reads never block."""
     try:
         with scheduling.lowest_priority(), open(f"/proc/{pid}/oom_score_adj") as file:
             return int(file.read())

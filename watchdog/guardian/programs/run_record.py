@@ -18,7 +18,7 @@ SIZE_MAX: Final = 4096
 
 
 class RunRecord(NamedTuple):
-    """Identifies a guardian, its descendants (`mark`) and its backup process (0 if it has none)."""
+    """Identifies a guardian, its backup process (0: none) and the tag its descendants inherit."""
 
     mark: int
     guardian: int
@@ -32,7 +32,7 @@ def file_of(run_dir: str, data_dir: str) -> str:
 
 
 def write(run_dir: str, data_dir: str, mark: int, sentinel: int) -> None:
-    """Record this guardian's process tag, pid and backup process pid (or 0). Raises OSError."""
+    """Store our pid, our descendants' tag `mark` and the pid `sentinel` (or 0). Raises OSError."""
     numbers = [mark]
     for pid in (os.getpid(), sentinel):
         found = processes.stat_of(pid) if pid else None
@@ -48,7 +48,7 @@ def write(run_dir: str, data_dir: str, mark: int, sentinel: int) -> None:
 
 
 def read(run_dir: str, data_dir: str) -> RunRecord | None:
-    """Return a dead guardian's process tag and pids, or None. The caller holds `guardian.lock`."""
+    """Return what identifies a dead guardian's processes, or None. Hold `guardian.lock` first."""
     numbers = _numbers(file_of(run_dir, data_dir), len(RunRecord._fields))
     if not numbers:
         return _read_legacy(run_dir)
@@ -57,7 +57,7 @@ def read(run_dir: str, data_dir: str) -> RunRecord | None:
 
 
 def running_legacy_guardian(run_dir: str) -> int:
-    """Return the pid of a 0.1.0 guardian, which does not lock this run directory; 0 if none."""
+    """Return the pid of a running guardian of version 0.1.0, which locks no run directory, or 0."""
     numbers = _numbers(os.path.join(run_dir, LEGACY), 3)
     if not numbers:
         return 0

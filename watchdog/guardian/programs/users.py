@@ -24,7 +24,7 @@ class Account(NamedTuple):
 
 
 def owner_of(place: str, also_in: str) -> Account | None:
-    """Return the owner of a path, with the group of the path `also_in` added; None if unknown."""
+    """Return the owner of path `place`, also in the group of path `also_in`; None if unknown."""
     try:
         entry = pwd.getpwuid(os.stat(place).st_uid)
         group = os.stat(also_in).st_gid

@@ -54,7 +54,7 @@ class FileChecker:
         """The process ID of the running check, or 0."""
 
     def begin(self, on_change: Callable[[], None]) -> None:
-        """Start watching the files. `on_change` is called repeatedly until they are checked."""
+        """Watch the configuration and key files; call `on_change` until a change is validated."""
         if not self._watcher.known:
             return
         try:
@@ -64,7 +64,7 @@ class FileChecker:
             self._log.warning("file_check_failed", why=why)
 
     def check(self, plan_fd: int) -> None:
-        """Start a check for the running configuration in `plan_fd`, unless one is pending."""
+        """Start validating the files on disk, unless pending. `plan_fd` has the running plan."""
         if self.pid or self._is_paused:
             return
         report = -1
@@ -83,7 +83,7 @@ class FileChecker:
         self._loop.call_in(RETRY_S * SECOND, lambda: self._kill(pid))
 
     def accept(self, report: Mapping[str, Any]) -> None:
-        """Publish the result of a check or of a successful reload."""
+        """Publish whether the configuration and key files are valid, after a check or a reload."""
         findings = FileFindings(*report["findings"])
         self._watcher.known = report["stamps"]
         self._retry = Due(clock.now(), RETRY_S * SECOND) if report["depends_on_host"] else None
@@ -91,7 +91,7 @@ class FileChecker:
         self._publish(findings._replace(key_id=findings.key_id or self._findings.key_id))
 
     def key_saved(self, key_id: int) -> None:
-        """Record that `quorumdog key save` has written this key, until a check says otherwise."""
+        """Record that `quorumdog key save` wrote key `key_id` to the key file; recheck it later."""
         self._invalidate()
         self._publish(self._findings._replace(key_error="", key_id=key_id))
 
@@ -100,7 +100,6 @@ class FileChecker:
             plan_feed.send(self._feeds.ends[NODE], {"files": self._findings})
 
     def stop(self) -> None:
-        """Abort the running check, because the daemon is stopping."""
         self._is_stopping = True
         self._kill(self.pid)
 

@@ -19,10 +19,10 @@ POLL_MS: Final = 3000
 
 
 class FileWatcher:
-    """Calls `on_change` on the event loop, at each poll, while the files differ from `known`.
+    """Calls `on_change` on the event loop at each poll while the watched files have changed.
 
-    A change is first reported one poll after it was seen. By then its writer has finished, and a
-    reload that follows the edit has updated `known`.
+    `known` maps each path to its last validated metadata. A change is first reported one poll after
+    it was seen, when its writer has finished and a reload after the edit has updated `known`.
     """
 
     def __init__(self, known: Mapping[str, str]) -> None:
@@ -43,7 +43,7 @@ class FileWatcher:
         _thread.start_new_thread(self._serve, (changed, scheduling_class))
 
     def poll(self) -> bool:
-        """Return True if the files differ from `known`, and did so at the previous poll too."""
+        """True if a file has changed since it was validated, and the previous poll saw that too."""
         known, before = self.known, self._changed_from
         self._changed_from = None if stamps_of(known) == known else known
         return before is known and self._changed_from is known

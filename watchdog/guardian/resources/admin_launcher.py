@@ -83,7 +83,7 @@ class AdminLauncher:
         self._answer = None
 
     def close(self) -> None:
-        """Make PostgreSQL restart only as a standby, waiting up to a second for that change."""
+        """At shutdown, configure PostgreSQL to start only as a standby; wait up to 1 s for that."""
         if not self._is_used or self._is_busy():
             return
         self._start("adopt", "")
@@ -105,7 +105,7 @@ class AdminLauncher:
         return f"the command {self._running} is still running" if self._running else ""
 
     def _addresses(self) -> dict[str, str]:
-        """Map node names to addresses. For nodes added at run time, the address is also the key."""
+        """Map peer names to addresses. A peer added at run time is listed under its address."""
         planned = {peer.name: peer.address for peer in self._plan.node.peers if not peer.is_witness}
         return planned | {address: address for address, _ in self.peers}
 

@@ -196,7 +196,7 @@ class ProcessKiller:
                 yield pid, known.start
 
     def _search(self) -> Iterator[tuple[int, int]]:
-        """Yield processes in the data directory that predate the kill and have no terminal."""
+        """Yield (pid, start) of terminal-less processes with cwd PGDATA that predate the kill."""
         now_ns = clock.now().boot_ns
         server = self._server
         if not server.directory or now_ns - self._searched_ns < SEARCH_GAP_NS:

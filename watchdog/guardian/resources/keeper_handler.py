@@ -16,7 +16,7 @@ from watchdog.guardian.resources.admin_launcher import AdminLauncher, Answer
 
 
 class KeeperHandler:
-    """Dispatches resource managers' requests. `register_server` returns an error message or ""."""
+    """Serves the PostgreSQL and service managers. `register_server` returns an error or ""."""
 
     def __init__(self, register_server: Callable[[ServerFound], str], work: AdminLauncher) -> None:
         self._register_server = register_server

@@ -107,7 +107,7 @@ class ServiceGroups:
         return ""
 
     def owed(self) -> list[str]:
-        """Return the services that killing cannot stop, and that await their agent's `stop`."""
+        """Return the services that only their resource agent can stop, and that it has yet to."""
         return [os.path.basename(path)[1:] for path in _below(f"{self.root}/owed")]
 
     def tidy(self) -> None:
@@ -148,7 +148,7 @@ class ServiceGroups:
         return f"{self.root}/{HELD}*/[_+]{name}"
 
     def trial_marks(self, name: str) -> list[str]:
-        """Return the paths whose existence lets `service test` start a unit; [] without a lease."""
+        """Return the marker paths that let `service test` start a systemd unit; [] if no lease."""
         return [f"{held}/+{name}" for held in _below(self.root, HELD)]
 
     def kept(self, name: str) -> str:
@@ -158,7 +158,7 @@ class ServiceGroups:
         return f"{self.root}/readers/{_entry(name)}"
 
     def stopping(self, name: str) -> str:
-        """Return the cgroup in which a stop runs if there is no lease. It is never killed."""
+        """Return the cgroup for running a service's `stop` without a lease; it is never killed."""
         return f"{self.root}/stopping/{_entry(name)}"
 
     def epoch_of(self, name: str) -> int:
@@ -177,11 +177,11 @@ class ServiceGroups:
         return [self.held(name, self.epoch_of(name)), self.kept(name), self.stopping(name), *others]
 
     def owe(self, name: str) -> None:
-        """Record that giving up the lease must wait for the agent's `stop`. Raises OSError."""
+        """Make a lease release wait for the resource agent to stop the service. Raises OSError."""
         make(f"{self.root}/owed/{_entry(name)}")
 
     def waive(self, name: str) -> None:
-        """Record that killing the service is enough, so its agent's `stop` is not awaited."""
+        """Let a lease release proceed without waiting for this service's resource agent `stop`."""
         remove(f"{self.root}/owed/{_entry(name)}")
 
     def release(self, name: str) -> None:

@@ -127,7 +127,7 @@ class ServiceTerminator:
             self._feed(VipsAdded(ok=False, why=f"no cgroup for the services: {error}"))
 
     def end(self) -> None:
-        """Kill the coordinator-only services, whichever guardian started them, until all exit."""
+        """Kill the coordinator-only services, even a previous guardian's; repeat until all exit."""
         groups = self._groups = self._groups or ServiceGroups(self._tree)
         had_killed = groups.has_killed
         self.is_killing = bool(groups.end())

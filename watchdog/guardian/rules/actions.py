@@ -171,7 +171,7 @@ class VipsProbed(NamedTuple):
 
 
 class TicketOpened(NamedTuple):
-    """The result of `OpenTicket`, which permits a lease renewal. Results keep the request order."""
+    """The result of adding the nftables entry that permits a lease renewal, in request order."""
 
     no: int
     round: int
@@ -229,7 +229,7 @@ class VipClaimed(NamedTuple):
 
 
 class CacheTested(NamedTuple):
-    """`vip` is an address for which an ARP or NDP cache would block a failover; empty if none."""
+    """Reports a VIP whose failover an ARP or NDP cache would block by answering; "" if none."""
 
     vip: str
 
@@ -249,7 +249,7 @@ class PlanChangeRequested(NamedTuple):
 
 
 class VipsProtected(NamedTuple):
-    """The safeguards now cover a reload's new VIPs, unless `why` has an error."""
+    """Crash clean-up and nftables filter now cover a reload's new VIPs, unless `why` is set."""
 
     why: str
     has_gate: bool
@@ -317,7 +317,7 @@ Input = (
 
 
 class SendToNode(NamedTuple):
-    """Send a packet to the node process before reading its next packet."""
+    """Send a packet to the node process. Do so before reading further packets from that process."""
 
     packet: ToNode
 
@@ -354,7 +354,7 @@ class ArmGate(NamedTuple):
 
 
 class CloseGate(NamedTuple):
-    """Block VIP traffic and revoke all permitted renewals. On failure, nftables times them out."""
+    """Block the VIPs by deleting the lease and renewal permits from nftables; else they expire."""
 
 
 class CheckMachine(NamedTuple):

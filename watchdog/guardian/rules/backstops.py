@@ -15,7 +15,7 @@ class Backstops:
         self._lost = ""
 
     def lose(self, what: str) -> None:
-        """Record that a safeguard has failed, so that the VIPs are never acquired again."""
+        """Record why the backup process or watchdog failed; this guardian then refuses the VIPs."""
         self._lost = what
 
     def problem(self, claim: Claim, now: Instant) -> str:

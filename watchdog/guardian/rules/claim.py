@@ -105,7 +105,7 @@ class ClaimState:
 
     @property
     def is_exit_release_allowed(self) -> bool:
-        """False after a de-escalation hook has failed, until the lease expires. Peers must wait."""
+        """True if peers may get a lease release. A failed de-escalation bars it until expiry."""
         return not self._no_release_before or self._no_release_before.is_past(self._now)
 
     @property
@@ -115,7 +115,7 @@ class ClaimState:
 
     @property
     def _is_lease_extended(self) -> bool:
-        """True if the lease is being renewed. With services, this starts before VIPs are added."""
+        """True if the lease can be renewed: the VIPs are held or, with services, being added."""
         is_early = self.phase is ClaimPhase.ADDING and self.policy.has_services
         return is_early or self.phase is ClaimPhase.ON
 
@@ -202,7 +202,7 @@ class ClaimState:
         return True
 
     def expect(self, epoch: int) -> None:
-        """Store `epoch` now, so that acquiring the VIPs in it needs no write; 0 cancels that."""
+        """Write `epoch` to disk early, so that acquiring the VIPs need not wait; 0 cancels that."""
         if self.phase is ClaimPhase.OFF and (epoch or self.epochs.is_expecting):
             self.epochs.expect(epoch, owes_hook=self.policy.has_de_escalation)
             self.out += self.epochs.save()

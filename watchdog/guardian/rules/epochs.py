@@ -37,9 +37,9 @@ class Epochs:
         self.expect(0)
 
     def expect(self, epoch: int, *, owes_hook: bool = False) -> None:
-        """Have the record for a claim in `epoch` stored in advance; 0 cancels that.
+        """Have `epoch` written to disk before the VIPs are requested in it; 0 cancels that.
 
-        Only the next guardian is bound by it: it refuses that epoch and runs the hook.
+        Only the next guardian uses it, to refuse `epoch` and, if `owes_hook`, to run de-escalation.
         """
         self._expected = act.LedgerRecord(epoch, dirty=owes_hook and epoch > 0)
 

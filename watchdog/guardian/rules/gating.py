@@ -23,10 +23,10 @@ ROUNDS_MAX: Final = 64
 
 
 class Rounds:
-    """The times at which the node process registered its most recent lease renewals.
+    """The times at which the node process announced its latest lease renewals to the guardian.
 
-    A heartbeat can renew the lease only if it was registered before it was sent. This proves that
-    its nftables entry (ticket) already existed, and so expires within `ticket_ns` of the send time.
+    A heartbeat renews the lease only if it was announced before it was sent. Then the nftables
+    entry that permits the renewal already existed, so it expires within `ticket_ns` of the sending.
     """
 
     def __init__(self) -> None:
@@ -39,7 +39,7 @@ class Rounds:
             del self._opened[next(iter(self._opened))]
 
     def problem(self, no: int, number: int, s: Instant) -> str:
-        """Return why renewal `number`, whose heartbeat was sent at `s`, is invalid, or ""."""
+        """Return "" if the lease renewal was announced before its send time `s`, else an error."""
         opened = self._opened.get((no, number))
         if opened is None:
             return "round was not opened"
@@ -75,7 +75,7 @@ class LeaseRetry(NamedTuple):
 
 
 class GateState:
-    """The guardian's view of the nftables VIP filter. Without a filter, renewals never wait."""
+    """Tracks the lease in the nftables VIP filter. Without a filter, lease renewals never wait."""
 
     def __init__(self, policy: Policy) -> None:
         self.rounds = Rounds()
@@ -95,13 +95,13 @@ class GateState:
         return [self._open_until] if self._open_until else []
 
     def follow(self, policy: Policy) -> None:
-        """Switch to reloaded settings. If they add the VIP filter, `arm_again` opens it later."""
+        """Switch to reloaded settings. A newly added VIP filter blocks until `arm_again`."""
         self._policy = policy
 
     # --- lease renewals
 
     def open_round(self, no: int, number: int, now: Instant) -> list[act.Action]:
-        """Let a lease renewal start as soon as nftables has the entry that permits it."""
+        """Let the node process send a heartbeat once nftables permits lease renewal `number`."""
         ahead, self._ahead = self._ahead, None
         self._last = no, number
         if self._policy.has_gate and not (ahead and self._opens(ahead, now)):
@@ -110,7 +110,7 @@ class GateState:
         return [act.SendToNode(RoundOpened(no, number))]
 
     def _opens(self, ahead: PreopenedTicket, now: Instant) -> bool:
-        """Return True if `ahead` is for the current renewal, and neither too new nor too old."""
+        """True if the nftables entry `ahead` fits the current lease renewal in number and age."""
         if ahead[:2] != self._last or ahead.since is None:
             return False
         lead_ns, ticket_ns = self._policy.lead_ns, self._policy.ticket_ns
@@ -163,9 +163,9 @@ class GateState:
         return act.ArmGate(claim.no, claim.round, timeout_ns, claim.round + 1, ahead_ns)
 
     def arm_again(self, claim: Claim) -> list[act.Action]:
-        """Try again to open the VIP filter for the rest of the lease, at most once per renewal.
+        """Retry unblocking VIP traffic for the rest of the lease, at most once per lease renewal.
 
-        As with a first attempt, traffic is blocked at most `ticket_ns` after the lease ends.
+        As with a first attempt, nftables blocks it again within `ticket_ns` after the lease ends.
         """
         if self._again and self._again[:2] == (claim.no, claim.round):
             return []
@@ -173,7 +173,7 @@ class GateState:
         return self._ask_for_ticket(claim.no, claim.round)
 
     def on_answered(self, now: Instant, *, ok: bool) -> None:
-        """Count a result of `ArmGate`. If `ok`, the ticket that it added in advance now exists."""
+        """Count a lease renewal result from nftables. If `ok`, the next one's permit now exists."""
         self._answers += 1
         if self._ahead and self._ahead.arm == self._answers:
             self._ahead = self._ahead._replace(since=now) if ok else None

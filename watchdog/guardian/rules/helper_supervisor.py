@@ -50,7 +50,7 @@ class HelperSupervisor:
             self._start_at = Due(now, 0)
 
     def renew(self, now: Instant) -> None:
-        """Start the process without backoff, even if it was stopped, because a reload needs it."""
+        """Start the helper process now for a reload, cancelling any restart backoff or stop."""
         self._is_stopping, self._failures = False, 0
         if not self.is_alive:
             self._start_at = Due(now, 0)

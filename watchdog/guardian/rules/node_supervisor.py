@@ -27,7 +27,7 @@ EXIT_REFUSED: Final = 2
 
 
 class NodeSupervisor:
-    """Tracks the node process, and the lease releases still to be sent for its predecessors."""
+    """Tracks the node process, and the unsent messages that give up dead node processes' leases."""
 
     def __init__(self, policy: Policy, now: Instant) -> None:
         self.is_alive = False
@@ -106,7 +106,7 @@ class NodeSupervisor:
         self._start_at = None if self._exit else Due(now, delay)
 
     def stop(self, now: Instant, end: act.ExitGuardian = STOPPED) -> None:
-        """Begin a time-limited shutdown that exits with `end`, unless one has already begun."""
+        """Begin a time-limited shutdown, unless one has begun; `end` is the final exit action."""
         if self._exit:
             return
         self._exit = end
@@ -115,7 +115,7 @@ class NodeSupervisor:
         self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
 
     def on_off(self, now: Instant, *, is_exit_release_allowed: bool) -> list[act.Action]:
-        """Schedule the queued lease releases, now that the VIPs are gone.
+        """Schedule the messages that give up dead node processes' leases, as the VIPs are gone.
 
         If the de-escalation hook failed, drop them instead, so that peers wait for lease expiry.
         """
@@ -136,7 +136,7 @@ class NodeSupervisor:
     def poll(
         self, now: Instant, *, is_off: bool, hard: Due | None, is_saving: bool
     ) -> list[act.Action]:
-        """Return the due actions. A restart waits until the VIPs are gone or `hard` has passed."""
+        """Return the due actions. A node restart waits for VIP release or lease expiry (`hard`)."""
         actions: list[act.Action] = []
         while self._releases_due and self._releases_due[0][0].is_past(now):
             actions.append(act.SendExitRelease(self._releases_due.popleft()[1]))

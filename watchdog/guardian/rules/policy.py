@@ -115,7 +115,7 @@ def _lease_times(of: Policy) -> tuple[int, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The leader's request to hold the VIPs. `s` is when its latest heartbeat `round` was sent."""
+    """The leader's request to hold the VIPs; the lease counts from the heartbeat send time `s`."""
 
     n: int
     no: int

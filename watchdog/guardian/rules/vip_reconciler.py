@@ -80,7 +80,7 @@ class VipReconciler:
         return self.leave_out("")
 
     def leave_out(self, which: str) -> list[act.Action]:
-        """Raise the alarm for a VIP that is unusable here, or clear it if `which` is empty."""
+        """Raise an alarm that this host cannot use the VIP described by `which`; "" clears it."""
         if which == self._left_out:
             return []
         self._left_out = which
@@ -88,7 +88,7 @@ class VipReconciler:
         return [act.RaiseAlarm("vip_left_out", which) if which else over]
 
     def poll(self, now: Instant, *, is_steady: bool) -> list[act.Action]:
-        """Return the due announcements and interface checks. Checks run only if `is_steady`."""
+        """Return due VIP announcements and, unless VIPs are being added or removed, checks."""
         actions: list[act.Action] = []
         if self._announce and self._announce.is_past(now):
             actions += self._announce_now(now)

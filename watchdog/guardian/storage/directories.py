@@ -34,10 +34,10 @@ def tag_of(data_dir: str) -> str:
 
 
 def group_tag_of(data_dir: str) -> str:
-    """Return the tag that names this guardian's cgroups, unique on the host.
+    """Return a suffix for the names of this guardian's cgroups that is unique on the host.
 
-    Containers may share a cgroup and have different data directories at the same path. So the tag
-    is derived from the device and inode of the directory, which must exist.
+    It is derived from the device and inode of `data_dir`, which must exist. The path is not enough:
+    containers may share a cgroup and have different data directories at the same path.
     """
     status = os.stat(data_dir)
     return _digest(f"{status.st_dev}:{status.st_ino}")
@@ -100,7 +100,7 @@ def take_over(node: NodePlan, account: Account | None) -> None:
 
 
 def take_back(node: NodePlan, account: Account | None) -> None:
-    """Chown the directories and control socket to `account`. Raises DirectoryError or OSError."""
+    """Chown data and run directory and control socket again. Raises DirectoryError or OSError."""
     take_over(node, account)
     directory, found = os.stat(node.run_dir), os.lstat(node.ipc.path)
     if stat.S_ISSOCK(found.st_mode) and found.st_nlink == 1:

@@ -108,7 +108,7 @@ class LedgerFile:
         self._write(_RECORD.pack(ledger.last_epoch, ledger.dirty))
 
     def initialize(self) -> None:
-        """Write a first record to a blank file. That takes two syncs, and later writes only one."""
+        """Initialize a blank state file now, because the first write needs two syncs, not one."""
         if self._is_blank:
             self._is_blank = False
             with contextlib.suppress(OSError):  # the next `save` reports it

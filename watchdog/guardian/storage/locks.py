@@ -177,10 +177,10 @@ def _owner_of(name: str) -> int | None:
 
 
 def take_node_lock(data_dir: str, run_dir: str, inherited: int = 0) -> tuple[int, list[int]]:
-    """Take `node.lock`. Return its descriptor and the pids of the orphans that were killed.
+    """Take `node.lock`, killing a dead guardian's orphans. Return (descriptor, killed pids).
 
-    `inherited` is the process tag that this process started with. Raises LockedError if the lock is
-    still held after 5 s.
+    `inherited` is this process's initial tag (see `marks`); processes with that tag are spared.
+    Raises LockedError if the lock is still held after 5 s.
     """
     path = os.path.join(data_dir, NODE_LOCK)
     fd = _open(path, "data_dir")

@@ -77,7 +77,7 @@ class Agent:
         return await self._act("demote")
 
     async def follow(self, node: str) -> AgentResult:
-        """Send the agent a post-promote notification for `node`. The agent may block."""
+        """Notify the agent that the service was promoted on `node`. This may take a long time."""
         if not self.service.notify_timeout_ms:
             return AgentResult(True, "running", "the agent has no notify action")
         return await self._act("notify", promoted_on=node)
@@ -132,7 +132,7 @@ def unit_of(service: ServicePlan) -> str:
 
 
 def _provide_tools(directory: Path) -> None:
-    """Symlink Pacemaker's tool names to quorumdog's stub; a copy would fail on a noexec /run."""
+    """Create symlinks, named like the Pacemaker tools that agents call, to quorumdog's stub."""
     with contextlib.suppress(OSError):  # only root can create it, and few agents need it
         OCF_STATE.mkdir()
         OCF_STATE.chmod(0o1755)

@@ -66,7 +66,7 @@ def _start(call: AgentCall, cgroup: str, output: int) -> int:
 
 
 def _discard_output(cgroup: str, pipe: int) -> None:
-    """Start a `cat` that drains `pipe`. It outlives this process, as the writing daemons do."""
+    """Start a `cat` that discards the output of an agent's daemons, and outlives this process."""
     os.set_blocking(pipe, True)
     with contextlib.suppress(OSError, subprocess.SubprocessError):
         subprocess.run(

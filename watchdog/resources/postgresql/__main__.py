@@ -1,4 +1,4 @@
-"""Entry point of the PostgreSQL manager, which the guardian process starts as the data's owner."""
+"""Entry point of the PostgreSQL manager, which runs as the owner of the server's data directory."""
 
 import os
 import pwd

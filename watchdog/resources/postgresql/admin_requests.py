@@ -47,8 +47,8 @@ class AdminRequests:
     def progress(self) -> str:
         """The current job's progress, or why the last job failed; "" after a success.
 
-        The text comes from a file in the run directory, which another user owns. Links are ignored,
-        or that user could use one to read this process's files.
+        The text is read from a file in a directory that another user owns. Symlinks and hard links
+        are refused, because that user could use one to expose this process's files.
         """
         try:
             with open(self._report, "rb", opener=_without_following) as file:

@@ -50,7 +50,7 @@ def directory(version: str, *executables: str) -> Path:
 
 
 def installed(data: Path) -> set[str]:
-    """Return the `p*` programs in the server's bin directory. Raises OSError, ValueError."""
+    """Return the names of PostgreSQL's installed `p*` programs. Raises OSError, ValueError."""
     version, started = major_version(data), last_start(data, data.stat().st_uid)[:1]
     try:
         path = directory(version, *started)

@@ -60,7 +60,7 @@ class ServerController:
         return self._progress or self._admin.progress
 
     async def allow_vips(self, epoch: int) -> None:
-        """Tell the privileged guardian process to stop holding back the VIPs for a promotion."""
+        """Let the guardian process add the VIPs, which it withholds during a promotion."""
         await self._registration.allow_vips(epoch)
 
     async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:
@@ -110,7 +110,7 @@ class ServerController:
         self._progress = text
 
     async def _await_lease(self, epoch: int) -> None:
-        """Poll the guardian at growing intervals: it kills a child that floods it with packets."""
+        """Poll until the guardian allows the promotion; back off, or it kills us for flooding."""
         pause_s = recovery.POLL_S
         while not await self._registration.may_promote(epoch):
             await asyncio.sleep(pause_s)

@@ -52,7 +52,7 @@ def notices(data: Path) -> Iterator[str]:
 
 
 class DivergedWalLog:
-    """Logs each directory of saved diverged WAL once, including those from before this process."""
+    """Logs one warning for each directory of saved diverged WAL, even if it existed at start-up."""
 
     def __init__(self, data: Path, log: LogWriter) -> None:
         self._data = data

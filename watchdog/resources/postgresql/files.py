@@ -21,7 +21,7 @@ _history_name: Final = re.compile(r"[0-9A-F]{8}")
 
 
 def backup_label_id(data: Path) -> str:
-    """Return the inode and ctime of `backup_label`, which differ in a copy; "" if it is absent."""
+    """Return "inode:ctime" of `backup_label`, to tell it from a restored copy; "" if absent."""
     try:
         status = (data / BACKUP_LABEL).stat()
     except FileNotFoundError:

@@ -64,7 +64,7 @@ class Controller(Protocol):
         """Run `action`. Raises OSError, PgRefusedError, PgProtocolError or ValueError."""
 
     async def allow_vips(self, epoch: int) -> None:
-        """Tell the privileged guardian process to stop holding back the VIPs for a promotion."""
+        """Let the guardian process add the VIPs, which it withholds during a promotion."""
 
     @property
     def progress(self) -> str:

@@ -77,7 +77,7 @@ class ServerMonitor:
     def __init__(
         self, data: str, user: str, registration: PostmasterRegistration | None = None
     ) -> None:
-        """`registration` is None if the server is not killed when the lease expires."""
+        """`registration` has the guardian kill the server at lease expiry; None disables that."""
         self._registration = registration
         self._data = Path(data)
         self._user = user

@@ -21,7 +21,7 @@ class PostmasterRegistration:
     """Reports changes of the postmaster's pid and role to the privileged guardian process."""
 
     def __init__(self, guard: GuardianClient, *, may_be_promoting: bool = False) -> None:
-        """Set `may_be_promoting` if an earlier process may have called `pg_promote()`."""
+        """Set `may_be_promoting` if this manager may have run `pg_promote()` before a restart."""
         self._may_be_promoting = may_be_promoting
         self._lock = asyncio.Lock()
         self._guard = guard
@@ -91,7 +91,7 @@ def has_own_cgroup(postmaster: int) -> bool:
 def _belongs(pid: int, postmaster: int, found: Mapping[int, procfs.ProcStat]) -> bool:
     """Return True if `pid` is the postmaster or one of its descendants.
 
-    Each child of the postmaster is a session leader, so the session ID also identifies orphans.
+    Each child of the postmaster leads a session, so orphaned descendants are found by session ID.
     """
     if pid == postmaster or found[pid].parent == postmaster:
         return True

@@ -134,7 +134,7 @@ class Replication:
             await alter_system.apply(session, {name: wanted.settings[name] for name in changed})
 
     def upstream(self, local: LocalState) -> str | None:
-        """Return the node to stream from; None if there is no primary or streaming is barred."""
+        """Return the node to stream from; None without a primary, or if streaming must stay off."""
         is_disconnected = topology.route_of(local.conninfo).host == conninfo.STOPPED
         if not local.is_standby or is_disconnected or local.started_at == self._frozen_start:
             return None

@@ -74,7 +74,7 @@ async def shut_down(
 async def _prepare(
     server: Postmaster, user: str, drain_s: float, on_progress: Callable[[str], None]
 ) -> list[int]:
-    """Checkpoint and wait for writers. Return the pids of the logical WAL senders."""
+    """Run CHECKPOINT and wait for open write transactions. Return the logical WAL senders' pids."""
     session = await PgSession.log_in(server, user)
     try:
         on_progress("writes a checkpoint")

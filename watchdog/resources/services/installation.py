@@ -39,7 +39,7 @@ async def unit_problem(service: ServicePlan, run: running.Run = running.run) -> 
 
 
 class InstallationCheck:
-    """Keeps `alarms` up to date. `inactive` returns the needed services that do not run here."""
+    """Raises an alarm if the fence agent, or the agent of an `inactive()` service, cannot run."""
 
     def __init__(self, node: NodePlan, inactive: Callable[[], Collection[ServicePlan]]) -> None:
         self._fence = node.fence.argv[0] if node.fence and not node.is_witness else ""

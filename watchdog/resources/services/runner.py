@@ -115,7 +115,7 @@ class ServiceRunner:
             self._tasks.create_task(self._command(command))
 
     def apply_plan(self, plan: Plan) -> None:
-        """Allow the nodes of the reloaded configuration to be fenced."""
+        """Adopt the reloaded configuration, so that nodes added to it can be fenced."""
         self._node = plan.node
 
     def _inactive_services(self) -> list[ServicePlan]:
@@ -132,7 +132,7 @@ class ServiceRunner:
         self._changed.clear()
 
     def _observe(self) -> None:
-        """Pass the election state to the planner; its epoch is 0 if the lease has ended."""
+        """Pass the election state to the planner, with the epoch set to 0 if the lease is over."""
         configured = {x.name: x.address for x in self._node.file_members if not x.is_witness}
         election = self._election._replace(servers=self._addresses, configured=configured)
         if not self._groups.is_permitted(election.epoch):
@@ -155,7 +155,7 @@ class ServiceRunner:
         self._may_save.set()
 
     def _sync_task(self, key: str, wanted: object, work: Callable[[Any], Work]) -> None:
-        """Ensure that the task named `key` runs `work(wanted)`, cancelling any outdated task."""
+        """Run `work(wanted)` as task `key`, or nothing for None; first cancel an outdated task."""
         known, task = self._running.get(key, (None, None))
         if known is wanted:
             return

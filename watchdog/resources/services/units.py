@@ -32,7 +32,7 @@ class UnitDropIns:
         self._bound: set[str] = set()
 
     async def bind(self, unit: str, service: ServicePlan) -> None:
-        """Install the drop-in that makes `unit` start only under the lease. Raises OSError."""
+        """Install a drop-in so that only the lease holder can start `unit`. Raises OSError."""
         if unit in self._bound:
             return
         path = UNIT_DIRECTORY / f"{unit}.d" / self._file

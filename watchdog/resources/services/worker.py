@@ -86,7 +86,7 @@ class ServiceWorker:
             return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
 
     def has_emptied(self) -> bool:
-        """Return True if a service without a known main pid has newly lost its last process."""
+        """Return True, once, when a service with no known main pid has lost its last process."""
         if not self._had_processes or self.pid or self._has_processes():
             return False
         self._had_processes = False
@@ -120,7 +120,7 @@ class ServiceWorker:
         return self._plan.kind != "systemd" and not os.access(self._plan.target, os.X_OK)
 
     def _needs_proof(self) -> bool:
-        """Return True if only a successful monitor can prove that the service has stopped."""
+        """Return True if killing cannot stop the service, so its monitor must confirm the stop."""
         return self._plan.name in self._groups.owed() and not self._start_failed_harmlessly
 
     async def _probe(self, monitor: MonitorPlan | None) -> Outcome:
@@ -263,7 +263,7 @@ class ServiceWorker:
         return f"{self._groups.mount}/{cgroup_of(pid)}"
 
     async def _find_main_process(self, *, watches: bool = True) -> None:
-        """Find the main process, ensure that it is killed with the service, and watch it."""
+        """Put the service's main process under cgroup control; if `watches`, watch for its exit."""
         self._call_cgroup = ""
         if self.agent.unit and not self._plan.pid_file and not watches:
             return
@@ -315,7 +315,7 @@ class ServiceWorker:
 
 
 def cgroup_of(pid: int) -> str:
-    """Return a process's cgroup, relative to the mount; "" for the root or an exited process."""
+    """Return a process's cgroup path below the cgroup2 mount; "" for the root or if it exited."""
     try:
         return own_path(Path(f"/proc/{pid}/cgroup").read_text())
     except OSError:
@@ -345,8 +345,8 @@ def _is_inside(path: str, cgroups: list[str]) -> bool:
 def _has_stopped(stop: AgentResult, found: AgentResult, *, needs_proof: bool) -> bool:
     """Return True if the results of `stop` and of the next monitor show a stopped service.
 
-    With `needs_proof`, the monitor (`found`) must report "stopped" and not just fail. If the stop
-    has failed, "not installed" is not accepted either.
+    A failing monitor (`found`) after a successful stop suffices, unless `needs_proof`. In that case
+    the monitor must report "stopped"; "not installed" counts as that only after a successful stop.
     """
     if needs_proof:
         return found.state == "stopped" and (stop.ok or not found.is_hard)

@@ -114,7 +114,7 @@ class HealthRegistry:
         """The BOOTTIME by which each resource manager must have sent its next report."""
 
     def start(self) -> None:
-        """Start the timeout for the PostgreSQL manager's first report. Needs a running loop."""
+        """Start the timeout for the PostgreSQL manager's first report. Call in the event loop."""
         self.resources.expect_keeper(START_S)
 
     def apply_plan(self, plan: Plan) -> None:

@@ -129,7 +129,7 @@ class KeyHandler:
         self._wake.set()
 
     def file_has(self, number: int) -> None:
-        """Record that `authkey_file` now contains the key with this number."""
+        """Record that `authkey_file` now contains the key whose 64-bit ID is `number`."""
         self._saved = number
         self._wake.set()
 
@@ -286,7 +286,7 @@ class KeyHandler:
         return key_rotation.PeerKeys(link.name, exchange.state, proven=proven, offer=offer)
 
     def _proven(self, connection: Connection) -> frozenset[bytes]:
-        """Return the IDs of the accepted keys that the peer has proved that it holds."""
+        """Return the IDs of the cluster keys that we accept and the peer has proved it has."""
         state = self._exchange(connection).state
         if state is None:
             return frozenset()

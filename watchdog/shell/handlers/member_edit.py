@@ -55,7 +55,7 @@ class MemberTable:
 
 
 def table_of(seats: Seats, plan: Plan) -> MemberTable:
-    """Convert stored members to configuration form. A non-voter gets its configured weight."""
+    """Convert a stored member list to its [nodes] form, restoring the weight of revoked votes."""
     configured = {member.name: member.weight for member in in_file(plan)}
     least = min(entry.weight for entry in seats if entry.weight)
     weights = {entry.name: entry.weight or configured.get(entry.name, least) for entry in seats}

@@ -1,4 +1,4 @@
-"""Raises an alarm while two instances of a node exist, and restarts an original that is refused."""
+"""Raises an alarm while a node and its clone both run; restarts this one if the clone is gone."""
 
 import asyncio
 from collections.abc import Callable
@@ -14,7 +14,7 @@ POLL_S: Final = 0.5
 
 
 class CloneMonitor:
-    """Sleeps until `peers` refuses a replaced process, or is refused as one."""
+    """Raises an alarm when the peer connections show two running instances of the same node."""
 
     def __init__(
         self,

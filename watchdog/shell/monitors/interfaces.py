@@ -135,7 +135,7 @@ class Interfaces:
         return any(entry.address == address for entry in self._addresses)
 
     def check_any_address(self, version: int) -> tuple[bool, str]:
-        """Like `check_address`, for any address of an IP version but loopback and link-local."""
+        """Return (usable, reason) for any IPv4 or IPv6 address except loopback and link-local."""
         parsed = (ipaddress.ip_address(entry.address) for entry in self._addresses if entry.address)
         results = (
             self.check_address(str(address))

@@ -62,7 +62,7 @@ class MoveTracker:
                 self._release = message
 
     def confirmed(self, followed: str | None, local: str) -> str | None:
-        """Return `followed` if it has been elected; None if it only has this node's vote."""
+        """Return `followed`, the node we support, if it is `local` or sent a heartbeat; or None."""
         return followed if followed == local or followed in self._beacons else None
 
     def is_outdated(self, coordinator: str | None) -> bool:
@@ -73,7 +73,7 @@ class MoveTracker:
         return coordinator != self.coordinator or (beacon is not None and beacon.epoch > self.epoch)
 
     def ended(self, core: CoreStatus) -> TenureEnd | None:
-        """Return the tenure that is over in the election state `core`. Call before `update`."""
+        """Return the leadership that `core` shows to have ended, if any. Call before `update`."""
         former = self.coordinator
         if former is None or not self._is_following or not self.is_outdated(core["coordinator"]):
             return None

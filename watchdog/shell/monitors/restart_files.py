@@ -20,7 +20,7 @@ KEY_FILE_OUTDATED: Final = "KEY_FILE_OUTDATED"
 
 
 def key_alarm(findings: FileFindings, ring: KeyRing, configured: Key) -> str:
-    """Return why a restart would fail with the key file, or "". `configured` is the start's key."""
+    """Return why the key file would break a restart, or "". `configured` is its key at startup."""
     if findings.key_error:
         return findings.key_error
     if findings.key_id in [key.number for key in key_rotation.superseded(ring, configured)]:
@@ -35,7 +35,7 @@ def key_alarm(findings: FileFindings, ring: KeyRing, configured: Key) -> str:
 
 
 class RestartFileMonitor:
-    """Turns the guardian's findings into alarms, and tells it when the key file was saved."""
+    """Raises alarms if the configuration or key file on disk would make a restart fail."""
 
     def __init__(self, feed: PlanFeed, store: KeyStore, keys: KeyHandler, inbox: Inbox) -> None:
         self._feed = feed

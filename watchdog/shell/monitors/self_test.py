@@ -137,13 +137,13 @@ class SelfTestHistory:
         self.sampled(DiskSample(FailoverCode.DISK_HUNG, text))
 
     def managers_seen(self, overdue: list[FailoverCode]) -> None:
-        """Count a manager as missing if it is overdue twice: this process may have stalled."""
+        """Mark a resource manager missing if overdue twice in a row; once may be our own stall."""
         self._missing = [code for code in overdue if code in self._overdue]
         self._overdue = overdue
 
     @property
     def is_settled(self) -> bool:
-        """False while a result needs confirmation, or a failure should be retested soon."""
+        """False if the self-test should run again soon, to confirm a problem or see it clear."""
         is_failing = self._sample.code not in (None, FailoverCode.DISK_FULL)
         return not (is_failing or self._overdue or 0 < len(self._slow) < SLOW_SAMPLES)
 

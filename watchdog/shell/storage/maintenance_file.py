@@ -45,7 +45,7 @@ class MaintenanceFile:
         """Why the last read or write failed; "" if it succeeded."""
 
     def load(self) -> Entries:
-        """Return the stored commands of the current and the 0.2.0 file format, unmerged."""
+        """Return the commands from the current file and the 0.2.0 file, including duplicates."""
         entries: Entries = ()
         for name, (_, unpack) in FORMATS.items():
             try:

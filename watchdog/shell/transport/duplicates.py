@@ -26,7 +26,7 @@ SUPERSEDED: Final = "it refuses this node, because it has seen a newer instance 
 
 
 class PeerOpinion(Enum):
-    """How a peer regards this process."""
+    """Whether a peer accepts this process, or has replaced it by another instance of this node."""
 
     UNKNOWN = auto()
     ACCEPTS = auto()
@@ -61,7 +61,7 @@ class DuplicateEvidence:
         self._calls_ns = None
 
     def has_duplicate(self, now_ns: int) -> bool:
-        """Return whether a replaced process of the peer is still running."""
+        """Return whether a superseded process of the peer still runs and keeps connecting."""
         calls = self._recent_calls(now_ns)
         return calls is not None and calls[1] - calls[0] >= PERSISTS_NS
 
@@ -71,7 +71,7 @@ class DuplicateEvidence:
 
 
 def may_restart(opinions: Mapping[str, PeerOpinion]) -> bool:
-    """Return whether this process is refused, and no peer may be using another instance."""
+    """Return whether a peer rejects us for a clone that is gone, and no peer may be using one."""
     found = set(opinions.values())
     return found - {PeerOpinion.ACCEPTS} == {PeerOpinion.OTHER_IS_GONE}
 

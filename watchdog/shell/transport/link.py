@@ -62,7 +62,7 @@ class Contender:
 def arbitrate(
     newcomer: Contender, current: Contender | None, replaced: Container[bytes]
 ) -> ArbitrationResult:
-    """Choose a peer's new or current connection. `replaced` has its earlier processes' IDs."""
+    """Decide which connection to a peer to keep. `replaced` has the IDs of its former processes."""
     if newcomer.inc in replaced:
         return ArbitrationResult.OLD_PROCESS
     if current is None:
@@ -159,7 +159,7 @@ class PeerLink:
             self.idle.clear()
 
     def dial_ended(self, *, was_answered: bool) -> None:
-        """Count an outgoing connection. `was_answered`: the peer took it, but it did not last."""
+        """Count a finished connection attempt; `was_answered` if the peer accepted it at first."""
         self.dials += 1
         self._was_answered = was_answered
 
@@ -168,12 +168,12 @@ class PeerLink:
         self._refused_ns = now_ns
 
     def answers(self, now_ns: int) -> bool:
-        """Return whether the peer runs without being connected, for example with another key."""
+        """Return whether the peer's daemon responds but cannot connect, as with a wrong key."""
         is_calling = self._refused_ns is not None and now_ns - self._refused_ns < REDIAL_NS
         return self.current is None and (self._was_answered or is_calling)
 
     def has_lasted(self, now_ns: int) -> bool:
-        """Return whether the peer has been connected for too long to be about to refuse us."""
+        """Return whether the connection has lasted long enough to show that we are accepted."""
         return self.current is not None and now_ns - self.current.up_ns >= WORKED_NS
 
     def contender(self, connection: Connection) -> Contender:

@@ -204,7 +204,7 @@ class Peers:
             link.wake.set()
 
     async def answering(self, names: Collection[str]) -> dict[str, str]:
-        """Dial those of `names` that are not connected; map each that answers to its error."""
+        """Dial the disconnected peers in `names`; return {name: error} for those that respond."""
         links = [link for link in self.links() if link.name in names and link.current is None]
         waiting = {link: link.dials for link in links}
         for link in links:

@@ -60,7 +60,7 @@ class RefusalCounter:
     def record(
         self, kind: RefusalKind, address: str, detail: str, *, is_expected: bool = False
     ) -> None:
-        """Count a refusal and log it. An expected refusal only adds to the next logged count."""
+        """Count a refused connection or datagram, and log it (rate-limited) unless expected."""
         tally = self._tallies.setdefault(kind, _Tally())
         now_ns = self._now_ns()
         tally.count += 1

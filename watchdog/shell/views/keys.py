@@ -16,7 +16,7 @@ def view(
     fault: str,
     pki: bool,
 ) -> KeyStatus:
-    """Build the key status. `unsaved` has this node's name if its `authkey_file` is outdated."""
+    """Build the `key` part of `status`. `unsaved` names this node if its key file is outdated."""
     others = [peer.name for peer in peers if peer.state and not peer.state.saved]
     return KeyStatus(
         used=fingerprint(ring.used),

@@ -52,7 +52,7 @@ class BatchTemplate:
     def fill(
         self, no: int, round_no: int, timeout_ms: int, ahead: int = 0, ahead_ms: int = 0
     ) -> bytearray:
-        """Patch in the keys and timeouts of a lease renewal. The next call reuses the buffer."""
+        """Fill in the prebuilt nftables lease renewal and return its buffer, which is reused."""
         self._put(self._own, ticket_key(no, round_no), timeout_ms)
         if ahead:
             self._put(self._ahead, ticket_key(no, ahead), ahead_ms)
@@ -79,9 +79,9 @@ def opening(table: str) -> list[NftRequest]:
 
 
 def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> list[NftRequest]:
-    """Return the requests that renew the lease and consume the renewal's single-use ticket.
+    """Return the nftables requests that renew the lease and delete the entry that permits this.
 
-    With `is_ahead`, they also add the ticket for the next renewal, unless it exists.
+    With `is_ahead`, they also add the entry (ticket) for the next renewal, unless it exists.
     """
     requests = []
     if is_ahead:

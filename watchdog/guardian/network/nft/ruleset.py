@@ -74,7 +74,7 @@ class GateSetup(NamedTuple):
 
     @property
     def families(self) -> tuple[int, ...]:
-        """The nftables families that need a table. The first is inet, which has the ticket set."""
+        """The nftables families that need a table; inet is first and holds the renewal permits."""
         has_v4 = any(vip.family == 4 for vip in self.vips)
         return (INET, ARP, NETDEV) if has_v4 else (INET, NETDEV)
 

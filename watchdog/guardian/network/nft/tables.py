@@ -24,7 +24,7 @@ class GateResult(NamedTuple):
     """The result of changing the nftables VIP filter. `why` is the error, or "" on success.
 
     `remade` is the reason if the tables were recreated. `is_lost` means that the filter is
-    unusable. Failing to delete the lease element does not count as that, since it expires.
+    unusable. It stays False if only deleting the lease entry failed, as that entry expires anyway.
     """
 
     why: str
@@ -137,7 +137,7 @@ class GateTables:
         return GateResult(self._prove())
 
     def close(self) -> GateResult:
-        """Block VIP traffic and revoke all permitted lease renewals, in one transaction."""
+        """Atomically block VIP traffic and delete the nftables entries that permit renewals."""
         self._is_proven = False
         self._is_counted = False  # a no-op transaction does not increment the generation
         try:
@@ -201,7 +201,7 @@ class GateTables:
         return GateResult("", remade)
 
     def _prove(self) -> str:
-        """Verify, once per opening of the filter, that the lease is set. Return an error or ""."""
+        """Read the lease back from nftables, once after unblocking VIPs. Return an error or ""."""
         if self._is_proven:
             return ""
         for family in self._families:

@@ -79,7 +79,7 @@ class AdminJob:
         adoption.undo(self._state)
 
     def _accept_replaced_data(self, instance: Installation) -> None:
-        """Forget an interrupted `pg_rewind` if an operator has since started a working server."""
+        """Clear the record of an interrupted `pg_rewind` if a healthy server is running again."""
         end = time.monotonic() + HEALTHY_S
         while self._state.changes.half_done and postmaster.find(instance.data):
             if instance.query(IS_HEALTHY) == "t":

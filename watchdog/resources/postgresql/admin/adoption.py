@@ -41,7 +41,7 @@ redirect a connection."""
 
 @contextmanager
 def opened(data: Path, state: AdoptionFile) -> Iterator[Installation]:
-    """Switch to the data's owner, repair any interrupted job, and yield the installation."""
+    """Become the owner of PGDATA, repair an interrupted rewind or clone; yield the installation."""
     owner = pinned_owner(data, state)
     os.chdir("/")
     with owner.privileges():
@@ -62,9 +62,9 @@ def _cancel_exclusive_backup(data: Path, state: AdoptionFile) -> None:
 
 
 def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
-    """Return the data directory's owner, refusing one that differs from the recorded owner.
+    """Return the data directory's owner. Raises AdminError if it is not the one recorded earlier.
 
-    Otherwise the owner could replace the directory and so choose the user that programs run as.
+    Without this check, the owner could swap the directory and so choose whom programs run as.
     """
     old = rejoin.beside(data, rejoin.OLD)
     owner = owner_of(old if old.exists() and not data.exists() else data)
@@ -119,7 +119,7 @@ def _environment_of(pid: int) -> dict[str, str]:
 
 
 def _take_unit(state: AdoptionFile, pid: int) -> None:
-    """Record the unit whose main process is `pid`, and disable its automatic starts."""
+    """Record the systemd unit whose main process is the postmaster `pid`; disable its autostart."""
     found = _unit.search(Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8"))
     unit = found[1] if found else ""
     properties = units.state_of(unit) if unit else {}

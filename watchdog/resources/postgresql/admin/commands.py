@@ -153,7 +153,7 @@ def kill_all(matches: Callable[[Path], bool], name: str) -> None:
 
 
 def kill_orphans(data: Path) -> None:
-    """Kill the programs that an interrupted run has left working on `data`."""
+    """Kill the programs that an interrupted admin job has left running on the data directory."""
     mark = os.fsencode(f"{MARK}={data}")
     kill_all(lambda entry: mark in (entry / "environ").read_bytes().split(b"\0"), "an earlier job")
 

@@ -93,7 +93,7 @@ def missing_wal(wal: LocalWal, source: SourceServer, position: int | None) -> Re
 
 
 def require_matching_archive(wal: LocalWal, source: SourceServer) -> None:
-    """Raise AdminError if the archive's history file differs from the primary's.
+    """Raise AdminError if the timeline history file in the WAL archive differs from the primary's.
 
     A standby prefers the archived file, so even a new clone would follow the wrong timeline.
     """

@@ -68,7 +68,7 @@ def save(instance: Installation, wal: LocalWal, position: int) -> None:
 
 
 def capacity(directory: Path, segment_size: int) -> int:
-    """Return how many WAL segments `directory` may hold in total."""
+    """Return how many WAL segments may be saved in `directory`, including those already there."""
     used = sum(file.stat().st_size for file in directory.iterdir())
     return min(SIZE_MAX, (shutil.disk_usage(directory).free + used) // 2) // segment_size
 

@@ -215,7 +215,7 @@ class StandbyStarter:
             standby.set_archive_suspended(self._instance.data, is_suspended=True)
 
     def _launch(self, timeline: int) -> None:
-        """Start recovery towards `timeline`, raising limits such as max_connections as needed."""
+        """Start a standby that targets `timeline`; raise `max_connections` etc. if WAL needs it."""
         instance = self._instance
         self._on_progress("starts the server")
         standby.mark(instance.data)
@@ -246,7 +246,7 @@ class StandbyStarter:
 
 
 def _can_reach(wal: LocalWal, source: SourceServer, target: str) -> bool:
-    """Return True if a standby with the target timeline `target` can follow without a restart."""
+    """True if a standby with `recovery_target_timeline = target` can follow `source` as it runs."""
     if target.isdecimal():
         return int(target) == source.timeline
     if target == "current":

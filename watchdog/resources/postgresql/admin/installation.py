@@ -42,7 +42,7 @@ class Installation(NamedTuple):
 
     @property
     def location_args(self) -> tuple[str, ...]:
-        """The `postgres` options: data directory, config file, and those of the last start."""
+        """The `postgres` arguments: `-D`, `config_file`, and the last start's other options."""
         return "-D", str(self.data), "-c", f"config_file={self.config}", *self.options
 
     def popen_args(self, extra: Mapping[str, str] | None = None) -> dict[str, Any]:
@@ -107,7 +107,7 @@ class Installation(NamedTuple):
 
 
 def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
-    """Locate the installation that `data` belongs to. Raises AdminError, OSError, ValueError."""
+    """Find the server's binaries and configuration. Raises AdminError, OSError, ValueError."""
     try:
         version = binaries.major_version(data)
     except (OSError, ValueError) as error:

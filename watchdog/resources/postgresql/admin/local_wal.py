@@ -99,7 +99,7 @@ class LocalWal:
                     durable.write(self.directory / names[number], file.read())
 
     def latest_timeline(self) -> int | None:
-        """Return the timeline that the target `latest` selects; None if the archive fails."""
+        """Return what `recovery_target_timeline = latest` selects; None if the archive fails."""
         timeline, _ = timelines.replayed(self.control)
         try:
             while True:

@@ -68,7 +68,7 @@ def _become(uid: int, gid: int, groups: list[int]) -> None:
 
 
 def owner_of(data: Path) -> DataOwner:
-    """Return the owner of `data`. Raises AdminError if it is root or a symlink is untrusted."""
+    """Return PGDATA's owner. Raises AdminError for root, or a third user's symlink in the path."""
     uid = data.stat().st_uid
     if uid == 0:
         raise AdminError(f"{data} belongs to root, who may not run PostgreSQL")

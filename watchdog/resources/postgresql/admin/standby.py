@@ -48,7 +48,7 @@ def unmark(data: Path) -> None:
 
 
 def block_starts(data: Path) -> None:
-    """Block starts with directory permissions that PostgreSQL rejects and `pg_rewind` keeps."""
+    """Keep the server from starting: give PGDATA a mode that it rejects and `pg_rewind` keeps."""
     data.chmod(data.stat().st_mode | BLOCKED)
     durable.sync(data)
     if postmaster.find(data) is not None:
@@ -70,7 +70,7 @@ def change(instance: Installation, values: Mapping[str, str]) -> None:
 
 
 def override(instance: Installation, values: Mapping[str, str]) -> None:
-    """Write `values` to `postgresql.auto.conf` for one start, removing earlier such overrides."""
+    """Write temporary settings for the next start to `postgresql.auto.conf`; drop earlier ones."""
     file = instance.data / CHANGED
     lines = [f"{line}\n" for line in durable.read(file).splitlines()]
     kept = [line for line in lines if not line.endswith(ONE_START)]

@@ -91,7 +91,7 @@ def _unit_for(instance: Installation, remembered: str) -> str:
 
 
 def _has_manual_options(instance: Installation) -> bool:
-    """True if a Debian cluster was last started with options that its tools would not repeat."""
+    """True if the server's last start had extra options that `pg_ctlcluster` would not pass."""
     lines = durable.read(instance.config.with_name("pg_ctl.conf")).splitlines()
     return bool(instance.options) and not any("-o" in line.partition("#")[0] for line in lines)
 
@@ -135,7 +135,10 @@ def _launch(instance: Installation, unit: str) -> AbstractContextManager[Running
 
 
 def _leave_the_daemon() -> None:
-    """Clear quorumdog's process marker (RLIMIT_LOCKS), or the server could be killed by mistake."""
+    """Reset RLIMIT_LOCKS, so that a server started from here is not killed as one of our children.
+
+    quorumdog recognizes the processes to clean up by a tag that they inherit in this unused limit.
+    """
     with as_root(), suppress(OSError, ValueError):  # on failure, its OOM score protects it
         resource.setrlimit(RLIMIT_LOCKS, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
 

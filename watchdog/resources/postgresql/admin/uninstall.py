@@ -26,10 +26,9 @@ LOCK_S: Final = 60.0
 
 
 def release(path: Path, addresses: list[str]) -> None:
-    """Return the server recorded in `path` to its own unit, starting it as a standby if down.
+    """Hand the server in the state file `path` back to systemd; if down, start it as a standby.
 
-    `addresses` are the nodes on which to look for a primary. Raises AdminError, OSError,
-    ValueError.
+    A primary to follow is searched for at `addresses`. Raises AdminError, OSError, ValueError.
     """
     file = AdoptionFile.open(str(path), LOCK_S)
     if not file.changes.data:
@@ -62,7 +61,7 @@ def _find_primary(instance: Installation, addresses: list[str]) -> str:
 
 
 def _clusters() -> dict[Path, list[str]]:
-    """Map each `data_dir` to the servers' addresses, tolerating broken configuration files."""
+    """Map each quorumdog `data_dir` to its non-witness nodes' addresses; skip broken configs."""
     found: dict[Path, list[str]] = {Path(DATA_DIR): []}
     for file in (CONFIGURATIONS / "quorumdog.conf", *CONFIGURATIONS.glob("*/quorumdog.conf")):
         with suppress(OSError, ValueError, LookupError, AttributeError, TypeError):

@@ -46,7 +46,7 @@ def cancel(unit: str) -> None:
 
 
 def forget_failure(unit: str) -> None:
-    """Reset the unit's failed state. Debian's ExecStop= fails if a signal stopped the server."""
+    """Run `systemctl reset-failed`: Debian's unit fails when the server is stopped by a signal."""
     with suppress(AdminError):  # a unit that has not failed may not be loaded
         run("systemctl", "reset-failed", unit)
 
@@ -88,9 +88,9 @@ def configured_for(instance: Installation) -> str:
 
 
 def guard(unit: str, data: Path) -> None:
-    """Install a drop-in so that, after a boot, the unit starts the server only as a standby.
+    """Install a drop-in that keeps the unit from starting the server as a primary after a reboot.
 
-    Each call also lifts that restriction until the next boot.
+    It requires `standby.signal`, or a marker file that each call creates and a reboot removes.
     """
     file, adopted = _guard_files(unit)
     signal = str(data / standby.SIGNAL).replace("%", "%%")

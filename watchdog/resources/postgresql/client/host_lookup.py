@@ -59,9 +59,9 @@ def own_addresses(listen_addresses: str, address: str, vips: Collection[str]) ->
 
 
 def _other_networks(address: str) -> list[str]:
-    """Return this machine's addresses that are outside the subnet of `address`.
+    """Return this machine's addresses that are outside the subnet of its node address `address`.
 
-    Another address in the node's own subnet may be a floating one.
+    Other addresses in that subnet are left out because they may be VIPs that move between machines.
     """
     with contextlib.closing(AddressSocket()) as kernel:
         held = [ipaddress.ip_interface((one.packed, one.prefix)) for one in kernel.addresses()]

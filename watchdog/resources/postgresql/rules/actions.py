@@ -85,7 +85,7 @@ class ShutDown(NamedTuple):
 
 
 class ReleaseServer(NamedTuple):
-    """Let the primary outlive the daemon, because no other node would promote its standby."""
+    """Let the primary keep running after quorumdog stops, because no other node would take over."""
 
     epoch: int
 
@@ -153,7 +153,6 @@ class DetachResult(NamedTuple):
 
 
 def describe_action(action: Action) -> str:
-    """Describe an action for the log and for error messages."""
     match action:
         case Detach():
             return "stop receiving"

@@ -161,11 +161,10 @@ def choose(
 
 
 def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:
-    """Return True if the interrupted promotion of `promoted` must be completed on that node.
+    """Return True if `promoted`, a server whose promotion was interrupted, must become the primary.
 
-    This applies if the promotion is no older than the last primary (`record`). The exception is a
-    node that cannot become coordinator, if a standby has all WAL up to the point of its promotion.
-    `end` is the highest WAL position among the standbys.
+    It must if it was promoted in the epoch of the last primary (`record`) or later, unless its node
+    is ineligible and a standby has all WAL up to the promotion. `end` is the standbys' highest LSN.
     """
     profile = _profile(promoted)
     is_replaceable = promoted.node != record.node and 0 < profile.promoted_at <= end
@@ -174,9 +173,9 @@ def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:
 
 
 def _without_unreachable_wal(on_timeline: list[Candidate], last: LastPrimary) -> list[Candidate]:
-    """Exclude standbys that cannot become coordinator, once fetching their WAL has been tried.
+    """Drop the standbys on ineligible nodes, once an eligible standby has tried to fetch WAL.
 
-    With synchronous replication, no standby is excluded.
+    With synchronous replication none is dropped, as it may hold an acknowledged commit.
     """
     eligible = [a for a in on_timeline if Drawback.INELIGIBLE not in _profile(a).drawbacks]
     has_tried = any(_profile(answer).has_fetched for answer in eligible)
@@ -188,7 +187,7 @@ def _without_unreachable_wal(on_timeline: list[Candidate], last: LastPrimary) ->
 def _with_last_primary(
     own: Candidate, on_timeline: Sequence[Candidate], lost: int | None
 ) -> CandidateChoice:
-    """Choose between the last primary (`own`), which is back, and the standbys that answered."""
+    """Choose whom to promote: the last primary (`own`), which has returned, or a standby."""
     itself = CandidateChoice(own.node, "it was the last primary", lost)
     if not own.position or not all(answer.profile for answer in on_timeline):
         return itself
@@ -197,7 +196,7 @@ def _with_last_primary(
 
 
 def _best_of(on_timeline: Sequence[Candidate], lost: int | None) -> CandidateChoice:
-    """Choose the standby with the most WAL, then the least drawbacks, then by configured order."""
+    """Choose the standby to promote: by most WAL, then least drawbacks, then configured order."""
     why = f"it is ahead on timeline {on_timeline[0].timeline}"
     if not all(answer.profile for answer in on_timeline):
         # Choose as version 0.2.0 does. Otherwise two keepers could each wait for the other.

@@ -84,7 +84,7 @@ def read(output: str) -> ControlData:
 
 
 def _end_of(checkpoint: int, page: int, file: int) -> int:
-    """Return the end of the checkpoint record at `checkpoint`, which may cross a page boundary."""
+    """Return the LSN after the checkpoint record, given the WAL page and segment (`file`) size."""
     end = checkpoint + RECORD
     border = checkpoint - checkpoint % page + page
     if end <= border:

@@ -57,7 +57,7 @@ class LocalState(NamedTuple):
 
     @property
     def slot(self) -> str:
-        """The name of this server's slot on the primary, even while it streams without it."""
+        """The name of this standby's replication slot on the primary, even if not in use now."""
         return self.settings["primary_slot_name"] or self.stored.suspended_slot
 
     def after(self, changes: Mapping[str, str]) -> "LocalState":
@@ -96,7 +96,7 @@ class MemberInfo(NamedTuple):
     """The primary's `synchronized_standby_slots`, including those that it has yet to add."""
 
     def describing(self, local: LocalState) -> "MemberInfo":
-        """Return a copy updated from the local server's settings."""
+        """Return a copy of these published details, updated from the local server's state."""
         shared = {
             key: value
             for key, value in conninfo.read(local.conninfo).items()

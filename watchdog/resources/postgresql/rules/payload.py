@@ -188,6 +188,6 @@ class WalProgress:
         self.reached = max(self.reached, *known, 0)
 
     def to_report(self, server: ServerState, *, is_asked: bool) -> int:
-        """Return the primary's WAL position for the peers. Standbys round it unless `is_asked`."""
+        """Return the primary's LSN to send to peers; a standby rounds it down unless `is_asked`."""
         is_exact = server.role is ServerRole.PRIMARY or is_asked
         return self.reached if is_exact else self.reached - self.reached % COARSE

@@ -77,7 +77,7 @@ class Promotion:
         return self.requested_in > 0 and (self.requested_in != self._epoch or self.has_failed)
 
     def next_step(self, promote: Promote) -> Action | None:
-        """Return the next step toward `promote`, whose new timeline must be on disk already."""
+        """Return the promotion's next action, if any. Store its timeline ID on disk beforehand."""
         self.chosen = promote
         steps: list[Action] = [RegisterPromotion(promote.epoch), AwaitLease(promote.epoch)]
         steps = [*steps, promote] if self._has_guardian_support else [promote]

@@ -154,7 +154,7 @@ class GraceFilter:
 
 
 class ServerSettings(NamedTuple):
-    """The server's settings, as read at the last new connection."""
+    """The server's settings, as read when quorumdog last logged in to it."""
 
     running: Mapping[str, str] = {}
     in_files: Mapping[str, str] = {}
@@ -231,9 +231,9 @@ class ReadinessRules:
                 yield ObservedProblem(node, problem, BRIEF_MS)
 
     def confirming(self, facts: Mapping[str, Any]) -> ConfirmingMembers | None:
-        """On a synchronous primary: how many of which members can confirm a commit by themselves.
+        """Return which members confirm commits, and how many suffice; None unless a sync primary.
 
-        A listed standby that is not a member never answers in a failover, so it lowers the number.
+        Listed standbys that are not members reduce that number, as a failover cannot query them.
         """
         need, written = synchronous.read(facts["synchronous"])
         if not need or facts["role"] != "primary":

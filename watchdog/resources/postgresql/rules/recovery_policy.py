@@ -77,7 +77,7 @@ class RecoveryPolicy:
         return StartStandby("") if is_alone and server.role is ServerRole.ABSENT else None
 
     def _is_stuck(self, server: ServerState, now_ms: int, *, is_led: bool) -> bool:
-        """True if the server has been waiting for WAL or its archive, or starting, for too long."""
+        """True if a primary exists, but the local server has failed to stream for too long."""
         replayed, self._replayed = self._replayed, server.position - server.backlog
         is_unhindered = server.replay in (ReplayState.IDLE, ReplayState.RUNNING)
         is_waiting = server.role is ServerRole.STANDBY and is_unhindered
@@ -91,18 +91,18 @@ class RecoveryPolicy:
         return False
 
     def done(self, action: Action) -> None:
-        """After a start or repair, reset the timer for streaming to begin, and double its limit."""
+        """After a start or rejoin, wait anew for streaming to begin, twice as long as before."""
         if isinstance(action, StartStandby | Rejoin):
             self._stuck_ms, self._patience_ms = None, min(2 * self._patience_ms, STUCK_MAX_MS)
 
 
 def is_fork(server: ServerState, stored: KeeperRecord) -> bool:
-    """Return True if the server is on a timeline of its own that no quorum has confirmed."""
+    """Return True if the server's timeline comes from a promotion that no quorum confirmed."""
     return 0 < stored.fork <= server.timeline
 
 
 def is_rival(server: ServerState, stored: KeeperRecord, cluster: ClusterView) -> bool:
-    """Return True if the local server is a primary while another node has the recorded primary."""
+    """Return True if the local server is a second primary, besides that of the coordinator."""
     record = stored.line
     is_other = record is not None and record.node == cluster.coordinator and not cluster.epoch
     is_ours = record is not None and server.system == record.system

@@ -38,7 +38,7 @@ class ReplayControl:
         """The delay is in effect again, and its stored copy has yet to be removed."""
 
     def to_store(self, server: ServerState, urgency: Urgency, suspended: str) -> str:
-        """Return the original `recovery_min_apply_delay` if it must be kept on disk, else ""."""
+        """Return the `recovery_min_apply_delay` to save for restoring it later; "" if none."""
         if self._is_restored:
             return ""
         if urgency is Urgency.REQUIRED and server.replay is ReplayState.DELAYED:

@@ -39,8 +39,8 @@ def _common_bits(first: str, second: str) -> int:
 def hosts_to_try(address: str, origin: str, names: Mapping[str, Collection[str]]) -> list[str]:
     """Return the libpq `host` values to try for `address`, best first.
 
-    `names` maps host names to their addresses. Names that resolve to another address are tried
-    last, because a shared certificate or password file may still require one of them.
+    `names` maps host names to addresses. Names come first if the operator's `host` (`origin`) has
+    one. Names of other addresses come last: a shared certificate or password file may need them.
     """
     matching = [name for name, addresses in names.items() if address in addresses]
     rest = [name for name in names if name not in matching]

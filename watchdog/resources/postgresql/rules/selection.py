@@ -178,7 +178,7 @@ class Selection:
 
     @property
     def may_settle_choice(self) -> bool:
-        """True if a failover that waits for more standbys could proceed once this one answers."""
+        """True if this standby's WAL position could unblock a failover that awaits standbys."""
         view = self._view
         if synchronous.read(view.policy.names).need:
             return self.may_acknowledge

@@ -75,7 +75,7 @@ class ServerState(NamedTuple):
     def with_idle_carried_over(self, earlier: "ServerState") -> "ServerState":
         """Return this state with replay marked idle, if it was idle `earlier` and has not moved.
 
-        A standby keeps rereading an incomplete last WAL record, so a poll rarely finds it idle.
+        A standby keeps rereading an incomplete last WAL record, which makes idle replay look busy.
         """
         is_unchanged = (self.position, self.backlog) == (earlier.position, earlier.backlog)
         is_rereading = self.replay is ReplayState.RUNNING and earlier.replay is ReplayState.IDLE

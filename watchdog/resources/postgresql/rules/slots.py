@@ -72,7 +72,7 @@ def learning(
 def using_free_slot(local: LocalState, primary: MemberInfo | None) -> LocalState:
     """Return `local` with `primary_slot_name` set only if that slot is free on the primary.
 
-    Otherwise the standby streams without a slot, because commits may be waiting for this standby.
+    Otherwise the standby streams without a slot: waiting for one could block synchronous commits.
     """
     is_free = primary is not None and local.slot in primary.free_slots
     used, suspended = (local.slot, "") if is_free else ("", local.slot)

@@ -65,7 +65,7 @@ class LeaseTimes(NamedTuple):
 
 
 class SynchronousSince:
-    """The WAL position from which commits have waited for a standby. Earlier ones may be lost."""
+    """Tracks the LSN at which commits became synchronous. A failover may lose earlier commits."""
 
     def __init__(self) -> None:
         self.position: int | None = None
@@ -150,7 +150,7 @@ def standby_name(settings: Mapping[str, str], node: str, *, is_standby: bool) ->
 
 
 def hard_needed(memory: int, limits: LeaseTimes) -> int:
-    """Return the `hard` timing option, in ms, that a killed server needs to free `memory` bytes."""
+    """Return the least `timing.hard`, in ms, in which a killed server can free `memory` bytes."""
     least = limits.soft + limits.slack + memory * FREE_MS // GIB
     return -(-least // STEP_MS) * STEP_MS
 
@@ -163,7 +163,7 @@ def advice(
     limits: LeaseTimes,
     can_rewind: bool,
 ) -> Iterator[str]:
-    """Yield configuration advice for operators. `memory` is the shared memory in bytes."""
+    """Yield configuration advice from the statistics `found`; `memory` is shared memory bytes."""
     needed = hard_needed(memory, limits)
     if needed > limits.hard:
         yield (

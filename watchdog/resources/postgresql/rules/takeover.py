@@ -78,7 +78,7 @@ class Takeover:
 
     @property
     def is_led(self) -> bool:
-        """True if a quorum has confirmed the recorded primary and it accepts writes."""
+        """True if another node's server is the quorum-confirmed primary and accepts writes."""
         return self._view.is_led
 
     def _compare(self, record: PrimaryRecord | None) -> None:
@@ -180,7 +180,7 @@ class Takeover:
         return Urgency.WANTED if is_changing else Urgency.NONE
 
     def _is_awaited(self) -> bool:
-        """Return True if there can be no primary until the local standby has replayed its WAL."""
+        """Return True if the failover is waiting for the local standby to replay its WAL."""
         choice, view = self.selection.choice, self._view
         if choice is None or choice.node is not None:
             return choice is not None and choice.node == view.node
@@ -189,7 +189,7 @@ class Takeover:
 
     @property
     def suspended_delay(self) -> str:
-        """The `recovery_min_apply_delay` to keep on disk while it is suspended, or ""."""
+        """The original `recovery_min_apply_delay`, to be saved while it is overridden; or ""."""
         view = self._view
         return self._replay.to_store(view.server, self._urgency(), view.stored.suspended_delay)
 

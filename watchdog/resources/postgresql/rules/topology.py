@@ -53,14 +53,14 @@ class Topology(NamedTuple):
         return self.routes.get(address) or ServerRoute(next(names, address), address, port)
 
     def with_origin(self, present: str) -> "Topology":
-        """Return a copy that remembers the operator's original target in `primary_conninfo`."""
+        """Return a copy whose `origin`, if unset, is the target of the operator's conninfo."""
         route = route_of(present)
         is_ours = route.host in ("", conninfo.STOPPED)
         return self if self.origin.host or is_ours else self._replace(origin=route)
 
 
 def read(text: str, node: str = "") -> Topology:
-    """Parse `quorumdog.replication`; ignore a value that was cloned from another node."""
+    """Parse the setting `quorumdog.replication`; ignore it if a node other than `node` wrote it."""
     try:
         found = json.loads(text)
         stored = Topology(

@@ -146,7 +146,7 @@ class PrimaryValidator:
 
     @property
     def is_urgent(self) -> bool:
-        """True if a poll is urgent: peers need the WAL position, or a cluster pause just ended."""
+        """True if the server must be polled soon: peers await its LSN, or a pause just ended."""
         is_asked = self._takeover is not None and self._takeover.is_urgent
         return is_asked or self._was_paused
 
@@ -162,7 +162,7 @@ class PrimaryValidator:
 
     @property
     def published(self) -> dict[str, Mapping[str, object]]:
-        """The values that each reachable peer has published for the background tasks."""
+        """The values that each reachable peer's background tasks have shared, by node name."""
         return {node: payload.published or {} for node, payload in self._payloads.items()}
 
     def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
@@ -182,7 +182,7 @@ class PrimaryValidator:
         return 0 if self._confirmed is None else self._confirmed.epoch
 
     def decide(self, published: Mapping[str, object] | None = None) -> ResourceReport:
-        """Note whether a quorum confirms the local primary, and return the election's report."""
+        """Record whether a quorum confirms the local primary; return the report to the election."""
         reason, epoch, record = self._ineligibility_reason(), self.cluster.epoch, self._stored.line
         is_primary = self._last_poll.role is ServerRole.PRIMARY
         if epoch and not reason and is_primary and self._is_agreed():
@@ -247,9 +247,9 @@ class PrimaryValidator:
         return newest(claim, known)
 
     def _fork(self) -> int:
-        """Return the local server's first timeline that no quorum has confirmed, or 0.
+        """Return the first timeline from a local promotion that no quorum has confirmed, or 0.
 
-        A stored timeline is forgotten only once a quorum has confirmed it, the server has been
+        That timeline stays in the state file until a quorum has confirmed it, the server has been
         rewound, or the timeline is known never to have been created.
         """
         stored, server, takeover = self._stored, self._server, self._takeover

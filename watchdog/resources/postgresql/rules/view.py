@@ -40,7 +40,7 @@ class KeeperView(NamedTuple):
 
     @property
     def is_fork(self) -> bool:
-        """True if no quorum has confirmed the server's timeline and no node has recorded it."""
+        """True if the server's timeline is unconfirmed, and not in the latest primary record."""
         record, own = self.last_record, (self.node, self.server.timeline)
         is_claimed = record is not None and (record.node, record.timeline) == own
         return is_fork(self.server, self.stored) and not is_claimed

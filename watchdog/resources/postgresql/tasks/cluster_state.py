@@ -55,7 +55,7 @@ class ClusterState:
 
 
 class ServerMembers:
-    """The nodes with a server: the configured ones, until the election reports the membership."""
+    """The nodes with a PostgreSQL server: first as configured, later as the election reports."""
 
     def __init__(self, members: Iterable[MemberPlan] = ()) -> None:
         self._planned = {m.name: m.address for m in members if not m.is_witness}
@@ -67,9 +67,9 @@ class ServerMembers:
         self.addresses.update(servers)
 
     def for_guardian(self, node: str) -> str:
-        """Return how to identify `node` to the guardian process, which knows only the config.
+        """Return the name of `node`, or its current address if that is not the configured one.
 
-        This is the node's name, or its current address if that differs from the configured one.
+        The guardian process looks names up in the configuration, so it would use the old address.
         """
         address = self.addresses.get(node)
         return node if address is None or address == self._planned.get(node) else address

@@ -64,7 +64,7 @@ class RouteFinder:
         return next((present._replace(hostaddr=one) for one in addresses if one in own), None)
 
     async def origin(self, local: LocalState) -> ServerRoute:
-        """Return the target of the operator's `primary_conninfo`, from this server or a peer."""
+        """Return the target of the `primary_conninfo` that the operator wrote here or on a peer."""
         origin = local.stored.with_origin(local.conninfo).origin
         if not local.is_standby and not local.stored.origin.host:
             peers = (ServerRoute(*info.origin[:3]) for info in self._replication.peers.values())

@@ -56,7 +56,7 @@ class SettingsReconciler:
         self._failures: dict[str, str] = {}
 
     async def run(self) -> None:
-        """Run until cancelled, as two tasks: slot upkeep must not wait for a slow admin job."""
+        """Control the server's starts and maintain its slots, concurrently, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._adopt())
             group.create_task(self._maintain())
@@ -132,7 +132,7 @@ class SettingsReconciler:
             self._failed("settings", error)
 
     async def _keep_wal(self, session: PgSession, local: LocalState) -> None:
-        """Raise `wal_keep_size` to `wal_keep_mib`. A larger value is left unchanged."""
+        """Raise the server's `wal_keep_size` to at least quorumdog's `wal_keep_mib` option."""
         value = f"{self._wal_keep_mib}MB"
         if not local.stored.is_limit_checked:
             # Version 0.2.0 wrote this pair. The limit also invalidates the slots of other programs.
@@ -146,7 +146,7 @@ class SettingsReconciler:
             await alter_system.apply(session, {"wal_keep_size": value})
 
     async def _inherit_login(self, session: PgSession, local: LocalState) -> None:
-        """Copy a standby's user and TLS options into a primary's unset `primary_conninfo`."""
+        """Give a primary the `primary_conninfo` user and TLS options of a standby, if unset."""
         present = conninfo.read(local.conninfo) or {"host": conninfo.STOPPED}
         is_ours = present.get("host") == conninfo.STOPPED
         if local.is_standby or not is_ours or present.keys() - {"host", "user", "application_name"}:

@@ -52,7 +52,7 @@ class SlotMaintainer:
         self._has_feedback = False
 
     def _duration_s(self, condition: str) -> float:
-        """Return how long `condition` has held in consecutive passes."""
+        """Return the seconds for which every `maintain` call has seen the named `condition`."""
         now = asyncio.get_running_loop().time()
         return now - self._since.setdefault(condition, self._earlier.get(condition, now))
 

@@ -67,9 +67,9 @@ class Fencing:
 
     @property
     def payload_prefix(self) -> str:
-        """The prefix of the state that is sent to peers: a digest of the stored fencing records.
+        """The start of the state that is sent to peers: a digest of the stored fencing records.
 
-        The digest is followed by an epoch, because version 0.2.0 expects one there.
+        An epoch follows the digest only because peers of version 0.2.0 expect one there.
         """
         epoch = self._informed if self._on_disk == _unreleased(self.holders) else 0
         return f"{self._digest} {epoch} " if self._is_enabled else ""
@@ -145,7 +145,7 @@ class Fencing:
         self.holders[machine] = max(holder, self.holders.get(machine, holder))
 
     def _is_replaced(self, machine: str, election: ElectionState) -> bool:
-        """Return True if the machine's name now belongs to a member at another address."""
+        """Return True if the NAME in `machine` (NAME@ADDRESS) now has another address."""
         name, _, address = machine.partition("@")
         if name == _name_of(self._me):
             return machine != self._me

@@ -31,7 +31,7 @@ def orders_of(entries: Iterable[MaintenanceEntry]) -> dict[str, LegacyOrder]:
 
 
 def witness_warning(election: ElectionState, me: str) -> str:
-    """Return a warning unless a quorum can store a new command; a 0.2.0 witness cannot."""
+    """Return a warning if too few nodes can store a `service` command; 0.2.0 witnesses cannot."""
     storing = {peer.name for peer in election.peers if not peer.is_witness or peer.has_store}
     absent = ", ".join(sorted(election.servers.keys() - storing - {me}))
     if not absent or election.is_quorum(storing):

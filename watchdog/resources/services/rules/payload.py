@@ -145,7 +145,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
 
 
 def read(text: str) -> ServicesPayload | None:
-    """Decode a peer's service state from the JSON after its prefix; None if it is invalid."""
+    """Decode the service state that a peer sent, skipping any text before the JSON; None if bad."""
     try:
         found = json.loads(text[text.index("{") :])
         if not all(map(is_machine, found["holders"])):
@@ -163,7 +163,7 @@ def read(text: str) -> ServicesPayload | None:
 
 
 def _command(row: list[Any]) -> LegacyOrder:
-    """Decode a command, and truncate its texts so that it fits into the state file."""
+    """Decode a peer's `quorumdog service` command, truncating its texts to fit the state file."""
     stamp, *texts = _typed(LegacyOrder(), row)
     return LegacyOrder(stamp, *map(cut, texts))
 

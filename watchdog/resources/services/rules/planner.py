@@ -72,8 +72,7 @@ class ServicePlanner:
     def observe(self, election: ElectionState, now: int) -> None:
         """Apply the election state, and interrupt the services whose lease has ended.
 
-        Call this before recording a job's result, so that a lease expiry does not count as a
-        failure.
+        Call this before recording a job's result, or a lease expiry counts as a service failure.
         """
         self.election, self.now = election, now
         is_stopping = not election.epoch and not election.is_off
@@ -131,7 +130,7 @@ class ServicePlanner:
 
     @property
     def is_stuck(self) -> bool:
-        """True if PostgreSQL may have outlived the lease, so that this node must be fenced."""
+        """True if the workloads have not stopped long after the lease ended; fencing is needed."""
         since_ms = self._stopping_since_ms
         return since_ms is not None and self.now - since_ms >= SILENT_MS
 
@@ -161,7 +160,7 @@ class ServicePlanner:
 
     @property
     def unsuitable(self) -> str:
-        """The service failure that lowers this node's rank in a PostgreSQL cluster; "" if none."""
+        """The service failure that makes other nodes preferable; "" if none or no PostgreSQL."""
         return self._failure if self._has_database else ""
 
     @property
@@ -337,7 +336,7 @@ class ServicePlanner:
         return "" if is_confirmed else f"waiting for the monitor of {name}"
 
     def _schedule_local_job(self, service: ServiceState) -> None:
-        """Schedule a job that needs no lease: a monitor, a notify, or an unpromoted clone start."""
+        """Schedule an action that any node may run: monitor, notify, or a non-exclusive start."""
         due_ms, monitor = service.next_monitor
         request, leader = service.probe_request, self._promoted_on(service)
         must_probe = request not in ("", service.confirmed_probe) and not service.is_active

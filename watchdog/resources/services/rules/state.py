@@ -87,7 +87,7 @@ class ServiceState:
 
     @property
     def is_active(self) -> bool:
-        """True unless it is certain that another node may start or promote the service."""
+        """True if the service may be running or promoted here, and so must not be elsewhere."""
         if self.plan.where == "promoted":
             return self.status not in ("stopped", "starting", "running")
         return self.is_exclusive and self.status != "stopped"
