@@ -101,7 +101,7 @@ NETWORK_FAULTS: Final = (
     LatentFault("arp-cache", lasting(cache_arp), ("standby", "one"), pairs=False),
     LatentFault("foreign-holder", lasting(add_foreign_holder), ("standby", "one"), pairs=False),
     LatentFault(
-        "other-interface-down",
+        "other-interface-no-carrier",
         on_victim("link add spare0 type veth peer name spare1", "link set spare0 up"),
         STANDBYS,
         is_harmless=True,

@@ -66,7 +66,7 @@ WORKLOAD_FAULTS: Final = (
     LatentFault("agent-missing", removed("agent"), STANDBYS, SERVICE),
     LatentFault("agent-not-executable", with_mode("agent", 0o644), STANDBYS, SERVICE),
     LatentFault("runner-frozen", faults.stopped("runner"), STANDBYS, SERVICE),
-    LatentFault("fence-agent-missing", removed("fence"), STANDBYS, (Feature.FENCE,)),
+    LatentFault("fence-agent-missing", removed("fence"), STANDBYS, (*SERVICE, Feature.FENCE)),
     _of_server("keeper-frozen", faults.stopped("keeper"), STANDBYS),
     _of_server("server-stopped", lasting(stop_for_good), STANDBYS),
     _of_server("server-frozen", server_faults.frozen, OF_THREE),
