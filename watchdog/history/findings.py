@@ -108,6 +108,8 @@ def failed_handover(entry: HistoryEntry) -> str:
 def _command(entry: HistoryEntry) -> str:
     if entry.text("command") in ("drain", "pause"):
         return ""  # described by the `planned_work` event
+    if entry.text("command") == "key saved":
+        return ""  # `quorumdog key save` only writes a file, which cannot cause a move
     target, reason = entry.text("to"), entry.text("reason")
     if entry.text("command") == "change_members":
         return f"{reason} changed the members with `quorumdog node`"

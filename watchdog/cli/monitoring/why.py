@@ -38,7 +38,7 @@ def command(*, last: int, at: str | None, as_json: bool, **where: Unpack[DaemonO
     steps = last_move(last) if at_ms is None else nearest_move(at_ms)
     move, known, is_first, histories = run(steps, HistoryFetcher(**where))
     if move is None:
-        text = f"the histories of all nodes contain {known} moves"
+        text = f"the histories of all nodes contain {known} move{'' if known == 1 else 's'}"
         silent = [f"{one.name}: {one.error}" for one in histories if one.error]
         for one in histories:
             if not known and one.current and not one.current.coordinator:

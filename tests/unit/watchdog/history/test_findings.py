@@ -54,6 +54,14 @@ def test_other_relevant_events_are_described() -> None:
     )
 
 
+def test_saving_the_key_file_is_not_mentioned_beside_a_move() -> None:
+    """`key saved` is the notification that `quorumdog key save` sends, not a command."""
+    assert said("command_received", command="key saved", uid=0) == ""
+    assert said("command_received", command="key retire", uid=0) == (
+        "user 0 ran the command key retire"
+    )
+
+
 def test_maintenance_is_described_with_its_user() -> None:
     """Every node logs it."""
     drain = {"kind": "drain", "node": "b", "by": "root", "on": "a", "lasts": "2 h"}
