@@ -201,6 +201,10 @@ def test_files_that_would_not_survive_a_restart_raise_alarms(three: SystemCluste
         assert three.status(second)["alarms"] == []
         assert key_file(three, second).read_bytes() == good
         assert Path(f"{key_file(three, second)}.replaced").read_bytes() == foreign
+        key_file(three, second).write_bytes(another := secrets.token_bytes(32))
+        key(three, second, "save")
+        assert Path(f"{key_file(three, second)}.replaced").read_bytes() == foreign
+        assert Path(f"{key_file(three, second)}.replaced.1").read_bytes() == another
         key_file(three, second).unlink()
         key(three, second, "save")
         assert key_file(three, second).read_bytes() == good

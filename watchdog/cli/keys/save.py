@@ -55,7 +55,7 @@ def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
         click.echo(f"{target} has the key in use already ({fingerprint})")
     else:
         if present and _is_foreign(present, keys, loaded):
-            _write(backup := Path(f"{target}.replaced"), present)
+            _write(backup := _backup_path(target), present)
             click.echo(f"kept the other key, {authkey.fingerprint(present)}, in {backup}")
         _write(target, keys.used)
         click.echo(f"wrote the key {fingerprint} to {target}")
@@ -85,6 +85,15 @@ def _verify_daemon_key(daemon: DaemonSocket, fingerprint: str) -> None:
 def _refuse_key_problems(loaded: LoadedConfig) -> None:
     if problems := list(key_problems(loaded.config, os.environ)):
         refuse(ConfigError([loaded.locate(problem) for problem in problems]))
+
+
+def _backup_path(target: Path) -> Path:
+    """Return the first of TARGET.replaced, TARGET.replaced.1, ... that does not exist."""
+    backup, number = Path(f"{target}.replaced"), 0
+    while os.path.lexists(backup):
+        number += 1
+        backup = Path(f"{target}.replaced.{number}")
+    return backup
 
 
 def _is_foreign(secret: bytes, keys: LocalKeys, loaded: LoadedConfig) -> bool:
