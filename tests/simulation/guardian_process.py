@@ -5,10 +5,9 @@ clock after the action. A process may be frozen (inputs wait; this may happen ex
 decision and its action), late (its timer, by up to `slack`), or dead. Its gate is in `gate_thread`.
 """
 
-import struct
 from collections import deque
 from collections.abc import Callable
-from typing import Final, Protocol, assert_never
+from typing import Protocol, assert_never
 
 from tests.simulation.context import Host
 from tests.simulation.files import CLUSTER_ID
@@ -21,10 +20,9 @@ from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import TEARING_DOWN, ClaimPhase
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import Policy
+from watchdog.guardian.storage.ledger import pack_record, unpack_record
 from watchdog.system import slot_format
 from watchdog.timing.instant import MS
-
-LEDGER: Final = struct.Struct(">Q?")
 
 
 class GuardianHost(Host, Protocol):
@@ -91,7 +89,7 @@ class GuardianProcess:
         self._payload = b""
         ledger = act.LedgerRecord(0, False)
         if loaded.payload is not None:
-            ledger = act.LedgerRecord(*LEDGER.unpack(loaded.payload))
+            ledger = unpack_record(loaded.payload)
         ledger = ledger._replace(server=machine.stored_server, has_services=machine.stored_services)
         if not self._is_sound:
             ledger = ledger._replace(dirty=True)
@@ -430,7 +428,7 @@ class GuardianProcess:
         """Write the slots in turn, or both after damage or a failure, as the product does."""
         self.machine.stored_server = ledger.server
         self.machine.stored_services = ledger.has_services
-        payload = LEDGER.pack(ledger.last_epoch, ledger.dirty)
+        payload = pack_record(ledger)
         if self._is_sound and payload == self._payload:  # server and services need no sync
             self._answer(act.LedgerSaved(True, ""))
             return

@@ -84,7 +84,8 @@ def _switch_over(world: World, sync_ns: int) -> None:
     world.rng.choice(world.voters).command(Command.SWITCHOVER, target.name)
     stored_ns = 100 * MS + timing.deesc_ns + SWITCHOVER_SYNCS * sync_ns
     _wait(world, f"release by {holder.name}", lambda: world.holder is not holder, stored_ns)
-    outage_ns = 100 * MS + timing.deesc_ns
+    epoch_ns = sync_ns if world.file.has_hook else 0  # it is not stored in advance then
+    outage_ns = 100 * MS + timing.deesc_ns + epoch_ns
     _wait(world, f"switchover to {target.name}", lambda: world.holder is target, outage_ns)
 
 

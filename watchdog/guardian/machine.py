@@ -174,7 +174,7 @@ class Machine:
         self.reloads.begin(plan)
         self._handler.is_server_bound = deadline.is_server_bound
         self._restarts.is_settled = lambda: deadline.is_settled
-        self._restarts.epoch = lambda: deadline.last_epoch
+        self._restarts.epoch = lambda: deadline.epoch_for_hooks
         self._repeater.is_settled = lambda: deadline.is_settled
         self._loop.watch(prepared.saver.fd, lambda: prepared.saver.read_reply(self._feed))
         sentinel = prepared.sentinel

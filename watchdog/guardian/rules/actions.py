@@ -31,6 +31,8 @@ class LedgerRecord(NamedTuple):
     """The serialized identity of the PostgreSQL server that must be killed; empty if none."""
     has_services: bool = False
     """True if services may be running and must be killed."""
+    is_tentative: bool = False
+    """True if the epoch was stored before its election, so that possibly no node has held it."""
 
 
 # --- inputs

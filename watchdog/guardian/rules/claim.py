@@ -202,9 +202,13 @@ class ClaimState:
         return True
 
     def expect(self, epoch: int) -> None:
-        """Write `epoch` to disk early, so that acquiring the VIPs need not wait; 0 cancels that."""
+        """Write `epoch` to disk early, so that acquiring the VIPs need not wait; 0 cancels that.
+
+        Nothing is stored if there is a de-escalation hook. After a crash that hook needs the exact
+        epoch, and the record would not show whether the VIPs were acquired in it.
+        """
         if self.phase is ClaimPhase.OFF and (epoch or self.epochs.is_expecting):
-            self.epochs.expect(epoch, owes_hook=self.policy.has_de_escalation)
+            self.epochs.expect(0 if self.policy.has_de_escalation else epoch)
             self.out += self.epochs.save()
 
     def escalate(self, packet: Escalate) -> None:
@@ -471,7 +475,7 @@ class ClaimState:
         self.phase, self._is_hook_ok, self._is_hook_stale = ClaimPhase.ON, False, False
         if self._server != self.epochs.server:
             self._store_server()
-        self.out += self._reconciler.begin(self._now)
+        self.out += [*self._reconciler.begin(self._now), *self.epochs.confirm()]
         n, epoch = self._claim.n, self._claim.epoch
         self.out.append(act.WriteLog("escalated", f"epoch {epoch}"))
         if not self.policy.has_services:
@@ -570,7 +574,7 @@ class ClaimState:
             self._now,
             s=s,
             hard_ns=hard_ns,
-            epoch=self.epochs.last,
+            epoch=self.epochs.for_hooks,
             why=why,
             is_hook_owed=self.epochs.is_dirty and self.policy.has_de_escalation,
             is_escalation_running=is_escalation_running,

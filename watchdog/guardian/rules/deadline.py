@@ -77,6 +77,10 @@ class Deadline:
         return self._claims.epochs.last
 
     @property
+    def epoch_for_hooks(self) -> int:
+        return self._claims.epochs.for_hooks
+
+    @property
     def status_text(self) -> str:
         return self.phase.value + (f": epoch {self.last_epoch}" if self.is_on else "")
 

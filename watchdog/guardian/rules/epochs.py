@@ -10,6 +10,11 @@ from watchdog.guardian.rules import actions as act
 class Epochs:
     def __init__(self, ledger: act.LedgerRecord) -> None:
         self.last = ledger.last_epoch
+        self.for_hooks = 0 if ledger.is_tentative else ledger.last_epoch
+        """The last epoch that this node is known to have won; 0 if none. No other is a safe fencing
+        token: it may be above the epoch of the current coordinator."""
+        self._is_tentative = ledger.is_tentative
+        """True while the record of the last epoch keeps the mark of a write before the election."""
         self.last_no: int | None = None
         """The leadership period that used the last epoch; None if an earlier node process did."""
         self.is_dirty = ledger.dirty
@@ -17,8 +22,8 @@ class Epochs:
         self.server = ledger.server
         """The PostgreSQL server that must be killed when the lease ends; empty if none."""
         self.has_services = ledger.has_services
-        self._expected = act.LedgerRecord(0, dirty=False)
-        """The epoch and hook flag of an announced claim, which are stored before it arrives."""
+        self._expected = 0
+        """The epoch of an announced claim, which is stored before the claim arrives; 0 if none."""
         self.durable: act.LedgerRecord | None = ledger
         """The record that is on disk; None after a failed write."""
         self.saving: act.LedgerRecord | None = None
@@ -32,26 +37,34 @@ class Epochs:
         return ""
 
     def claim(self, epoch: int, no: int, *, owes_hook: bool) -> None:
-        self.last, self.last_no = epoch, no
+        if epoch > self.last:  # removing the mark now would cost another write
+            self._is_tentative = epoch == self._expected
+        self._is_tentative &= not owes_hook
+        self.last, self.last_no, self.for_hooks = epoch, no, epoch
         self.is_dirty = self.is_dirty or owes_hook
         self.expect(0)
 
-    def expect(self, epoch: int, *, owes_hook: bool = False) -> None:
+    def confirm(self) -> list[act.Action]:
+        """Record on disk that the last epoch is in use, if it was stored before its election."""
+        was_tentative, self._is_tentative = self._is_tentative, False
+        return self.save() if was_tentative else []
+
+    def expect(self, epoch: int) -> None:
         """Have `epoch` written to disk before the VIPs are requested in it; 0 cancels that.
 
-        Only the next guardian uses it, to refuse `epoch` and, if `owes_hook`, to run de-escalation.
+        Only the next guardian uses the record: it refuses `epoch`, but passes it to no hook.
         """
-        self._expected = act.LedgerRecord(epoch, dirty=owes_hook and epoch > 0)
+        self._expected = epoch
 
     @property
     def is_expecting(self) -> bool:
-        return self._expected.last_epoch > 0
+        return self._expected > 0
 
     @property
     def _wanted(self) -> act.LedgerRecord:
-        epoch = max(self.last, self._expected.last_epoch)
-        is_dirty = self.is_dirty or self._expected.dirty
-        return act.LedgerRecord(epoch, is_dirty, self.server, self.has_services)
+        epoch = max(self.last, self._expected)
+        is_tentative = self._is_tentative or epoch > self.last
+        return act.LedgerRecord(epoch, self.is_dirty, self.server, self.has_services, is_tentative)
 
     @property
     def is_durable(self) -> bool:

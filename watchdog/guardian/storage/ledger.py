@@ -26,7 +26,10 @@ SERVER_SIZE: Final = 2048
 STACK_SIZE: Final = 256 * 1024
 ANSWER_SIZE: Final = 512
 _RECORD: Final = struct.Struct(">QB")
-_REQUEST: Final = struct.Struct(">Q??")
+_DIRTY: Final = 1
+_TENTATIVE: Final = 2
+"""The flags of a record. Versions before 0.3.0 read any flag as `_DIRTY`."""
+_REQUEST: Final = struct.Struct(">Q???")
 
 
 class LedgerError(Exception):
@@ -92,10 +95,10 @@ class LedgerFile:
         if loaded.fault is slot_format.SlotDamage.DAMAGED:
             # The newest record may be the damaged one. So the epoch is only a lower bound, and the
             # de-escalation hook may still have to run.
-            epoch = _unpack(loaded.payload).last_epoch if loaded.payload else 0
+            older = unpack_record(loaded.payload) if loaded.payload else LedgerRecord(0, dirty=True)
             note = f"{self.path} is damaged ({loaded.detail}); it will be rewritten"
-            return LedgerRecord(epoch, dirty=True), note
-        return (_unpack(loaded.payload) if loaded.payload else LedgerRecord(0, dirty=False)), ""
+            return older._replace(dirty=True), note
+        return unpack_record(loaded.payload or bytes(_RECORD.size)), ""
 
     def save(self, ledger: LedgerRecord) -> None:
         """Make the record durable. Raises OSError."""
@@ -105,7 +108,7 @@ class LedgerFile:
             self._server = None
             write_server(self._server_path, targets)
             self._server = targets
-        self._write(_RECORD.pack(ledger.last_epoch, ledger.dirty))
+        self._write(pack_record(ledger))
 
     def initialize(self) -> None:
         """Initialize a blank state file now, because the first write needs two syncs, not one."""
@@ -137,7 +140,9 @@ class LedgerWriter:
         _thread.start_new_thread(self._serve, ())
 
     def save(self, ledger: LedgerRecord) -> None:
-        record = _REQUEST.pack(ledger.last_epoch, ledger.dirty, ledger.has_services)
+        record = _REQUEST.pack(
+            ledger.last_epoch, ledger.dirty, ledger.has_services, ledger.is_tentative
+        )
         os.write(self._ask, record + ledger.server.encode())
 
     def read_reply(self, feed: Callable[[LedgerSaved], None]) -> None:
@@ -150,12 +155,11 @@ class LedgerWriter:
         while True:
             # At most one request is in the pipe.
             data = os.read(self._work, _REQUEST.size + SERVER_SIZE)
-            last_epoch, dirty, has_services = _REQUEST.unpack_from(data)
+            last_epoch, dirty, has_services, is_tentative = _REQUEST.unpack_from(data)
+            server = data[_REQUEST.size :].decode()
             why = ""
             try:
-                self._file.save(
-                    LedgerRecord(last_epoch, dirty, data[_REQUEST.size :].decode(), has_services)
-                )
+                self._file.save(LedgerRecord(last_epoch, dirty, server, has_services, is_tentative))
             except OSError as error:
                 why = f"{self._file.path}: {error.strerror}"
             os.write(self._answer, (why.encode() or b"\0")[:ANSWER_SIZE])
@@ -236,6 +240,13 @@ def _explain(error: OSError) -> str:
             return f"{error.strerror}; {file_errors.remedy(error, way)}"
 
 
-def _unpack(payload: bytes) -> LedgerRecord:
-    last_epoch, dirty = _RECORD.unpack(payload)
-    return LedgerRecord(last_epoch, bool(dirty))
+def pack_record(ledger: LedgerRecord) -> bytes:
+    """Return the part of the guardian's state that is synced to disk."""
+    return _RECORD.pack(ledger.last_epoch, _DIRTY * ledger.dirty | _TENTATIVE * ledger.is_tentative)
+
+
+def unpack_record(payload: bytes) -> LedgerRecord:
+    last_epoch, flags = _RECORD.unpack(payload)
+    return LedgerRecord(
+        last_epoch, bool(flags & ~_TENTATIVE), is_tentative=bool(flags & _TENTATIVE)
+    )

@@ -189,3 +189,15 @@ def test_a_blank_ledger_is_initialized_so_that_the_first_epoch_needs_one_sync(
     file.load()
     file.initialize()
     assert load(tmp_path) == (LedgerRecord(7, dirty=False), "")
+
+
+def test_a_tentative_epoch_keeps_its_mark_in_a_record_that_older_releases_can_read(
+    tmp_path: Path,
+) -> None:
+    file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
+    file.load()
+    record = LedgerRecord(7, dirty=False, is_tentative=True)
+    file.save(record)
+    assert load(tmp_path) == (record, "")
+    payload = slot_format.choose((tmp_path / FILE).read_bytes(), CLUSTER, "alpha").payload
+    assert payload == (7).to_bytes(8) + b"\x02"
