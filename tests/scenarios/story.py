@@ -208,6 +208,10 @@ class Story:
         if not disk.fails:
             disk.delay_ns = duration_ns(how)
 
+    def do_ledger_fails(self, name: str) -> None:
+        """`ledger-fails a`: every write of its guardian fails from now on."""
+        self.machine(name).disk.ledger_fails = True
+
     def do_add_vip(self, name: str) -> None:
         """`add-vip a`: its guardian gets a plan with one more VIP."""
         machine = self.machine(name)

@@ -7,9 +7,14 @@ cast yet: the election after the release follows the usual rules, and merely fin
 already durable (docs/election.md, "Slow disks").
 """
 
-from watchdog.child.packets import STORE_EPOCH, CheckReady
+from typing import Final
+
+from watchdog.child.packets import STORE_EPOCH, CheckReady, ReadyChecked
 from watchdog.core.context import NodeContext
+from watchdog.core.messages import Ready
 from watchdog.timing.instant import Instant
+
+EPOCH_NOT_STORED: Final = "it could not write the epoch to its disk"
 
 
 class AdvanceVotes:
@@ -39,8 +44,15 @@ class AdvanceVotes:
             self._epoch, self._is_epoch_stored = epoch, False
             ctx.out.put(CheckReady(STORE_EPOCH | epoch))
 
-    def guardian_replied(self, rid: int) -> None:
-        self._is_epoch_stored |= rid == STORE_EPOCH | self._epoch
+    def guardian_replied(self, reply: ReadyChecked, now: Instant) -> None:
+        """Record that the epoch is on disk, or refuse the handover if the write has failed."""
+        ctx = self._ctx
+        if not self._epoch or reply.rid != STORE_EPOCH | self._epoch:
+            return
+        self._is_epoch_stored = reply.ok
+        leader, promise = ctx.voter.follows(), ctx.voter.promise
+        if not reply.ok and leader is not None and promise is not None:
+            ctx.send(leader, Ready(promise.tenure, ok=False, reason=EPOCH_NOT_STORED), now)
 
     @property
     def stored_for(self) -> str:

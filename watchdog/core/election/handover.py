@@ -6,6 +6,7 @@ If the removal is not confirmed, the others wait for the lease to expire (docs/e
 "Resign").
 """
 
+from collections import Counter
 from dataclasses import dataclass
 from typing import Final
 
@@ -81,6 +82,8 @@ class Handover:
         self._eligibility = eligibility
         self.offer: TransferOffer | None = None
         self.votes = AdvanceVotes(ctx)
+        self.failures: Counter[str] = Counter()
+        """How often each node has failed to complete a handover that it had accepted."""
         self.resignation: Resignation | None = None
         self._repeats: list[_Repeat] = []
         self._checks: dict[int, tuple[str, Tenure]] = {}
@@ -148,7 +151,11 @@ class Handover:
         offer = self.offer
         if offer is None or leadership is None or peer != offer.target:
             return None
-        if ready.tenure != leadership.tenure or offer.is_accepted:
+        if ready.tenure != leadership.tenure:
+            return None
+        if offer.is_accepted:
+            if not ready.ok:
+                self._fail(offer, f"is not ready: {ready.reason}")
             return None
         if ready.ok:
             self.answer(offer.asker, offer.rid, f"handing over to {peer}", now, ok=True)
@@ -166,9 +173,12 @@ class Handover:
         return None
 
     def _is_steady(self, leadership: Leadership, successor: str) -> bool:
-        """True if we hold the VIPs in the current term and `successor` can store votes early."""
+        """Return True if this node holds the VIPs and `successor` can store votes early.
+
+        During a re-election they can be stored as soon as it has ended.
+        """
         is_on = leadership.phase is LeadershipPhase.ESCALATED
-        is_current = leadership.term == self._ctx.store.term
+        is_current = self._ctx.store.term in (leadership.term, leadership.pending_term())
         return is_on and is_current and self.votes.is_supported_by(successor)
 
     def take_due_offer(self, leadership: Leadership, now: Instant) -> TransferOffer | None:
@@ -184,17 +194,22 @@ class Handover:
         if not failure and is_late and not self.votes.has_stored(target):
             failure = f"could not write to its disk within {VOTES_WAIT_NS // SECOND} s"
         if failure:
-            self.offer = None
-            self._ctx.out.log("transfer_refused", to=target, reason=failure)
-            if offer.is_ordered:
-                text = f"this node remains coordinator: {target} {failure}"
-                self._ctx.out.alarm(HANDOVER_FAILED, text)
+            self._fail(offer, failure)
             return None
         is_due = is_late or offer.is_urgent or not self._is_steady(leadership, target)
         if not is_due and not self.votes.is_complete(now):
             return None
         self.offer = None
         return offer
+
+    def _fail(self, offer: TransferOffer, failure: str) -> None:
+        """Cancel an accepted offer. `failure` continues a sentence that names the successor."""
+        self.offer = None
+        self.failures[offer.target] += 1
+        self._ctx.out.log("transfer_refused", to=offer.target, reason=failure)
+        if offer.is_ordered:
+            text = f"this node remains coordinator: {offer.target} {failure}"
+            self._ctx.out.alarm(HANDOVER_FAILED, text)
 
     def expire(self, now: Instant) -> None:
         offer = self.offer
@@ -266,6 +281,7 @@ class Handover:
         """Stop leading, and tell the privileged (guardian) process to remove the VIPs."""
         assert leadership.phase is not LeadershipPhase.RESIGNING, "resigned twice"
         leadership.phase = LeadershipPhase.RESIGNING
+        self.failures.clear()
         self._drop(f"resigned meanwhile: {reason.text}", now)
         if reason.code is ReasonCode.FAILBACK:
             self._failed_back = now

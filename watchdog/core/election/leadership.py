@@ -243,8 +243,12 @@ class Leadership:
             return
         if self._reelection is not None and self._reelection.term > nack.term:
             return  # starting again would discard the disk writes that are in progress
+        self.reelect_above(nack.term, now)
+
+    def reelect_above(self, term: int, now: Instant) -> None:
+        """Start a re-election of this leader in a term above `term`."""
         store = self._ctx.store
-        store.vote(max(store.term, nack.term) + 1, self._ctx.me)
+        store.vote(max(store.term, term) + 1, self._ctx.me)
         self._reelected = now
         self._reelection = Reelection(store.term, now)
 

@@ -103,12 +103,16 @@ class HandoverPreparation:
         """Ask the resource managers to stop their workloads. Return False if none has to.
 
         Return True if the resignation must wait. `is_asked` (by an operator) skips the back-off.
+        With `must`, a slow disk gets no extra time: the guardian kills a node that stops too late.
         """
         awaited = self._awaited(must=must)
         if not awaited:
             return False
+        fixed_ns = self._ctx.settings.preparation_ns
         if self.plan is not None:
-            self.plan.must |= must
+            if must:
+                self.plan.must = True
+                self.plan.until_ns = min(self.plan.until_ns, now.boot_ns + fixed_ns)
             return True
         if not is_asked and not must and now.boot_ns < self._paused_until_ns:
             return True
@@ -116,7 +120,7 @@ class HandoverPreparation:
             self._fail(reason, f"its {lost[0]} does not answer", now)
             return True
         self._no += 1
-        self._limit_ns = self._ctx.store.stretched(self._ctx.settings.preparation_ns)
+        self._limit_ns = fixed_ns if must else self._ctx.store.stretched(fixed_ns)
         until_ns = now.boot_ns + self._limit_ns
         self.plan = PendingResignation(self._no, reason, successor, must, until_ns, is_pausable)
         self.plan.stage = STOP_ORDER.index(awaited[0])

@@ -20,6 +20,10 @@ SLOW_WRITE_NS: Final = 250 * MS
 """The fixed time limits of the resource managers allow for writes up to this duration."""
 MANAGER_SYNCS: Final = 100
 """The number of syncs for which a promotion or a clean shutdown of PostgreSQL is given time."""
+SLOW_WRITE_MAX_NS: Final = 3 * SECOND
+"""A slower write raises the time limits no further."""
+SLOW_WRITE_COUNTS_NS: Final = MANAGER_SYNCS * SLOW_WRITE_MAX_NS
+"""How long a slow write raises the time limits. It equals the highest raised limit."""
 BAD_DISK_EXIT_NS: Final = 10 * SECOND
 """A non-leader exits this long after a failed write, so that a new process can retry."""
 
@@ -49,6 +53,7 @@ class StableStore:
         self._in_flight: tuple[Save, Instant] | None = None
         self._took_ns = deque([0], maxlen=2)
         """The durations of the latest writes."""
+        self._slow_until_ns: int | None = None
         self._ticket = 0
         self._is_dirty = False
         self.failed_at: Instant | None = None
@@ -156,12 +161,21 @@ class StableStore:
 
     def time_write(self, now: Instant) -> None:
         """Record the duration of the write in progress, which has just ended."""
-        if self._in_flight is not None:
-            self._took_ns.append(min(elapsed_hi(now, self._in_flight[1]), WRITE_TIMEOUT_NS))
+        if self._in_flight is None:
+            return
+        took_ns = elapsed_hi(now, self._in_flight[1])
+        self._took_ns.append(min(took_ns, SLOW_WRITE_MAX_NS))
+        if took_ns >= SLOW_WRITE_NS:
+            self._slow_until_ns = now.boot_ns + SLOW_WRITE_COUNTS_NS
+
+    def forget_slow_writes(self, now: Instant) -> None:
+        """Discard old durations. Writes are rare, and the disk may have recovered since."""
+        if self._slow_until_ns is not None and now.boot_ns >= self._slow_until_ns:
+            self._took_ns, self._slow_until_ns = deque([0], maxlen=2), None
 
     @property
     def slow_write_ns(self) -> int:
-        """The duration of the slower of the last two writes; 0 if both were fast."""
+        """The duration of the slower of the last two writes; 0 if both were fast or are old."""
         took_ns = max(self._took_ns)
         return took_ns if took_ns >= SLOW_WRITE_NS else 0
 

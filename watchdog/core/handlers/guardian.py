@@ -91,7 +91,7 @@ class GuardianHandler:
             case ReadyChecked(rid=rid) if rid == SELF_CHECK:
                 self._self_checked(answer)
             case ReadyChecked(rid=rid) if rid & STORE_EPOCH:
-                parts.handover.votes.guardian_replied(rid)
+                parts.handover.votes.guardian_replied(answer, now)
             case ReadyChecked():
                 parts.handover.ready_checked(answer.rid, "" if answer.ok else answer.reason, now)
             case _:

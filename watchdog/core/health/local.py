@@ -214,28 +214,38 @@ class LocalHealth:
             self._parts.leave(reason, now, is_pausable=True)
 
     def _offer(self, leadership: Leadership, now: Instant) -> None:
-        """Offer leadership to a better node. The VIPs stay here until that node is ready."""
-        parts = self._parts
-        is_leaving = parts.handover.offer is not None or parts.preparation.plan is not None
-        if is_leaving or now.boot_ns < self._offer_ns:
+        """Offer leadership to a better node. The VIPs stay here until that node is ready.
+
+        A node that cannot serve does not also wait for the disks.
+        """
+        parts, offer = self._parts, self._parts.handover.offer
+        if offer is not None:
+            offer.is_urgent |= self._cannot_serve(now)
             return
-        for name in parts.roster.better_than(parts.eligibility.order(now), now):
+        if parts.preparation.plan is not None or now.boot_ns < self._offer_ns:
+            return
+        better = parts.roster.better_than(parts.eligibility.order(now), now)
+        for name in sorted(better, key=lambda name: parts.handover.failures[name]):
             reason = self._reason_to_offer(name, now)
             if reason and not parts.handover.objection_to(name, leadership, now):
                 self._offer_ns = now.boot_ns + self._offer_gap_ns
                 self._offer_gap_ns = min(2 * self._offer_gap_ns, OFFER_GAP_MAX_NS)
-                parts.handover.ask_ready(
-                    TransferOffer(name, reason, is_pausable=True), leadership, now
-                )
+                is_urgent = self._cannot_serve(now)
+                offer = TransferOffer(name, reason, is_pausable=True, is_urgent=is_urgent)
+                parts.handover.ask_ready(offer, leadership, now)
                 return
+
+    def _cannot_serve(self, now: Instant) -> bool:
+        """Return True if a failed VIP interface or check has lasted long enough for a handover."""
+        links, settled_ns = self._parts.eligibility.vip_links, self._veto_settled_ns()
+        # If the link is up again at this moment, it may stay up: do not move.
+        is_steady = not links.down or links.is_down_now
+        return settled_ns is not None and now.boot_ns >= settled_ns and is_steady
 
     def _reason_to_offer(self, name: str, now: Instant) -> Reason | None:
         eligibility, hello = self._parts.eligibility, self._parts.roster.peers[name].hello
         assert hello is not None, "a candidate has said HELLO"
-        settled_ns = self._veto_settled_ns()
-        # If the link is up again at this moment, it may stay up: do not move.
-        is_steady = not eligibility.vip_links.down or eligibility.vip_links.is_down_now
-        if settled_ns is not None and now.boot_ns >= settled_ns and is_steady:
+        if self._cannot_serve(now):
             return self._why_replaced(now) if eligibility.is_worse_than(hello) else None
         is_lowered = eligibility.handicap > 0 and hello.priority > eligibility.priority
         return Reason(ReasonCode.PRIORITY_LOWERED, legacy.PRIORITY_LOWERED) if is_lowered else None

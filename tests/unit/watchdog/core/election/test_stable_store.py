@@ -303,3 +303,14 @@ def test_a_slow_write_raises_the_time_limit_of_a_promotion(write_ms: int, limit_
     store.time_write(after(write_ms))
     assert store.stretched(30_000 * MS) == limit_ms * MS
     assert store.stretched(0) == 0, "a node without PostgreSQL gets no extra time"
+
+
+def test_a_slow_write_raises_the_time_limit_to_five_minutes_at_most_and_for_as_long() -> None:
+    store = ledger_of()
+    store.touch()
+    store.next_save(START)
+    store.time_write(after(9_000))
+    store.forget_slow_writes(after(308_999))
+    assert store.stretched(30_000 * MS) == 300_000 * MS
+    store.forget_slow_writes(after(309_000))
+    assert store.stretched(30_000 * MS) == 30_000 * MS
