@@ -155,6 +155,12 @@ def test_a_fifth_of_all_frames_lost_for_a_minute_moves_nothing_also_while_tcp_st
         cluster.wait_healthy()
 
 
+def all_connected(cluster: SystemCluster) -> bool:
+    """True if all nodes have TCP connections to each other; only those have a round-trip time."""
+    edges = [e for name in cluster.names for e in cluster.status(name)["lifecheck"]["heartbeat"]]
+    return all(edge["rtt_ms"] is not None for edge in edges)
+
+
 def all_warned(cluster: SystemCluster) -> bool:
     """True if every node that sends rounds warns of the firewall, once for each peer."""
     leader = cluster.wait_coordinator()
@@ -170,6 +176,9 @@ def test_a_firewall_that_drops_udp_moves_nothing_and_is_reported(
     clusters: dict[str, SystemCluster],
 ) -> None:
     """TCP carries the rounds. The warnings end when datagrams get through again."""
+    for cluster in clusters.values():  # the other test blocks TCP, so the nodes must redial
+        wait = cluster.cluster.interrupt.wait
+        wait("all connected", functools.partial(all_connected, cluster), WATCHMAN_S)
     with unmoved(clusters):
         with weather(clusters, "firewall", UDP) as dropped:
             first = next(iter(clusters.values()))

@@ -71,6 +71,7 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Release", "was_on"): False,
         ("Release", "reason"): "",
         ("Release", "prepared"): 0,
+        ("TickleRequest", "remaining"): None,
         ("HistoryRequest", "moves"): False,
         ("HistoryReply", "fault"): "",
     }
