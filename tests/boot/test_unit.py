@@ -184,6 +184,22 @@ def test_systemctl_reloads_and_reports_a_configuration_error(machine: Systemd) -
     assert machine.has_vip()
 
 
+def test_a_lost_key_file_is_noticed_and_restored(machine: Systemd) -> None:
+    """The unit's restrictions allow the check, and the node process has no privileges for it."""
+    file = machine.root / "etc/quorumdog/authkey"
+    key = file.read_bytes()
+    file.unlink()
+    machine.wait(
+        "the alarm",
+        lambda: "warning: KEY_FILE_OUTDATED" in machine.run("quorumdog", "status", check=False),
+    )
+    machine.run("quorumdog", "key", "save")
+    assert file.read_bytes() == key
+    said = machine.run("quorumdog", "status", check=False)
+    assert "warning: KEY_FILE_OUTDATED" not in said
+    assert "CONFIG_FILE_INVALID" not in said
+
+
 def test_a_second_cluster_runs_beside_the_first(machine: Systemd) -> None:
     """As `init` writes it; when all of it is killed, its own VIP is cleared and no other."""
     prepare_template(machine)
@@ -343,19 +359,3 @@ def test_a_start_gives_files_only_to_the_user_of_a_drop_in(tmp_path: Path, stage
         prepare_template(machine, "User=quorumdog\n")
         machine.run("systemctl", "start", "quorumdog@db")
         assert machine.run("stat", "-c%U", f"{data}/guardian.ledger") == "quorumdog\n"
-
-
-def test_a_lost_key_file_is_noticed_and_restored(machine: Systemd) -> None:
-    """The unit's restrictions allow the check, and the node process has no privileges for it."""
-    file = machine.root / "etc/quorumdog/authkey"
-    key = file.read_bytes()
-    file.unlink()
-    machine.wait(
-        "the alarm",
-        lambda: "warning: KEY_FILE_OUTDATED" in machine.run("quorumdog", "status", check=False),
-    )
-    machine.run("quorumdog", "key", "save")
-    assert file.read_bytes() == key
-    said = machine.run("quorumdog", "status", check=False)
-    assert "warning: KEY_FILE_OUTDATED" not in said
-    assert "CONFIG_FILE_INVALID" not in said

@@ -99,6 +99,9 @@ class HealthRegistry:
         self.resources = ResourceRegistry(plan.node, inbox)
         self._rid = 0
         self._pending: dict[int, asyncio.Future[Answer]] = {}
+        """The unanswered requests to the built-in health-check process, by request number."""
+        self._manager_pending: dict[int, asyncio.Future[Answer]] = {}
+        """The unanswered requests to the resource managers, by request number."""
         self._details_rid = 0
         self.details: dict[str, object] = {}
         """The latest per-check results from the built-in health-check process."""
@@ -370,8 +373,8 @@ class HealthRegistry:
     ) -> Reply:
         rid, pending = self._ask(manager, verb, fields)
         await asyncio.wait({pending}, timeout=CHANGE_S)
-        self._pending.pop(rid, None)
-        if not pending.done() or pending.cancelled():
+        self._manager_pending.pop(rid, None)
+        if not pending.done():
             who = "service runner" if manager.id == self.resources.runner else "keeper"
             return timed_out(f"the {who} did not answer within {CHANGE_S:g} s")
         answer = pending.result()
@@ -384,7 +387,7 @@ class HealthRegistry:
         """
         for name, manager in self._managers.items():
             if client.channel is manager.channel:
-                pending = self._pending.pop(answer.rid, None)
+                pending = self._manager_pending.pop(answer.rid, None)
                 if answer.rid == 0:
                     self.resources.status_received(name, answer.body)
                 elif pending is not None and not pending.done():
@@ -405,7 +408,8 @@ class HealthRegistry:
     ) -> tuple[int, asyncio.Future[Answer]]:
         self._rid += 1
         pending: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
-        self._pending[self._rid] = pending
+        requests = self._pending if source is self._builtin else self._manager_pending
+        requests[self._rid] = pending
         head: dict[str, object] = {"event": "request", "rid": self._rid, "verb": verb}
         source.channel.push(NATIVE_PUSH, head | fields)
         return self._rid, pending

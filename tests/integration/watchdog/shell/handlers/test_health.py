@@ -5,8 +5,16 @@ from dataclasses import replace
 
 import pytest
 
-from ipc.messages import Inform, NodeHealth, Preparation, Report, Verdict
-from tests.integration.health_registry_stage import EXPECTED, ONE_SHOT, Stage, play, report, text
+from ipc.messages import Answer, Inform, NodeHealth, Preparation, Report, Verdict
+from tests.integration.health_registry_stage import (
+    EXPECTED,
+    ONE_SHOT,
+    Stage,
+    play,
+    pushed,
+    report,
+    text,
+)
 from watchdog.core import events as ev
 from watchdog.core.events import LifecheckLost, LifecheckReported, StandingReported
 from watchdog.plan.model import LifecheckPlan, PostgresqlPlan
@@ -348,6 +356,21 @@ def test_only_the_owner_of_the_data_can_be_the_keeper(
         assert getattr(stage.events()[0], "source", "") == "keeper#2"
 
     play(story, postgresql=server)
+
+
+def test_a_lifecheck_that_comes_or_goes_does_not_cancel_a_request_to_a_manager() -> None:
+    async def story(stage: Stage) -> None:
+        keeper = stage.join("keeper", 1, uid=26)
+        stage.registry.report(keeper, report())
+        async with asyncio.TaskGroup() as tasks:
+            asked = tasks.create_task(stage.registry.take_over(accept_loss=True))
+            await asyncio.sleep(0)
+            stage.registry.gone(stage.join("lifecheck", 2).channel)
+            rid = pushed(keeper)[-1][1]["rid"]
+            stage.registry.answer(keeper, Answer(rid, True, {"MESSAGE": "promoting"}))
+        assert (await asked).body == {"MESSAGE": "promoting"}
+
+    play(story, postgresql=SERVER)
 
 
 def test_a_new_keeper_replaces_the_old_one() -> None:
