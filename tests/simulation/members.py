@@ -113,7 +113,7 @@ class RecoveryOperator:
         if not (self._has_lost and self._last) or self._is_led_within(wait_ns):
             return
         world.stage.excused["an operator helped after a change of members"] += 1
-        newest = max(self._last.values())
+        newest = self._surviving_list()
         for machine in world.machines:
             if machine.durable is None:
                 write_file(machine, newest.seats)
@@ -121,6 +121,18 @@ class RecoveryOperator:
         if not self._is_led_within(wait_ns):
             for machine in world.machines:
                 machine.command(Command.FORM)
+
+    def _surviving_list(self) -> Membership:
+        """The newest member list, unless it was lost with every disk that had it.
+
+        Members with intact state then accept only their own list, so the operator uses that one.
+        """
+        newest = max(self._last.values())
+        intact = [m for m in self._world.machines if m.durable is not None and m.node is not None]
+        lists = [(m.own_seat, m.node.node.membership) for m in intact]
+        if any(known.number >= newest.number for _, known in lists):
+            return newest
+        return max((known for seat, known in lists if seat in newest.seats), default=newest)
 
     def _is_led_within(self, wait_ns: int) -> bool:
         for _ in range(wait_ns // SECOND):

@@ -75,7 +75,8 @@ def test_an_operator_can_confirm_that_a_node_is_off(lab: Managed) -> None:
         lab.wait(lambda name=name: "event=fence_failed" in lab.log(name))
     lab.order(other, "fenced", old)
     new = lab.serving(old)
-    assert lab.events() == [f"{new} app starts"]
+    # The runner of the killed guardian may still have cleaned up, but only before the start.
+    assert lab.events() in ([f"{new} app starts"], [f"{old} app stops", f"{new} app starts"])
     (lab.shared / "fence_fails").unlink()
     lab.cluster.start(old)
 
