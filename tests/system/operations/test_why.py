@@ -333,17 +333,19 @@ def test_the_outage_figure_matches_what_a_client_saw(
         taker, other = moved(cluster, leader)
         told.wait("an answer", lambda: cluster.outages()[-1].after == taker)
         seen_ms = (cluster.outages()[-1].gap_ns or 0) / 1e6
-        figures = [why(cluster, other)]
+        early = why(cluster, other)
         if fault == "cut":
             cluster.heal(leader)
         elif fault == "service":
             cluster.services.start(leader)
         cluster.wait_healthy()
-        for found in (*figures, why(cluster, other)):
+        for found in (early, why(cluster, other)):
             print(f"{fault}: client {seen_ms:.0f} ms, why {found['away_bound']} {found['away_ms']}")
-            assert found["away_bound"] == bound
+            # Only the killed node knows when its VIPs went, and it may still be restarting.
+            is_partial = fault == "kill" and found is early and leader in str(found["unknown"])
+            assert found["away_bound"] == ("at_least" if is_partial else bound)
             more_ms = found["away_ms"] - seen_ms
-            expect_in_time(bound == "at_least" or more_ms >= -CLIENT_ERROR_MS)
+            expect_in_time(found["away_bound"] == "at_least" or more_ms >= -CLIENT_ERROR_MS)
             expect_in_time(more_ms <= CLIENT_ERROR_MS * (3 if bound == "at_most" else 1))
 
 
