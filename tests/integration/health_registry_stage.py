@@ -22,14 +22,12 @@ EXPECTED = LifecheckPlan(is_expected=True, method="heartbeat", on_loss="ignore",
 class Stage:
     """A HealthRegistry with its inbox and log."""
 
-    def __init__(self, lifecheck: LifecheckPlan, postgresql: PostgresqlPlan | None) -> None:
+    def __init__(self, **plan: Any) -> None:
         reader, writer = os.pipe()
         self._descriptors = (reader, writer)
         self.log = LogWriter("alpha", "node", fd=writer)
         self.inbox = Inbox()
-        self.registry = HealthRegistry(
-            samples.plan(lifecheck=lifecheck, postgresql=postgresql), self.inbox, self.log
-        )
+        self.registry = HealthRegistry(samples.plan(**plan), self.inbox, self.log)
 
     def join(self, name: str, number: int, *, native: bool = True, uid: int = 0) -> Client:
         """Register a client and return it with its channel."""
@@ -62,11 +60,12 @@ def play(
     story: Callable[[Stage], Awaitable[None]],
     lifecheck: LifecheckPlan = EXPECTED,
     postgresql: PostgresqlPlan | None = None,
+    **plan: Any,
 ) -> None:
     """Run the coroutine `story` against a new Stage."""
 
     async def run() -> None:
-        stage = Stage(lifecheck, postgresql)
+        stage = Stage(lifecheck=lifecheck, postgresql=postgresql, **plan)
         try:
             async with asyncio.timeout(10):
                 await story(stage)

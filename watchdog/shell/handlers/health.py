@@ -7,6 +7,7 @@ also forwards requests to the health-check process and to the PostgreSQL and ser
 """
 
 import asyncio
+import contextlib
 import os
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field, replace
@@ -52,6 +53,8 @@ FIRST_DETAILS_S: Final = 0.5
 FRESH_S: Final = 0.1
 """How long check results are cached, so that polling `status` does not load the checker."""
 CHANGE_S: Final = 3.0
+RUNNER_WAIT_S: Final = 1.5
+"""How long a service command waits for a runner that is still starting."""
 START_S: Final = 10.0
 """Grace period after start-up during which a missing health-check process causes no warning."""
 MANAGER_SILENT_S: Final = 8.0
@@ -112,6 +115,7 @@ class HealthRegistry:
         """Whether any health-checking client has reported to this process."""
         self._began_ns = clock.now().boot_ns
         self._has_builtin_reported = False
+        self._runner_reported = asyncio.Event()
         managers = filter(None, (self.resources.keeper, self.resources.runner))
         self._due_ns = dict.fromkeys(managers, self._began_ns + int(START_S * SECOND))
         """The BOOTTIME by which each resource manager must have sent its next report."""
@@ -232,6 +236,8 @@ class HealthRegistry:
             self._inbox.put_local(event)
         if source.id in self._managers:
             self.resources.reported(source.id, report.own)
+        if source.id == self.resources.runner:
+            self._runner_reported.set()
         if not source.is_current:
             self._log.info("lifecheck_reports", source=source.id, pid=client.pid, uid=client.uid)
         source.verdicts = {name: peer.verdict for name, peer in report.peers.items()}
@@ -357,6 +363,10 @@ class HealthRegistry:
     async def order_service(self, client: Client, order: ServiceOrder) -> Reply:
         if not self._plan.node.has_runner:
             return bad("this node runs no services: it has no [service.NAME], or is a witness")
+        if self._current(self.resources.runner) is None:
+            self._runner_reported.clear()
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._runner_reported.wait(), RUNNER_WAIT_S)
         runner = self._current(self.resources.runner)
         if runner is None:
             return in_transition(NO_RUNNER)

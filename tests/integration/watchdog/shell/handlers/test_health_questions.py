@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 
-from ipc.messages import Answer, Client
-from tests.integration.health_registry_stage import Stage, play, pushed, text
+from ipc.messages import Answer, Client, ServiceOrder
+from tests.integration.health_registry_stage import ONE_SHOT, Stage, play, pushed, report, text
 from watchdog.plan.model import NO_LIFECHECK
+from watchdog.plan.services import ServicePlan
 from watchdog.shell.handlers import health as lifecheck_desk
 
 
@@ -143,3 +144,34 @@ def test_a_change_on_a_node_without_checks_is_refused_with_a_remedy() -> None:
         assert "add a [check.NAME]" in answer
 
     play(story, NO_LIFECHECK)
+
+
+APP = (ServicePlan("app", "systemd:app.service", "systemd", "app.service"),)
+
+
+def test_a_service_command_waits_for_a_runner_that_is_still_starting() -> None:
+    async def start_runner(stage: Stage) -> None:
+        await asyncio.sleep(0)
+        runner = stage.join("keeper", 1)
+        stage.registry.report(runner, report())
+        for _ in range(10):
+            await asyncio.sleep(0)
+        (request,) = (body for _, body in pushed(runner) if body.get("verb") == "service")
+        stage.registry.answer(runner, Answer(request["rid"], True, {"MESSAGE": "done"}))
+
+    async def story(stage: Stage) -> None:
+        command = stage.registry.order_service(ONE_SHOT, ServiceOrder("reset", ""))
+        reply, _ = await asyncio.gather(command, start_runner(stage))
+        assert reply.body == {"MESSAGE": "done"}
+
+    play(story, services=APP)
+
+
+def test_a_service_command_is_refused_if_no_runner_reports(monkeypatch) -> None:
+    monkeypatch.setattr("watchdog.shell.handlers.health.RUNNER_WAIT_S", 0)
+
+    async def story(stage: Stage) -> None:
+        reply = await stage.registry.order_service(ONE_SHOT, ServiceOrder("reset", ""))
+        assert "the service runner does not answer" in text(reply)
+
+    play(story, services=APP)
