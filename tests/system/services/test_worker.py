@@ -16,8 +16,9 @@ from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import running
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
 from watchdog.resources.services.rules.state import AgentJob
+from watchdog.resources.services.tracker import cgroup_of
 from watchdog.resources.services.units import UnitDropIns
-from watchdog.resources.services.worker import ServiceWorker, cgroup_of
+from watchdog.resources.services.worker import ServiceWorker
 from watchdog.timing import clock
 
 pytestmark = pytest.mark.root
@@ -180,7 +181,7 @@ def test_a_new_main_process_in_another_cgroup_is_moved_back_or_has_a_pending_sto
             worker = bench.worker(tasks, print, pid_file=str(file))
             await worker.execute(START, is_up=False)
             if has_restarted:
-                worker._unwatch()
+                worker.tracker.unwatch()
                 worker = bench.worker(tasks, print, pid_file=str(file))
                 await worker.execute(AgentJob("monitor"), is_up=False)
             assert not bench.groups.owed()

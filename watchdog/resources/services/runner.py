@@ -143,7 +143,7 @@ class ServiceRunner:
         planner = self._planner
         self._observe()
         for name, worker in self._workers.items():
-            if worker.has_emptied():
+            if worker.tracker.has_emptied():
                 planner.services[name].monitor_now()
         planner.decide()
         for name, service in planner.services.items():
