@@ -10,6 +10,8 @@ from watchdog.quorum import Weights
 from watchdog.resources.api import ClusterView
 
 WHY_SIZE_MAX: Final = 160
+ROW_ITEMS_MIN: Final = 7
+"""The length of a `ServiceRow` in version 0.2.0."""
 is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fullmatch
 
 
@@ -24,6 +26,8 @@ class ServiceRow(NamedTuple):
     """The coordinator's probe request: a unique token for each start that it intends."""
     answer: str = ""
     """The last probe request for which the agent confirmed that the service is inactive here."""
+    score: int | None = None
+    """The sender's promotion score; None if it has none."""
 
 
 class LegacyOrder(NamedTuple):
@@ -152,7 +156,7 @@ def read(text: str) -> ServicesPayload | None:
             return None
         holders = found["holders"].items()
         return ServicesPayload(
-            {name: ServiceRow(*_typed(ServiceRow(), row)) for name, row in found["rows"].items()},
+            {name: _row(row) for name, row in found["rows"].items()},
             {name: _command(row) for name, row in found["orders"].items()},
             {name: StorageHolder(*_typed(StorageHolder(), row)) for name, row in holders},
             *_typed((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
@@ -160,6 +164,15 @@ def read(text: str) -> ServicesPayload | None:
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None
+
+
+def _row(items: list[Any]) -> ServiceRow:
+    """Decode the row of a service. The items that an older version does not send get defaults."""
+    if len(items) < ROW_ITEMS_MIN:
+        raise TypeError(items)
+    row = ServiceRow(*items[: len(ServiceRow._fields)])
+    _typed(ServiceRow(score=None if row.score is None else 0), list(row))
+    return row
 
 
 def _command(row: list[Any]) -> LegacyOrder:

@@ -56,6 +56,8 @@ class ServiceState:
         self.why = ""
         self.probe_request = self.confirmed_probe = ""
         self.followed = ""
+        self.score: int | None = None
+        """This node's promotion score; None if the agent has set none, or has deleted it."""
         self.must_restart = False
         self.is_unmanaged = False
         """The service failed while the cluster was paused, and is not recovered yet."""

@@ -25,6 +25,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
             boot_ms + until if (until := _banned_until(planner, service)) > planner.now else 0,
             service.probe_request if planner.election.epoch else "",
             "" if service.is_active else service.confirmed_probe,
+            score=service.score,
         )
         for name, service in planner.services.items()
     }

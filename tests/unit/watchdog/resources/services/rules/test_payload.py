@@ -1,5 +1,6 @@
 """Encoding and decoding of the runner's payload."""
 
+import json
 import string
 import zlib
 from random import Random
@@ -55,3 +56,13 @@ def test_the_largest_payload_fits_into_hello_and_the_state_file() -> None:
 def test_a_payload_with_an_invalid_holder_is_rejected(machine: str) -> None:
     """So the name is neither stored nor passed on."""
     assert read(ServicesPayload(holders={machine: StorageHolder(1)}).text) is None
+
+
+@pytest.mark.parametrize(("more", "score"), [([], None), ([None], None), ([-5], -5)])
+def test_a_row_may_lack_the_score(more, score) -> None:
+    """Version 0.2.0 sends none."""
+    sent = json.loads(ServicesPayload().text)
+    sent["rows"]["db"] = ["running", 0, 1, "", 0, "", "", *more]
+    assert read(json.dumps(sent)) == ServicesPayload(
+        {"db": ServiceRow("running", 0, 1, score=score)}
+    )
