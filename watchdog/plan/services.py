@@ -1,5 +1,6 @@
 """Validated service and fencing settings. `repr` omits parameters, which may be passwords."""
 
+import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, ClassVar, Final, Literal, NamedTuple
@@ -62,6 +63,17 @@ class ServicePlan:
     shared_storage: bool = False
     status: Annotated[Literal["auto", "exit", "text"], PlainOption(), INLINE] = "auto"
     """Whether a script's `status` action is judged by its exit code or by its output."""
+
+    @property
+    def identity(self) -> str:
+        """A checksum of the settings that a running instance depends on."""
+        return f"{zlib.crc32(repr(self.instance).encode()):08x}"
+
+    @property
+    def instance(self) -> tuple[object, ...]:
+        """The settings that cannot change without a restart of the service."""
+        params = sorted(self.params.items())
+        return self.kind, self.target, params, self.where, self.pid_file, self.unit
 
     @property
     def beyond_kill(self) -> str:

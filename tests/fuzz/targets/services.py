@@ -24,6 +24,7 @@ NOTE = {
     "is_barred": False,
     "waiting": "waiting until app has started",
     "machine": "b@10.0.0.2",
+    "failed": {"app": "0123abcd"},
 }
 OCF_META_DATA = b"""<?xml version="1.0"?>
 <!DOCTYPE resource-agent SYSTEM "ra-api-1.dtd">

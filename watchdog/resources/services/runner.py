@@ -231,6 +231,7 @@ class ServiceRunner:
             wanted = ServicesPayload(
                 orders=orders_of(planner.commands.known.values()),
                 holders=dict(planner.fencing.holders),
+                failed=planner.failed,
             )
             if wanted == self._stored:
                 continue

@@ -67,6 +67,9 @@ class ServicesPayload(NamedTuple):
     """The sender, as NAME@ADDRESS."""
     is_stuck: bool = False
     """The sender's lease has expired, but PostgreSQL is not confirmed to have stopped there."""
+    failed: Mapping[str, str] = {}
+    """The services that were banned on the sender and have not run well since, with the
+    `ServicePlan.identity` of each."""
 
     @property
     def text(self) -> str:
@@ -161,6 +164,8 @@ def read(text: str) -> ServicesPayload | None:
             {name: StorageHolder(*_typed(StorageHolder(), row)) for name, row in holders},
             *_typed((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
             *_typed(("", False), [found["machine"], found.get("is_stuck", False)]),
+        )._replace(
+            failed={name: _typed(("",), [x])[0] for name, x in found.get("failed", {}).items()},
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None

@@ -13,6 +13,7 @@ from watchdog.resources.services.rules.fencing import Fencing
 from watchdog.resources.services.rules.legacy_orders import entries_in
 from watchdog.resources.services.rules.operator_commands import OperatorCommands
 from watchdog.resources.services.rules.payload import ElectionState, ServiceRow, ServicesPayload
+from watchdog.resources.services.rules.placement import FailureMemory, is_better
 from watchdog.resources.services.rules.state import AgentJob, ServiceState, Verb
 from watchdog.status.reasons import Reason, ReasonCode
 
@@ -27,7 +28,7 @@ The quorum may have a `service stop` that this node has missed."""
 class ServicePlanner:
     """Schedules the jobs of one node's services, which must be passed in start order.
 
-    `stored` holds the operator commands and the fencing records from the state file.
+    `stored` holds the operator commands, failures and fencing records from the state file.
     """
 
     def __init__(
@@ -64,6 +65,9 @@ class ServicePlanner:
         """The time from which the stored commands count as current; None before the first election
         state."""
         self._probe_count = 0
+        self._failures = FailureMemory()
+        for name, service in self.services.items():
+            service.has_failed = stored.failed.get(name) == service.plan.identity
         self._needed = {name for name, service in self.services.items() if service.is_exclusive}
         for service in reversed(services):
             if service.plan.name in self._needed:
@@ -96,6 +100,7 @@ class ServicePlanner:
 
     def decide(self) -> None:
         services = self.services.values()
+        self._failures.update(self.services, self._wanted, self.election, self.now)
         silent = [name for name, since in self._silent_ms.items() if self.now - since >= SILENT_MS]
         has_active = any(service.is_active for service in services)
         self.fencing.decide(self.election, silent, self.now, has_active=has_active)
@@ -129,6 +134,11 @@ class ServicePlanner:
         return next((service for service in found if not self.is_disabled(service)), None)
 
     @property
+    def failed(self) -> dict[str, str]:
+        """The identity of each service that was banned here and has not run well since."""
+        return {name: x.plan.identity for name, x in self.services.items() if x.has_failed}
+
+    @property
     def is_stuck(self) -> bool:
         """True if the workloads have not stopped long after the lease ended; fencing is needed."""
         since_ms = self._stopping_since_ms
@@ -138,7 +148,7 @@ class ServicePlanner:
     def ineligible(self) -> Reason | None:
         """Why this node must not be coordinator; None if it may.
 
-        A ban after failures counts only if some peer without a ban could take over.
+        Failures count only if a peer that would do better could take over.
         """
         for service in self.services.values():
             if service.is_exclusive and service.state == "stop_failed":
@@ -146,17 +156,20 @@ class ServicePlanner:
                 return Reason(ReasonCode.SERVICE_STOP_FAILED, text)
         election = self.election
         # Standbys are never eligible while this node is the one chosen for promotion.
-        has_alternative = any(
-            (peer.is_eligible or (self._has_database and not peer.is_witness))
-            and peer.payload
-            and not peer.payload.is_barred
+        others = [
+            peer.payload
             for peer in election.peers
-        )
-        if not has_alternative or (election.is_paused and election.epoch):
+            if peer.payload and (peer.is_eligible or (self._has_database and not peer.is_witness))
+        ]
+        if election.is_paused and election.epoch:
             return None
         if self._failure and not self._has_database:
-            return Reason(ReasonCode.SERVICE_FAILED, self._failure)
-        return Reason(ReasonCode.FENCE_FAILED, self.fencing.banned) if self.fencing.banned else None
+            wanted = self._wanted
+            if any(is_better(other, wanted) for other in others):
+                return Reason(ReasonCode.SERVICE_FAILED, self._failure)
+        if self.fencing.banned and not all(other.is_barred for other in others):
+            return Reason(ReasonCode.FENCE_FAILED, self.fencing.banned)
+        return None
 
     @property
     def unsuitable(self) -> str:
@@ -165,9 +178,14 @@ class ServicePlanner:
 
     @property
     def _failure(self) -> str:
-        if (service := self.banned) is None:
+        # After its ban, a coordinator tries again in place. A standby cannot try.
+        earlier = (x for x in self.needed if x.has_failed and not self.election.epoch)
+        service = self.banned or next((x for x in earlier if not self.is_disabled(x)), None)
+        if service is None:
             return ""
         name = service.plan.name
+        if not service.fail_count:
+            return f"service {name} failed before a restart; use `quorumdog service reset {name}`"
         return f"service {name} failed (fail count {service.fail_count}): {service.why}"
 
     @property
@@ -191,6 +209,10 @@ class ServicePlanner:
         return any(self.commands.stop_of(name) for name in names)
 
     # --- internals
+
+    @property
+    def _wanted(self) -> list[ServiceState]:
+        return [service for service in self.needed if not self.is_disabled(service)]
 
     @property
     def _is_coordinator(self) -> bool:

@@ -65,6 +65,8 @@ class ServiceState:
         """When the service was found active here although quorumdog had not started it."""
         self.banned_until_ms = 0
         """Until this time, another node is preferred as coordinator."""
+        self.has_failed = False
+        """It was banned here, and has not run well on any node since. This outlasts the ban."""
         self.retry_ms = 0
         """Until this time, the service is not started on this node."""
         self.repeat_ms = 0
@@ -122,7 +124,7 @@ class ServiceState:
     def reset(self) -> None:
         """Clear the fail count, the ban and the backoff."""
         self.fail_count = self._bans = self.banned_until_ms = self.retry_ms = self.repeat_ms = 0
-        self._restarts.spent, self.stray_ms = [], None
+        self._restarts.spent, self.stray_ms, self.has_failed = [], None, False
         if self.state != "stop_failed":
             self.why = ""
 
@@ -188,4 +190,5 @@ class ServiceState:
         self.banned_until_ms = now + (self.plan.failed_for_ms << doublings)
         self.retry_ms = now + (pause_ms << doublings)
         self._bans += 1
+        self.has_failed = True
         self._restarts.spent = []

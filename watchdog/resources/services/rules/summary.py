@@ -38,6 +38,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         cut(planner.waiting, WAITING_SIZE_MAX),
         planner.machine,
         planner.is_stuck,
+        failed=planner.failed,
     )
 
 

@@ -107,7 +107,7 @@ def test_a_pause_delays_the_restart() -> None:
 
 
 def test_the_last_node_that_fails_remains_coordinator() -> None:
-    """The services do not move in circles. The first node is eligible when its ban expires."""
+    """The services do not move in circles, even when the ban of the first node expires."""
     cluster = Cluster()
     cluster.failing = {f"{name} start app" for name in NAMES}
     for name in NAMES:
@@ -115,7 +115,7 @@ def test_the_last_node_that_fails_remains_coordinator() -> None:
         cluster.settle(1000)
         assert bool(cluster.nodes[name].ineligible) == (name != "c")
     assert cluster.settle(598_000) == []
-    assert "fail count 1" in cluster.nodes["c"].ineligible.text
+    assert cluster.nodes["c"].ineligible is None
 
 
 @pytest.mark.parametrize("is_needed", [False, True])
