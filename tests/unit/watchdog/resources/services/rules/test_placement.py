@@ -71,8 +71,9 @@ def test_a_service_that_dies_soon_after_each_start_stays_too() -> None:
     for _ in range(12):
         is_waiting = cluster.nodes[cluster.election.coordinator].waiting
         tour += follow(cluster, 64 * BAN_MS if is_waiting else 1000)
+        assert cluster.real[cluster.election.coordinator, "app"] == "running"
         cluster.crash(cluster.election.coordinator, "app")
-        cluster.settle(1000)
+        tour += follow(cluster, 1000)
     assert tour == "bc"
 
 
