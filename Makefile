@@ -130,7 +130,8 @@ kernels: $(STAMP) ## one node on the kernels of Debian 12 and 13, in virtual mac
 	$(PY) -m tests.kernels $(ARGS)
 
 nemesis: $(STAMP) ## inject every fault into clusters of real daemons (as root; ARGS="--faults 100")
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system)
+	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system \
+		$(if $(findstring --service,$(ARGS)),services))
 	$(PY) -m tests.nemesis $(ARGS)
 
 bench: $(STAMP) ## measure outages, idle cost and scaling; compare with goals and other products (as root)

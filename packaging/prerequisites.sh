@@ -64,6 +64,14 @@ for group in "$@"; do
         set -- /usr/lib/postgresql/*/bin/postgres
         [ -x "$1" ] || missing="$missing postgresql"
         ;;
+    services)
+        # For `make nemesis ARGS="--service NAME"`.
+        need /usr/sbin/mariadbd mariadb-server
+        need bc bc
+        need dbus-daemon dbus
+        set -- /usr/lib/*/security/pam_systemd.so
+        [ -e "$1" ] || missing="$missing libpam-systemd"
+        ;;
     kernels)
         need qemu-system-x86_64 qemu-system-x86
         need modprobe kmod
@@ -116,7 +124,8 @@ if [ -n "$missing" ]; then
     apt-get install -y -qq --no-install-recommends "$@" >/dev/null
     case " $* " in *" pacemaker "*) set -- "$@" logd ;; esac # pacemaker installs logd
     case " $* " in *" etcd-server "*) set -- "$@" etcd ;; esac
-    for unit in keepalived corosync pacemaker logd etcd pgbouncer; do
+    case " $* " in *" mariadb-server "*) set -- "$@" mariadb ;; esac
+    for unit in keepalived corosync pacemaker logd etcd pgbouncer mariadb; do
         # They must not start at the next boot either: tests and benchmarks run their own.
         case " $* " in
         *" $unit "*) systemctl disable --no-reload "$unit" >/dev/null 2>&1 || true ;;

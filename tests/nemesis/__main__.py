@@ -11,7 +11,7 @@ import random
 import signal
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,6 +24,7 @@ from tests.nemesis.latent.trial import NOTICE_S
 from tests.nemesis.pooler_faults import WITH_POOLER
 from tests.nemesis.production_faults import IN_PRODUCTION
 from tests.nemesis.server_faults import WITH_SERVERS
+from tests.nemesis.services import command as services
 from tests.nemesis.testbed import Topology
 from watchdog.config.timing import PROFILES
 
@@ -36,8 +37,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     if os.geteuid() != 0:
         parser.error("needs root: it makes network namespaces")
+    if options.stage and not options.service:
+        parser.error("--stage needs --service")
     if options.latent:
-        return _run_latent(parser, options)
+        return _run_mode(parser, options, "latent", latent.main, "gate", "release")
+    if options.service:
+        return _run_mode(parser, options, "service", services.main)
     options.catalogue = WITH_SERVERS if options.postgresql else FAULTS
     short = plan.SHORT_SERVERS if options.postgresql else plan.SHORT
     if options.production:
@@ -73,12 +78,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return code
 
 
-def _run_latent(parser: argparse.ArgumentParser, options: argparse.Namespace) -> int:
-    for name in ("nodes", "gate", "postgresql", "release", "short"):
+def _run_mode(
+    parser: argparse.ArgumentParser,
+    options: argparse.Namespace,
+    mode: str,
+    run: Callable[[argparse.Namespace], int],
+    *unsupported: str,
+) -> int:
+    for name in ("nodes", "postgresql", "short", *unsupported):
         if getattr(options, name) != parser.get_default(name):
-            parser.error(f"--{name} cannot be used with --latent")
+            parser.error(f"--{name} cannot be used with --{mode}")
     try:
-        return latent.main(options)
+        return run(options)
     except plan.PlanError as error:
         parser.error(str(error))
 
@@ -105,6 +116,17 @@ def _parser() -> argparse.ArgumentParser:
     )
     variants.add_argument(
         "--latent", action="store_true", help="test whether `status` predicts the next failover"
+    )
+    variants.add_argument(
+        "--service",
+        choices=tuple(services.DATABASES),
+        help="this replicated database as a service, on three machines with systemd",
+    )
+    parser.add_argument(
+        "--stage",
+        type=Path,
+        metavar="DIRECTORY",
+        help="with --service: test this result of `make install DESTDIR=DIRECTORY`",
     )
     parser.add_argument(
         "--notice",

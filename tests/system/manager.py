@@ -30,10 +30,11 @@ BOOT: Final = """
 set -eu
 base=$1 stage=$2 address=$3 interface=$4 rights=$5 system=$6
 root=$base/root
-mount -t tmpfs none "$base"
-mkdir "$base/upper" "$base/work" "$root"
+mountpoint -q "$base" || mount -t tmpfs none "$base"
+mkdir -p "$base/upper" "$base/work" "$root"
 mount -t overlay overlay -o "lowerdir=$system,upperdir=$base/upper,workdir=$base/work" "$root"
-cp -a "$stage/." "$root/"
+[ -e "$base/installed" ] || cp -a "$stage/." "$root/"
+touch "$base/installed"
 chmod 755 "$root"
 mount -t proc proc "$root/proc"
 mount --bind "$root/proc/sys" "$root/proc/sys"
@@ -139,15 +140,24 @@ class Systemd:
         self.run("systemctl", "daemon-reload")
 
 
-@contextmanager
-def booted(folder: Path, stage: Path, system: Path = Path("/")) -> Iterator[Systemd]:
-    """Boot systemd. On exit, kill it with all its processes."""
+def cgroup_of(folder: Path) -> Path:
+    """The cgroup that contains all processes of the machine that is booted in `folder`."""
     mount = find_mount(Path("/proc/self/mountinfo").read_text(encoding="utf-8"))
     assert mount, "no cgroup2 is mounted, and systemd needs one"
-    group = Path(mount) / f"quorumdog-test-{os.getpid()}-{folder.name}"
+    return Path(mount) / f"quorumdog-test-{os.getpid()}-{folder.name}"
+
+
+@contextmanager
+def booted(folder: Path, stage: Path, system: Path = Path("/")) -> Iterator[Systemd]:
+    """Boot systemd. On exit, kill it with all its processes.
+
+    If the caller has mounted a file system on `folder`/machine, the machine keeps its files there
+    for the next boot.
+    """
+    group = cgroup_of(folder)
     group.mkdir()
     base = folder / "machine"
-    base.mkdir()
+    base.mkdir(exist_ok=True)
     into = f"echo $$ >{group}/cgroup.procs; exec " + '"$@"'
     spaces = ["unshare", "--mount", "--pid", "--net", "--uts", "--ipc", "--cgroup"]
     script = ["sh", "-c", BOOT, "sh", str(base), str(stage)]

@@ -1,0 +1,81 @@
+"""What the nemesis needs from a replicated database, and the connections to its instances."""
+
+import socket
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from typing import Protocol
+
+from tests.nemesis.services.machine import ServiceMachine
+from watchdog.cli.demo.observer_loop import inside
+
+
+class StatementError(OSError):
+    """The server has answered with an error. The connection remains usable."""
+
+
+class DatabaseSession(Protocol):
+    """One connection. Each method raises OSError if it fails."""
+
+    def node(self) -> str:
+        """Return the name of the node that has accepted the connection."""
+
+    def try_write(self) -> None:
+        """Execute a write that leaves no trace. A read-only instance raises StatementError."""
+
+    def write(self, number: int) -> None: ...
+
+    def is_confirmed(
+        self, number: int, replicas: Sequence[Callable[[], "DatabaseSession"]]
+    ) -> bool:
+        """Wait briefly, and return whether all replicas have this session's last write."""
+
+    def numbers(self) -> set[int]:
+        """Return all writes that the instance has."""
+
+    def close(self) -> None: ...
+
+
+class ReplicatedDatabase(Protocol):
+    name: str
+    """The name of the service, and of its agent."""
+    port: int
+    server: str
+    """The first word of the server's command line."""
+    log: str
+    params: str
+    """The agent's parameters, as TOML."""
+    starts_writable: bool
+
+    def install(self, machine: ServiceMachine) -> None:
+        """Configure the server as docs/services.md describes, and leave it stopped."""
+
+    def session(self, line: socket.socket) -> DatabaseSession: ...
+
+    def lagging(
+        self, promoted: ServiceMachine, replica: ServiceMachine
+    ) -> AbstractContextManager[None]:
+        """Make a replica that runs, but lacks data, for the duration of the block."""
+
+
+def connect(
+    database: ReplicatedDatabase, namespace: str, address: str, timeout_s: float
+) -> DatabaseSession:
+    """Open a session from a network namespace. Raises OSError."""
+    line = inside(namespace, socket.socket)
+    try:
+        line.settimeout(timeout_s)
+        line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        line.connect((address, database.port))
+        return database.session(line)
+    except OSError:
+        line.close()
+        raise
+
+
+def connect_locally(
+    database: ReplicatedDatabase, machine: ServiceMachine, timeout_s: float = 5.0
+) -> DatabaseSession:
+    """Open a session on the machine's loopback interface, which no network fault affects."""
+    if (systemd := machine.systemd) is None:
+        raise ConnectionError(f"{machine.name} is off")
+    return connect(database, f"/proc/{systemd.pid}/ns/net", "127.0.0.1", timeout_s)
