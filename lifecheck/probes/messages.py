@@ -5,6 +5,7 @@ import os
 from typing import Final
 
 from lifecheck.detector import DETAIL_MAX
+from watchdog.masking import CREDENTIAL_MAX, mask
 
 DOING_MAX: Final = 160
 PHRASES: Final = {
@@ -21,8 +22,8 @@ PHRASES: Final = {
 
 
 def clean(text: str, limit: int = DETAIL_MAX) -> str:
-    """Return the text as one printable line of at most `limit` characters."""
-    words = " ".join(text[: 8 * limit].split())
+    """Return the text as one printable line of at most `limit` characters, without credentials."""
+    words = " ".join(mask(text[: 8 * limit + CREDENTIAL_MAX]).split())
     line = "".join(char if char.isprintable() else "?" for char in words)
     return line if len(line) <= limit else line[: limit - 3] + "..."
 
@@ -32,7 +33,7 @@ def decoded(data: bytes) -> str:
 
 
 def quoted(data: bytes) -> str:
-    return f"'{clean(decoded(data[:256]), 60)}'" if data else "nothing"
+    return f"'{clean(decoded(data[:CREDENTIAL_MAX]), 60)}'" if data else "nothing"
 
 
 def first_line(text: str) -> str:

@@ -30,6 +30,7 @@ from tests.conventions.sources import (
 SHARED = (
     "watchdog.child",
     "watchdog.log",
+    "watchdog.masking",
     "watchdog.plan",
     "watchdog.quorum",
     "watchdog.status",
@@ -46,7 +47,8 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "watchdog.__main__": (("watchdog.cli",), ()),
     "watchdog.timing": ((), ()),
     "watchdog.quorum": ((), ()),
-    "watchdog.status": ((), ()),
+    "watchdog.masking": ((), ()),
+    "watchdog.status": (("watchdog.masking",), ()),
     "watchdog.system": (("watchdog.timing",), ()),
     "watchdog.log": (("watchdog.timing",), ()),
     "watchdog.plan": (("watchdog.timing",), ()),
@@ -156,6 +158,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
 }
 
 PURE = (
+    "watchdog.masking",
     "watchdog.resources.agents.calls",
     "watchdog.resources.agents.metadata",
     "watchdog.resources.agents.status_text",

@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
+from watchdog.masking import mask
 from watchdog.status.reply import StatusReply
 
 KEY: Final = "problems"
@@ -22,9 +23,6 @@ ROWS_MAX: Final = 256
 NO_RECORD: Final = "0"
 """The format version of published state that only lists problems, and names no primary."""
 _code: Final = re.compile(r"[a-z][a-z0-9_]{0,62}")
-_password: Final = re.compile(
-    r"(password\s*=\s*)(?:'(?:[^'\\]|\\.)*'?)?(?:\\.|\S)*|(://[^:/@\s]*:)\S*(?=@)", re.IGNORECASE
-)
 
 
 class NodeProblem(NamedTuple):
@@ -54,8 +52,7 @@ class ConfirmingMembers(NamedTuple):
 def encode(problems: Iterable[NodeProblem]) -> list[dict[str, str]]:
     """Return as many problems as fit into a message to the peers, with passwords masked."""
     rows = [
-        {key: _shortened(_password.sub(r"\1\2***", text)) for key, text in one._asdict().items()}
-        for one in problems
+        {key: _shortened(mask(text)) for key, text in one._asdict().items()} for one in problems
     ]
     while len(rows) > 1 and len(json.dumps(rows)) > ENCODED_SIZE_MAX:
         rows.pop()

@@ -20,6 +20,7 @@ from watchdog.config.services.rules import is_on_shared_storage, start_order
 from watchdog.config.services.schema import AgentName, ServiceConfig
 from watchdog.guardian.hooks import hook_files
 from watchdog.guardian.resources import service_groups
+from watchdog.masking import is_secret
 from watchdog.plan.codec import encode
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import calls, metadata, pid_files, results, running
@@ -75,7 +76,7 @@ def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
         kind=agent.kind,
         target=agent.target,
         params=service.params,
-        secrets=tuple(filter(results.is_secret, service.params)),
+        secrets=tuple(filter(is_secret, service.params)),
         where=service.where or ("promoted" if _can_promote(meta) else "coordinator"),
         after=service.after,
         before_vip=service.before_vip,

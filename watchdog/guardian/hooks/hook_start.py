@@ -18,6 +18,7 @@ from watchdog.guardian.hooks.hook_group import HookGroup
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs import spawning, users
+from watchdog.masking import CREDENTIAL_MAX, mask
 from watchdog.plan.model import Plan
 from watchdog.timing.instant import MS
 
@@ -90,7 +91,7 @@ class HookOutput:
         self._rest += data
         *lines, self._rest = self._rest.split(b"\n")
         for text in lines[: self._lines_left]:
-            self._line(text[:LINE_MAX].decode(errors="replace"))
+            self._emit(text)
         self._lines_left -= len(lines)
         if self._lines_left <= 0:
             self._left, self._rest = 0, b""
@@ -104,8 +105,11 @@ class HookOutput:
 
     def _flush(self) -> None:
         if self._rest:
-            self._line(self._rest[:LINE_MAX].decode(errors="replace"))
+            self._emit(self._rest)
         self._rest = b""
+
+    def _emit(self, line: bytes) -> None:
+        self._line(mask(line[: LINE_MAX + CREDENTIAL_MAX].decode(errors="replace"))[:LINE_MAX])
 
     def _drain(self) -> None:
         nowhere = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)

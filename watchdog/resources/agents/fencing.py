@@ -9,10 +9,11 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
 
+from watchdog.masking import is_secret, secrets_in
 from watchdog.plan.services import FencePlan
 from watchdog.resources.agents import running
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
-from watchdog.resources.agents.results import AgentResult, describe_exit, is_secret
+from watchdog.resources.agents.results import AgentResult, describe_exit
 
 _is_plain: Final = re.compile(r"[a-z0-9:][a-z0-9_.:-]*").fullmatch
 """Validates the target, which peers supply: it must not inject an input line or an option."""
@@ -41,7 +42,7 @@ async def fence(
 
 
 def _secrets(argv: tuple[str, ...], params: dict[str, str]) -> Iterator[str]:
-    yield from (value for name, value in params.items() if is_secret(name))
+    yield from secrets_in(params)
     for word, following in pairwise((*argv, "")):
         option, _, value = word.partition("=")
         if option == "-p" or (option.startswith("-") and is_secret(option)):

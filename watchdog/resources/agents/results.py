@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Final, Literal, NamedTuple
 
 from lifecheck.probes import messages, styles
+from watchdog.masking import mask, secrets_in
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import Action
 
@@ -33,10 +34,6 @@ NO_OP_CODES: Final = {("start", 8), ("stop", 7), ("demote", 7), ("promote", 8)}
 """Exit codes with which OCF agents report that the action had nothing to do."""
 HARD_CODES: Final = range(2, 7)
 """OCF and LSB hard errors: bad arguments; not implemented, permitted, installed or configured."""
-HIDDEN: Final = "***"
-is_secret: Final = re.compile(r"pass|pwd|secret|token|credential|key$", re.IGNORECASE).search
-"""Matches the name of a parameter whose value must be masked."""
-_ASSIGNED_SECRET: Final = re.compile(r"(pass(?:word|wd)?|secret|token)=[^\s,]+", re.IGNORECASE)
 _REASONS: Final = (re.compile(r"ocf-exit-reason:(.+)"), re.compile(r"ERROR: (.+)"))
 
 
@@ -65,7 +62,7 @@ def result_of(service: ServicePlan, action: Action, exited: CallExit) -> AgentRe
     """Interpret an agent's exit code or, when a systemd unit is monitored, its ActiveState."""
     code, is_ocf = exited.code, service.kind == "ocf"
     meaning = styles.CODES["ocf"][code].meaning if is_ocf and 0 < code < 10 else ""
-    text = describe_exit(exited, (service.params[name] for name in service.secrets), meaning)
+    text = describe_exit(exited, secrets_of(service), meaning)
     state: State = "failed"
     if exited.error:
         return AgentResult(False, state, text, exited.took_ms)
@@ -88,15 +85,16 @@ def result_of(service: ServicePlan, action: Action, exited: CallExit) -> AgentRe
     return AgentResult(state in {"running", "promoted"}, state, text, exited.took_ms, is_hard)
 
 
+def secrets_of(service: ServicePlan) -> list[str]:
+    """Return the texts that must be masked in a service's output."""
+    return [*(service.params[name] for name in service.secrets), *secrets_in(service.params)]
+
+
 def describe_exit(exited: CallExit, secrets: Iterable[str], meaning: str = "") -> str:
     """Return one line with the call's exit status and the most informative line of its output."""
-    output = exited.output
-    parts = {line.strip() for secret in secrets for line in secret.splitlines()} - {""}
-    for part in sorted(parts, key=len, reverse=True):
-        output = output.replace(part, HIDDEN)
+    output = mask(exited.output, secrets)
     reasons = next(filter(None, (pattern.findall(output) for pattern in _REASONS)), None)
-    line = reasons[-1] if reasons else messages.last_line(output)
-    detail = _ASSIGNED_SECRET.sub(rf"\1={HIDDEN}", line)
+    detail = reasons[-1] if reasons else messages.last_line(output)
     end = exited.error or styles.interpret("exit", exited.code, "").detail
     end = f"{end} ({meaning})" if meaning else end
     return messages.clean(f"{end}: {detail}" if detail else end)
