@@ -125,6 +125,11 @@ class Story:
         for machine in self.world.machines.values():
             machine.plan = replace(machine.plan, has_vip=True)
 
+    def do_workloads(self) -> None:
+        """`workloads`: a coordinator has services to stop. `worked` reports that they have."""
+        for machine in self.world.machines.values():
+            machine.plan = replace(machine.plan, has_workloads=True)
+
     def do_edit(self, name: str, *members: str) -> None:
         """`edit a a b c d`: change the members in the file of one machine, for its next start."""
         known = {m.name: m for m in self._members}
@@ -191,6 +196,10 @@ class Story:
         machine = self.machine(name)
         if machine.guardian is not None:
             machine.to_guardian(act.StopRequested())
+
+    def do_stop_for_restart(self, name: str) -> None:
+        """`stop-for-restart a`: the first half of `systemctl restart`."""
+        self.machine(name).to_guardian(act.StopRequested(is_restart=True))
 
     def do_wipe(self, name: str) -> None:
         """`wipe b`: replace its disk with an empty one."""

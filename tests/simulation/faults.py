@@ -8,7 +8,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Final
 
-from tests.simulation import cuts, members, operator_faults
+from tests.simulation import cluster_stop, cuts, members, operator_faults
 from tests.simulation.machine import Machine
 from tests.simulation.mix import KINDS
 from tests.simulation.victims import (
@@ -379,5 +379,6 @@ _ALL: Final[tuple[Fault, ...]] = (
     operator_faults.keeper_gone,
     switchover_in_trouble,
     members.change_ordered,
+    cluster_stop.stop_all,
 )
 FAULTS: Final[dict[str, Fault]] = dict(zip(KINDS, _ALL, strict=True))

@@ -14,6 +14,7 @@ from watchdog.core.settings import Timing
 from watchdog.timing.instant import MS, SECOND
 
 MEMBERS: Final = "members changed"
+STOP_ALL: Final = "stop of all nodes"
 KINDS: Final = (
     "node crash",
     "guardian crash",
@@ -76,6 +77,7 @@ KINDS: Final = (
     "keeper gone",
     "switchover in trouble",
     MEMBERS,
+    STOP_ALL,
 )
 
 HEAVY: Final = (
@@ -183,7 +185,8 @@ def draw(seed: int, *, profile: str | None = None, topology: str | None = None) 
     place, _ = _weighted(rng, TOPOLOGIES)
     if profile is not None:
         drawn, hook = profile.removesuffix("-H"), profile.endswith("-H") or profile == "watchdog"
-    kinds = tuple(k for k in KINDS if k != MEMBERS and rng.random() < (0.3 if k in HEAVY else 0.5))
+    ordinary = (k for k in KINDS if k not in (MEMBERS, STOP_ALL))
+    kinds = tuple(k for k in ordinary if rng.random() < (0.3 if k in HEAVY else 0.5))
     mix = Mix(
         seed=seed,
         profile=drawn,
@@ -209,6 +212,8 @@ def draw(seed: int, *, profile: str | None = None, topology: str | None = None) 
     if not mix.spare and Random(f"members/{seed}").random() < 0.3:
         # Six times as often as other faults: most orders are refused while the cluster is broken.
         mix = replace(mix, kinds=(*mix.kinds, *[MEMBERS] * 6))
+    if Random(f"stop/{seed}").random() < 0.3:
+        mix = replace(mix, kinds=(*mix.kinds, STOP_ALL))
     pace = mix.timing.promise_ns
     density = rng.choice((1.5, 2.5, 4.0))
     return replace(

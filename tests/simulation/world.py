@@ -11,7 +11,13 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
-from tests.simulation import checkers, memory_checkers, planned_checkers, promise_checkers
+from tests.simulation import (
+    checkers,
+    cluster_stop,
+    memory_checkers,
+    planned_checkers,
+    promise_checkers,
+)
 from tests.simulation.context import CheckerHooks, SimulationContext, Violation
 from tests.simulation.faults import FAULTS
 from tests.simulation.files import NAMES, ConfigFile, digest_of, grown, members_of
@@ -19,7 +25,7 @@ from tests.simulation.heap import Heap
 from tests.simulation.machine import Machine
 from tests.simulation.member_checkers import QuorumsIntersect
 from tests.simulation.members import RecoveryOperator
-from tests.simulation.mix import Mix
+from tests.simulation.mix import STOP_ALL, Mix
 from tests.simulation.network import REDIAL_MAX_NS, Network
 from tests.simulation.operator_faults import WORK_MAX_MS
 from tests.simulation.slow_disks import START_SYNCS, SYNC_MAX_NS, slow_down
@@ -179,6 +185,18 @@ class World:
                 self._sync_ns = SYNC_MAX_NS
                 slow_down(self.voters, self.rng, SYNC_MAX_NS)
             self.expect_progress()
+        if STOP_ALL in self.mix.kinds and self.mix.has_keeper and not self.mix.room:
+            self.stop_and_start()
+
+    def stop_and_start(self) -> None:
+        """Stop all daemons, which must kill no workload, and start them again."""
+        cluster_stop.expect_clean_stop(self, self.rng)
+        self._expect_stopped_cleanly()
+        self.heal()
+        self.expect_progress()
+
+    def _expect_stopped_cleanly(self) -> None:
+        """Check what the stop of all daemons has left. The generic workload leaves nothing."""
 
     def advance(self, duration: int) -> None:
         """Let time pass."""

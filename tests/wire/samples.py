@@ -170,6 +170,9 @@ GROWN: Final[dict[str, Message]] = {
     "Hello-findings": replace(
         cast("Hello", FULL[0]), findings=(("disk_slow", "250 ms"),), unreachable=("gamma",)
     ),
+    "Hello-stopping": replace(
+        cast("Hello", FULL[0]), stop_ms=75_000, stopping=True, restarting=True, may_exit=("gamma",)
+    ),
     "Hello-left-out": replace(cast("Hello", FULL[0]), left_out=("beta", "gamma")),
     "Hello-foreign": replace(cast("Hello", FULL[0]), foreign=(bytes(range(22)), bytes(22))),
     "Hello-hook-runs": replace(cast("Hello", FULL[0]), hook_runs=True),

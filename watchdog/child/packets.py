@@ -29,6 +29,11 @@ STORE_EPOCH: Final = 1 << 63
 """A flag in the request ID of CheckReady. The other bits are the epoch in which this node expects
 to add the VIPs, or 0 for none. The guardian writes it to disk and then replies. An older guardian
 treats the request as an ordinary check."""
+STILL_VOTING: Final = 1 << 62
+"""The request ID of a CheckReady with which a stopping voter asks for more time, because the
+coordinator may need its vote. An older guardian treats the request as an ordinary check."""
+RESTARTING: Final = STILL_VOTING + 1
+"""The request ID in the guardian's reply to that request, which it sends only during a restart."""
 _INC_SIZE: Final = 16
 
 

@@ -7,6 +7,7 @@ from watchdog.core.effect_buffer import EffectBuffer
 from watchdog.core.effects import Exit, HardState
 from watchdog.core.election.bootstrap import Bootstrap
 from watchdog.core.election.candidacy import Candidacy
+from watchdog.core.election.departures import PROMOTION_WAIT_NS, OwnDeparture, PeerDepartures
 from watchdog.core.election.guardian_state import GuardianState
 from watchdog.core.election.handover import Handover, TransferOffer
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
@@ -50,6 +51,8 @@ class NodeComponents:
         """The last epoch whose leader stopped its workloads cleanly for this node; 0 if none."""
         self.last_end: tuple[str, Reason] | None = None
         """The last leader that is known to have lost leadership, and the reason."""
+        self._promotion_until_ns: int | None = None
+        """The BOOTTIME until which a leader that must step down may finish its promotion."""
         self._settings = settings
         self._loaded = loaded
         self._rng = rng
@@ -85,6 +88,8 @@ class NodeComponents:
         self.handover = Handover(self.ctx, self.eligibility)
         self.preparation = HandoverPreparation(self.ctx)
         self.resources = ResourceManagers(self.ctx)
+        self.departure = OwnDeparture(self.ctx)
+        self.departures = PeerDepartures(self.ctx)
 
     # --- transitions
 
@@ -92,7 +97,7 @@ class NodeComponents:
         """Become leader after winning the election, and send the first heartbeat at once."""
         ballot = self.candidacy.ballot
         assert ballot is not None, "won without a ballot"
-        self.candidacy.ballot = None
+        self.candidacy.ballot = self._promotion_until_ns = None
         self.leadership = Leadership(self.ctx, self.eligibility, self.probe, ballot, now)
         self.out.log("elected", term=ballot.term, votes=",".join(sorted(ballot.votes)))
         self.leadership.beacon(now)
@@ -129,6 +134,20 @@ class NodeComponents:
             reason, successor, now, is_asked=is_asked, must=must, is_pausable=is_pausable
         ):
             self.resign(reason, now, successor)
+
+    def leave_for_stop(self, reason: Reason, now: Instant) -> None:
+        """Step down because this daemon, or one that the quorum needs, is stopping.
+
+        A promotion in progress may finish first: resigning now would kill that server.
+        """
+        leadership = self.active
+        if leadership is None:
+            return
+        if self.resources.is_promoting(leadership):
+            self._promotion_until_ns = self._promotion_until_ns or now.boot_ns + PROMOTION_WAIT_NS
+            if now.boot_ns < self._promotion_until_ns:
+                return  # the next heartbeat brings the next step
+        self.leave(reason, now, must=True)
 
     def resign(
         self,

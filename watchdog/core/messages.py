@@ -121,6 +121,14 @@ class Hello:
     """The code and text of each failover problem of the sender; None before version 0.3.0."""
     unreachable: tuple[str, ...] = ()
     """The members that the sender does not hear. Valid only if it reports its failover problems."""
+    stop_ms: int = 0
+    """How long the sender's workloads may take to stop. If not 0, its voters ask before exiting."""
+    stopping: bool = False
+    """The sender's daemon is stopping, and keeps voting until its coordinator lets it exit."""
+    restarting: bool = False
+    """With `stopping`: the daemon will be started again immediately."""
+    may_exit: tuple[str, ...] = ()
+    """The stopping voters that the sender, as coordinator, does not need."""
 
 
 @dataclass(frozen=True, slots=True)

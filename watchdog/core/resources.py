@@ -89,6 +89,15 @@ class ResourceManagers:
         is_pending = self._ctx.settings.consent_wait_ns and self._promoted < leadership.epoch
         return self._promote_by_ns if is_pending and self._fenced == leadership.epoch else None
 
+    def is_promoting(self, leadership: Leadership) -> bool:
+        """Return True if the local PostgreSQL server may be in the middle of its promotion."""
+        settings = self._ctx.settings
+        if not settings.consent_wait_ns:
+            return False
+        if leadership.phase is LeadershipPhase.ESCALATED and settings.has_two_managers:
+            return self._promoted < leadership.epoch == self._fenced
+        return leadership.phase is LeadershipPhase.ESCALATING
+
     def is_ready(self, leadership: Leadership) -> bool:
         """Return True if the escalation hook has succeeded and the services have started."""
         has_started = (

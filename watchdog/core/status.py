@@ -140,6 +140,7 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
             for name, peer in peers.items()
             if peer.hello is not None and peer.hello.commands is not None
         ),
+        stopping=tuple(n for n, peer in roster.peers.items() if peer.hello and peer.hello.stopping),
         inherited=parts.inherited,
         sync_ms=parts.store.slow_write_ns // MS,
         paused=parts.maintenance.is_paused,

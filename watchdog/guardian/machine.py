@@ -7,8 +7,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, assert_never
 
 from watchdog.child.packets import (
+    STILL_VOTING,
     AbortConnections,
     ArmExitRelease,
+    CheckReady,
     NodeUp,
     PacketError,
     TickleConnections,
@@ -442,6 +444,8 @@ class Machine:
         self._warn_if("scheduling", self._node.apply_class())  # its start-up is complete
         if isinstance(packet, NodeUp):  # every version sends it once the control socket listens
             self._prepared.supervisor.send("READY=1")
+        if isinstance(packet, CheckReady) and packet.rid == STILL_VOTING:
+            self._prepared.supervisor.stopping(2 * policy_of(self._plan).stop_timeout_ns)
         if isinstance(packet, ArmExitRelease):
             self._admin.peers = packet.addresses
         if isinstance(packet, ArmExitRelease) and self._prepared.sentinel:

@@ -112,7 +112,9 @@ class Guardian:
 
     def _on_signal(self) -> None:
         numbers = os.read(self._signals, 256)
-        self._inputs.extend(act.StopRequested() for number in numbers if number in STOPS)
+        # The unit sets RestartKillSignal=SIGINT, which older versions also treat as a stop.
+        is_restart = signal.SIGINT in numbers and "NOTIFY_SOCKET" in os.environ
+        self._inputs.extend(act.StopRequested(is_restart) for number in numbers if number in STOPS)
         if signal.SIGCHLD in numbers:
             self.machine.reap()
         if signal.SIGHUP in numbers:

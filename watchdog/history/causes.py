@@ -104,6 +104,11 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
         "the daemon of {former} was stopped",
         "who stopped it: an upgrade, a shutdown, `journalctl -u quorumdog` on {former}",
     ),
+    ReasonCode.VOTER_STOPPED: ResignationReason(
+        ("prepares",),
+        "so many daemons were stopped that {former} had no quorum left, and it stepped down",
+        "`event=stop_requested` in the logs of the other nodes",
+    ),
     ReasonCode.NETWORK_LOST: ResignationReason(
         ("network_lost",),
         "{former} lost its network",
@@ -666,7 +671,7 @@ def _away(context: _MoveContext, cause: _Cause) -> tuple[int | None, str]:
 _CUT_OFF: Final = (ReasonCode.LEASE_LOST, ReasonCode.NETWORK_LOST)
 _PLANNED: Final = (
     *(ReasonCode.SWITCHOVER, ReasonCode.SCHEDULED_SWITCHOVER),
-    *(ReasonCode.DRAINED, ReasonCode.STOP, ReasonCode.FAILBACK),
+    *(ReasonCode.DRAINED, ReasonCode.STOP, ReasonCode.VOTER_STOPPED, ReasonCode.FAILBACK),
 )
 
 

@@ -82,6 +82,8 @@ class ClusterView(NamedTuple):
     stores: tuple[tuple[str, bool], ...] = ()
     """Only for the manager of services: each peer that stores `quorumdog service` commands, and
     whether it has all of them."""
+    stopping: tuple[str, ...] = ()
+    """The peers whose daemons are stopping. They still vote, but will not take over."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

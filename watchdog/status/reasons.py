@@ -55,6 +55,7 @@ class ReasonCode(StrEnum):
     SWITCHOVER = "switchover"
     SCHEDULED_SWITCHOVER = "scheduled_switchover"
     FAILBACK = "failback"
+    VOTER_STOPPED = "voter_stopped"
     PRIORITY_LOWERED = "priority_lowered"
     CALLED_DEAD = "called_dead"
     LEASE_LOST = "lease_lost"

@@ -112,6 +112,10 @@ LAYOUTS: Final = (
         runner_note=added(many(PIECE)),
         findings=added(maybe(many(pair(NAME, TEXT)))),
         unreachable=added(many(NAME)),
+        stop_ms=added(U64),
+        stopping=added(FLAG),
+        restarting=added(FLAG),
+        may_exit=added(many(NAME)),
     ),
     _layout(
         2,

@@ -5,7 +5,7 @@ from random import Random
 from typing import Final
 
 from tests.simulation.files import NAMES
-from tests.simulation.mix import Mix, draw
+from tests.simulation.mix import STOP_ALL, Mix, draw
 from tests.simulation.postgresql.faults import HOUR_NS, POSTGRES_FAULTS
 from watchdog.timing.instant import SECOND
 
@@ -74,6 +74,7 @@ def draw_cluster(
     mix = draw(seed, profile=profile or drawn[0], topology=topology or drawn[1])
     kinds = [kind for kind in GENERAL_KINDS if rng.random() < 0.2]
     kinds += [kind for kind in (*POSTGRES_FAULTS, *SWITCHOVERS) if rng.random() < 0.5]
+    kinds += [STOP_ALL] if STOP_ALL in mix.kinds else []
     mix = replace(
         mix,
         kinds=tuple(kinds) or ("power loss",),

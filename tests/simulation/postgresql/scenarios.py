@@ -283,3 +283,25 @@ def commits_await_the_replay_of_a_delayed_standby(world, alpha, beta, _):
     for _ in range(10):
         world.advance(SECOND)
         world.expect_commits(SECOND)
+
+
+@scenario()
+def all_daemons_are_stopped(world, *_):
+    """In any order. No server is killed, and the cluster comes back without an operator."""
+    world.stop_and_start()
+
+
+@scenario(topology="2w")
+def all_daemons_of_a_pair_and_its_witness_are_stopped(world, *_):
+    world.stop_and_start()
+
+
+@scenario()
+def a_node_is_stopped_while_it_promotes(world, alpha, beta, _):
+    """The promotion completes, so that the server can be shut down instead of being killed."""
+    alpha.machine.stop_service()
+    _await_promotion_request(world, beta)
+    beta.machine.stop_service()
+    world.wait_until(EXPECTATION, lambda: beta.machine.guardian is None)
+    if beta.data.cluster_state != "shut down":
+        raise Violation(EXPECTATION, f"beta was killed: {beta.describe()}")

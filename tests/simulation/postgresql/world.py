@@ -5,6 +5,7 @@ from contextlib import closing, contextmanager
 from dataclasses import replace
 from typing import Final
 
+from tests.simulation.cluster_stop import CLEAN_STOP
 from tests.simulation.context import Violation
 from tests.simulation.faults import FAULTS
 from tests.simulation.mix import Mix
@@ -69,6 +70,12 @@ class PostgresWorld(World):
             self.expect_replication()
             super().run()
             self.expect_full_recovery()
+
+    def _expect_stopped_cleanly(self) -> None:
+        for server in self.servers:
+            is_killed = server.instance is None and "shut down" not in server.data.cluster_state
+            if is_killed or server.accepts_writes:
+                raise Violation(CLEAN_STOP, f"{server.name}: {server.describe()}")
 
     def close(self) -> None:
         """Unwind the keepers' coroutines."""

@@ -9,6 +9,7 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from watchdog.core.components import NodeComponents
+from watchdog.core.election.departures import stop_limit_ms
 from watchdog.core.health.findings import Findings, own_findings
 from watchdog.core.maintenance import split_for_0_2
 from watchdog.core.members.membership import Membership
@@ -52,6 +53,9 @@ class Announced(NamedTuple):
     membership: Membership | None
     findings: Findings | None
     unreachable: tuple[str, ...]
+    stopping: bool
+    restarting: bool
+    may_exit: tuple[str, ...]
 
 
 Facts = tuple[object, ...]
@@ -100,6 +104,9 @@ class HelloSender:
             None if parts.store.old_members else parts.roster.membership,
             findings,
             () if findings is None else parts.roster.unreachable(now),
+            parts.departure.awaited is not None,
+            parts.departure.is_restart,
+            parts.departures.may_exit,
         )
 
     def hello(self, now: Instant) -> Hello:
@@ -160,6 +167,10 @@ class HelloSender:
             membership=membership if membership and membership.is_stored else None,
             findings=announced.findings,
             unreachable=announced.unreachable[:UNREACHABLE_SENT_MAX],
+            stop_ms=stop_limit_ms(ctx),
+            stopping=announced.stopping,
+            restarting=announced.restarting,
+            may_exit=announced.may_exit[:UNREACHABLE_SENT_MAX],
         )
 
     def renew(self) -> None:

@@ -7,6 +7,7 @@ node steps down and lets its lease expire (docs/election.md, "The candidate and 
 from typing import Final, assert_never
 
 from watchdog.child.packets import (
+    RESTARTING,
     STORE_EPOCH,
     CheckReady,
     Escalated,
@@ -90,6 +91,8 @@ class GuardianHandler:
                 self._probe_finished(answer, now)
             case ReadyChecked(rid=rid) if rid == SELF_CHECK:
                 self._self_checked(answer)
+            case ReadyChecked(rid=rid) if rid == RESTARTING:
+                parts.departure.is_restart = True
             case ReadyChecked(rid=rid) if rid & STORE_EPOCH:
                 parts.handover.votes.guardian_replied(answer, now)
             case ReadyChecked():

@@ -447,10 +447,11 @@ class OperatorHandler:
         parts.candidacy.abandon(now)
         leadership = parts.active
         if leadership is None:
+            parts.departure.begin(now)
             return
-        best = parts.roster.best(now)
+        best = None if parts.resources.is_promoting(leadership) else parts.roster.best(now)
         if best is None or parts.handover.objection_to(best, leadership, now):
-            parts.leave(Reason.of(ReasonCode.STOP), now, must=True)
+            parts.leave_for_stop(Reason.of(ReasonCode.STOP), now)
         else:
             parts.handover.ask_ready(
                 TransferOffer(best, Reason.of(ReasonCode.STOP), is_named=False), leadership, now
@@ -471,7 +472,7 @@ class OperatorHandler:
         if leadership is None:
             return
         if parts.eligibility.is_stopping and parts.handover.offer is None:
-            parts.leave(Reason.of(ReasonCode.STOP), now, must=True)
+            parts.leave_for_stop(Reason.of(ReasonCode.STOP), now)
             return
         if leadership.phase is LeadershipPhase.ESCALATED and parts.preparation.plan is None:
             target = parts.handover.choose_failback(leadership, now)

@@ -176,6 +176,8 @@ class PeerHandler:
         parts.candidacy.yield_to(vote, now)
         if parts.leadership is not None or not voter.may_vote(vote, now):
             return
+        if parts.departure.awaited not in (None, vote.tenure):
+            return  # the winner would start its workloads, and then lose this vote
         parts.candidacy.abandon(now)
         self._ctx.store.vote(vote.term, peer)
         voter.give(vote.tenure, vote.round, now, vote.hard_ms)

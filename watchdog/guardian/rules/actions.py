@@ -239,6 +239,9 @@ class CacheTested(NamedTuple):
 class StopRequested(NamedTuple):
     """SIGTERM was received: shut down cleanly. A second one kills the node process."""
 
+    is_restart: bool = False
+    """The service manager will start the daemon again as soon as it has exited."""
+
 
 class PlanChangeRequested(NamedTuple):
     """A reload has new VIPs or hooks. `added` and `removed` describe the VIP changes as text."""

@@ -10,6 +10,8 @@ from typing import Final, assert_never
 
 from watchdog.child.packets import (
     CLAIMS_MAX,
+    RESTARTING,
+    STILL_VOTING,
     STORE_EPOCH,
     AbortConnections,
     ArmExitRelease,
@@ -82,6 +84,8 @@ class Deadline:
 
     @property
     def status_text(self) -> str:
+        if self._supervisor.is_voting:
+            return "stopping: voting until the coordinator has stopped its services and PostgreSQL"
         return self.phase.value + (f": epoch {self.last_epoch}" if self.is_on else "")
 
     @property
@@ -207,7 +211,8 @@ class Deadline:
                 self._on_node_closed(why)
             case act.NodeExited(code):
                 self._on_node_exited(code)
-            case act.StopRequested():
+            case act.StopRequested(is_restart):
+                self._supervisor.is_restart = is_restart
                 self._on_stop()
             case act.PlanChangeRequested():
                 assert not self._transition, "two changes at once"
@@ -314,6 +319,10 @@ class Deadline:
                 self._claims.reannounce()
             case ProbeVip(rid, duration_ms):
                 self._on_probe(rid, duration_ms)
+            case CheckReady(rid) if rid == STILL_VOTING:
+                self._supervisor.on_still_voting(self._now)
+                if self._supervisor.is_restart:
+                    self._send(ReadyChecked(RESTARTING, ok=True, reason=""))
             case CheckReady(rid) if rid & STORE_EPOCH:
                 self._claims.expect(rid ^ STORE_EPOCH)
                 self._epoch_rid = rid

@@ -21,6 +21,8 @@ RELEASES_MAX: Final = 4
 RESTART_MIN_NS: Final = 50 * MS
 RESTART_MAX_NS: Final = 5 * SECOND
 STEADY_NS: Final = 10 * SECOND
+VOTING_MAX_NS: Final = 3600 * SECOND
+"""How long a stopping node process can postpone its time limit by reporting that it still votes."""
 STOPPED: Final = act.ExitGuardian(0, "stopped as asked")
 EXIT_REFUSED: Final = 2
 """Exit code of a node process that rejects its configuration. It is not restarted."""
@@ -34,6 +36,8 @@ class NodeSupervisor:
         self.is_up = False
         """True once the process has sent its first packet, NodeUp."""
         self.is_ignored = False
+        self.is_restart = False
+        self._voting_until: Due | None = None
         self._is_killed = False
         self._policy = policy
         self._is_starting = False
@@ -52,6 +56,11 @@ class NodeSupervisor:
     @property
     def is_stopping(self) -> bool:
         return self._exit is not None
+
+    @property
+    def is_voting(self) -> bool:
+        """True if the node process is stopping, but keeps voting for the coordinator."""
+        return self.is_alive and self._voting_until is not None
 
     @property
     def dues(self) -> list[Due]:
@@ -113,6 +122,15 @@ class NodeSupervisor:
         self._start_at = None
         self._stop_by = Due(now, self._policy.stop_timeout_ns)
         self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
+
+    def on_still_voting(self, now: Instant) -> None:
+        """Restart the time limits of the shutdown. A node process that hangs is still killed."""
+        if self._stop_by is None:
+            return
+        self._voting_until = self._voting_until or Due(now, VOTING_MAX_NS)
+        if not self._voting_until.is_past(now):
+            self._stop_by = Due(now, self._policy.stop_timeout_ns)
+            self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
 
     def on_off(self, now: Instant, *, is_exit_release_allowed: bool) -> list[act.Action]:
         """Schedule the messages that give up dead node processes' leases, as the VIPs are gone.

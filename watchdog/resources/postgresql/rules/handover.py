@@ -113,8 +113,9 @@ class PrimaryHandover:
 
     @property
     def _may_answer(self) -> bool:
-        """True if another node with a server can be reached."""
-        return any(name in self._payloads for name in self._members)
+        """True if another node with a server can be reached, and is not stopping."""
+        stopping = self._cluster.stopping
+        return any(name in self._payloads and name not in stopping for name in self._members)
 
     def _is_last(self) -> bool:
         """Return True if every other node with a server is reachable and has failover off."""

@@ -1,7 +1,7 @@
 """The node process: its exit, its exit release, its restart, and a clean shutdown (G7)."""
 
 from tests.unit.watchdog.guardian.rig import BARE, HARD_MS, VIP_ONLY, WILL, Rig, names, only, policy
-from watchdog.child.packets import ArmExitRelease, NodeUp
+from watchdog.child.packets import RESTARTING, STILL_VOTING, ArmExitRelease, CheckReady, NodeUp
 from watchdog.guardian.rules import actions as act
 
 DE = act.HookKind.DE_ESCALATION
@@ -161,3 +161,20 @@ def test_a_stop_during_a_start_reaches_the_process() -> None:
     rig.feed(act.GuardianStarted())
     rig.feed(act.StopRequested())
     assert len(only(act.TerminateNode, rig.feed(act.NodeStarted()))) == 1
+
+
+def test_a_stopping_node_gets_more_time_only_while_it_reports_that_it_votes() -> None:
+    rig = Rig(policy(stop_timeout_ns=1_000_000_000, **BARE)).start()
+    rig.feed(act.StopRequested())
+    for _ in range(5):
+        assert rig.feed(act.FromNode(CheckReady(STILL_VOTING))) == []
+        assert only(act.KillNode, rig.wait(800)) == []
+    assert rig.deadline.status_text.startswith("stopping: voting until")
+    assert len(only(act.KillNode, rig.wait(300))) == 1
+
+
+def test_a_voting_node_learns_that_its_stop_is_a_restart() -> None:
+    rig = Rig(policy(**BARE)).start()
+    rig.feed(act.StopRequested(is_restart=True))
+    (reply,) = only(act.SendToNode, rig.feed(act.FromNode(CheckReady(STILL_VOTING))))
+    assert reply.packet.rid == RESTARTING
