@@ -150,6 +150,8 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.guardian.programs",
             "watchdog.guardian.resources",
             "watchdog.guardian.storage.ledger",
+            "watchdog.wire.maintenance.SIZE_MAX",  # the space in a state file
+            "ipc.requests.NOTE_MAX",  # the space for a payload
         ),
         ("cryptography",),
     ),
@@ -160,6 +162,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
 PURE = (
     "watchdog.masking",
     "watchdog.resources.agents.calls",
+    "watchdog.resources.agents.clones",
     "watchdog.resources.agents.metadata",
     "watchdog.resources.agents.status_text",
     "watchdog.status.services",

@@ -76,6 +76,11 @@ class ServicePlan:
         return self.kind, self.target, params, self.where, self.pid_file, self.unit
 
     @property
+    def is_notified(self) -> bool:
+        """True if the instances on all nodes are notified of each other's starts and stops."""
+        return self.notify_timeout_ms > 0 and self.where != "coordinator"
+
+    @property
     def beyond_kill(self) -> str:
         """What survives a kill of the service's processes, such as "a container"; "" if nothing."""
         name = self.target.rpartition("/")[2] if self.kind == "ocf" else ""
@@ -86,13 +91,15 @@ class ServicePlan:
         """Worst-case time to demote and stop the service, confirm both, and kill it if needed."""
         if self.where == "everywhere":
             return 0
-        demote_ms = self.demote_timeout_ms if self.where == "promoted" else 0
+        notify_ms = 3 * self.notify_timeout_ms  # pre-demote, post-demote and pre-stop
+        demote_ms = self.demote_timeout_ms + notify_ms if self.where == "promoted" else 0
         return demote_ms + self.stop_timeout_ms + 2 * self.monitors[0].timeout_ms + 10_000
 
     @property
     def start_ms(self) -> int:
         """Worst-case time to start the service and, if needed, promote it."""
-        return self.start_timeout_ms + (self.promote_timeout_ms if self.where == "promoted" else 0)
+        promote_ms = self.promote_timeout_ms + 2 * self.notify_timeout_ms
+        return self.start_timeout_ms + (promote_ms if self.where == "promoted" else 0)
 
 
 @dataclass(frozen=True, slots=True)

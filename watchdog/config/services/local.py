@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from watchdog.config.errors import OptionProblem, Path
 from watchdog.config.schema import Config, plain_values
+from watchdog.config.services.agent_needs import pacemaker_warnings
 from watchdog.config.services.rules import is_on_shared_storage, start_order
 from watchdog.config.services.schema import AgentName, ServiceConfig
 from watchdog.guardian.hooks import hook_files
@@ -36,10 +37,6 @@ NO_META_DATA: Final = AgentMetadata({}, {}, {})
 FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
 LIBRARY_PARAMETERS: Final = ("trace_ra", "trace_file")
 """Parameters of the OCF shell library, which no agent lists in its meta-data."""
-NEED_PACEMAKER: Final = frozenset(
-    {"db2", "galera", "mariadb", "mysql", "pgsql", "pgsqlms", "rabbitmq-server-ha"}
-)
-"""OCF agents whose promotion needs Pacemaker's node attributes to find the newest data."""
 
 
 def services_part(config: Config, node: str) -> list[dict[str, Any]]:
@@ -152,13 +149,11 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
                 "if this node is cut off or hangs, the next one does not wait for the agent's stop",
                 "set `fence` or `watchdog_device` in [cluster]",
             )
-        if plan.where == "promoted" and FilePath(plan.target).name in NEED_PACEMAKER:
-            yield OptionProblem(
-                path,
-                f"the replication of {plan.agent} needs Pacemaker",
-                "the agent compares attributes of all nodes, and here it sees only its own",
-                'set where = "coordinator" for one server on shared storage, or use [postgresql]',
-            )
+        meta = _describe(name, service.agent)
+        if plan.kind == "ocf" and isinstance(meta, AgentMetadata):
+            servers = [one for one in config.nodes if not _is_witness(config, one)]
+            source = pid_files.text_of(plan.target)
+            yield from pacemaker_warnings(plan, source, servers, can_promote=_can_promote(meta))
 
 
 def _is_witness(config: Config, node: str | None) -> bool:

@@ -3,33 +3,22 @@
 Actions never raise: every error becomes an `AgentResult`. Callers run one action at a time.
 """
 
-import contextlib
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import pid_files, running
 from watchdog.resources.agents.calls import Action, AgentContext, call_for, systemctl
+from watchdog.resources.agents.clones import CloneEvent
 from watchdog.resources.agents.results import AgentResult, result_of, unit_cgroup, unit_properties
 from watchdog.resources.agents.status_text import StatusText
+from watchdog.resources.agents.tool_files import provide_tools
 
-TOOLS_STUB: Final = Path(__file__).with_name("pacemaker_tools.sh")
-TOOLS: Final = (
-    "attrd_updater",
-    "cibadmin",
-    "crm_attribute",
-    "crm_master",
-    "crm_mon",
-    "crm_node",
-    "crm_resource",
-    "pacemakerd",
-)
 ABSENT_CODES: Final = (2, 5)
 """OCF_ERR_ARGS and OCF_ERR_INSTALLED. The service's files may be on a disk that only the
 coordinator mounts, so a probe treats these codes as "stopped", as Pacemaker does.
 """
-OCF_STATE: Final = Path("/run/resource-agents")
-"""OCF agents keep their files here, and expect the cluster manager to create it."""
 SYSTEMD: Final = Path("/run/systemd/system")
 """This directory exists if systemd is the service manager; see sd_booted(3)."""
 
@@ -49,6 +38,8 @@ class Agent:
     ) -> None:
         self.service = service
         self.context = context
+        self.states: Mapping[str, str] = {}
+        """The state of the service on each reachable node, for the agent's `notify_*` variables."""
         self._run = run
         self._text: StatusText | None = None
         self.unit = unit_of(service)
@@ -80,7 +71,10 @@ class Agent:
         """Notify the agent that the service was promoted on `node`. This may take a long time."""
         if not self.service.notify_timeout_ms:
             return AgentResult(True, "running", "the agent has no notify action")
-        return await self._act("notify", promoted_on=node)
+        return await self.notify(CloneEvent("post", "promote", node))
+
+    async def notify(self, event: CloneEvent) -> AgentResult:
+        return await self._act("notify", event=event)
 
     async def monitor(self, monitor: MonitorPlan | None = None) -> AgentResult:
         """Run the monitor action; without `monitor` settings, as a one-time OCF probe."""
@@ -96,15 +90,17 @@ class Agent:
         return ServiceProcesses(pid, unit_cgroup(properties))
 
     async def _act(
-        self, action: Action, monitor: MonitorPlan | None = None, promoted_on: str = ""
+        self, action: Action, monitor: MonitorPlan | None = None, event: CloneEvent | None = None
     ) -> AgentResult:
         if self.service.kind == "ocf":
             try:
-                _provide_tools(Path(self.context.directory))
+                provide_tools(Path(self.context.directory))
             except OSError as error:
                 why = f"cannot create {error.filename}: {error.strerror}"
                 return AgentResult(False, "failed", why)
-        exited = await self._run(call_for(self.service, self.context, action, monitor, promoted_on))
+        exited = await self._run(
+            call_for(self.service, self.context, action, monitor, event, self.states)
+        )
         result = result_of(self.service, action, exited)
         if action != "monitor":
             return result
@@ -129,16 +125,3 @@ def unit_of(service: ServicePlan) -> str:
     script = pid_files.text_of(service.target)
     is_delegated = SYSTEMD.is_dir() and ("init-functions" in script or "init-d-script" in script)
     return Path(service.target).name.removesuffix(".sh") + ".service" if is_delegated else ""
-
-
-def _provide_tools(directory: Path) -> None:
-    """Create symlinks, named like the Pacemaker tools that agents call, to quorumdog's stub."""
-    with contextlib.suppress(OSError):  # only root can create it, and few agents need it
-        OCF_STATE.mkdir()
-        OCF_STATE.chmod(0o1755)
-    for name in ("tools", "attributes"):
-        (directory / name).mkdir(parents=True, exist_ok=True)
-    for link in (directory / "tools" / name for name in TOOLS):
-        if not link.exists():
-            link.unlink(missing_ok=True)
-            link.symlink_to(TOOLS_STUB)

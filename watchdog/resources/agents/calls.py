@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
 from watchdog.plan.services import MonitorPlan, ServicePlan
+from watchdog.resources.agents import clones
+from watchdog.resources.agents.clones import CloneEvent
 
 Action = Literal["start", "stop", "monitor", "promote", "demote", "notify"]
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -45,12 +47,13 @@ def call_for(
     context: AgentContext,
     action: Action,
     monitor: MonitorPlan | None = None,
-    promoted_on: str = "",
+    event: CloneEvent | None = None,
+    states: Mapping[str, str] | None = None,
 ) -> AgentCall:
     """Return the command line, environment and timeout for one action of a service's agent.
 
     A `monitor` action without `monitor` settings is a one-time check, which OCF calls a probe. For
-    `notify`, `promoted_on` is the node on which the service was promoted.
+    `notify`, `event` is its subject. `states` has the state of the service on each reachable node.
     """
     timeout_ms = {
         "start": service.start_timeout_ms,
@@ -66,11 +69,14 @@ def call_for(
     word = "status" if action == "monitor" and service.kind != "ocf" else action
     if service.kind == "ocf":
         meta: dict[str, object] = {"name": action, "timeout": timeout_ms, "on_node": context.node}
-        meta |= {"interval": monitor.every_ms if monitor else 0, **_roles(service, context)}
-        if action == "notify":
-            meta |= _promotion(context, promoted_on)
-            env["QUORUMDOG_PROMOTED_NODE"] = promoted_on
-            env["QUORUMDOG_PROMOTED_ADDRESS"] = context.addresses.get(promoted_on, promoted_on)
+        meta |= {"interval": monitor.every_ms if monitor else 0}
+        meta |= clones.clone_attributes(service, context.node, context.addresses)
+        if service.is_notified and action != "monitor":
+            event = event or CloneEvent("", action, context.node)
+            meta |= clones.notify_attributes(service, event, context.addresses, states or {})
+        if event and event[:2] == ("post", "promote"):
+            env["QUORUMDOG_PROMOTED_NODE"] = event.node
+            env["QUORUMDOG_PROMOTED_ADDRESS"] = context.addresses.get(event.node, event.node)
         if action == "monitor":
             env["OCF_CHECK_LEVEL"] = str(monitor.level if monitor else 0)
         env |= _ocf(service.name, service.target) | _tools(context)
@@ -111,30 +117,5 @@ def _tools(context: AgentContext) -> dict[str, str]:
     return {
         "HA_SBIN_DIR": f"{context.directory}/tools",
         "PATH": f"{context.directory}/tools:{PATH}",
-        "QUORUMDOG_ATTRIBUTES": f"{context.directory}/attributes",
-    }
-
-
-def _roles(service: ServicePlan, context: AgentContext) -> dict[str, object]:
-    """Return the OCF meta attributes of a promotable clone, under their old and new names."""
-    if service.where != "promoted":
-        return {}
-    ones = "clone_node_max", "master_max", "master_node_max", "promoted_max", "promoted_node_max"
-    return {
-        **dict.fromkeys(ones, 1),
-        "clone": sum(name < context.node for name in context.addresses),
-        "clone_max": len(context.addresses),
-        "globally_unique": "false",
-        "promotable": "true",
-        "notify": "true" if service.notify_timeout_ms else "false",
-    }
-
-
-def _promotion(context: AgentContext, node: str) -> dict[str, object]:
-    others = " ".join(name for name in context.addresses if name != node)
-    return {
-        "notify_type": "post",
-        "notify_operation": "promote",
-        **{f"notify_{role}_uname": node for role in ("promote", "promoted", "master")},
-        **{f"notify_{role}_uname": others for role in ("unpromoted", "slave")},
+        "QUORUMDOG_TOOL_FILES": context.directory,
     }

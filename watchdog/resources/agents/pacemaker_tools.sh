@@ -1,79 +1,238 @@
 #!/bin/sh
 # Stands in for the tools of Pacemaker that OCF agents call; the name of the link says for which.
-# Attributes and promotion scores are stored on this node only, and do not choose the coordinator.
-# The promoted node is known during `notify`. At other times an agent must not wait for one.
-set -eu
+# It exchanges files with the service runner; tool_files.py describes them. The limits for names
+# and values are those of services/rules/attributes.py.
+set -euf
+export LC_ALL=C
 
 tool=${0##*/}
-promoted=${QUORUMDOG_PROMOTED_NODE:-}
+directory=$QUORUMDOG_TOOL_FILES
+me=$QUORUMDOG_NODE
 
-attribute() {
-    name=master-$OCF_RESOURCE_INSTANCE node=$QUORUMDOG_NODE verb=get value='' quiet='' group=''
-    unset default
-    while [ $# -gt 0 ]; do
-        option=$1
-        shift
-        case $option in --*=*)
-            set -- "${option#*=}" "$@"
-            option=${option%%=*}
-            ;;
-        esac
-        case $tool:$option in
-        attrd_updater:-Q | attrd_updater:-q) ;;
-        attrd_updater:-d) shift ;;
-        attrd_updater:-[UB] | *:-v | *:--update | *:--attr-value) verb=put value=$1 && shift ;;
-        *:-n | *:--name | *:--attr-name) name=$1 && shift ;;
-        *:-[NU] | *:--node) node=$1 && shift ;;
-        *:-s | *:--set-name) group=$1 && shift ;;
-        *:-d | *:--default) default=$1 && shift ;;
-        *:-D | *:--delete | *:--delete-attr) verb=delete ;;
-        *:-[qQ] | *:--quiet) quiet=yes ;;
-        esac
-    done
-    file=$QUORUMDOG_ATTRIBUTES/$node:$name
-    case $verb in
-    put) printf '%s\n' "$value" >"$file" ;;
-    delete) rm -f "$file" ;;
-    get)
-        if [ "$group" = redis_replication ]; then
-            value=${QUORUMDOG_PROMOTED_ADDRESS:-} # names of nodes need not be host names
-        elif [ -e "$file" ]; then
-            value=$(cat "$file")
-        elif [ -n "${default+given}" ]; then
-            value=$default
-        else
-            exit 105 # Pacemaker's "no such object"
+fail() {
+    echo "ERROR: $tool: $2" >&2
+    exit "$1"
+}
+
+unsupported() {
+    echo "ERROR: the agent needs Pacemaker for this command: $tool $*" >&2
+    exit 3
+}
+
+# `quorumdog service test` has no runner, and so no view of the cluster.
+cluster="node $me 1 true"
+[ ! -e "$directory/cluster" ] || cluster=$(cat "$directory/cluster")
+
+# each KIND FUNCTION: call FUNCTION with the fields of each row of that kind.
+each() {
+    while read -r kind fields; do
+        # shellcheck disable=SC2086 # the fields are separate arguments
+        [ "$kind" != "$1" ] || "$2" $fields
+    done <<END
+$cluster
+END
+}
+
+# lookup KIND KEY: set `first`, `second` and `third` to the other fields of that row.
+lookup() {
+    while read -r kind key first second third; do
+        [ "$kind $key" != "$1 $2" ] || return 0
+    done <<END
+$cluster
+END
+    return 1
+}
+
+# load NODE: set `found` to the value of the attribute; "" if it has none.
+load() {
+    found=''
+    for place in pending attributes; do
+        if { IFS= read -r found <"$directory/$place/$lifetime:$1:$name"; } 2>/dev/null; then
+            return
         fi
-        if [ -n "$quiet" ]; then
-            printf '%s\n' "$value"
-        elif [ "$tool" = attrd_updater ]; then
-            printf 'name="%s" host="%s" value="%s"\n' "$name" "$node" "$value"
-        else
-            printf 'scope=status  name=%s value=%s\n' "$name" "$value"
+    done
+}
+
+store() {
+    case $value in *[!A-Za-z0-9\ _.,:/@+=\|\(\)%#~^-]*)
+        fail 65 "the value of $name may only contain letters, digits, spaces and _.,:/@+=|()%#~^-"
+        ;;
+    esac
+    [ ${#value} -le 256 ] || fail 65 "the value of $name is longer than 256 characters"
+    load "$node"
+    growth=$((${#value} - ${#found}))
+    [ -n "$found" ] || growth=$((growth + ${#node} + ${#name} + 48))
+    if [ -n "$value" ] && lookup room "$lifetime" && [ "$growth" -gt "$first" ]; then
+        fail 1 "no space is left for $name; delete other attributes with the lifetime $lifetime"
+    fi
+    printf '%s\n' "$value" >"$directory/new.$$"
+    mv -f "$directory/new.$$" "$directory/pending/$lifetime:$node:$name"
+}
+
+# Names of nodes need not be host names, so the agents of databases get addresses to connect to.
+use_addresses() {
+    case $name in
+    *_mysql_master_IP) [ -n "$found" ] || ! lookup node "$node" || found=$third ;;
+    *_REPL_INFO)
+        [ "$group" = redis_replication ] || return 0
+        found=${QUORUMDOG_PROMOTED_NODE:-$found} # a coordinator of 0.2.0 shares no attributes
+        if [ "$found" != "$me" ] && [ -z "${OCF_RESKEY_tunnel_port_map:-}" ]; then
+            ! lookup node "$found" || found=$third
+            found=${QUORUMDOG_PROMOTED_ADDRESS:-$found}
         fi
         ;;
     esac
 }
 
-case "$tool $*" in
-crm_attribute* | crm_master* | attrd_updater*) attribute "$@" ;;
-"crm_node -n" | "crm_node --name") echo "$QUORUMDOG_NODE" ;;
-pacemakerd*) echo "Pacemaker 2.1.5" ;; # without a version, agents do not ask crm_node
-"cibadmin -Q") echo "<cib/>" ;;
-crm_mon*)
-    echo "<resources>"
-    if [ -n "$promoted" ]; then
-        echo "<resource id=\"$OCF_RESOURCE_INSTANCE\" role=\"Promoted\" active=\"true\"" \
-            'orphaned="false" failed="false">'
-        echo "<node name=\"$promoted\"/></resource>"
+print_attrd_value() {
+    load "$1"
+    [ -z "$found" ] || printf 'name="%s" host="%s" value="%s"\n' "$name" "$1" "$found"
+}
+
+query() {
+    if [ -n "$all" ]; then
+        each node print_attrd_value
+        return
     fi
-    echo "</resources>"
+    load "$node"
+    use_addresses
+    [ -n "$found${default+given}" ] || exit 105 # Pacemaker's "no such object"
+    if [ "$tool" = attrd_updater ]; then
+        print_attrd_value "$node"
+    elif [ -n "$quiet" ]; then
+        printf '%s\n' "${found:-$default}"
+    else
+        printf 'scope=%s  name=%s value=%s\n' "$scope" "$name" "${found:-$default}"
+    fi
+}
+
+attribute() {
+    name='' node='' scope='' verb=query value='' quiet='' group='' all='' prefix='' scored=''
+    unset default
+    [ "$tool" != crm_master ] || scored=$OCF_RESOURCE_INSTANCE
+    while [ $# -gt 0 ]; do
+        option=$1
+        shift
+        case $option in
+        --*=*) set -- "${option#*=}" "$@" && option=${option%%=*} ;;
+        -[BdlnNrsStUv]?*) set -- "${option#??}" "$@" && option=${option%"${option#??}"} ;;
+        -[DGqQ]?*) set -- "-${option#??}" "$@" && option=${option%"${option#??}"} ;;
+        esac
+        case $tool:$option in
+        *:-[BdlnNrsStUv] | *:--node | *:--*name | *:--update | *:--update-both | *:--attr-value | \
+            *:--lifetime | *:--type | *:--default | *:--delay | *:--set | *:--section | *:--resource)
+            [ $# -gt 0 ] || fail 64 "$option needs a value"
+            argument=$1
+            shift
+            ;;
+        esac
+        case $tool:$option in
+        attrd_updater:-[QqpdlsS] | attrd_updater:--private | attrd_updater:--delay) ;;
+        attrd_updater:--lifetime | attrd_updater:--set | attrd_updater:--section) ;;
+        attrd_updater:-[YR] | attrd_updater:--update-delay | attrd_updater:--refresh) exit 0 ;;
+        attrd_updater:-A | attrd_updater:--all) all=yes ;;
+        attrd_updater:-[UB] | *:-v | *:--update* | *:--attr-value) verb=store value=$argument ;;
+        *:-D | *:--delete | *:--delete-attr) verb=store value='' ;;
+        *:-G | *:--query | *:--get-value | *:-V | *:--verbose) ;;
+        *:-n | *:--name | *:--attr-name) name=$argument ;;
+        *:-[NU] | *:--node | *:--uname) node=$argument ;;
+        *:-[lt] | *:--lifetime | *:--type) scope=$argument ;;
+        *:-s | *:--set-name) group=$argument ;;
+        *:-d | *:--default) default=$argument ;;
+        *:-[qQ] | *:--quiet) quiet=yes ;;
+        *:-z | *:--utilization) prefix=utilization. scope=nodes ;;
+        *:-r | *:--resource) scored=$argument ;;
+        *:-p | *:--promotion)
+            scored=$OCF_RESOURCE_INSTANCE
+            case ${1:--} in -*) ;; *) scored=$1 && shift ;; esac
+            ;;
+        *) unsupported "$option" ;;
+        esac
+    done
+    [ -z "$scored" ] || name=master-${scored%:*} scope=${scope:-reboot}
+    [ "$tool" != attrd_updater ] || scope=reboot
+    case ${scope:-${node:+nodes}} in
+    reboot | status) scope=status lifetime=reboot node=${node:-$me} ;;
+    forever | nodes) scope=nodes lifetime=forever node=${node:-$me} ;;
+    crm_config | '') scope=crm_config lifetime=forever node='' ;;
+    *) unsupported --type "$scope" ;;
+    esac
+    case $name in '' | *[!A-Za-z0-9_.:#@+-]*) fail 64 "invalid attribute name: $name" ;; esac
+    name=$prefix$name
+    [ ${#name} -le 128 ] || fail 64 "the name $name is longer than 128 characters"
+    if [ -n "$node" ] && ! lookup node "$node"; then
+        [ "$node" = "$(uname -n)" ] || fail 105 "there is no node $node"
+        node=$me
+    fi
+    "$verb"
+}
+
+print_member() {
+    if [ "$3" = true ]; then echo "$2 $1 member"; else echo "$2 $1 lost"; fi
+}
+
+print_if_online() {
+    [ "$3" != true ] || printf '%s ' "$1"
+}
+
+print_node_xml() {
+    echo "<node name=\"$1\" id=\"$2\" online=\"$3\" standby=\"false\" unclean=\"false\"" \
+        'type="member"/>'
+}
+
+print_instance_xml() {
+    # The redis agent waits for a full synchronization whenever it finds a promoted instance. It
+    # may do so only after a promotion: nothing would cancel the wait if that instance failed.
+    case $OCF_RESOURCE_TYPE:$3:$OCF_RESKEY_CRM_meta_name in redis:Promoted:monitor) ;;
+    redis:Promoted:*) [ -n "${QUORUMDOG_PROMOTED_NODE:-}" ] || return 0 ;;
+    esac
+    echo "<resource id=\"$1\" role=\"$3\" active=\"true\"" \
+        'orphaned="false" blocked="false" managed="true" failed="false" nodes_running_on="1">'
+    echo "<node name=\"$2\"/>"
+    echo "</resource>"
+}
+
+print_location() {
+    [ "$1" = "$resource" ] || return 0
+    if [ -n "$quiet" ]; then
+        echo "$2"
+    elif [ "$3" = Promoted ]; then
+        echo "resource $1 is running on: $2 Master"
+    else
+        echo "resource $1 is running on: $2"
+    fi
+}
+
+locate() {
+    resource=$OCF_RESOURCE_INSTANCE quiet='' previous=''
+    for word; do
+        case $previous:$word in
+        -r:* | --resource:*) resource=$word ;;
+        *:--resource=*) resource=${word#*=} ;;
+        *:-Q | *:--quiet) quiet=yes ;;
+        esac
+        previous=$word
+    done
+    located=$(each instance print_location)
+    if [ -n "$located" ]; then echo "$located"; else echo "resource $resource is NOT running" >&2; fi
+}
+
+case "$tool $* " in
+crm_attribute* | crm_master* | attrd_updater*) attribute "$@" ;;
+"crm_node -n " | "crm_node --name ") echo "$me" ;;
+"crm_node -i " | "crm_node --cluster-id ") lookup node "$me" && echo "$first" ;;
+"crm_node -l " | "crm_node --list ") each node print_member ;;
+"crm_node -p " | "crm_node --partition " | "crm_node -l -p ") each node print_if_online && echo ;;
+"crm_node -q " | "crm_node --quorum ") if lookup quorum true; then echo 1; else echo 0; fi ;;
+pacemakerd*) echo "Pacemaker 2.1.5" ;; # without a version, agents do not ask crm_node
+"cibadmin -Q ") echo "<cib/>" ;;
+crm_mon*xml* | crm_mon*" -X "* | crm_mon*" -1X "*)
+    echo "<pacemaker-result><nodes>"
+    each node print_node_xml
+    echo "</nodes><resources>"
+    each instance print_instance_xml
+    echo "</resources></pacemaker-result>"
     ;;
-crm_resource*--locate*)
-    [ -z "$promoted" ] || echo "resource $OCF_RESOURCE_INSTANCE is running on: $promoted Master"
-    ;;
-*)
-    echo "ERROR: the agent needs Pacemaker for this command: $tool $*" >&2
-    exit 3
-    ;;
+crm_resource*" --locate "* | crm_resource*" -W "*) locate "$@" ;;
+*) unsupported "$@" ;;
 esac

@@ -16,6 +16,7 @@ from watchdog.resources.agents.fencing import fence
 from watchdog.resources.api import NO_VIEW, ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.process import ManagerContext
 from watchdog.resources.services.installation import InstallationCheck
+from watchdog.resources.services.ocf_environment import OcfEnvironment
 from watchdog.resources.services.rules import commands, payload, summary
 from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
@@ -78,6 +79,15 @@ class ServiceRunner:
         self._election = ElectionState()
         self._report: ResourceReport | None = None
         self._changed = asyncio.Event()
+        self._ocf = OcfEnvironment(
+            self._planner,
+            self._workers,
+            self._context.directory,
+            self._stored.attributes,
+            log,
+            self._tasks,
+            self._changed.set,
+        )
         self._may_save = asyncio.Event()
         self._vips_epoch = 0
         self._boot_ms = clock.wall_ms() - clock.now_ms()
@@ -145,6 +155,7 @@ class ServiceRunner:
         for name, worker in self._workers.items():
             if worker.tracker.has_emptied():
                 planner.services[name].monitor_now()
+        self._ocf.step()
         planner.decide()
         for name, service in planner.services.items():
             self._sync_task(name, service.job, partial(self._run_job, service))
@@ -170,7 +181,7 @@ class ServiceRunner:
 
     async def _run_job(self, service: ServiceState, job: AgentJob) -> None:
         name, began_ms = service.plan.name, clock.now_ms()
-        state, why = await self._workers[name].execute(job, is_up=service.is_up)
+        state, why = await self._ocf.execute(service, job)
         self._observe()
         if service.job is not job:
             return
@@ -233,6 +244,7 @@ class ServiceRunner:
                 holders=dict(planner.fencing.holders),
                 failed=planner.failed,
             )
+            wanted = self._ocf.added_to_stored(wanted)
             if wanted == self._stored:
                 continue
             try:
@@ -247,7 +259,7 @@ class ServiceRunner:
 
     def _publish(self, node: NodeChannel) -> None:
         planner = self._planner
-        own = summary.payload_of(planner, self._boot_ms)
+        own = self._ocf.added_to(summary.payload_of(planner, self._boot_ms))
         local = {
             name: {"pid": x.pid, "probe_ms": x.probe_ms, "probe_timeout_ms": x.probe_timeout_ms}
             for name, x in self._workers.items()

@@ -16,6 +16,7 @@ from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import running
 from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentCall, AgentContext
+from watchdog.resources.agents.clones import CloneEvent
 from watchdog.resources.agents.results import AgentResult, CallExit
 from watchdog.resources.services.rules.state import AgentJob, State
 from watchdog.resources.services.tracker import ProcessTracker, wait_for_exit
@@ -73,6 +74,14 @@ class ServiceWorker:
             return await self._change_role(job)
         except OSError as error:
             return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
+
+    async def notify(self, event: CloneEvent) -> AgentResult:
+        """Send the agent a notification. No job may run meanwhile."""
+        self._call_cgroup = ""
+        try:
+            return await self.agent.notify(event)
+        except OSError as error:
+            return AgentResult(False, "failed", str(error))
 
     @property
     def pid(self) -> int:

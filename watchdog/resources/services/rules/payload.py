@@ -8,6 +8,8 @@ from typing import Any, Final, NamedTuple
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.quorum import Weights
 from watchdog.resources.api import ClusterView
+from watchdog.resources.services.rules.attributes import AttributeValue, decode_attributes
+from watchdog.resources.services.rules.notifications import NotifyRow, decode_notify_rows
 
 WHY_SIZE_MAX: Final = 160
 ROW_ITEMS_MIN: Final = 7
@@ -70,6 +72,10 @@ class ServicesPayload(NamedTuple):
     failed: Mapping[str, str] = {}
     """The services that were banned on the sender and have not run well since, with the
     `ServicePlan.identity` of each."""
+    attributes: Mapping[str, AttributeValue] = {}
+    """The node attributes and cluster properties of OCF agents."""
+    notifications: Mapping[str, NotifyRow] = {}
+    """For each service whose agent gets notifications."""
 
     @property
     def text(self) -> str:
@@ -165,6 +171,8 @@ def read(text: str) -> ServicesPayload | None:
             *_typed((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
             *_typed(("", False), [found["machine"], found.get("is_stuck", False)]),
         )._replace(
+            attributes=decode_attributes(found.get("attributes")),
+            notifications=decode_notify_rows(found.get("notifications")),
             failed={name: _typed(("",), [x])[0] for name, x in found.get("failed", {}).items()},
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):

@@ -58,6 +58,8 @@ class ServiceState:
         self.followed = ""
         self.score: int | None = None
         """This node's promotion score; None if the agent has set none, or has deleted it."""
+        self.promotion_wait = ""
+        """Why the scores are not final yet, so that no promotion may begin; "" if they are."""
         self.must_restart = False
         self.is_unmanaged = False
         """The service failed while the cluster was paused, and is not recovered yet."""

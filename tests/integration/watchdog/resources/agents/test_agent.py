@@ -60,8 +60,8 @@ def test_an_agent_that_refuses_to_stop_while_promoted_is_demoted(tmp_path) -> No
     [
         ("crm_master -Q -l reboot -v 5; $HA_SBIN_DIR/crm_attribute -p -G -q", "0: 5"),
         ("crm_master -v 5; crm_master -D; crm_master -G", "105"),
-        ("attrd_updater -n a -U 'b c' -d 5; crm_attribute --name=a --quiet", "0: b c"),
-        ("crm_attribute -N beta -n a -q --default=none", "0: none"),
+        ("attrd_updater -n a -U 'b c' -d 5; crm_attribute -t status --name=a -q", "0: b c"),
+        ("crm_attribute -N alpha -n a -q --default=none", "0: none"),
         ("crm_attribute --name a_REPL_INFO -s redis_replication --query -q", "0: 10.0.0.2"),
         ("crm_node -n", "0: alpha"),
         ("crm_resource --ban", "needs Pacemaker for this command: crm_resource --ban"),

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents.calls import AgentContext, call_for
+from watchdog.resources.agents.clones import CloneEvent
 
 SITE = AgentContext("beta", {"alpha": "10.0.0.1", "beta": "10.0.0.2"}, "/run/s")
 OCF = ServicePlan("db", "ocf:p:T", "ocf", "/usr/lib/ocf/resource.d/p/T", {"port": "1"})
@@ -28,7 +29,12 @@ def test_an_ocf_agent_can_tell_a_probe_from_a_repeated_monitor() -> None:
 def test_only_a_promotable_service_gets_clone_attributes() -> None:
     """The agents of databases replicate only then."""
     assert "OCF_RESKEY_CRM_meta_master_max" not in call_for(OCF, SITE, "start").env
-    env = call_for(replace(OCF, where="promoted"), SITE, "notify", promoted_on="alpha").env
+    env = call_for(
+        replace(OCF, where="promoted", notify_timeout_ms=1),
+        SITE,
+        "notify",
+        event=CloneEvent("post", "promote", "alpha"),
+    ).env
     assert env["OCF_RESKEY_CRM_meta_clone_max"] == "2"
     assert env["OCF_RESKEY_CRM_meta_notify_promote_uname"] == "alpha"
     assert env["QUORUMDOG_PROMOTED_ADDRESS"] == "10.0.0.1"
