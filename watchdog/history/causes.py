@@ -84,6 +84,11 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ReasonCode.POSTGRESQL: ResignationReason(
         (), "PostgreSQL on {former} was unavailable: {rest}", "the log of PostgreSQL on {former}"
     ),
+    ReasonCode.SERVICE_DATA: ResignationReason(
+        ("service_failed", "service_ordered"),
+        "{former} could not promote a service: {rest}",
+        "the log of the service on {former}",
+    ),
     ReasonCode.FENCE_FAILED: ResignationReason(
         (),
         "fencing failed on {former}: {rest}",

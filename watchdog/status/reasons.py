@@ -37,6 +37,7 @@ class ReasonCode(StrEnum):
     POSTGRESQL = "postgresql"
     SERVICE_FAILED = "service_failed"
     SERVICE_STOP_FAILED = "service_stop_failed"
+    SERVICE_DATA = "service_data"
     FENCE_FAILED = "fence_failed"
 
     # Why a peer is unreachable.
@@ -87,6 +88,7 @@ ELSEWHERE_CODES: Final = (
     ReasonCode.ELSEWHERE,
     ReasonCode.POSTGRESQL,
     ReasonCode.FENCE_FAILED,
+    ReasonCode.SERVICE_DATA,
     *SERVICE_CODES,
 )
 """The codes which mean that the node is healthy, but that the VIPs belong on another node."""

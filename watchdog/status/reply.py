@@ -105,6 +105,7 @@ class ServiceInstance(TypedDict):
     starts: int
     why: str
     barred_s: float | None
+    syncing: bool
 
 
 class StopRequest(TypedDict):

@@ -227,6 +227,11 @@ def test_dummy_stateful_an_init_script_and_a_program_under_an_operator() -> None
         lab.cluster.expect_one_holder()
 
 
+def wait_complete(lab: Managed, leader: str, replica: str) -> None:
+    """Wait until the coordinator knows that it could hand over to the replica."""
+    lab.wait(lambda: replica in lab.status(leader)["failover"]["candidates"])
+
+
 def test_redis_is_promoted_at_the_vip_and_the_other_one_follows() -> None:
     """Its agent asks the tools of Pacemaker for the promoted node."""
     with machines(REDIS) as lab:
@@ -238,6 +243,7 @@ def test_redis_is_promoted_at_the_vip_and_the_other_one_follows() -> None:
 
         first, second = ready(lab)
         write_and_read("a", second)
+        wait_complete(lab, first, second)
         lab.command(first, "switchover", "--wait")
         write_and_read("ab", first)
         facts = ask(lab, second, "redis-cli", "info", "server").split()
@@ -245,9 +251,13 @@ def test_redis_is_promoted_at_the_vip_and_the_other_one_follows() -> None:
         lab.cluster.cut(second)
         lab.wait(lambda: lab.row(first, "redis").get("state") == "promoted")
         assert run_id not in ask(lab, second, "redis-cli", "info", "server")
-        # The agent starts the new server as a master, and demotes it before its start returns.
-        lab.wait(lambda: lab.row(second, "redis").get("state") == "running")
-        assert ask(lab, second, "redis-cli", "role").startswith("slave")
+        # The agent would start it as a master, which a replica could copy.
+        lab.wait(lambda: lab.row(second, "redis").get("state") == "stopped")
         lab.cluster.heal(second)
+        lab.wait(lambda: lab.row(second, "redis").get("state") == "running")
         write_and_read("abc", second)
+        wait_complete(lab, first, second)
+        kill(lab, first, "/run/redis/redis-server.pid")
+        lab.wait(lambda: lab.row(second, "redis").get("state") == "promoted")
+        write_and_read("abcd", first)
         lab.cluster.expect_one_holder()

@@ -112,6 +112,17 @@ def reset(name: str | None, **where: Any) -> None:
     click.echo(_send(daemon, "reset", "" if name is None else _service_or_exit(body, name)["name"]))
 
 
+@command.command(params=[click.Argument(["name"]), *local.DAEMON_PARAMS])
+def promote(name: str, **where: Any) -> None:
+    """Promote a service on this node, whatever its data.
+
+    Use this when the cluster waits for a node with more recent data that will not return. All other
+    instances then copy this one, and lose what only they have.
+    """
+    daemon = local.find(**where)
+    click.echo(_send(daemon, "promote", _service_or_exit(daemon.status(), name)["name"]))
+
+
 @command.command(params=[click.Argument(["name"], metavar="NODE"), *local.DAEMON_PARAMS])
 def fenced(name: str, **where: Any) -> None:
     """Confirm that you have powered off a node.

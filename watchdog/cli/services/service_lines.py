@@ -35,7 +35,8 @@ def lines(body: StatusReply) -> Iterator[str]:
             advice = "if the service is new, restart the daemon there"
             yield f"service {name}: the coordinator {leader} does not report it; {advice}"
         for node, row in service["nodes"].items():
-            details = [row["why"]] if row["why"] else []
+            details = ["it is still syncing, and cannot take over yet"] if row["syncing"] else []
+            details += [row["why"]] if row["why"] else []
             details += [f"fail count {row['fail_count']}"] if row["fail_count"] else []
             if row["barred_s"] is not None:
                 end = f"`quorumdog service reset {name}` lifts the ban"

@@ -17,6 +17,7 @@ from watchdog.resources.api import NO_VIEW, ClusterView, NodeChannel, ResourceRe
 from watchdog.resources.process import ManagerContext
 from watchdog.resources.services.installation import InstallationCheck
 from watchdog.resources.services.ocf_environment import OcfEnvironment
+from watchdog.resources.services.rank_file import RankFile, durable
 from watchdog.resources.services.rules import commands, payload, summary
 from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
@@ -50,6 +51,7 @@ class ServiceRunner:
             log.warning("services_not_stored", why=problem)
         stored = payload.read(zlib.decompress(data).decode()) if data else None
         self._stored = stored or ServicesPayload()
+        self._ranks = RankFile(f"/run/{groups.name}")
         services = [ServiceState(plan, groups.epoch_of(plan.name)) for plan in node.services]
         for service in services:
             if service.plan.name in groups.owed() and not service.epoch:
@@ -59,7 +61,7 @@ class ServiceRunner:
             node.name,
             address,
             services,
-            self._stored,
+            self._ranks.restore(self._stored),
             has_fence=node.fence is not None,
             has_database=node.postgresql is not None,
         )
@@ -157,6 +159,7 @@ class ServiceRunner:
                 planner.services[name].monitor_now()
         self._ocf.step()
         planner.decide()
+        self._ranks.write(planner.promotion.ranks)
         for name, service in planner.services.items():
             self._sync_task(name, service.job, partial(self._run_job, service))
         self._sync_task(FENCE_KEY, planner.fencing.target, self._fence)
@@ -243,6 +246,7 @@ class ServiceRunner:
                 orders=orders_of(planner.commands.known.values()),
                 holders=dict(planner.fencing.holders),
                 failed=planner.failed,
+                ranks=durable(planner.promotion.ranks),
             )
             wanted = self._ocf.added_to_stored(wanted)
             if wanted == self._stored:

@@ -28,6 +28,9 @@ def execute(
         return True, f"the failures of {name or 'all services'} are reset"
     if not planner.election.is_quorum({peer.name for peer in planner.election.peers}):
         return False, "this node has no quorum; run this command on a node that has"
+    if action == "promote":
+        why = planner.promotion.force(name, planner.election.epoch)
+        return not why, why or f"{name} is promoted on {planner.me}; newer data elsewhere is lost"
     if action == STOP:
         planner.commands.issue(entry._replace(for_ms=FOREVER_MS, by=by, reason=reason))
         text = f"{name} stops, and stays stopped until `quorumdog service start {name}`"
@@ -67,6 +70,11 @@ def _restart(planner: ServicePlanner, name: str, entry: MaintenanceEntry) -> tup
         return False, (
             f"{name} is not running, and `quorumdog service` shows why; "
             f"after a failure use `quorumdog service reset {name}`"
+        )
+    if states[node] == "promoted" and "running" in states.values() and election.is_paused:
+        return False, (
+            f"a restart of {name} moves the services to a replica, but the cluster is paused; "
+            f"run `quorumdog resume` first"
         )
     planner.commands.issue(entry._replace(author=node))
     return True, f"{name} restarts on {node}"

@@ -14,6 +14,7 @@ from watchdog.resources.services.rules.notifications import NotifyRow, decode_no
 WHY_SIZE_MAX: Final = 160
 ROW_ITEMS_MIN: Final = 7
 """The length of a `ServiceRow` in version 0.2.0."""
+GENERATION_MAX: Final = 2**96
 is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fullmatch
 
 
@@ -30,6 +31,27 @@ class ServiceRow(NamedTuple):
     """The last probe request for which the agent confirmed that the service is inactive here."""
     score: int | None = None
     """The sender's promotion score; None if it has none."""
+
+
+class DataRank(NamedTuple):
+    """How recent the data of an instance of a promotable service is; see `data_rank`."""
+
+    generation: int = 0
+    """The last generation that the instance had completely; 0: none."""
+    newest: int = 0
+    """The highest generation that any node is known to have had."""
+    saved: int = 0
+    """The highest generation that any node is assumed to have on its disk."""
+    is_live: bool = False
+    """The instance has not stopped since it had `generation`."""
+    is_source: bool = False
+    """The instance was promoted in `generation`."""
+    is_syncing: bool = False
+    """It was told to follow a promoted instance, and has not finished copying its data."""
+    has_scores: bool = False
+    """The agent has set a promotion score on some node."""
+    is_forced: bool = False
+    """An operator has chosen this instance with `quorumdog service promote`."""
 
 
 class LegacyOrder(NamedTuple):
@@ -76,6 +98,8 @@ class ServicesPayload(NamedTuple):
     """The node attributes and cluster properties of OCF agents."""
     notifications: Mapping[str, NotifyRow] = {}
     """For each service whose agent gets notifications."""
+    ranks: Mapping[str, DataRank] = {}
+    """The rank of the sender's instance of each promotable service. Version 0.2.0 sends none."""
 
     @property
     def text(self) -> str:
@@ -174,6 +198,7 @@ def read(text: str) -> ServicesPayload | None:
             attributes=decode_attributes(found.get("attributes")),
             notifications=decode_notify_rows(found.get("notifications")),
             failed={name: _typed(("",), [x])[0] for name, x in found.get("failed", {}).items()},
+            ranks={name: _rank(row) for name, row in found.get("ranks", {}).items()},
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None
@@ -186,6 +211,13 @@ def _row(items: list[Any]) -> ServiceRow:
     row = ServiceRow(*items[: len(ServiceRow._fields)])
     _typed(ServiceRow(score=None if row.score is None else 0), list(row))
     return row
+
+
+def _rank(row: list[Any]) -> DataRank:
+    rank = DataRank(*_typed(DataRank(), row))
+    if not all(0 <= number <= GENERATION_MAX for number in rank):
+        raise ValueError(row)
+    return rank
 
 
 def _command(row: list[Any]) -> LegacyOrder:

@@ -14,6 +14,7 @@ from watchdog.resources.services.rules.legacy_orders import entries_in
 from watchdog.resources.services.rules.operator_commands import OperatorCommands
 from watchdog.resources.services.rules.payload import ElectionState, ServiceRow, ServicesPayload
 from watchdog.resources.services.rules.placement import FailureMemory, is_better
+from watchdog.resources.services.rules.promotion import PromotionPolicy
 from watchdog.resources.services.rules.state import AgentJob, ServiceState, Verb
 from watchdog.status.reasons import Reason, ReasonCode
 
@@ -52,6 +53,7 @@ class ServicePlanner:
         self.fencing = Fencing(
             self.machine, holders, everywhere, is_enabled=has_fence, has_database=has_database
         )
+        self.promotion = PromotionPolicy(me, stored.ranks)
         self.election = ElectionState()
         self.now = 0
         self.waiting = ""
@@ -101,6 +103,7 @@ class ServicePlanner:
     def decide(self) -> None:
         services = self.services.values()
         self._failures.update(self.services, self._wanted, self.election, self.now)
+        self.promotion.update(services, self._wanted, self.election, self.now)
         silent = [name for name, since in self._silent_ms.items() if self.now - since >= SILENT_MS]
         has_active = any(service.is_active for service in services)
         self.fencing.decide(self.election, silent, self.now, has_active=has_active)
@@ -160,9 +163,12 @@ class ServicePlanner:
             peer.payload
             for peer in election.peers
             if peer.payload and (peer.is_eligible or (self._has_database and not peer.is_witness))
+            if self.promotion.accepts(peer.name)
         ]
         if election.is_paused and election.epoch:
             return None
+        if self.promotion.ineligible and not self._has_database:
+            return Reason(ReasonCode.SERVICE_DATA, f"service {self.promotion.ineligible}")
         if self._failure and not self._has_database:
             wanted = self._wanted
             if any(is_better(other, wanted) for other in others):
@@ -174,7 +180,8 @@ class ServicePlanner:
     @property
     def unsuitable(self) -> str:
         """The service failure that makes other nodes preferable; "" if none or no PostgreSQL."""
-        return self._failure if self._has_database else ""
+        objection = self.promotion.objection and f"service {self.promotion.objection}"
+        return (self._failure or objection) if self._has_database else ""
 
     @property
     def _failure(self) -> str:
@@ -197,6 +204,9 @@ class ServicePlanner:
     @property
     def wants_vips(self) -> bool:
         """True once fencing, the promotion and the `before_vip` services are complete."""
+        is_starting = self.promotion.is_starting and not self.banned
+        if (self.promotion.waiting or is_starting) and not self._has_database:
+            return False
         early = (service for service in self.services.values() if service.plan.before_vip)
         return self._is_coordinator and not self._prerequisite and all(map(self._is_settled, early))
 
@@ -335,6 +345,8 @@ class ServicePlanner:
 
     def _start_service(self, service: ServiceState, silent: Sequence[str]) -> str:
         name, is_promotable = service.plan.name, service.plan.where == "promoted"
+        if self.promotion.waiting and (is_promotable or not self.election.has_vips):
+            return self.promotion.waiting
         if service.status == ("running" if is_promotable else "stopped"):
             if why := self._start_blocker(service, silent):
                 return why
@@ -376,6 +388,7 @@ class ServicePlanner:
                 for other in self._needs(service)
                 if not other.is_exclusive
             )
+            is_ready &= not self.promotion.must_stay_stopped(service.plan.name)
             due_ms = max(service.retry_ms, self._informed_ms or 0)
             if is_ready and self.now >= due_ms and not self.commands.stop_of(service.plan.name):
                 self._begin(service, "start")

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from watchdog.resources.api import ClusterView, HandoverProgress, ResourceReport
 from watchdog.resources.services.rules.legacy_orders import orders_of
-from watchdog.resources.services.rules.payload import ServiceRow, ServicesPayload, cut
+from watchdog.resources.services.rules.payload import DataRank, ServiceRow, ServicesPayload, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState
 
@@ -39,12 +39,14 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         planner.machine,
         planner.is_stuck,
         failed=planner.failed,
+        ranks=planner.promotion.ranks,
     )
 
 
 def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) -> ResourceReport:
     """Return this node's eligibility and handover progress for the election, based on `view`."""
     fencing = planner.fencing
+    successor = view.successor or planner.promotion.successor(view.fit if view.preparation else ())
     return ResourceReport(
         ineligible=planner.ineligible,
         unsuitable=planner.unsuitable,
@@ -53,7 +55,7 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) 
         handover=HandoverProgress(
             needed=bool(planner.needed),
             done=view.preparation if planner.has_stopped else 0,
-            successor=view.successor if view.successor in view.fit else "",
+            successor=successor if successor in view.fit else "",
         ),
         payload=fencing.payload_prefix + own.text,
         record=fencing.record(view.epoch),
@@ -115,13 +117,16 @@ def status_of(
                 "fail_count": sum(one.fail_count for one in rows.values()),
                 "stopped": stop and {"by": stop.by, "reason": stop.reason, "since_ms": stop.stamp},
                 **local.get(name, {}),
-                "nodes": {node: _row_status(one, wall_ms) for node, one in rows.items()},
+                "nodes": {
+                    node: _row_status(one, payloads[node].ranks.get(name), wall_ms)
+                    for node, one in rows.items()
+                },
             }
         )
     return {"waiting": payloads.get(leader, ServicesPayload()).waiting, "list": listed}
 
 
-def _row_status(row: ServiceRow, wall_ms: int) -> dict[str, object]:
+def _row_status(row: ServiceRow, rank: DataRank | None, wall_ms: int) -> dict[str, object]:
     left_s = max(1, (row.barred_until_ms - wall_ms) // 1000) if row.barred_until_ms else None
     return {
         "state": row.state,
@@ -129,4 +134,5 @@ def _row_status(row: ServiceRow, wall_ms: int) -> dict[str, object]:
         "starts": row.starts,
         "why": row.why,
         "barred_s": left_s,
+        "syncing": bool(rank and rank.is_syncing and row.state == "running"),
     }

@@ -4,9 +4,11 @@ from dataclasses import replace
 from typing import Any
 
 from tests.unit.watchdog.core.support import START
+from tests.unit.watchdog.resources.services.rules.replication import Replication
 from watchdog.core.maintenance import Maintenance
 from watchdog.plan.services import ServicePlan
 from watchdog.quorum import Weights
+from watchdog.resources.services.rank_file import durable
 from watchdog.resources.services.rules import commands, payload, summary
 from watchdog.resources.services.rules.payload import (
     ElectionState,
@@ -57,6 +59,12 @@ class Cluster:
         self.stores = {name: Maintenance(name) for name in NAMES}
         """The stores of the node processes. One of version 0.2.0 has none."""
         self.payloads: dict[str, ServicesPayload | None] = dict.fromkeys(NAMES)
+        self.data = {one.name: Replication() for one in self.services if one.where == "promoted"}
+        self.scores: dict[str, int | None] = {}
+        """The promotion score that the agents set on each node while their instance runs."""
+        self.unranked: set[str] = set()
+        """The nodes that send neither data ranks nor scores, like version 0.2.0."""
+        self.drained: set[str] = set()
         self.nodes: dict[str, ServicePlanner] = {}
         for name in NAMES:
             self.restart(name)
@@ -83,12 +91,58 @@ class Cluster:
             epoch=self.election.epoch + 1, coordinator=name, is_leaving=False
         )
 
+    def run_elections(self, after_ms: int = 0) -> list[str]:
+        """Like `settle`, but an ineligible coordinator hands over, as in the real election."""
+        done = self.settle(after_ms)
+        for _ in range(len(NAMES) + 1):
+            if not self.step_election():
+                return done
+            done += self.settle()
+        raise AssertionError(f"the coordinator changes in circles: {done}")
+
+    def step_election(self) -> bool:
+        """Replace a coordinator that cannot stay. Return True if the election has changed."""
+        present = [x for x in NAMES if x not in self.away]
+        unfit = {x for x in present if self.nodes[x].ineligible} | self.drained | self.witnesses
+        before, self.ineligible = (self.election, self.ineligible), unfit | self.away
+        leader = self.election.coordinator
+        for name in self.data if leader in self.away else ():
+            if self.nodes[leader].services[name].epoch:  # the lease expires
+                self.crash(leader, name)
+                self.nodes[leader].services[name].interrupt()
+        if leader in present and len(present) > 1 and leader not in unfit:
+            pass
+        elif leader in present and len(present) > 1 and not self.election.is_leaving:
+            self.election = self.election._replace(is_leaving=True)
+        elif leader not in present or len(present) < 2 or self.nodes[leader].has_stopped:
+            fit = [x for x in present if x not in unfit and len(present) > 1]
+            if fit:
+                self.elect(fit[0])
+            else:
+                self.election = self.election._replace(coordinator=None, is_leaving=False)
+        if self.election.is_leaving and leader not in unfit and self.nodes[leader].has_stopped:
+            self.election = self.election._replace(is_leaving=False)
+        return before[0] != self.election or (before[1] != self.ineligible and not unfit)
+
+    def reboot(self, node: str) -> None:
+        """Kill a node's instances and its runner. Only the state file remains."""
+        for one in self.services:
+            self.crash(node, one.name)
+        if stored := self.payloads[node]:
+            self.payloads[node] = stored._replace(rows={}, ranks=durable(stored.ranks))
+        del self.nodes[node]
+        self.restart(node)
+        if self.election.coordinator == node:
+            self.election = self.election._replace(coordinator=None, is_leaving=False)
+
     def order(self, node: str, action: str, name: str) -> tuple[bool, str]:
         return commands.execute(self.nodes[node], action, name, self.now, by="ann", reason="work")
 
     def crash(self, node: str, name: str) -> None:
         """Kill a service, and make its monitor due."""
         self.real[node, name] = "stopped"
+        if name in self.data:
+            self.data[name].kill(node)
         self.nodes[node].services[name].monitor_now()
 
     def settle(self, after_ms: int = 0) -> list[str]:
@@ -103,6 +157,8 @@ class Cluster:
         """Complete a node's jobs, and run its planner."""
         if name in self.away | self.silent:
             return
+        for data in self.data.values():
+            data.unreachable = self.away
         self.now += 1
         planner = self.nodes[name]
         peers = tuple(
@@ -131,6 +187,8 @@ class Cluster:
         self.payloads[name] = payload.read(
             planner.fencing.payload_prefix + summary.payload_of(planner, 0).text
         )
+        if name in self.unranked:
+            self.payloads[name] = self.payloads[name]._replace(ranks={})
 
     def _replicate(self, name, election):
         """Do what the node process does: exchange the commands, and add them to the view."""
@@ -153,12 +211,17 @@ class Cluster:
         if job.verb != "monitor":
             self.done.append(line)
         state = GOALS.get(job.verb, self.real.get((node, name), "stopped"))
-        if line in self.failing:
+        has_failed = line in self.failing
+        if name in self.data and not has_failed:
+            has_failed = not self.data[name].execute(node, job)
+        if has_failed:
             state = "stop_failed" if job.verb == "stop" else "failed"
         else:
             self.real[node, name] = state
         if job.epoch and job.verb in ("start", "promote") and state != "failed":
             assert [x for x in NAMES if self.real.get((x, name)) == state] == [node], line
+        if name in self.data:
+            instance.score = self.scores.get(node) if state in ("running", "promoted") else None
         instance.ended(state, "broken", self.now, is_paused=self.election.is_paused)
 
 

@@ -60,11 +60,13 @@ def test_a_service_is_demoted_before_the_next_node_promotes_it() -> None:
 
 
 def test_a_failed_demotion_is_followed_by_a_stop() -> None:
-    """Then it starts again, not promoted."""
+    """It starts again, not promoted, once the replicas follow another node."""
     cluster = running(service("db", where="promoted"))
     cluster.failing = {"a demote db"}
     cluster.election = cluster.election._replace(is_leaving=True)
-    assert cluster.settle() == ["a demote db", "a stop db", "a start db"]
+    assert cluster.settle() == ["a demote db", "a stop db"]
+    cluster.elect("b")
+    assert cluster.settle() == ["b promote db", "c follow db", "a start db", "a follow db"]
 
 
 def test_a_failed_stop_keeps_what_it_needs_and_blocks_the_successor() -> None:
@@ -159,8 +161,9 @@ def test_after_random_faults_everything_runs_once(seed: int) -> None:
     for one in ALL_KINDS:
         cluster.order("a", "start", one.name)
     cluster.order("a", "reset", "")
-    cluster.settle()
-    assert cluster.settle(60_000) == []
+    cluster.run_elections()
+    cluster.run_elections(60_000)
+    assert cluster.run_elections(60_000) == []
     assert all(x.is_complete for x in cluster.nodes[cluster.election.coordinator or ""].needed)
 
 

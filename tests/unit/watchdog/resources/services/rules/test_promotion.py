@@ -1,0 +1,360 @@
+"""Which instance of a promotable service is promoted, and when."""
+
+from random import Random
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, running, service
+from watchdog.resources.api import ClusterView
+from watchdog.resources.services.rules import summary
+from watchdog.resources.services.rules.data_rank import SAVED_AFTER_MS
+from watchdog.resources.services.rules.promotion import ABSENT_MS, SCORE_WAIT_MS, SETTLE_MS
+
+DB = service("db", where="promoted", notify_timeout_ms=90_000, restarts=100)
+
+
+def filled(*, is_durable=False, scores=None, **options):
+    """A cluster in which `a` is promoted, and both replicas have confirmed a write."""
+    cluster = Cluster(DB, **options)
+    cluster.scores = scores or {}
+    cluster.data["db"].is_durable = is_durable
+    cluster.settle()
+    cluster.data["db"].write()
+    assert cluster.data["db"].confirmed
+    return cluster
+
+
+def promoted(cluster, after_ms=0):
+    """Let the cluster act, and return the promoted node. No confirmed write may be lost."""
+    cluster.run_elections(after_ms)
+    cluster.run_elections(SETTLE_MS)
+    assert not cluster.data["db"].lost
+    return cluster.data["db"].promoted
+
+
+def make_syncing(cluster, node):
+    cluster.hanging.add(f"{node} follow db")
+    cluster.crash(node, "db")
+    cluster.run_elections()
+
+
+def switch_over(cluster, node):
+    cluster.election = cluster.election._replace(is_leaving=True)
+    cluster.settle()
+    cluster.elect(node)
+
+
+def test_a_crash_moves_the_service_and_the_restart_waits_for_the_replicas():
+    cluster = filled()
+    cluster.hanging = {"c follow db"}
+    cluster.crash("a", "db")
+    assert cluster.run_elections() == ["a stop db", "b promote db"]
+    cluster.hanging = set()
+    assert cluster.run_elections() == ["c follow db", "a start db", "a follow db"]
+    assert promoted(cluster) == "b"
+
+
+def test_a_replica_that_never_follows_delays_the_restart_only_for_the_timeouts():
+    cluster = filled()
+    cluster.failing = {"c follow db"}
+    cluster.crash("a", "db")
+    assert "a start db" not in cluster.run_elections()
+    assert "a start db" in cluster.run_elections(DB.promote_timeout_ms + DB.notify_timeout_ms)
+
+
+def test_a_node_that_is_elected_again_after_a_lost_lease_takes_no_vips_and_hands_over():
+    cluster = filled()
+    cluster.elect("a")
+    assert cluster.settle() == ["a stop db"]
+    planner = cluster.nodes["a"]
+    assert not planner.wants_vips
+    assert planner.ineligible == ("service_data", "service db has more recent data on b than on a")
+    assert promoted(cluster) == "b"
+
+
+@pytest.mark.parametrize("fault", ["restart", "reboot"])
+def test_a_restart_or_reboot_of_the_promoted_instance_moves_it(fault):
+    cluster = filled()
+    if fault == "restart":
+        assert cluster.order("c", "restart", "db")[0]
+    else:
+        cluster.reboot("a")
+    assert promoted(cluster) == "b"
+
+
+def test_a_restart_of_the_promoted_instance_is_refused_during_a_pause():
+    cluster = filled()
+    cluster.election = cluster.election._replace(is_paused=True)
+    cluster.settle()
+    is_accepted, text = cluster.order("a", "restart", "db")
+    assert (is_accepted, "quorumdog resume" in text) == (False, True)
+
+
+def test_a_replica_that_missed_a_stop_keeps_its_data_at_the_next_start():
+    cluster = filled()
+    cluster.silent = {"c"}
+    cluster.order("a", "stop", "db")
+    cluster.settle()
+    cluster.order("a", "start", "db")
+    assert "a start db" not in cluster.settle()
+    cluster.silent = set()
+    assert promoted(cluster) == "c"
+
+
+def test_a_syncing_replica_is_ineligible_and_is_shown():
+    cluster = filled()
+    make_syncing(cluster, "b")
+    assert cluster.nodes["b"].ineligible.text == "service db is still syncing on b"
+    planner = cluster.nodes["c"]
+    (status,) = summary.status_of(planner, summary.payload_of(planner, 0), 0, {})["list"]
+    assert [node for node, row in status["nodes"].items() if row["syncing"]] == ["b"]
+    cluster.away = {"a"}
+    assert promoted(cluster) == "c"
+
+
+def test_a_replica_that_copies_a_new_source_ranks_behind_one_that_has_finished():
+    cluster = filled()
+    cluster.hanging = {"a follow db"}
+    switch_over(cluster, "b")
+    cluster.run_elections()
+    cluster.away = {"b"}
+    assert promoted(cluster) == "c"
+
+
+def test_a_replica_that_was_cut_off_ranks_behind_one_that_stayed():
+    cluster = filled()
+    cluster.away = {"b"}
+    cluster.run_elections()
+    cluster.data["db"].write(replicas=1)
+    cluster.away = {"a"}
+    assert promoted(cluster, 5_000) == "c"
+
+
+def test_a_running_replica_beats_a_killed_instance_that_was_promoted_only_briefly():
+    cluster = filled()
+    cluster.hanging = {"a follow db", "c follow db"}
+    switch_over(cluster, "b")
+    cluster.run_elections()
+    cluster.crash("b", "db")
+    assert promoted(cluster) == "a"
+
+
+def test_a_restarted_instance_beats_a_running_replica_that_is_long_outdated():
+    cluster = filled(is_durable=True)
+    cluster.failing = {"a follow db", "c follow db"}
+    switch_over(cluster, "b")
+    cluster.run_elections()
+    cluster.run_elections(SAVED_AFTER_MS)
+    cluster.run_elections(SAVED_AFTER_MS)
+    cluster.crash("b", "db")
+    assert promoted(cluster) == "b"
+
+
+def test_the_rank_survives_a_restart_of_the_runner():
+    cluster = filled()
+    make_syncing(cluster, "b")
+    cluster.crash("a", "db")
+    cluster.restart("b")
+    cluster.restart("c")
+    assert promoted(cluster) == "c"
+
+
+def test_after_a_cold_start_the_last_promoted_node_is_preferred():
+    cluster = filled(is_durable=True)
+    switch_over(cluster, "c")
+    cluster.run_elections()
+    for node in NAMES:
+        cluster.reboot(node)
+    assert promoted(cluster) == "c"
+
+
+def test_after_a_cold_start_a_missing_node_is_waited_for_only_a_while():
+    cluster = filled(is_durable=True)
+    for node in NAMES:
+        cluster.reboot(node)
+    cluster.away = {"a"}
+    assert promoted(cluster) == ""
+    assert cluster.nodes["b"].waiting.startswith("waiting up to 30 s for a")
+    assert promoted(cluster, ABSENT_MS) == "b"
+
+
+def test_after_a_cold_start_a_drained_node_with_the_same_data_is_not_waited_for():
+    cluster = filled(is_durable=True)
+    for node in NAMES:
+        cluster.reboot(node)
+    cluster.drained = {"a"}
+    assert promoted(cluster) == "b"
+
+
+def test_data_that_is_known_to_be_outdated_is_promoted_only_by_an_operator():
+    cluster = filled()
+    make_syncing(cluster, "c")
+    make_syncing(cluster, "b")
+    cluster.away = {"a"}
+    assert promoted(cluster) == promoted(cluster, 10 * ABSENT_MS) == ""
+    assert not cluster.nodes["b"].wants_vips
+    assert cluster.nodes["b"].waiting == (
+        "waiting for a, which has newer data of db; "
+        "to accept the data of b, run `quorumdog service promote db` there"
+    )
+    assert cluster.order("c", "promote", "db")[0]
+    assert "c promote db" in cluster.run_elections()
+    assert not cluster.order("b", "promote", "db")[0]
+
+
+def test_the_coordinator_waits_if_the_only_complete_replica_is_drained():
+    cluster = filled()
+    make_syncing(cluster, "b")
+    cluster.drained = {"c"}
+    cluster.run_elections()
+    cluster.crash("a", "db")
+    assert promoted(cluster) == promoted(cluster, 10 * ABSENT_MS) == ""
+    assert "waiting until c can take over" in cluster.nodes["a"].waiting
+    cluster.drained = set()
+    assert promoted(cluster) == "c"
+
+
+def test_without_a_replica_the_service_restarts_in_place():
+    cluster = filled(is_durable=True)
+    cluster.failing = {"b start db", "c start db"}
+    cluster.crash("b", "db")
+    cluster.crash("c", "db")
+    cluster.run_elections()
+    cluster.crash("a", "db")
+    assert cluster.run_elections() == ["a stop db", "a start db", "a promote db"]
+
+
+def test_the_vips_wait_for_the_start_of_the_instance_unless_that_fails():
+    cluster = Cluster(DB)
+    cluster.hanging = {"a start db"}
+    cluster.settle()
+    assert not cluster.nodes["a"].wants_vips
+    cluster.hanging, cluster.failing = set(), {"a start db"}
+    cluster.settle()
+    assert cluster.nodes["a"].wants_vips
+
+
+def test_the_first_start_does_not_wait_for_a_missing_node():
+    cluster = Cluster(DB)
+    cluster.away = {"c"}
+    assert "a promote db" in cluster.run_elections()
+
+
+@pytest.mark.parametrize(
+    ("scores", "best"),
+    [({"b": 5, "c": 7}, "c"), ({"b": 5, "c": 5}, "b"), ({"b": -1, "c": 0}, "c"), ({"c": 1}, "c")],
+)
+def test_scores_choose_among_complete_replicas(scores, best):
+    cluster = filled(scores={"a": 10} | scores)
+    cluster.away = {"a"}
+    assert promoted(cluster) == best
+
+
+def test_a_score_neither_moves_a_promoted_instance_nor_overrules_a_switchover():
+    cluster = filled(scores=dict.fromkeys(NAMES, 5))
+    cluster.scores = {"a": -1, "b": 1, "c": 100}
+    assert promoted(cluster, 60_000) == "a"
+    planner = cluster.nodes["a"]
+    view = ClusterView(preparation=1, fit=("b", "c"))
+    assert (
+        summary.report_of(planner, summary.payload_of(planner, 0), view).handover.successor == "c"
+    )
+    switch_over(cluster, "b")
+    assert promoted(cluster) == "b"
+
+
+def test_a_score_that_is_set_after_the_demotion_overrules_a_switchover():
+    """The agent has found that the chosen node lacks writes."""
+    cluster = filled(scores=dict.fromkeys(NAMES, 1))
+    cluster.scores["a"] = 100
+    switch_over(cluster, "b")
+    assert promoted(cluster) == "a"
+
+
+def test_a_replica_without_a_score_is_waited_for_only_a_while():
+    cluster = filled(is_durable=True, scores={"a": 1})
+    cluster.crash("a", "db")
+    assert promoted(cluster) == ""
+    assert promoted(cluster, SCORE_WAIT_MS) == "a"
+
+
+def test_if_the_agent_rejects_every_node_an_operator_can_choose_one():
+    cluster = Cluster(DB)
+    cluster.scores = dict.fromkeys(NAMES, -1)
+    assert promoted(cluster) == promoted(cluster, 60_000) == ""
+    assert "forbids a promotion on a" in cluster.nodes["a"].waiting
+    cluster.order("b", "promote", "db")
+    assert promoted(cluster) == "b"
+
+
+def test_the_node_on_which_all_services_are_complete_takes_over():
+    cluster = running(DB, service("cache", where="promoted"))
+    cluster.hanging = {"b follow cache"}
+    cluster.crash("b", "cache")
+    cluster.run_elections()
+    cluster.crash("a", "db")
+    assert promoted(cluster) == cluster.data["cache"].promoted == "c"
+
+
+def test_a_running_replica_of_version_0_2_0_counts_as_complete():
+    cluster = Cluster(DB)
+    cluster.unranked = {"b", "c"}
+    cluster.settle()
+    cluster.crash("a", "db")
+    assert cluster.settle() == ["a stop db"]
+    assert cluster.nodes["a"].ineligible.code == "service_data"
+
+
+def test_beside_postgresql_worse_data_only_makes_a_node_less_suitable():
+    cluster = filled(has_database=True)
+    cluster.crash("a", "db")
+    assert cluster.settle() == ["a stop db"]
+    planner = cluster.nodes["a"]
+    assert (planner.ineligible, planner.wants_vips) == (None, True)
+    assert "more recent data on b" in planner.unsuitable
+
+
+@pytest.mark.parametrize("seed", range(16))
+def test_random_faults_lose_no_write_that_all_replicas_have_confirmed(seed):
+    """Without durable writes, one instance that has them all is always left running."""
+    rng, cluster = Random(seed), filled(is_durable=seed % 2 == 1)
+    data = cluster.data["db"]
+
+    def may_kill(node):
+        others = [x for x in NAMES if x != node and x not in cluster.away and x in data.memory]
+        ranks = {x: cluster.nodes[x].promotion.ranks["db"] for x in others}
+        is_safe = any(x.is_live and x.generation >= x.saved for x in ranks.values())
+        return data.is_durable or is_safe
+
+    for _ in range(40):
+        node, leader = rng.choice(NAMES), cluster.election.coordinator
+        match rng.randrange(9):
+            case 0 | 1 if may_kill(node):
+                cluster.crash(node, "db")
+            case 2 if may_kill(node):
+                cluster.reboot(node)
+            case 3:
+                cluster.restart(node)
+            case 4 if node not in cluster.away and (not leader or may_kill(leader)):
+                cluster.elect(node)
+            case 5:
+                cluster.hanging ^= {f"{node} follow db"}
+            case 6 if node not in cluster.away and leader and leader not in cluster.away:
+                switch_over(cluster, node)
+            case 7 if node != leader:
+                cluster.away = set() if cluster.away else {node}
+            case _:
+                cluster.scores = {x: rng.randrange(3) for x in NAMES}
+        for _ in range(rng.randrange(6, 40)):
+            cluster.step(rng.choice(NAMES))
+            if rng.random() < 0.2:
+                cluster.step_election()
+            assert not data.lost
+            data.write()
+        for name in NAMES * 2:
+            cluster.step(name)
+    cluster.hanging, cluster.away = set(), set()
+    promoted(cluster, 60_000)
+    assert promoted(cluster, 60_000)
+    data.write()
+    assert all(data.memory[node] >= data.confirmed for node in NAMES)

@@ -1,0 +1,350 @@
+"""Decides on which node the promotable services may be promoted, so that no data is lost.
+
+Every node evaluates all reachable instances by the same rules (docs/services-internals.md, "Choice
+of the promoted instance"). An *objection* keeps a node from promoting. A *preference* only chooses
+among nodes without an objection. A coordinator gives up the lead only to an eligible node without
+an objection, so the lead cannot move in circles. If there is no such node, it waits.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from watchdog.resources.services.rules.data_rank import (
+    GENERATIONS_PER_PROMOTION,
+    Instance,
+    RankTracker,
+)
+from watchdog.resources.services.rules.payload import DataRank, ElectionState, ServiceRow
+from watchdog.resources.services.rules.state import ServiceState
+
+ABSENT_MS: Final = 30_000
+"""How long a restarted instance waits for an unreachable node, which may have better data."""
+SCORE_WAIT_MS: Final = 15_000
+"""How long an instance with better data may lack a score before another one is promoted."""
+SETTLE_MS: Final = 3_000
+"""How long the best node may take to start its instance or to become eligible."""
+
+
+class PromotionChoice:
+    """The instances of one promotable service, as this node sees them."""
+
+    def __init__(self, me: str, service: ServiceState, rank: DataRank) -> None:
+        self.tracker = RankTracker(rank)
+        self.service = service
+        self.instances: dict[str, Instance] = {}
+        self.promoted = ""
+        """The node on which the service is promoted or being promoted; "" if there is none."""
+        self.age_ms = 0
+        """For how long this node has had a quorum since `promoted` last changed."""
+        self._me, self._name = me, service.plan.name
+        self._since_ms = 0
+        self._has_quorum = False
+        self._absent: Mapping[str, int] = {}
+        self._unranked: set[str] = set()
+        """The peers of version 0.2.0, which send no rank."""
+        self._unranked_starts: dict[str, int] = {}
+        """The start count of each of those when it last ran beside a promoted instance."""
+        self._scores: dict[str, int | None] = {}
+        """The scores that are unchanged since the service was last promoted."""
+        self._was_demoted = False
+
+    def update(
+        self, election: ElectionState, absent: Mapping[str, int], now: int, *, is_disabled: bool
+    ) -> None:
+        """Apply the peers' state. `absent` has how long each silent member was waited for."""
+        service, peers = self.service, self._peers(election)
+        coordinator = election.coordinator or ""
+        state = peers[coordinator].row.state if coordinator in peers else ""
+        leader = coordinator if state == "promoted" else ""
+        self.tracker.update(service, peers, leader, now, is_disabled=is_disabled)
+        own = Instance(ServiceRow(service.status, score=service.score), self.tracker.rank)
+        self.instances, self._absent = {self._me: own, **peers}, absent
+        promoted = coordinator if state in ("promoting", "promoted") else ""
+        if service.epoch and service.status in ("promoting", "promoted"):
+            promoted = self._me
+        self._has_quorum = election.is_quorum([peer.name for peer in election.peers])
+        if promoted != self.promoted or not (self._has_quorum and self._since_ms) or is_disabled:
+            self._since_ms = now
+        self.promoted, self.age_ms = promoted, now - self._since_ms
+        scores = {name: one.row.score for name, one in self.instances.items()}
+        if promoted:
+            self._scores, self._was_demoted = scores, False
+            self._unranked_starts = {x: peers[x].row.starts for x in self._unranked}
+        else:
+            self._scores = {x: was for x, was in self._scores.items() if scores.get(x) == was}
+            self._was_demoted |= any(map(_is_demoted, self.instances.values()))
+
+    def _peers(self, election: ElectionState) -> dict[str, Instance]:
+        found, self._unranked = {}, set()
+        for peer in election.peers:
+            if not peer.payload or (row := peer.payload.rows.get(self._name)) is None:
+                continue
+            rank = peer.payload.ranks.get(self._name)
+            if rank is None:
+                self._unranked.add(peer.name)
+                rank = self._assumed_rank(peer.name, row)
+            found[peer.name] = Instance(row, rank)
+        return found
+
+    def _assumed_rank(self, node: str, row: ServiceRow) -> DataRank:
+        """Rank an instance of version 0.2.0 as complete, if it has run since the last promotion."""
+        has_run = self._unranked_starts.get(node) == row.starts
+        is_up = row.state in ("running", "promoting", "demoting")
+        if row.state != "promoted" and not (has_run and is_up):
+            return DataRank()
+        return DataRank(max(self.tracker.rank.newest, GENERATIONS_PER_PROMOTION), is_live=True)
+
+    def objection(self, node: str) -> str:
+        """Return why the instance on `node` must not be promoted; "" if it may."""
+        name, one = self._name, self.instances.get(node)
+        if one is None or node == self.promoted:
+            return ""
+        if self.promoted:
+            source = self.instances[self.promoted]
+            if source.row.state == "promoted" and not one.follows(source):
+                doing = "is still syncing" if one.row.state == "running" else "is not running"
+                return f"{name} {doing} on {node}"
+        elif better := self.better_than(node):
+            return f"{name} has more recent data on {better} than on {node}"
+        if (score := one.row.score) is not None and score < 0 and not one.rank.is_forced:
+            return f"the agent of {name} forbids a promotion on {node} (score {score})"
+        if self._lacks_score(node):
+            return f"the agent of {name} has set no promotion score on {node}"
+        return ""
+
+    def better_than(self, node: str) -> str:
+        """Return the node with the best promotable data, if it is better than that of `node`."""
+        rivals = (x for x in self.instances if x == node or not self._is_rejected(x))
+        best = max(rivals, key=self._quality)
+        return best if self._quality(best) > self._quality(node) else ""
+
+    def _quality(self, node: str) -> tuple[bool, int, bool, bool]:
+        """Return a sort key for the data on `node`; greater is better."""
+        rank = self.instances[node].rank
+        is_sufficient = rank.is_live and rank.generation >= self.tracker.rank.saved
+        return is_sufficient, rank.generation, rank.is_live, rank.is_live and not rank.is_syncing
+
+    def _lacks_score(self, node: str) -> bool:
+        """Return True if the agent sets scores, but has set none for the running instance.
+
+        A complete replica needs none for a switchover, as with `crm_resource --move`: some agents
+        set scores only after the promoted instance is gone.
+        """
+        row, rank = self.instances[node]
+        is_switchover = bool(self.promoted) or (self._was_demoted and rank.is_live)
+        is_excused = is_switchover or rank.is_forced or node in self._unranked
+        is_missing = row.state == "running" and row.score is None
+        return is_missing and self.tracker.rank.has_scores and not is_excused
+
+    def _is_rejected(self, node: str) -> bool:
+        row, rank = self.instances[node]
+        is_negative = row.state == "running" and (row.score or 0) < 0 and not rank.is_forced
+        return is_negative or (self._lacks_score(node) and self.age_ms >= SCORE_WAIT_MS)
+
+    def preference(self, node: str) -> tuple[bool, int]:
+        """Return how much `node` is preferred among equally complete ones; greater is better.
+
+        After a planned demotion, a score from before it does not overrule the chosen successor.
+        """
+        own = self.instances[self._me]
+        one = self.instances.get(node, own)
+        is_outdated = self._was_demoted and own.rank.is_live and node in self._scores
+        is_final = own.row.state == "running" and not self.service.promotion_wait
+        is_comparable = is_final and node not in self._unranked
+        score = one.row.score if is_comparable and not is_outdated else own.row.score
+        return one.rank.is_source and not one.rank.is_live, score or 0
+
+    @property
+    def awaited(self) -> str:
+        """Which other nodes the promotion here must wait for, as text; "" if none."""
+        rank = self.tracker.rank
+        if self.promoted or rank.is_forced:
+            return ""
+        if missing := self._missing:
+            is_stale = rank.generation < rank.newest
+            how = "has" if is_stale and len(missing) == 1 else "may have"
+            limit = "" if is_stale else f" up to {ABSENT_MS // 1000} s"
+            nodes = ", ".join(missing)
+            return f"waiting{limit} for {nodes}, which {how} newer data of {self._name}"
+        is_scored = rank.has_scores and not rank.is_source
+        for node, one in self.instances.items():
+            if node == self._me or rank.is_live or self._quality(node) < self._quality(self._me):
+                continue
+            is_starting = one.row.state in ("unknown", "starting")
+            if one.rank.is_source and not rank.is_source:
+                if is_starting or self.age_ms < SETTLE_MS:
+                    return f"waiting for {node}, where {self._name} was last promoted"
+            elif is_starting and is_scored and self.age_ms < SCORE_WAIT_MS:
+                return f"waiting for the promotion score of {self._name} on {node}"
+        return ""
+
+    @property
+    def _missing(self) -> list[str]:
+        """The unreachable nodes to wait for: indefinitely, if newer data is known to exist."""
+        rank = self.tracker.rank
+        if not rank.newest or self._quality(self._me)[0]:
+            return []
+        is_stale = all(one.rank.generation < rank.newest for one in self.instances.values())
+        return [x for x, waited_ms in self._absent.items() if is_stale or waited_ms < ABSENT_MS]
+
+    @property
+    def must_stay_stopped(self) -> bool:
+        """True while running replicas could replace their data with that of this stopped instance.
+
+        They reconnect to a former promoted instance by themselves, until they follow another one.
+        """
+        rank = self.tracker.rank
+        if not rank.is_source or rank.is_forced:
+            return False
+        if not self._has_quorum:
+            return True
+        if not self.promoted:
+            better = self.better_than(self._me)
+            return bool(self._missing or (better and self.instances[better].rank.is_live))
+        source = self.instances[self.promoted]
+        is_pending = source.row.state != "promoted" or any(
+            one.rank.is_live and not one.follows(source)
+            for node, one in self.instances.items()
+            if node != self.promoted
+        )
+        plan = self.service.plan
+        return is_pending and self.age_ms < plan.promote_timeout_ms + plan.notify_timeout_ms
+
+
+def _is_demoted(one: Instance) -> bool:
+    return one.rank.is_source and one.rank.is_live and one.row.state in ("demoting", "running")
+
+
+def _remedy(choice: PromotionChoice, me: str, *, is_paused: bool) -> str:
+    name = choice.service.plan.name
+    force = f"to accept the data of {me}, run `quorumdog service promote {name}` there"
+    if not (better := choice.better_than(me)):
+        return force
+    if is_paused:
+        return f"run `quorumdog switchover --to {better}`, or, {force}"
+    return f"waiting until {better} can take over; {force}"
+
+
+class PromotionPolicy:
+    """Combines the choices for all promotable services, which are promoted on the same node."""
+
+    def __init__(self, me: str, stored: Mapping[str, DataRank]) -> None:
+        self.choices: dict[str, PromotionChoice] = {}
+        self.objection = ""
+        """Why this node could not promote all services now; "" if it could."""
+        self.ineligible = ""
+        """Why another node should be the coordinator; "" if there is no reason."""
+        self.waiting = ""
+        """Why a coordinator on this node must neither promote nor take the VIPs; "" if it may."""
+        self._me = me
+        self._stored = dict(stored)
+        self._wanted: list[PromotionChoice] = []
+        self._absent: dict[str, int] = {}
+        """For how long each silent member has been missing, counting only time with a quorum."""
+        self._now = 0
+
+    @property
+    def ranks(self) -> dict[str, DataRank]:
+        """The rank of each local instance, for the peers and the state file."""
+        return self._stored | {name: x.tracker.rank for name, x in self.choices.items()}
+
+    @property
+    def is_starting(self) -> bool:
+        """True until the local instances run. Redis accepts writes while its agent starts it."""
+        return not all(choice.service.is_up for choice in self._wanted)
+
+    def update(
+        self,
+        services: Collection[ServiceState],
+        wanted: Collection[ServiceState],
+        election: ElectionState,
+        now: int,
+    ) -> None:
+        """Evaluate all instances. `wanted` are the services that a coordinator must run."""
+        earlier, stored, self.choices, self._stored = self.choices, self.ranks, {}, {}
+        for service in (x for x in services if x.plan.where == "promoted"):
+            name = service.plan.name
+            choice = earlier.get(name)
+            if choice is None or choice.service is not service:
+                choice = PromotionChoice(self._me, service, stored.get(name, DataRank()))
+            self.choices[name] = choice
+        self._wanted = [x for x in self.choices.values() if x.service in wanted]
+        if self.choices:
+            self._count_absence(election, now)
+        for choice in self.choices.values():
+            choice.update(election, self._absent, now, is_disabled=choice not in self._wanted)
+        self.objection = self.ineligible = self.waiting = ""
+        if self._wanted:
+            self._judge(election)
+
+    def _count_absence(self, election: ElectionState, now: int) -> None:
+        has_quorum = election.is_quorum([peer.name for peer in election.peers])
+        passed_ms = now - self._now if has_quorum and self._now else 0
+        present = {self._me, *(x.name for x in election.peers if x.payload or x.is_witness)}
+        absent = sorted(set(election.servers) - present)
+        self._absent = {name: self._absent.get(name, -passed_ms) + passed_ms for name in absent}
+        self._now = now
+
+    def _judge(self, election: ElectionState) -> None:
+        me, wanted = self._me, self._wanted
+        candidates = [x.name for x in election.peers if x.is_eligible and self._is_ready(x.name)]
+        for choice in wanted:
+            why = choice.objection(me)
+            self.objection = self.objection or why
+            if why and choice.promoted:
+                self.ineligible = self.ineligible or why
+            elif why and not election.epoch and choice.age_ms < SETTLE_MS:
+                self.ineligible = self.ineligible or (choice.better_than(me) and why)
+            if not self.waiting and (why := why or choice.awaited):
+                self.waiting = f"{why}; {_remedy(choice, me, is_paused=election.is_paused)}"
+        if self.objection and candidates:
+            self.ineligible = self.objection
+        elif why := self._preferred(candidates):
+            self.ineligible = self.waiting = why
+
+    def _preferred(self, candidates: Collection[str]) -> str:
+        """Return why one of the `candidates` is preferred to this node; "" if none is."""
+        me, wanted = self._me, self._wanted
+        if any(choice.promoted or choice.tracker.rank.is_forced for choice in wanted):
+            return ""
+        best = max([me, *candidates], key=lambda node: [x.preference(node) for x in wanted])
+        for choice in wanted:
+            if (theirs := choice.preference(best)) > choice.preference(me):
+                why = "was last promoted" if theirs[0] else "has a higher promotion score"
+                return f"{choice.service.plan.name} {why} on {best}"
+        return ""
+
+    def _is_ready(self, node: str) -> bool:
+        """Return True if all services run on `node`, and may be promoted there."""
+        instances = (choice.instances.get(node) for choice in self._wanted)
+        return all(x and x.row.state == "running" for x in instances) and self.accepts(node)
+
+    def accepts(self, node: str) -> bool:
+        """Return True if nothing is known against promoting all services on `node`."""
+        return not any(choice.objection(node) for choice in self._wanted)
+
+    def successor(self, eligible: Collection[str]) -> str:
+        """Return the `eligible` peer with the highest scores; "" if no single one has them."""
+        scores = {
+            node: [choice.instances[node].row.score or 0 for choice in self._wanted]
+            for node in eligible
+            if self._wanted and self._is_ready(node)
+        }
+        best = [node for node, own in scores.items() if own == max(scores.values())]
+        return best[0] if len(best) == 1 else ""
+
+    def must_stay_stopped(self, name: str) -> bool:
+        """Return True if a start of the service here could destroy the data of its replicas."""
+        return name in self.choices and self.choices[name].must_stay_stopped
+
+    def force(self, name: str, epoch: int) -> str:
+        """Accept an operator's choice of this node's data. Return an error, or ""."""
+        choice = self.choices.get(name)
+        if choice is None:
+            return f"{name} is not a promotable service"
+        if choice.promoted:
+            return f"{name} is promoted on {choice.promoted}; use `quorumdog switchover` to move it"
+        if choice not in self._wanted:
+            return f"{name} was stopped by an operator; use `quorumdog service start`"
+        choice.tracker.force(epoch)
+        return ""
