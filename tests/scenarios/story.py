@@ -227,6 +227,13 @@ class Story:
         assert machine.guardian is not None, f"{name} does not run"
         machine.to_guardian(act.PlanChangeRequested(machine.guardian._policy, added="a VIP"))
 
+    def do_add_services(self, name: str, ending: str) -> None:
+        """`add-services a 60ms`: its guardian gets a plan with the first service."""
+        machine = self.machine(name)
+        machine.services_ns = duration_ns(ending)
+        policy = replace(machine.guardian._policy, has_services=True)
+        machine.to_guardian(act.PlanChangeRequested(policy))
+
     def do_freeze_guardian(self, name: str) -> None:
         """`freeze-guardian a`: stop its guardian. The kernel's gate closes at soft by itself."""
         machine = self.machine(name)

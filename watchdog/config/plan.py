@@ -71,6 +71,7 @@ def resolve(
         "http": http_part(config),
         "postgresql": server and encode(server),
         "services": services_part(config, node),
+        "reloads_services": True,
         "fence": fence_part(config),
         "options": plain_options(config),
         "node_process": {

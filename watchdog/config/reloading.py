@@ -19,6 +19,7 @@ from watchdog.config.errors import OptionProblem
 from watchdog.config.options import kind_of
 from watchdog.config.plan import digest_of, field_of, option_digests, table_digests
 from watchdog.config.schema import Config
+from watchdog.config.services import reloading as services
 from watchdog.plan.codec import LIVE
 
 Options = dict[str, Any]
@@ -71,11 +72,13 @@ def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator
             "the configured hooks and checks may rely on that change",
             RESTART,
         )
-    if bool(wanted.get("services")) != bool(running.get("services")):
+    if services.is_supported(running):
+        yield from services.fencing_obstacles(running, wanted)
+    elif bool(wanted.get("services")) != bool(running.get("services")):
         yield OptionProblem(
             ("service",),
             "the first service cannot be added, nor the last one removed, while the daemon runs",
-            "the configured hooks and checks may rely on that change",
+            "its main process is still that of an earlier version",
             RESTART,
         )
     if bool(wanted["hooks"]["de_escalation"]) != bool(running["hooks"]["de_escalation"]):
@@ -102,8 +105,11 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     part, wanted_part = plan["node_process"], wanted["node_process"]
     part |= {key: wanted_part[key] for key in _LIVE_NODE_KEYS}
     part["ipc"] = wanted_part["ipc"] | {"path": part["ipc"]["path"]} | _of_table("ipc", kept)
-    services = {key: one for key, one in part["config_digests"].items() if key == "service"}
-    part["config_digests"] = _digests(config, kept, plan["timing_ms"]) | services
+    fixed = {key: one for key, one in part["config_digests"].items() if key == "service"}
+    if services.is_supported(running):
+        services.apply(plan, running, wanted)
+        fixed = {}
+    part["config_digests"] = _digests(config, kept, plan["timing_ms"]) | fixed
     part["file_members"] = [row | {"port": plan["port"]} for row in wanted_part["file_members"]]
     in_file = {member["name"]: member for member in wanted_part["members"]}
     for member in part["members"]:
@@ -112,6 +118,7 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     changes = [_line(name, old.get(name), new.get(name)) for name in differing if name not in kept]
     result = ReloadResult(plan, changes, restart)
     _reload_plain_options(result, wanted["options"])
+    changes.extend(services.effects(running, plan))
     return result
 
 
@@ -124,7 +131,8 @@ def _reload_plain_options(result: ReloadResult, wanted: Options) -> None:
         old = options.get(name, field.default)
         if digest_of(old) == digest_of(value):
             continue
-        is_applied = name in options and _is_live(name)
+        is_service = name.startswith("service.") and services.is_supported(result.plan)
+        is_applied = name in options and (is_service or _is_live(name))
         (result.changes if is_applied else result.restart).append(_line(name, old, value))
         if is_applied:
             options[name] = value
@@ -152,7 +160,9 @@ def _needs_restart(name: str, running: Mapping[str, Any], wanted: Mapping[str, A
         return not _is_live(name)
     if name == "ipc.group":
         return running["postgresql"] is not None  # the keeper needs this group for the socket
-    return table in ("timing", "postgresql", "service") or name == "hooks.de_escalation_timeout"
+    if table == "service":
+        return not services.is_supported(running)
+    return table in ("timing", "postgresql") or name == "hooks.de_escalation_timeout"
 
 
 def _of_table(table: str, options: Options) -> Options:

@@ -6,7 +6,7 @@ nodes reach the same verdict. A peer older than 0.3.0 sends no findings and is j
 its eligibility and the names of its alarms. The verdict is only reported: no election uses it.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import Final, NamedTuple
 
@@ -47,6 +47,8 @@ class Workloads(NamedTuple):
     """This node is configured to promote its PostgreSQL server automatically."""
     has_fence: bool = False
     confirming: ConfirmingMembers = ConfirmingMembers()
+    services: Mapping[str, Collection[str]] = {}
+    """The names of the services that each reachable node manages."""
 
 
 _DISK: Final = "check the disk of data_dir on {node} (`dmesg`, `df`, `mount`)"
@@ -395,6 +397,7 @@ def _obstacles(
         elif row["reachable"] or any(_hears(other, name) for other in rows if other is not row):
             present.append(row)
             yield from found
+            yield from _missing_services(row, rows, leader, workloads)
         else:
             remedy = f"start quorumdog on {name}, or repair its network"
             text = f"{name} is not reachable"
@@ -404,6 +407,21 @@ def _obstacles(
             text = f"{one['name']} and {other['name']} cannot reach each other"
             remedy = "check the routes and firewalls between them"
             yield Obstacle(None, FailoverCode.LINK_DOWN, Impact.LEAD, text, remedy)
+
+
+def _missing_services(
+    row: CoreNodeStatus, rows: Sequence[CoreNodeStatus], leader: str | None, workloads: Workloads
+) -> Iterator[Obstacle]:
+    """Yield a problem if the configuration of a standby lacks services of the coordinator."""
+    name, known = row["name"], workloads.services
+    missing = [one for one in known.get(leader or "", ()) if one not in known.get(name, ())]
+    if not missing or name not in known or row["role"] == "witness":
+        return
+    # With equal configurations, the list is empty only while the service runner restarts.
+    if any("service" in one["config_differs"] for one in rows if one["name"] in (name, leader)):
+        text = f"{name} would not run {', '.join(missing)}: its [service] tables differ"
+        remedy = "give all nodes the same configuration file, and run `quorumdog reload` on each"
+        yield Obstacle(name, FailoverCode.SERVICES_MISSING, Impact.LEAD, text, remedy)
 
 
 def _of_node(row: CoreNodeStatus, workloads: Workloads) -> list[Obstacle]:

@@ -11,6 +11,7 @@ from watchdog.core.components import NodeComponents
 from watchdog.core.events import LIFECHECK, Reconfigured
 from watchdog.core.health.local import LocalHealth
 from watchdog.core.settings import Member
+from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.timing.instant import Instant
 
 
@@ -48,8 +49,26 @@ def reconfigure(
         peer.member = ranked(peer.member)
     if (old.failback, old.timing.failback_delay_ns) != (event.failback, event.failback_delay_ns):
         parts.handover.restart_failback()
+    if event.preparation_ns is not None:
+        parts.preparation.extend(event.preparation_ns - old.preparation_ns)
+        parts.ctx.use(replace(parts.ctx.settings, preparation_ns=event.preparation_ns))
+    if event.has_services and not old.has_services:
+        _add_service_runner(parts)
     if not event.follows_service:
         parts.sources.stop_following(LIFECHECK)
     elif parts.leadership is None:  # a coordinator stays until the new check has a result
         parts.sources.follow(LIFECHECK)
     health.reconfigured(now)
+
+
+def _add_service_runner(parts: NodeComponents) -> None:
+    """Make takeovers wait for a service runner. A coordinator stays while that process starts."""
+    old = parts.ctx.settings
+    parts.ctx.use(replace(old, has_keeper=True, has_services=True, has_two_managers=old.has_keeper))
+    manager = RUNNER if old.has_keeper else KEEPER
+    parts.resources.expect(manager)
+    if parts.leadership is None:
+        parts.eligibility.ready_epoch = 0
+        parts.sources.follow(manager)
+    elif not old.has_keeper:
+        parts.eligibility.ready_epoch = parts.leadership.epoch

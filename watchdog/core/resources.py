@@ -42,6 +42,10 @@ class ResourceManagers:
         """The last epochs in which fencing and promotion finished; used only with two managers."""
         self._promote_by_ns = 0
 
+    def expect(self, manager: str) -> None:
+        """Wait for the reports of a resource manager that a reload has added."""
+        self._reports.setdefault(manager, ResourceReported("", 0, manager=manager))
+
     def reported(self, event: ResourceReported, now: Instant) -> None:
         self._reports[event.manager] = event
         runner = self._reports.get(RUNNER)

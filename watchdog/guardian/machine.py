@@ -371,6 +371,7 @@ class Machine:
         self._hooks.follow(plan)
         self._repeater.follow(plan.hooks.escalation)
         self._protected.follow(plan)
+        self._services.follow(plan)
         if self.needs_subreaper:
             libc.become_subreaper()
         self._warn_if("vip_interface", self._vips.open_links())

@@ -260,6 +260,10 @@ class NodePlan:
     postgresql: PostgresqlPlan | None = None
     services: tuple[ServicePlan, ...] = ()
     """The services, in start order; empty on a witness."""
+    had_runner: bool = False
+    """A service runner ran before the last reload. It stays, even if no service is left."""
+    earlier_handover_ms: int = 0
+    """`handover_ms` before the last reload."""
     fence: FencePlan | None = None
     file: Annotated[str, PlanKey("source.file")] = ""
     """The configuration file that a reload reads; empty if the guardian cannot reload."""
@@ -277,13 +281,18 @@ class NodePlan:
     @property
     def has_runner(self) -> bool:
         is_fencing = self.fence is not None and (self.is_witness or self.postgresql is not None)
-        return bool(self.services) or is_fencing
+        return bool(self.services) or is_fencing or self.had_runner
 
     @property
     def handover_ms(self) -> int:
         """How long a planned handover may wait for the services and PostgreSQL to stop."""
         database_ms = self.postgresql.handover_ms if self.postgresql else 0
         return database_ms + sum(service.handover_ms for service in self.services)
+
+    @property
+    def handover_limit_ms(self) -> int:
+        """`handover_ms`, allowing for services that still stop as defined before a reload."""
+        return max(self.handover_ms, self.earlier_handover_ms)
 
     @property
     def start_ms(self) -> int:

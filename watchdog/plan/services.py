@@ -73,7 +73,8 @@ class ServicePlan:
     def instance(self) -> tuple[object, ...]:
         """The settings that cannot change without a restart of the service."""
         params = sorted(self.params.items())
-        return self.kind, self.target, params, self.where, self.pid_file, self.unit
+        files = self.target, self.pid_file, self.unit
+        return self.kind, *files, params, self.where, self.shared_storage
 
     @property
     def is_notified(self) -> bool:

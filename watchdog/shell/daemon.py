@@ -38,7 +38,7 @@ from watchdog.history.recording import RecordedStart
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, PlanUpdate
 from watchdog.plan.model import Plan
-from watchdog.resources.api import KEEPER, ClusterView
+from watchdog.resources.api import KEEPER, RUNNER, ClusterView
 from watchdog.shell.connection_reset import ConnectionResetter
 from watchdog.shell.effect_executor import EffectExecutor
 from watchdog.shell.election_loop import ElectionLoop, LoopLagMonitor
@@ -320,6 +320,7 @@ class NodeDaemon:
         key = self._keys.status(self._plan.node.name)
         cluster = self._cluster_view(KEEPER)
         notes = {other.node: other.note for other in cluster.others}
+        runners = self._cluster_view(RUNNER) if self._plan.node.postgresql else cluster
         process = ProcessState(
             absent=frozenset(v.name for v in vips if uplink.lacks(v.interface, v.address)),
             links=self._peers.stats(),
@@ -331,6 +332,7 @@ class NodeDaemon:
             server=self._lifecheck.resources.server,
             problems=self._lifecheck.resources.problems,
             notes=[*notes.values()],
+            runner_notes={other.node: other.note for other in runners.others},
             primary_note=notes.get(
                 cluster.coordinator or "", self._lifecheck.resources.keeper_note
             ),

@@ -98,7 +98,7 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
         has_services=node.has_runner and not node.is_witness,
         has_two_managers=node.has_runner and node.postgresql is not None,
         consent_wait_ns=CONSENT_WAIT_NS if node.postgresql and node.postgresql.takes_over else 0,
-        preparation_ns=node.handover_ms * MS,
+        preparation_ns=node.handover_limit_ms * MS,
         on_loss_release=lifecheck.is_expected and lifecheck.on_loss == "release",
         lifecheck_deadtime_ns=lifecheck.deadtime_ms * MS,
     )
@@ -118,4 +118,6 @@ def reconfigured(plan: Plan) -> Reconfigured:
         on_loss_release=settings.on_loss_release,
         lifecheck_deadtime_ns=settings.lifecheck_deadtime_ns,
         file_seats=settings.file_seats,
+        has_services=settings.has_services,
+        preparation_ns=settings.preparation_ns,
     )

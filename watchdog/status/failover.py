@@ -51,6 +51,7 @@ class FailoverCode(StrEnum):
     INELIGIBLE = "ineligible"
     LAST_RESORT = "last_resort"
     DRAINED = "drained"
+    SERVICES_MISSING = "services_missing"
     STANDBYS_MISSING = "standbys_missing"
     NO_COORDINATOR = "no_coordinator"
     NO_OTHER_MEMBER = "no_other_member"

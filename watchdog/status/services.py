@@ -3,6 +3,7 @@
 A service does not count as a problem if an operator has stopped it, or on a drained standby.
 """
 
+import json
 from collections.abc import Iterator
 from typing import Final
 
@@ -14,6 +15,14 @@ BROKEN: Final = {"failed": "has failed", "stop_failed": "could not be stopped"}
 
 def services(body: StatusReply) -> list[ServiceStatus]:
     return body["services"]["list"] if body["services"] else []
+
+
+def names_in_note(note: str) -> list[str]:
+    """Return the services in the state that a service runner sends to its peers; [] if none."""
+    try:
+        return [name for name in json.loads(note[note.index("{") :])["rows"] if name.isascii()]
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+        return []
 
 
 def waiting(body: StatusReply) -> str:

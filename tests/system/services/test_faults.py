@@ -207,12 +207,11 @@ def test_a_new_runner_and_a_reload_leave_the_services_running(lab: Managed) -> N
     assert lab.serving() == leader
     file = lab.file(leader, "quorumdog.conf")
     text = file.read_text()
-    more = table("more").replace("{home}", str(file.parent))
-    file.write_text(text.replace("restarts = 1", "restarts = 0") + more)
+    file.write_text(text.replace("restarts = 1", "restarts = 0"))
     said = quorumdog(lab.cluster, leader, "reload")
     file.write_text(text)
     assert "service.app: changed" in said.stdout + said.stderr
-    assert "service.more: added" in said.stdout + said.stderr
+    assert "app gets its new settings without a restart" in said.stdout
     lab.command(leader, "reload")
     assert lab.events() == []
     assert processes.stat_of(pid)

@@ -178,6 +178,12 @@ class HandoverPreparation:
         text = f"this node remains coordinator, but should hand over ({reason.text}): {why}"
         self._ctx.out.alarm(HANDOVER_FAILED, text)
 
+    def extend(self, by_ns: int) -> None:
+        """Give a pending handover more time after a reload, unless the daemon is stopping."""
+        if self.plan is not None and not self.plan.must and by_ns > 0:
+            self.plan.until_ns += by_ns
+            self._limit_ns += by_ns
+
     def obey_pause(self) -> None:
         """Cancel a handover caused by health checks or priorities, as the cluster is paused."""
         plan = self.plan

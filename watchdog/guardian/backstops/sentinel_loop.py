@@ -151,7 +151,8 @@ class SentinelLoop:
         self._server = ""
         self._killer: ProcessKiller | None = None
         has_services = policy_of(context.plan).has_services
-        self._services = ServiceGroups(PREFIX + context.tag) if has_services else None
+        self._tree = PREFIX + context.tag
+        self._services = ServiceGroups(self._tree) if has_services else None
         self._is_off = False
         """True once all VIPs and processes that the guardian registered are confirmed gone."""
         self._next_log_line: Due | None = None
@@ -215,6 +216,8 @@ class SentinelLoop:
             self._log.use_json(is_json=targets.log_json)
             if targets.has_hooks:
                 self._orphans.expect_hooks()
+            if targets.has_services and not self._services:
+                self._services = ServiceGroups(self._tree)
         server = self._page.read_server()
         if server is not None and server != self._server:
             if self._killer:

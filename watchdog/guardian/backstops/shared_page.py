@@ -53,13 +53,14 @@ class NodeRecord(NamedTuple):
 
 
 class CleanupTargets(NamedTuple):
-    """What the backup process must clean up after a reload has changed the VIPs or hooks."""
+    """What the backup process must clean up after a reload has changed the configuration."""
 
     vips: tuple[VipPlan, ...]
     has_hooks: bool
     had_vips: bool
     """True if nftables rules and a stored VIP list may exist, even if `vips` is now empty."""
     log_json: bool
+    has_services: bool = False
 
 
 NEVER: Final = WatchedClaim(is_on=False, s=Instant(0, 0), hard_ns=0)

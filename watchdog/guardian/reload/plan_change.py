@@ -14,6 +14,7 @@ from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.network.vip import VipSet, difference, missing_capabilities
 from watchdog.guardian.programs.users import Account
 from watchdog.guardian.reload.protected_vips import Done, ProtectedVips
+from watchdog.guardian.resources import service_groups
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.storage import locks
@@ -87,6 +88,9 @@ class PlanChange:
         if user != self._valid.hooks.user and user and not self._account:
             return f"hooks.user: there is no user {user}; create it, or name another one"
         if why := self._hook_problem():
+            return why
+        is_first = self._new.node.services and not self._valid.node.has_runner
+        if is_first and (why := service_groups.provide()):
             return why
         for vip in self._difference.fresh:
             if locks.is_reserved(vip):

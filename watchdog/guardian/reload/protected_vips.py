@@ -68,9 +68,8 @@ class ProtectedVips:
 
     def follow(self, plan: Plan) -> None:
         has_hooks = self._targets.has_hooks or policy_of(plan).has_hooks
-        self._update_sentinel(
-            self._targets._replace(has_hooks=has_hooks, log_json=plan.node.log_json)
-        )
+        targets = self._targets._replace(has_hooks=has_hooks, log_json=plan.node.log_json)
+        self._update_sentinel(targets._replace(has_services=policy_of(plan).has_services))
 
     def change(self, vips: tuple[VipPlan, ...], done: Done) -> None:
         """Make the safeguards cover exactly `vips`, then call `done` with an error or "".

@@ -190,6 +190,12 @@ class ServiceGroups:
         for kind in ("stopping", "also", "owed"):
             remove(f"{self.root}/{kind}/{_entry(name)}")
 
+    def forget(self, name: str) -> None:
+        """Remove all empty cgroups of a service that is no longer managed."""
+        self.release(name)
+        remove(self.kept(name))
+        remove(self.readers(name))
+
 
 def make(path: str) -> None:
     """Create a cgroup and its parents, readable by the services in them. Raises OSError."""

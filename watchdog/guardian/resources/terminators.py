@@ -118,6 +118,12 @@ class ServiceTerminator:
     def is_stop_owed(self) -> bool:
         return self._groups is not None and not self._names.isdisjoint(self._groups.owed())
 
+    def follow(self, plan: Plan) -> None:
+        """Adopt a reloaded configuration. A removed service may still owe its stop."""
+        self._names |= {service.name for service in plan.node.services}
+        if policy_of(plan).has_services:
+            self._groups = self._groups or ServiceGroups(self._tree)
+
     def permit(self, epoch: int) -> None:
         """Allow services to start in `epoch`. A failure makes the node give up its lease."""
         assert self._groups, "a permit without services"

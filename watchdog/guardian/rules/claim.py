@@ -280,6 +280,18 @@ class ClaimState:
         self._reconciler.follow(policy, self._now)
         self._is_hook_stale &= policy.has_escalation
 
+    def add_services(self) -> None:
+        """Manage services from now on. A current lease covers them, and its VIPs do not wait."""
+        self.follow(replace(self.policy, has_services=True))
+        if not self._claim:
+            return
+        self.epochs.has_services = True
+        self.out += self.epochs.save()
+        if self.phase in ACTIVE:
+            self.out.append(act.PermitServices(self._claim.epoch))
+        if self.phase is ClaimPhase.ADDING:  # with services, `_is_on` does not send it
+            self.out.append(act.SendToNode(Escalated(self._claim.n)))
+
     def on_vips_changed(self, how: str, *, is_any_added: bool) -> None:
         """Run the hooks after a reload changed the held VIPs, and announce any added VIP."""
         if self.phase is not ClaimPhase.ON:

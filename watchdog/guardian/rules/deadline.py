@@ -224,6 +224,7 @@ class Deadline:
                 | act.VipsUnprotected()
             ):
                 self._on_change_answer(event)
+                self._supervisor.stop_timeout_ns = self._policy.stop_timeout_ns
             case _:
                 assert_never(event)
 

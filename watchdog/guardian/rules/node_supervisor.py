@@ -39,7 +39,7 @@ class NodeSupervisor:
         self.is_restart = False
         self._voting_until: Due | None = None
         self._is_killed = False
-        self._policy = policy
+        self.stop_timeout_ns = policy.stop_timeout_ns
         self._is_starting = False
         self._started_at = now
         self._failures = 0
@@ -111,7 +111,7 @@ class NodeSupervisor:
             self._exit = act.ExitGuardian(
                 EXIT_REFUSED, "the node process refuses its configuration"
             )
-            self._exit_by = Due(now, self._policy.stop_timeout_ns)
+            self._exit_by = Due(now, self.stop_timeout_ns)
         self._start_at = None if self._exit else Due(now, delay)
 
     def stop(self, now: Instant, end: act.ExitGuardian = STOPPED) -> None:
@@ -120,8 +120,8 @@ class NodeSupervisor:
             return
         self._exit = end
         self._start_at = None
-        self._stop_by = Due(now, self._policy.stop_timeout_ns)
-        self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
+        self._stop_by = Due(now, self.stop_timeout_ns)
+        self._exit_by = Due(now, 2 * self.stop_timeout_ns)
 
     def on_still_voting(self, now: Instant) -> None:
         """Restart the time limits of the shutdown. A node process that hangs is still killed."""
@@ -129,8 +129,8 @@ class NodeSupervisor:
             return
         self._voting_until = self._voting_until or Due(now, VOTING_MAX_NS)
         if not self._voting_until.is_past(now):
-            self._stop_by = Due(now, self._policy.stop_timeout_ns)
-            self._exit_by = Due(now, 2 * self._policy.stop_timeout_ns)
+            self._stop_by = Due(now, self.stop_timeout_ns)
+            self._exit_by = Due(now, 2 * self.stop_timeout_ns)
 
     def on_off(self, now: Instant, *, is_exit_release_allowed: bool) -> list[act.Action]:
         """Schedule the messages that give up dead node processes' leases, as the VIPs are gone.

@@ -133,9 +133,12 @@ class PlanTransition:
             has_escalated_restarts=new.has_escalated_restarts,
             escalation_timeout_ns=new.escalation_timeout_ns,
             is_hook_first=new.is_hook_first,
+            stop_timeout_ns=new.stop_timeout_ns,
         )
         claims.follow(policy)
         self._out.append(act.ApplyPlan())
+        if new.has_services and not policy.has_services:
+            claims.add_services()  # after ApplyPlan, which informs the sentinel
         parts = (("added", self._asked.added), ("removed", self._asked.removed))
         text = "; ".join(f"{word} {which}" for word, which in parts if which)
         if text:

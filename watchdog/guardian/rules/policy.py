@@ -86,7 +86,7 @@ def policy_of(plan: Plan) -> Policy:
         watchdog_ns=node.watchdog_timeout_ms * MS if node.watchdog_device else 0,
         self_fence=node.self_fence,
         is_hook_first=hooks.is_first,
-        stop_timeout_ns=STOP_NS + node.handover_ms * MS,
+        stop_timeout_ns=STOP_NS + node.handover_limit_ms * MS,
     )
 
 
@@ -96,8 +96,8 @@ def needs_restart(old: Plan, new: Plan) -> str:
     The lease times are fixed, because voters have promised to wait for the current lease duration.
     """
     was, now = policy_of(old), policy_of(new)
-    if was.has_services != now.has_services:  # the sentinel was forked with the old value
-        return "the service runner cannot be added or removed by a reload: restart the daemon"
+    if was.has_services and not now.has_services:  # it may still have services to stop
+        return "the service runner cannot be removed by a reload: restart the daemon"
     if was.has_de_escalation != now.has_de_escalation:
         what = "adding or removing hooks.de_escalation"
     elif was.deesc_ns != now.deesc_ns:

@@ -46,6 +46,12 @@ class Agent:
         if service.kind in {"lsb", "program"}:
             self._text = StatusText(service.status, pid_files.text_of(service.target))
 
+    def redefine(self, service: ServicePlan) -> None:
+        """Use other settings for the same agent and parameters."""
+        if self._text is not None and service.status != self.service.status:
+            self._text = StatusText(service.status, pid_files.text_of(service.target))
+        self.service = service
+
     async def start(self) -> AgentResult:
         """Start the service. A promotable service starts unpromoted."""
         if self.unit:  # only the `restarts` option may limit starts, not systemd

@@ -85,6 +85,14 @@ class OcfEnvironment:
         self._stepped.set()
         self._stepped.clear()
 
+    def forget(self, name: str) -> None:
+        """Drop the notifications and attributes of a service that a reload removed or replaced."""
+        if name in self._notifying:
+            self._notifying[name].cancel()
+        self.view.forget(name, clock.wall_ms())
+        self._inputs = None
+        self._show()
+
     def added_to(self, own: ServicesPayload) -> ServicesPayload:
         """Return this node's payload with its notifications and, if they fit, its attributes."""
         own = self.view.added_to(own)
@@ -174,6 +182,10 @@ class OcfEnvironment:
         self._report(view.update(writes, clock.wall_ms()))
         for service in services:
             self._workers[service.plan.name].agent.states = view.states_of(service)
+        self._show()
+
+    def _show(self) -> None:
+        view = self.view
         try:
             self._files.show(view.store.visible, view.cluster_text, json.dumps(view.store.sent))
         except OSError as error:

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import zlib
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -15,10 +15,11 @@ from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.fencing import fence
 from watchdog.resources.api import NO_VIEW, ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.process import ManagerContext
+from watchdog.resources.services.definitions import DefinitionFile
 from watchdog.resources.services.installation import InstallationCheck
 from watchdog.resources.services.ocf_environment import OcfEnvironment
 from watchdog.resources.services.rank_file import RankFile, durable
-from watchdog.resources.services.rules import commands, payload, summary
+from watchdog.resources.services.rules import commands, payload, reloading, summary
 from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
@@ -40,7 +41,7 @@ Work = Coroutine[Any, Any, None]
 
 
 class ServiceRunner:
-    """Manages the services of one node. A reload does not change the set of services."""
+    """Manages the services of one node."""
 
     def __init__(self, context: ManagerContext, groups: ServiceGroups) -> None:
         node, log = context.plan.node, context.log
@@ -52,10 +53,8 @@ class ServiceRunner:
         stored = payload.read(zlib.decompress(data).decode()) if data else None
         self._stored = stored or ServicesPayload()
         self._ranks = RankFile(f"/run/{groups.name}")
-        services = [ServiceState(plan, groups.epoch_of(plan.name)) for plan in node.services]
-        for service in services:
-            if service.plan.name in groups.owed() and not service.epoch:
-                service.interrupt()
+        self._definitions = DefinitionFile(f"/run/{groups.name}", node.data_dir)
+        services = self._recover_services()
         address = next(one.address for one in node.members if one.name == node.name)
         self._planner = ServicePlanner(
             node.name,
@@ -69,11 +68,10 @@ class ServiceRunner:
         self._context = AgentContext(node.name, self._addresses, f"/run/{groups.name}")
         self._units = UnitDropIns(groups)
         self._tasks = asyncio.TaskGroup()
-        shared = self._context, groups, self._units, log, self._tasks
-        self._workers = {
-            name: ServiceWorker(service.plan, *shared, partial(self._on_died, service))
-            for name, service in self._planner.services.items()
-        }
+        self._workers: dict[str, ServiceWorker] = {}
+        self._managed: dict[str, tuple[ServiceState, ServicePlan]] = {}
+        """The state and the definition for which each worker was last set up."""
+        self._is_reloading = True
         self._installation = InstallationCheck(node, self._inactive_services)
         self._channel: NodeChannel | None = None
         self._running: dict[str, tuple[object, asyncio.Task[None]]] = {}
@@ -94,6 +92,21 @@ class ServiceRunner:
         self._vips_epoch = 0
         self._boot_ms = clock.wall_ms() - clock.now_ms()
 
+    def _recover_services(self) -> list[ServiceState]:
+        """Return the services to begin with: the stored ones if one of them must be stopped."""
+        node, groups, earlier = self._node, self._groups, self._definitions.read()
+        instances = {plan.name: plan.instance for plan in node.services}
+        is_current = all(instances.get(plan.name) == plan.instance for plan in earlier)
+        plans = node.services if is_current else earlier
+        services = [ServiceState(plan, groups.epoch_of(plan.name)) for plan in plans]
+        for service in services:
+            name = service.plan.name
+            if name in groups.owed() and not service.epoch:
+                service.interrupt()
+            elif node.number and all(plan.name != name for plan in earlier):
+                reloading.allow_adoption(service)
+        return services
+
     async def run(self, node: NodeChannel) -> None:
         self._channel = node
         try:
@@ -106,6 +119,9 @@ class ServiceRunner:
                         self._step()
                         self._publish(node)
         except asyncio.CancelledError:
+            self._store_definitions(
+                x for x in self._planner.services.values() if x.status != "stopped"
+            )
             # Without its drop-in, systemd could restart a unit that is only now being killed.
             if not any(service.is_active for service in self._planner.services.values()):
                 await self._units.release()
@@ -127,8 +143,48 @@ class ServiceRunner:
             self._tasks.create_task(self._command(command))
 
     def apply_plan(self, plan: Plan) -> None:
-        """Adopt the reloaded configuration, so that nodes added to it can be fenced."""
-        self._node = plan.node
+        self._node, self._is_reloading = plan.node, True
+        self._changed.set()
+
+    def _reload(self) -> None:
+        """Take a step towards the configured services, and give each managed one a worker."""
+        self._is_reloading = not self._planner.reload(self._node.services)
+        self._observe()  # a new service may have a stored `service stop`
+        services, before = self._planner.services, self._managed
+        self._managed = {name: (service, service.plan) for name, service in services.items()}
+        if self._managed == before:
+            return
+        self._store_definitions(services.values())
+        for name, (service, _) in before.items():
+            if services.get(name) is not service:
+                self._drop_service(name)
+        for name, service in services.items():
+            if name not in self._workers:
+                self._add_service(service)
+            self._workers[name].redefine(service.plan)
+
+    def _add_service(self, service: ServiceState) -> None:
+        """Create everything that this process keeps for a service, besides its state."""
+        shared = self._context, self._groups, self._units, self._log, self._tasks
+        died = partial(self._on_died, service)
+        self._workers[service.plan.name] = ServiceWorker(service.plan, *shared, died)
+
+    def _drop_service(self, name: str) -> None:
+        """Undo `_add_service`, and remove the files of the service, which has stopped."""
+        if name in self._running:
+            self._running.pop(name)[1].cancel()
+        worker = self._workers.pop(name)
+        worker.close()
+        if worker.agent.service.kind == "ocf":
+            self._ocf.forget(name)
+        if self._units.unbind(name):
+            self._tasks.create_task(self._units.reload())
+
+    def _store_definitions(self, services: Iterable[ServiceState]) -> None:
+        try:
+            self._definitions.write(service.plan for service in services)
+        except OSError as error:
+            self._log.warning("services_not_stored", why=str(error))
 
     def _inactive_services(self) -> list[ServicePlan]:
         """Return the services that this node would have to start if it took over."""
@@ -154,6 +210,8 @@ class ServiceRunner:
     def _step(self) -> None:
         planner = self._planner
         self._observe()
+        if self._is_reloading:
+            self._reload()
         for name, worker in self._workers.items():
             if worker.tracker.has_emptied():
                 planner.services[name].monitor_now()

@@ -14,6 +14,7 @@ from watchdog.guardian.hooks.hook_group import own_path
 from watchdog.guardian.programs import processes
 from watchdog.guardian.resources.database import TICKS
 from watchdog.guardian.resources.service_groups import ServiceGroups, is_populated
+from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.agent import Agent
 from watchdog.resources.services.units import UnitDropIns, is_main_process
 
@@ -32,7 +33,6 @@ class ProcessTracker:
         self.pid = 0
         """The main process; 0 if unknown."""
         self._agent = agent
-        self._plan = agent.service
         self._groups = groups
         self._units = units
         self._tasks = tasks
@@ -42,6 +42,10 @@ class ProcessTracker:
         self._had_processes = False
         self._is_demoted = False
         self._watching: asyncio.Task[None] | None = None
+
+    @property
+    def _plan(self) -> ServicePlan:
+        return self._agent.service
 
     def on_starting(self, cgroup: str, now_ms: int) -> None:
         """Record that the agent's start is about to run in `cgroup`."""

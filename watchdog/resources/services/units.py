@@ -29,7 +29,8 @@ class UnitDropIns:
     def __init__(self, groups: ServiceGroups) -> None:
         self._file = f"zz-{groups.name}.conf"
         self._groups = groups
-        self._bound: set[str] = set()
+        self._bound: dict[str, str] = {}
+        """The service of each unit that has a drop-in."""
 
     async def bind(self, unit: str, service: ServicePlan) -> None:
         """Install a drop-in so that only the lease holder can start `unit`. Raises OSError."""
@@ -42,7 +43,20 @@ class UnitDropIns:
         # A promotable service starts on every node.
         path.write_text(more if service.where == "promoted" else text + more)
         await _systemctl("daemon-reload")
-        self._bound.add(unit)
+        self._bound[unit] = service.name
+
+    def unbind(self, name: str) -> bool:
+        """Remove the drop-ins of the service `name`. Return True if `reload` must follow."""
+        units = [unit for unit, service in self._bound.items() if service == name]
+        for unit in units:
+            del self._bound[unit]
+            with contextlib.suppress(OSError):
+                (UNIT_DIRECTORY / f"{unit}.d" / self._file).unlink()
+        return bool(units)
+
+    async def reload(self) -> None:
+        with contextlib.suppress(OSError):
+            await _systemctl("daemon-reload")
 
     async def release(self) -> None:
         """Remove quorumdog's drop-ins from all units, including those of an earlier process."""

@@ -83,6 +83,16 @@ class ServiceWorker:
         except OSError as error:
             return AgentResult(False, "failed", str(error))
 
+    def redefine(self, plan: ServicePlan) -> None:
+        """Use settings that need no restart from the next agent call on."""
+        self._plan = plan
+        self.agent.redefine(plan)
+
+    def close(self) -> None:
+        """Remove what is left of a stopped service that is no longer managed."""
+        self.tracker.unwatch()
+        self._groups.forget(self._plan.name)
+
     @property
     def pid(self) -> int:
         """The service's main process; 0 if unknown."""

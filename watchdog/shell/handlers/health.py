@@ -129,6 +129,9 @@ class HealthRegistry:
         if plan.node.lifecheck.is_expected and not self._plan.node.lifecheck.is_expected:
             self._began_ns, self._has_builtin_reported = clock.now().boot_ns, False
         self._plan, self._fresh_until_s = plan, 0.0
+        self.resources.apply_plan(plan.node)
+        if runner := self.resources.runner:
+            self._due_ns.setdefault(runner, clock.now().boot_ns + int(START_S * SECOND))
 
     # --- registrations
 

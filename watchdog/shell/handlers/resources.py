@@ -58,6 +58,10 @@ class ResourceRegistry:
         """The state that the local PostgreSQL manager last published to its peers."""
         return self._keeper_report.note
 
+    def apply_plan(self, node: NodePlan) -> None:
+        self._node = node
+        self.runner = (RUNNER if self.keeper else KEEPER) if node.has_runner else None
+
     def is_manager(self, name: str, uid: int, *, is_trusted: bool) -> bool:
         """Return True if user `uid` may register as resource manager `name`."""
         if name == self.keeper and self._node.postgresql:
@@ -85,8 +89,8 @@ class ResourceRegistry:
         started, alarms = body.get("started"), body.get("alarms")
         if isinstance(started, int) and isinstance(alarms, dict):
             services = body.get("services")
-            is_waiting = isinstance(services, dict) and services.get("waiting")
-            self.services = services if self._node.services or is_waiting else None
+            is_busy = isinstance(services, dict) and any(map(services.get, ("waiting", "list")))
+            self.services = services if is_busy else None
             texts = tuple((str(name), str(text)) for name, text in alarms.items())
             self._inbox.put_local(ServicesReported(started, body.get("is_steady") is True, texts))
 

@@ -14,7 +14,7 @@ from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.transport.connection import CLOSED_BY_PEER, RESET_BY_PEER
 from watchdog.shell.views import health as health_view
 from watchdog.shell.views.health import NOTHING, LifecheckState
-from watchdog.status import legacy, postgresql
+from watchdog.status import legacy, postgresql, services
 from watchdog.status.postgresql import NodeProblem
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import (
@@ -68,6 +68,8 @@ class ProcessState:
     """What would prevent a PostgreSQL failover, as found on this node."""
     notes: Sequence[str] = ()
     """The encoded state that the PostgreSQL manager of each reachable peer has published."""
+    runner_notes: Mapping[str, str] = field(default_factory=dict)
+    """The encoded state of each reachable peer's service runner; "" if it has none."""
     primary_note: str = ""
     """The encoded state that the coordinator's PostgreSQL manager has published."""
 
@@ -93,6 +95,8 @@ def view(
         bool(server and server.takes_over),
         has_fence=plan.node.fence is not None,
         confirming=postgresql.confirming_in_note(process.primary_note),
+        services={name: services.names_in_note(x) for name, x in process.runner_notes.items()}
+        | {plan.node.name: [service.name for service in plan.node.services]},
     )
     undrained = {name for name, row in rows.items() if not row["drained"]}
     working = [one._asdict() for one in problems if one.node in undrained]

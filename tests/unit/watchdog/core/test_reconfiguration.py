@@ -71,3 +71,16 @@ def test_a_lost_lifecheck_counts_until_the_file_says_otherwise() -> None:
     assert notes(rig, "healthy") == []
     reload(rig, on_loss_release=False)
     assert notes(rig, "healthy") == [{}]
+
+
+def test_the_first_service_stops_a_standby_until_its_runner_reports() -> None:
+    """The coordinator stays."""
+    leading, waiting = leader(), standby()
+    for rig in (leading, waiting):
+        reload(rig, has_services=True, preparation_ns=90 * SECOND)
+        rig.advance(1000)
+        assert rig.parts.ctx.settings.preparation_ns == 90 * SECOND
+    assert phase(leading) == "escalated"
+    assert waiting.node.status()["unfit"].startswith("not here")
+    waiting.step(ev.StandingReported("keeper", 0, "", ""))
+    assert waiting.node.status()["unfit"] == ""

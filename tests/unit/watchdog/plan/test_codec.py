@@ -85,7 +85,7 @@ def test_other_options_wait_for_a_restart(tmp_path):
 
 
 def test_a_live_option_needs_a_restart_if_the_running_version_lacks_it(tmp_path, released):
-    del released["options"]
+    del released["options"], released["reloads_services"]
     assert after(tmp_path, HTTP, released)[1:] == ([], [])
     result = after(tmp_path, HTTP + 'idle = "1s"', released)
     assert (result.changes, result.restart) == ([], ["http.idle: 5000 ms -> 1000 ms"])

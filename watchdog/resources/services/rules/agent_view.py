@@ -1,5 +1,6 @@
 """What OCF agents see of the cluster, and what their attributes mean for the planner."""
 
+import re
 import zlib
 from collections.abc import Mapping
 from typing import Final
@@ -64,6 +65,24 @@ class AgentView:
             if service.plan.where == "promoted":
                 self._update_score(service, wall_ms)
         return {key: why for key, why in refused.items() if why}
+
+    def forget(self, name: str, wall_ms: int) -> None:
+        """Delete the attributes that are named after a service that a reload removed or replaced.
+
+        Permanent ones stay until neither this node nor a reachable peer has the service.
+        """
+        self.notifiers.pop(name, None)
+        self._monitored.pop(name, None)
+        self._expects_gtid.discard(name)
+        planner = self._planner
+        known = {*planner.services}
+        known.update(*(peer.payload.rows for peer in planner.election.peers if peer.payload))
+        for key in list(self.store.sent):
+            lifetime, node, attribute = key.split(":", 2)
+            owners = [x for x in (name, *known) if _is_named_after(attribute, x)]
+            is_unused = node == planner.me if lifetime == "reboot" else name not in known
+            if is_unused and max(owners, key=len, default="") == name:
+                self.store.write(key, "", planner.election.epoch, wall_ms)
 
     def monitor_began(self, service: ServiceState) -> None:
         name = service.plan.name
@@ -149,3 +168,8 @@ class AgentView:
             self.notifiers[name].has_primary,
             was_primary=0 < election.epoch == promotion.epoch,
         )
+
+
+def _is_named_after(attribute: str, service: str) -> bool:
+    """Return True for names such as `master-SERVICE` and `SERVICE_REPL_INFO`."""
+    return re.search(rf"(^|[-_]){re.escape(service)}($|[-_:])", attribute) is not None

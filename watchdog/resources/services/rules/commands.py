@@ -15,7 +15,7 @@ def execute(
         why = planner.fencing.confirm(name, planner.election)
         return not why, why or f"{name} counts as fenced"
     if not planner.services:
-        return False, "a witness has no services; use this command on another node"
+        return False, "this node has no services: it is a witness, or has no [service.NAME]"
     if name not in planner.services and (name or action != RESET):
         known = ", ".join(planner.services)
         return False, f"there is no service {name}; the services are: {known}"

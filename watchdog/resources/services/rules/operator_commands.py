@@ -36,6 +36,10 @@ class OperatorCommands:
         self.latest: tuple[MaintenanceEntry, ...] = ()
         """The last command that was issued on this node, if any."""
 
+    def forget_removed(self) -> None:
+        """Drop the commands for services that a reload has removed. The store keeps them."""
+        self.known = {key: one for key, one in self.known.items() if one.node in self._services}
+
     def stop_of(self, name: str) -> MaintenanceEntry | None:
         """Return the command that keeps a service stopped, if any."""
         entry = self.known.get((STOP, name))

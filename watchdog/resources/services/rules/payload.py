@@ -100,6 +100,8 @@ class ServicesPayload(NamedTuple):
     """For each service whose agent gets notifications."""
     ranks: Mapping[str, DataRank] = {}
     """The rank of the sender's instance of each promotable service. Version 0.2.0 sends none."""
+    active: tuple[str, ...] | None = None
+    """The services that may be active on the sender; None if it is version 0.2.0."""
 
     @property
     def text(self) -> str:
@@ -199,9 +201,14 @@ def read(text: str) -> ServicesPayload | None:
             notifications=decode_notify_rows(found.get("notifications")),
             failed={name: _typed(("",), [x])[0] for name, x in found.get("failed", {}).items()},
             ranks={name: _rank(row) for name, row in found.get("ranks", {}).items()},
+            active=_names(found.get("active")),
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None
+
+
+def _names(items: list[Any] | None) -> tuple[str, ...] | None:
+    return None if items is None else tuple(_typed(("",) * len(items), items))
 
 
 def _row(items: list[Any]) -> ServiceRow:

@@ -9,6 +9,8 @@ on that node.
 from collections.abc import Sequence
 from typing import Final
 
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.services.rules import reloading
 from watchdog.resources.services.rules.fencing import Fencing
 from watchdog.resources.services.rules.legacy_orders import entries_in
 from watchdog.resources.services.rules.operator_commands import OperatorCommands
@@ -48,8 +50,8 @@ class ServicePlanner:
         self.machine = f"{me}@{address}"
         self.services = {service.plan.name: service for service in services}
         self.commands = OperatorCommands(me, self.services, entries_in(stored))
-        everywhere = {service.plan.name for service in services if not service.is_exclusive}
-        holders = stored.holders
+        self._everywhere: set[str] = set()
+        everywhere, holders = self._everywhere, stored.holders
         self.fencing = Fencing(
             self.machine, holders, everywhere, is_enabled=has_fence, has_database=has_database
         )
@@ -70,7 +72,22 @@ class ServicePlanner:
         self._failures = FailureMemory()
         for name, service in self.services.items():
             service.has_failed = stored.failed.get(name) == service.plan.identity
-        self._needed = {name for name, service in self.services.items() if service.is_exclusive}
+        self._needed: set[str] = set()
+        self._manage(services)
+
+    def reload(self, wanted: Sequence[ServicePlan]) -> bool:
+        """Move towards the `wanted` services. Repeat this before `decide` until it returns True."""
+        self._manage(reloading.reconciled(self.services, wanted))
+        return not any(service.is_outgoing for service in self.services.values())
+
+    def _manage(self, services: Sequence[ServiceState]) -> None:
+        """Replace the set of services. The collections are shared, so they change in place."""
+        self.services.clear()
+        self.services.update((service.plan.name, service) for service in services)
+        self.commands.forget_removed()
+        self._everywhere.clear()
+        self._everywhere.update(x.plan.name for x in services if not x.is_exclusive)
+        self._needed = set(self.services) - self._everywhere
         for service in reversed(services):
             if service.plan.name in self._needed:
                 self._needed.update(service.plan.after)
@@ -105,8 +122,13 @@ class ServicePlanner:
         self._failures.update(self.services, self._wanted, self.election, self.now)
         self.promotion.update(services, self._wanted, self.election, self.now)
         silent = [name for name, since in self._silent_ms.items() if self.now - since >= SILENT_MS]
-        has_active = any(service.is_active for service in services)
-        self.fencing.decide(self.election, silent, self.now, has_active=has_active)
+        for service in services:
+            may_start = self._is_coordinator and not self.is_disabled(service)
+            reloading.review_adoption(service, self._needs(service), self.now, may_start=may_start)
+        # Without services nothing waits for fencing. This node stays a holder: it may get new ones.
+        has_active = self.is_empty_coordinator or any(service.is_active for service in services)
+        election = self.election._replace(epoch=0) if self.is_empty_coordinator else self.election
+        self.fencing.decide(election, silent, self.now, has_active=has_active)
         for service in services:
             self._update_probe_request(service)
         stop_wait = self._stop_surplus()
@@ -129,6 +151,11 @@ class ServicePlanner:
     def needed(self) -> list[ServiceState]:
         """The services that only the coordinator runs or promotes, and their dependencies."""
         return [service for name, service in self.services.items() if name in self._needed]
+
+    @property
+    def is_empty_coordinator(self) -> bool:
+        """True if this node has the lease, but a reload has removed its last workload."""
+        return bool(self.election.epoch) and not self.services and not self._has_database
 
     @property
     def banned(self) -> ServiceState | None:
@@ -327,7 +354,9 @@ class ServicePlanner:
         for name, service in self.services.items():
             if name not in self._needed or self._is_settled(service):
                 continue
-            if service.is_unmanaged:
+            if service.is_outgoing:
+                skipped = skipped or "waiting until the services that were changed have stopped"
+            elif service.is_unmanaged:
                 skipped = skipped or f"{name} has failed; it is restarted after the pause"
             elif self.now < service.retry_ms:
                 is_paused = self.election.is_paused
@@ -362,6 +391,8 @@ class ServicePlanner:
             if peer.name in self._silent_ms and peer.name not in silent:
                 return f"waiting for the service runner of {peer.name}"
             row = peer.payload.rows.get(name) if peer.payload else None
+            if other := reloading.renamed_on(peer, name, self.services):
+                return f"waiting until {peer.name} has stopped {other}, which {name} may replace"
             if row and row.state == "stop_failed":
                 return f"{name} is not started, because it could not be stopped on {peer.name}"
             if row and row.answer != service.probe_request:
@@ -389,6 +420,7 @@ class ServicePlanner:
                 if not other.is_exclusive
             )
             is_ready &= not self.promotion.must_stay_stopped(service.plan.name)
+            is_ready &= not service.is_outgoing
             due_ms = max(service.retry_ms, self._informed_ms or 0)
             if is_ready and self.now >= due_ms and not self.commands.stop_of(service.plan.name):
                 self._begin(service, "start")

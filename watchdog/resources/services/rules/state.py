@@ -61,6 +61,12 @@ class ServiceState:
         self.promotion_wait = ""
         """Why the scores are not final yet, so that no promotion may begin; "" if they are."""
         self.must_restart = False
+        self.is_outgoing = False
+        """A reload has removed or replaced `plan`, so the service must stop and not start again."""
+        self.may_adopt = False
+        """It was added by a reload. If it already runs, it counts as stopped until its start."""
+        self.found_ms: int | None = None
+        """With `may_adopt`: when it was found running."""
         self.is_unmanaged = False
         """The service failed while the cluster was paused, and is not recovered yet."""
         self.stray_ms: int | None = None
@@ -114,6 +120,12 @@ class ServiceState:
         """The time and the settings of the next monitor that is due."""
         return min((due, monitor) for monitor, due in self._due.items())
 
+    def redefine(self, plan: ServicePlan) -> None:
+        """Switch to settings that need no restart. A changed monitor is due at once."""
+        self.plan = plan
+        self._restarts.limit, self._restarts.window = plan.restarts, plan.restart_within_ms
+        self._due = {monitor: self._due.get(monitor, 0) for monitor in plan.monitors}
+
     def monitor_now(self) -> None:
         self._due[self.plan.monitors[0]] = 0
 
@@ -139,7 +151,10 @@ class ServiceState:
                 self.followed, self.repeat_ms = "", now + RETRY_MS
             return
         if job.monitor is not None:
-            self._due[job.monitor] = now + job.monitor.every_ms
+            if job.monitor in self._due:  # a reload may have replaced it
+                self._due[job.monitor] = now + job.monitor.every_ms
+            if self.may_adopt and state == "running":
+                state, self.found_ms = "stopped", self.found_ms or now
             self._monitored(state, why, now, is_paused=is_paused)
         elif job.verb in ("start", "promote"):
             self._on_started(job, state, why, now)

@@ -40,6 +40,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         planner.is_stuck,
         failed=planner.failed,
         ranks=planner.promotion.ranks,
+        active=tuple(name for name, service in planner.services.items() if service.is_active),
     )
 
 
@@ -58,7 +59,7 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) 
             successor=successor if successor in view.fit else "",
         ),
         payload=fencing.payload_prefix + own.text,
-        record=fencing.record(view.epoch),
+        record="" if planner.is_empty_coordinator else fencing.record(view.epoch),
     )
 
 

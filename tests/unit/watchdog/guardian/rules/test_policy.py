@@ -80,13 +80,13 @@ def test_an_escalated_restart_action_counts_as_a_hook() -> None:
     assert not policy_of(plan_with(always, released)).has_hooks
 
 
-def test_a_reload_that_adds_or_removes_the_service_runner_is_refused():
-    """The sentinel was forked knowing whether it has services to kill."""
+def test_a_reload_may_add_the_service_runner_but_not_remove_it():
+    """The runner may still have services to stop."""
     app, web = (ServicePlan(name, "/agent", "ocf", "/agent") for name in ("app", "web"))
     plain, with_app = plan_with(), plan_with(services=(app,))
     with_server = plan_with(postgresql=PostgresqlPlan("/pg", 26, takes_over=True))
     with_fence = changed(with_server, fence=FencePlan(("/fence",)))
     for without, with_runner in ((plain, with_app), (with_server, with_fence)):
-        assert "service runner" in needs_restart(without, with_runner)
+        assert needs_restart(without, with_runner) == ""
         assert "service runner" in needs_restart(with_runner, without)
     assert needs_restart(with_app, plan_with(services=(app, web))) == ""

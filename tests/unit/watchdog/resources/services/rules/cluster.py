@@ -66,6 +66,7 @@ class Cluster:
         """The nodes that send neither data ranks nor scores, like version 0.2.0."""
         self.drained: set[str] = set()
         self.nodes: dict[str, ServicePlanner] = {}
+        self.reloading: dict[str, tuple[ServicePlan, ...]] = {}
         for name in NAMES:
             self.restart(name)
 
@@ -84,6 +85,10 @@ class Cluster:
             has_fence=self.has_fence,
             has_database=self.has_database,
         )
+
+    def reload(self, *services: ServicePlan, on="abc") -> None:
+        """Give some nodes another configuration."""
+        self.reloading |= dict.fromkeys(on, services)
 
     def elect(self, name: str) -> None:
         """Make `name` the coordinator of a new epoch."""
@@ -181,6 +186,8 @@ class Cluster:
         planner.observe(self._replicate(name, election), self.now)
         for instance in planner.services.values():
             self._run_job(name, instance)
+        if name in self.reloading and planner.reload(self.reloading[name]):
+            del self.reloading[name]
         planner.decide()
         if f"{name} save" not in self.hanging:
             planner.fencing.saved(planner.fencing.holders)
