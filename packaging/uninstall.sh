@@ -30,6 +30,9 @@ rm -f "$root/usr/local/bin/quorumdog" "$root/usr/lib/systemd/system/quorumdog.se
     "$root/usr/lib/systemd/system/quorumdog@.service" \
     "$root/usr/lib/systemd/system/quorumdog-awake.service" \
     "$root/usr/lib/sysusers.d/quorumdog.conf" "$root/usr/lib/tmpfiles.d/quorumdog.conf"
+# Let systemd start the units of the services again.
+rm -f "$root"/etc/systemd/system/*.d/zz-quorumdog-services-*.conf \
+    "$root"/run/systemd/system/*.d/zz-quorumdog-services-*.conf
 if [ -z "$root" ] && [ -d /run/systemd/system ]; then
     systemctl daemon-reload
 fi

@@ -17,6 +17,7 @@ from watchdog.timing.instant import Instant
 ALARMS: Final = (
     "SERVICE_FAILED",
     "SERVICE_STRAY",
+    "SERVICE_UNCONTAINED",
     "SERVICE_STOP_FAILED",
     "FENCE_FAILED",
     "AGENT_UNUSABLE",

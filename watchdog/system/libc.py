@@ -12,6 +12,7 @@ TFD_TIMER_ABSTIME: Final = 1
 MCL_CURRENT: Final = 1
 MCL_FUTURE: Final = 2
 MCL_ONFAULT: Final = 4
+PR_SET_PDEATHSIG: Final = 1
 PR_SET_CHILD_SUBREAPER: Final = 36
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -45,6 +46,10 @@ def mlockall() -> None:
 
 def become_subreaper() -> None:
     _checked(_LIBC.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0), "prctl")
+
+
+def set_parent_death_signal(number: int) -> None:
+    _checked(_LIBC.prctl(PR_SET_PDEATHSIG, number, 0, 0, 0), "prctl")
 
 
 def syscall(number: int, *arguments: int | bytes | ctypes.Array[ctypes.c_char] | None) -> int:

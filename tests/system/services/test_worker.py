@@ -15,8 +15,8 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import running
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
+from watchdog.resources.services.escapes import cgroup_of
 from watchdog.resources.services.rules.state import AgentJob
-from watchdog.resources.services.tracker import cgroup_of
 from watchdog.resources.services.units import UnitDropIns
 from watchdog.resources.services.worker import ServiceWorker
 from watchdog.timing import clock
@@ -146,11 +146,12 @@ def test_a_container_has_a_pending_stop_even_if_its_agent_leaves_a_process(bench
     assert bench.groups.owed() == ["app"]
 
 
-def test_an_escaped_daemon_has_a_pending_stop_even_if_it_keeps_its_output(bench: Bench) -> None:
-    """The process that reads that output is not the service."""
-    bench.agent(start=f"sleep 600 & echo $! > {bench.elsewhere()}")
+def test_an_escaped_daemon_is_moved_back_without_a_pid_file(bench: Bench) -> None:
+    """It also keeps its output open. The process that reads that output is not the service."""
+    bench.agent(start=f"sleep 600 & echo $! > pid; echo $! > {bench.elsewhere()}")
     assert bench.run(START) == ["running"]
-    assert bench.groups.owed() == ["app"]
+    assert cgroup_of(int((bench.directory / "pid").read_text())).endswith("/held-1/_app")
+    assert not bench.groups.owed()
 
 
 def test_an_escaped_daemon_gets_its_time_to_start_and_to_stop(bench: Bench) -> None:

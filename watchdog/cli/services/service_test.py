@@ -5,11 +5,8 @@ be stopped in the cluster. If the daemon is not running, a service on shared sto
 """
 
 import asyncio
-import contextlib
 import tempfile
 import textwrap
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import click
@@ -21,12 +18,12 @@ from watchdog.cli.setup import installation
 from watchdog.config.errors import ConfigError
 from watchdog.config.local.addresses import find_node, machine_addresses
 from watchdog.config.services.local import agent_problems, service_plan
-from watchdog.guardian.resources import service_groups
-from watchdog.guardian.storage import directories, locks
+from watchdog.guardian.storage import locks
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents.agent import Agent, unit_of
+from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.trial import AgentTrial, TrialStep
+from watchdog.resources.services import manual
 from watchdog.status import services
 from watchdog.status.parse import normalize
 from watchdog.timing.duration import format_ms
@@ -65,7 +62,7 @@ def try_agent(
     with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as directory:
         context = AgentContext(here or next(iter(addresses)), addresses, directory)
         trial = AgentTrial(Agent(service, context), _print)
-        with _unit_allowed(name, loaded.config.cluster.data_dir):
+        with manual.under_test(name):
             asyncio.run(trial.run())
     if trial.violations:
         click.echo(f"{trial.violations} of the steps violated the conventions")
@@ -75,18 +72,6 @@ def try_agent(
         every = format_ms(service.monitors[0].every_ms)
         click.echo(f"no main process is known (`pid_file`), so failures are found within {every}")
     return 0
-
-
-@contextlib.contextmanager
-def _unit_allowed(name: str, data_dir: str) -> Iterator[None]:
-    """On the coordinator, temporarily lift quorumdog's block on starting the service's unit."""
-    with contextlib.ExitStack() as stack:
-        with contextlib.suppress(OSError):  # no daemon has run here, or the start shows the error
-            tree = service_groups.PREFIX + directories.group_tag_of(data_dir)
-            for mark in service_groups.ServiceGroups(tree).trial_marks(name):
-                stack.callback(service_groups.remove, mark)
-                Path(mark).mkdir()
-        yield
 
 
 def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str) -> None:
@@ -110,9 +95,6 @@ def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str)
             f"the cluster manages {name}, so the test could make it run on two nodes",
             f"run `quorumdog service stop {name}` before the test, and `start` after it",
         )
-    if found and unit_of(service) and service.where != "everywhere" and not body["escalated"]:
-        what = f"while the daemon runs, {unit_of(service)} can start only on the coordinator"
-        fail(REFUSED_CODE, what, "run the test there, or stop quorumdog on this node")
     if service.shared_storage and not (found and all(row["reachable"] for row in body["nodes"])):
         fail(
             REFUSED_CODE,

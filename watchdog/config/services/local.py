@@ -141,6 +141,7 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
         if unit and _unit_properties(unit).get("UnitFileState") == "enabled":
             why = "systemd starts it at each boot, also while it runs on another node"
             yield OptionProblem(path, f"{unit} is enabled", why, f"systemctl disable {unit}")
+        yield from _trigger_warnings(path, unit)
         if plan.beyond_kill and plan.where != "everywhere" and not has_fencing:
             yield OptionProblem(
                 path,
@@ -267,6 +268,18 @@ def _unknown_parameters(
 
 def _listed(meta: AgentMetadata) -> str:
     return f"its parameters are: {', '.join(meta.parameters) or 'none'}"
+
+
+def _trigger_warnings(path: Path, unit: str) -> Iterator[OptionProblem]:
+    """Warn about each enabled socket, timer or path unit that starts `unit`."""
+    for trigger in _unit_properties(unit).get("TriggeredBy", "").split() if unit else ():
+        if _unit_properties(trigger).get("UnitFileState") in ("enabled", "enabled-runtime"):
+            yield OptionProblem(
+                path,
+                f"{trigger} is enabled, and starts {unit}",
+                "until quorumdog has run with this service here, that can start a second instance",
+                f"systemctl disable --now {trigger}; if {unit} needs it, give it Wants={trigger}",
+            )
 
 
 def _unit_properties(unit: str) -> dict[str, str]:

@@ -5,9 +5,12 @@ Guardian, sentinel, the next guardian and the service runner share only this in-
 
 permit-EPOCH     services may start; created by the guardian and removed first
 held-EPOCH/NAME  the processes of an exclusive service; once removed, no late start can enter it
+held-EPOCH/+NAME systemd may start the service's unit
 kept/NAME        the processes of a service that runs on every node
 stopping/NAME    a stop without a lease; the service has not stopped while a process is here
 readers/NAME     processes that discard the service's output; they exit with it
+reapers/NAME     subreapers: the ancestors of all processes that the service's agent has created
+leased/NAME      their descendants are killed, in whatever cgroup they are
 also/NAME/PATH   the cgroup PATH is killed as well: a systemd unit, or a promoted service
 owed/NAME        killing is not enough: teardown also waits for the agent's stop
 """
@@ -16,9 +19,10 @@ import contextlib
 import os
 from typing import Final
 
+from watchdog.guardian import scheduling
 from watchdog.guardian.hooks.hook_group import find_mount
 from watchdog.guardian.programs import processes
-from watchdog.system import libc
+from watchdog.system import libc, procfs
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
 
@@ -101,6 +105,11 @@ class ServiceGroups:
                     is_left = True
                 elif not is_open:
                     remove(link)
+        for mark in _below(f"{self.root}/leased"):
+            if kill_all(descendants(f"{self.root}/reapers/{os.path.basename(mark)}")):
+                self.has_killed = is_left = True
+            elif not is_open:
+                remove(mark)
         if is_left:
             return "processes of services"
         self._empty_ns.clear()
@@ -139,23 +148,33 @@ class ServiceGroups:
     def hold(self, name: str, epoch: int) -> str:
         """Create a coordinator-only service's cgroup. Raises OSError if there is no lease."""
         path = self.held(name, epoch)
+        make(f"{self.root}/leased/{_entry(name)}")
         with contextlib.suppress(FileExistsError):
             os.mkdir(path, 0o755)
+        self.allow_start(name)
         return path
 
     def start_pattern(self, name: str) -> str:
         """Return a path glob that matches only while systemd may start the service's unit."""
-        return f"{self.root}/{HELD}*/[_+]{name}"
+        return f"{self.root}/{HELD}*/+{name}"
 
-    def trial_marks(self, name: str) -> list[str]:
-        """Return the marker paths that let `service test` start a systemd unit; [] if no lease."""
-        return [f"{held}/+{name}" for held in _below(self.root, HELD)]
+    def allow_start(self, name: str) -> None:
+        """Let systemd start the unit of a service that has its cgroup under the current lease."""
+        with contextlib.suppress(FileExistsError, FileNotFoundError):
+            os.mkdir(f"{self.root}/{HELD}{self.epoch_of(name)}/+{name}")
+
+    def forbid_start(self, name: str) -> None:
+        for held in _below(self.root, HELD):
+            remove(f"{held}/+{name}")
 
     def kept(self, name: str) -> str:
         return f"{self.root}/kept/{_entry(name)}"
 
     def readers(self, name: str) -> str:
         return f"{self.root}/readers/{_entry(name)}"
+
+    def reapers(self, name: str) -> str:
+        return f"{self.root}/reapers/{_entry(name)}"
 
     def stopping(self, name: str) -> str:
         """Return the cgroup for running a service's `stop` without a lease; it is never killed."""
@@ -186,8 +205,9 @@ class ServiceGroups:
 
     def release(self, name: str) -> None:
         """Remove the cgroups and markers of a service that is no longer active on this node."""
+        self.forbid_start(name)
         remove(self.held(name, self.epoch_of(name)))
-        for kind in ("stopping", "also", "owed"):
+        for kind in ("stopping", "also", "leased", "owed"):
             remove(f"{self.root}/{kind}/{_entry(name)}")
 
     def forget(self, name: str) -> None:
@@ -195,6 +215,7 @@ class ServiceGroups:
         self.release(name)
         remove(self.kept(name))
         remove(self.readers(name))
+        remove(self.reapers(name))
 
 
 def make(path: str) -> None:
@@ -225,12 +246,46 @@ def kill(path: str) -> bool:
     try:
         processes.kill_cgroup(path)
     except OSError:  # before Linux 5.14
-        for pid in map(int, processes.read_text(f"{path}/cgroup.procs").split()):
-            if found := processes.stat_of(pid):
-                processes.kill(pid, found.start)
+        kill_all(members(path))
         for child in _below(path):
             kill(child)
     return True
+
+
+def kill_all(pids: list[int]) -> bool:
+    """SIGKILL processes that have just been listed. Return False if the list is empty."""
+    for pid in pids:
+        if found := processes.stat_of(pid):
+            processes.kill(pid, found.start)
+    return bool(pids)
+
+
+def members(path: str) -> list[int]:
+    """Return the processes directly in a cgroup, except those of other pid namespaces."""
+    return [pid for pid in map(int, processes.read_text(f"{path}/cgroup.procs").split()) if pid]
+
+
+def descendants(path: str) -> list[int]:
+    """Return the descendants of a cgroup's processes that are not in it, parents first.
+
+    A process that forks or exits meanwhile can be missed. But a subreaper has a child as long as it
+    has any descendant, so for a cgroup of subreapers an empty result is reliable.
+    """
+    found = members(path)
+    count, seen = len(found), set(found)
+    for pid in found:  # the list grows during the loop
+        new = [child for child in children(pid) if child not in seen]
+        seen.update(new)
+        found.extend(new)
+    return found[count:]
+
+
+def children(pid: int) -> list[int]:
+    with scheduling.lowest_priority():
+        if not os.path.exists("/proc/thread-self/children"):  # no CONFIG_PROC_CHILDREN
+            return [x for x in procfs.pids() if (stat := procfs.stat(x)) and stat.parent == pid]
+        files = (f"/proc/{pid}/task/{task}/children" for task in procfs.tasks(pid))
+        return [int(child) for file in files for child in procfs.read_all(file).split()]
 
 
 def _entry(name: str) -> str:

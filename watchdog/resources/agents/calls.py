@@ -15,12 +15,16 @@ from watchdog.resources.agents.clones import CloneEvent
 Action = Literal["start", "stop", "monitor", "promote", "demote", "notify"]
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ENVIRONMENT: Final = {"PATH": PATH, "LC_ALL": "C.UTF-8", "HOME": "/root"}
+NO_LOGIN_SESSION: Final = {"XDG_SESSION_CLASS": "none"}
+"""Keeps pam_systemd from moving `su` or `runuser` into a login scope. systemd 258 defines this
+class. Earlier versions reject it, and create no session either.
+"""
 OCF_ROOT: Final = "/usr/lib/ocf"
 FEATURE_SET: Final = "3.16.2"
 """The feature set of Pacemaker 2.1. Agents choose their tools and options by it."""
 META_DATA_MS: Final = 20_000
 UNIT_PROPERTIES: Final = (
-    "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState"
+    "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState,TriggeredBy"
 )
 
 
@@ -66,6 +70,7 @@ def call_for(
     if service.kind == "systemd":
         return systemctl("show" if action == "monitor" else action, service.target, timeout_ms)
     env = {**ENVIRONMENT, "QUORUMDOG_NODE": context.node, "QUORUMDOG_SERVICE": service.name}
+    env |= NO_LOGIN_SESSION
     word = "status" if action == "monitor" and service.kind != "ocf" else action
     if service.kind == "ocf":
         meta: dict[str, object] = {"name": action, "timeout": timeout_ms, "on_node": context.node}

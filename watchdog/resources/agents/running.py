@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from watchdog.resources.agents import subreaper
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall
 from watchdog.resources.agents.results import CallExit
 from watchdog.system.child_process import UNKNOWN_EXIT, ChildProcess, popen
@@ -27,15 +28,17 @@ HEAD_MAX: Final = 256 << 10
 TAIL_MAX: Final = 16 << 10
 
 
-async def run(call: AgentCall, cgroup: str = "", readers: str = "") -> CallExit:
+async def run(call: AgentCall, cgroup: str = "", readers: str = "", reapers: str = "") -> CallExit:
     """Run an agent command with its timeout, in the cgroup directory `cgroup` if one is given.
 
-    If the command leaves daemons running, a `cat` in the cgroup `readers` drains their output.
+    If the command leaves daemons running, a `cat` in the cgroup `readers` drains their output. With
+    `reapers`, the command runs below a subreaper, which stays in that cgroup while they exist.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
+    start = partial(_start, call, partial(_prepare_child, cgroup, reapers))
     try:
-        child = ChildProcess(partial(_start, call, cgroup), HEAD_MAX, TAIL_MAX, spares_group=True)
+        child = ChildProcess(start, HEAD_MAX, TAIL_MAX, spares_group=True)
     except OSError as error:
         return CallExit(UNKNOWN_EXIT, "", 0, f"cannot run {call.argv[0]}: {error.strerror}")
     except subprocess.SubprocessError:
@@ -50,7 +53,7 @@ async def run(call: AgentCall, cgroup: str = "", readers: str = "") -> CallExit:
     return CallExit(code, child.output(), round((loop.time() - began) * 1000), failure)
 
 
-def _start(call: AgentCall, cgroup: str, output: int) -> int:
+def _start(call: AgentCall, prepare: Callable[[], None], output: int) -> int:
     with os.fdopen(os.memfd_create("stdin"), "rb") as stdin:
         os.pwrite(stdin.fileno(), call.stdin, 0)
         return popen(
@@ -61,7 +64,7 @@ def _start(call: AgentCall, cgroup: str, output: int) -> int:
             cwd="/",
             umask=0o022,
             # A shell in between would drop variables whose names it does not accept.
-            preexec_fn=lambda: _reset_child(cgroup),  # safe with threads: it takes no lock
+            preexec_fn=prepare,  # safe with threads: it takes no lock
         )
 
 
@@ -79,6 +82,18 @@ def _discard_output(cgroup: str, pipe: int) -> None:
             preexec_fn=lambda: _reset_child(cgroup),
             check=False,
         )
+
+
+def _prepare_child(cgroup: str, reapers: str) -> None:
+    if not reapers:
+        _reset_child(cgroup)
+        return
+    # The subreaper must be registered before the agent can run under the lease. Without a lease to
+    # enter, that is put off until a daemon is left, because changing cgroups takes milliseconds.
+    _reset_child(reapers if cgroup else "")
+    subreaper.fork_agent(reapers)
+    if cgroup:
+        Path(cgroup, "cgroup.procs").write_bytes(b"0")
 
 
 def _reset_child(cgroup: str) -> None:

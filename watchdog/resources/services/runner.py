@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from watchdog.child.packets import VipsWanted
 from watchdog.guardian.resources.service_groups import ServiceGroups
+from watchdog.guardian.storage.directories import tag_of
 from watchdog.plan.model import Plan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import AgentContext
@@ -66,7 +67,7 @@ class ServiceRunner:
         )
         self._addresses = {one.name: one.address for one in node.members if not one.is_witness}
         self._context = AgentContext(node.name, self._addresses, f"/run/{groups.name}")
-        self._units = UnitDropIns(groups)
+        self._units = UnitDropIns(groups, tag_of(node.data_dir))
         self._tasks = asyncio.TaskGroup()
         self._workers: dict[str, ServiceWorker] = {}
         self._managed: dict[str, tuple[ServiceState, ServicePlan]] = {}
@@ -113,6 +114,7 @@ class ServiceRunner:
             async with self._tasks:
                 self._tasks.create_task(self._store_changes())
                 self._tasks.create_task(self._installation.run())
+                await self._units.prune([service.name for service in self._node.services])
                 while True:
                     await self._sleep()
                     if self._view != NO_VIEW:
@@ -331,12 +333,17 @@ class ServiceRunner:
             "services": summary.status_of(planner, own, self._boot_ms + planner.now, local),
             "started": planner.started,
             "is_steady": is_steady,
-            "alarms": summary.alarms_of(planner) | self._installation.alarms,
+            "alarms": summary.alarms_of(planner) | self._installation.alarms | self._uncontained(),
             "commands": planner.commands.missing_from(planner.election.commands),
         }
         node.send_status(body)
         self._report = summary.report_of(planner, own, self._view)
         node.publish()
+
+    def _uncontained(self) -> dict[str, str]:
+        reasons = {name: x.tracker.uncontained for name, x in self._workers.items()}
+        has_fencing = self._node.fence is not None or bool(self._node.watchdog_device)
+        return summary.containment_alarm(reasons, has_fencing=has_fencing)
 
     async def _command(self, push: Mapping[str, Any]) -> None:
         planner, action, name = self._planner, push["action"], push["name"]

@@ -1,7 +1,8 @@
 """Tracks the processes of one service: its cgroups, and its main process.
 
 Before its start or promotion begins, a service is placed in a cgroup that the guardian process can
-kill.
+kill. Processes that leave it are moved back. If a kill may still not stop the service, the node
+cannot release its lease before the agent's stop has succeeded, and needs fencing if it hangs.
 """
 
 import asyncio
@@ -10,12 +11,14 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from watchdog.guardian.hooks.hook_group import own_path
 from watchdog.guardian.programs import processes
+from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.database import TICKS
 from watchdog.guardian.resources.service_groups import ServiceGroups, is_populated
+from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.agent import Agent
+from watchdog.resources.services.escapes import EscapeFinder, is_alive, is_inside, move_tree
 from watchdog.resources.services.units import UnitDropIns, is_main_process
 
 
@@ -27,14 +30,22 @@ class ProcessTracker:
         agent: Agent,
         groups: ServiceGroups,
         units: UnitDropIns,
+        log: LogWriter,
         tasks: asyncio.TaskGroup,
         died: Callable[[str], None],
     ) -> None:
         self.pid = 0
         """The main process; 0 if unknown."""
+        self.uncontained = ""
+        """What may survive a kill of the active service; "" if nothing is known to."""
         self._agent = agent
+        self._log = log
         self._groups = groups
         self._units = units
+        units.managed.add(agent.unit)
+        mark = units.mark(self._plan.name) if agent.unit else ""
+        self._finder = EscapeFinder(self._plan.name, groups, mark)
+        self._logged = ""
         self._tasks = tasks
         self._on_died = died
         self._start_cgroup = ""
@@ -47,9 +58,11 @@ class ProcessTracker:
     def _plan(self) -> ServicePlan:
         return self._agent.service
 
-    def on_starting(self, cgroup: str, now_ms: int) -> None:
-        """Record that the agent's start is about to run in `cgroup`."""
-        self._start_cgroup, self._began_ticks = cgroup, now_ms * TICKS // 1000
+    def on_action(self, start_cgroup: str, now_ms: int) -> None:
+        """Record that a start in `start_cgroup`, or with "" a change of role, is about to run."""
+        self._finder.on_action()
+        if start_cgroup:
+            self._start_cgroup, self._began_ticks = start_cgroup, now_ms * TICKS // 1000
 
     async def on_role_reached(self, *, is_demoted: bool) -> None:
         """Begin to watch a service whose start, promotion or demotion has been confirmed."""
@@ -58,12 +71,14 @@ class ProcessTracker:
             self._groups.release(self._plan.name)
         await self.find_main_process()
         self._had_processes = self.has_processes()
-        if not self._plan.shared_storage and self._is_killable():
+        self._finder.find_suspects(self._units.managed, has_processes=self._had_processes)
+        if self.verify() and not self._plan.shared_storage:
             self._groups.waive(self._plan.name)
 
     def on_stopped(self) -> None:
         self._groups.release(self._plan.name)
-        self._start_cgroup = ""
+        self._finder.forget_suspects()
+        self._start_cgroup = self.uncontained = ""
 
     def has_emptied(self) -> bool:
         """Return True, once, when a service with no known main pid has lost its last process."""
@@ -88,26 +103,59 @@ class ProcessTracker:
         return groups.hold(plan.name, epoch)
 
     def has_processes(self) -> bool:
-        return any(map(is_populated, self._groups.all_of(self._plan.name)))
+        if any(map(is_populated, self._groups.all_of(self._plan.name))):
+            return True
+        return bool(self._finder.escaped())
 
-    def _is_killable(self) -> bool:
-        """Return True if killing the service's cgroups would kill its main process.
+    def kill(self, cgroups: list[str]) -> bool:
+        """SIGKILL `cgroups` and the service's escaped processes. Return False if none was left."""
+        escaped = service_groups.kill_all(self._finder.escaped())
+        return any([escaped, *map(service_groups.kill, cgroups)])
 
-        If the main process is unknown, any process in those cgroups counts.
+    def verify(self) -> bool:
+        """Move escaped processes back. Return True if a kill then suffices, or is not needed.
+
+        Otherwise make the release of the lease wait for the agent's stop. Raises OSError.
         """
+        plan, groups = self._plan, self._groups
+        if plan.where == "everywhere":
+            return True
+        epoch = groups.epoch_of(plan.name)
+        home = groups.kept(plan.name) if plan.where == "promoted" else groups.held(plan.name, epoch)
+        left = 0 if plan.beyond_kill else self._recapture(home)  # a container needs its cgroup
+        if self._is_demoted or not epoch:
+            self.uncontained = ""
+            return True
+        self.uncontained = self._survivor(left)
+        why = self.uncontained or ("" if self.has_processes() else "it has no process to kill")
+        if why:
+            groups.owe(plan.name)
+        if why not in ("", self._logged) and not plan.shared_storage:
+            self._log.warning("service_uncontained", service=plan.name, why=why)
+        self._logged = why
+        return not why
+
+    def _recapture(self, cgroup: str) -> int:
+        """Move escaped processes into `cgroup`; return one that could not be moved, or 0."""
+        for pid in self._finder.escaped():
+            try:
+                move_tree(pid, cgroup)
+            except OSError:
+                return pid
+        return 0
+
+    def _survivor(self, escaped: int) -> str:
+        """Describe what a kill of the service's cgroups may leave running; "" if nothing."""
+        finder, own = self._finder, self._groups.all_of(self._plan.name)
         if self._plan.beyond_kill:
-            return False
-        if not self.pid:
-            return self.has_processes()
-        return _is_inside(self._cgroup_of(self.pid), self._groups.all_of(self._plan.name))
-
-    def require_stop_unless_killable(self) -> None:
-        is_active = not self._is_demoted and self._groups.epoch_of(self._plan.name)
-        if is_active and not self._is_killable():
-            self._groups.owe(self._plan.name)
-
-    def _cgroup_of(self, pid: int) -> str:
-        return f"{self._groups.mount}/{cgroup_of(pid)}"
+            return f"its agent starts {self._plan.beyond_kill}"
+        for pid in filter(None, (self.pid, escaped)):
+            if not is_inside(finder.cgroup(pid), own) and is_alive(pid):
+                return f"its process {pid} runs outside its cgroup"
+        if parent := self.pid and finder.supervisor(self.pid):
+            return f"process {parent}, which quorumdog did not start, may restart it"
+        unit = finder.suspect()
+        return unit and f"{unit} appeared during its start, and may belong to it"
 
     async def find_main_process(self, *, watches: bool = True) -> None:
         """Put the service's main process under cgroup control; if `watches`, watch for its exit."""
@@ -126,15 +174,15 @@ class ProcessTracker:
         if not self._start_cgroup or stat is None or stat.start < self._began_ticks:
             return
         of_unit = [self._groups.mount + unit_cgroup] if unit_cgroup else []
-        path = self._cgroup_of(pid)
-        if _is_inside(path, of_unit + self._groups.all_of(self._plan.name)):
+        path = self._finder.cgroup(pid)
+        if is_inside(path, of_unit + self._groups.all_of(self._plan.name)):
             return
         unit = Path(path).name
         if self._plan.where == "coordinator" and await is_main_process(pid, unit):
             self._groups.link(self._plan.name, path)
             await self._units.bind(unit, self._plan)
         elif self._plan.where != "everywhere":
-            _move_tree(pid, self._start_cgroup)
+            move_tree(pid, self._start_cgroup)
 
     async def _watch(self, pid: int) -> None:
         """Wait for the main process to exit, and report the exit.
@@ -150,7 +198,7 @@ class ProcessTracker:
             with contextlib.suppress(OSError):  # the agent's stop is then required
                 await self._confine(pid, cgroup)
             with contextlib.suppress(OSError):  # the next monitor retries this
-                self.require_stop_unless_killable()
+                self.verify()
         self.pid, self._watching = 0, None
         self._on_died(f"its process {pid} has exited")
 
@@ -158,34 +206,6 @@ class ProcessTracker:
         if self._watching is not None:
             self._watching.cancel()
         self.pid, self._watching, self._had_processes = 0, None, False
-
-
-def cgroup_of(pid: int) -> str:
-    """Return a process's cgroup path below the cgroup2 mount; "" for the root or if it exited."""
-    try:
-        return own_path(Path(f"/proc/{pid}/cgroup").read_text())
-    except OSError:
-        return ""
-
-
-def _move_tree(pid: int, cgroup: str) -> None:
-    """Move a process and its descendants back into `cgroup`, which `su` may have made them leave.
-
-    A process is moved before its children are listed, so no new child is missed. Raises OSError.
-    """
-    generation = {pid}
-    while generation:
-        for one in generation:
-            with contextlib.suppress(ProcessLookupError):
-                Path(cgroup, "cgroup.procs").write_text(str(one))
-        pids = [int(path.name) for path in Path("/proc").iterdir() if path.name.isdigit()]
-        generation = {
-            one for one in pids if (stat := processes.stat_of(one)) and stat.parent in generation
-        }
-
-
-def _is_inside(path: str, cgroups: list[str]) -> bool:
-    return any(map(Path(path).is_relative_to, cgroups))
 
 
 async def wait_for_exit(pid: int) -> None:

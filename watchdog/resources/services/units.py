@@ -1,77 +1,192 @@
 """Keeps systemd from starting a service's unit unless quorumdog has activated it on this node.
 
-This uses a drop-in below /run, which is removed when the daemon stops, or by a reboot.
+The unit gets a drop-in with an assertion. Its *triggers* (socket, timer and path units) get one
+too, and start and stop with it. Without triggers the drop-in is below /run, and is removed when the
+daemon stops. With triggers the drop-ins are below /etc and stay, because a trigger would otherwise
+start the unit while the daemon is stopped, or during the boot.
 """
 
 import contextlib
+import re
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
 from watchdog.guardian.programs.children import ENVIRONMENT
-from watchdog.guardian.resources.service_groups import ServiceGroups
+from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents.calls import AgentCall
+from watchdog.resources.agents.calls import NO_LOGIN_SESSION, AgentCall
+from watchdog.resources.agents.results import unit_properties
 from watchdog.resources.agents.running import run
+from watchdog.resources.services import manual
 
 UNIT_DIRECTORY: Final = Path("/run/systemd/system")
+PERSISTENT_DIRECTORY: Final = Path("/etc/systemd/system")
 TIMEOUT_MS: Final = 30_000
-DROP_IN: Final = """\
-# quorumdog starts and restarts this unit, on the coordinator only.
-[Unit]
-AssertPathExistsGlob={pattern}
+TRIGGERS: Final = (".socket", ".timer", ".path")
+ENABLED: Final = ("enabled", "enabled-runtime")
+HEADER: Final = "# quorumdog starts and stops {unit}, as the service {name}.\n"
+_HEADER: Final = re.compile(HEADER.format(unit=r"(\S+)", name=r"(\S+)"))
+GUARD: Final = """\
+# To start it by hand: touch {manual}
+# If it is no longer a service of quorumdog, delete this file and run `systemctl daemon-reload`.
+{check}PathExistsGlob=|{pattern}
+{check}PathExists=|{manual}
 """
-NO_RESTART: Final = "[Service]\nRestart=no\n"
 
 
 class UnitDropIns:
-    """Installs and removes the systemd drop-ins for this node's services."""
+    """Installs and removes the systemd drop-ins for this node's services.
 
-    def __init__(self, groups: ServiceGroups) -> None:
-        self._file = f"zz-{groups.name}.conf"
+    `tag` distinguishes the clusters on this machine, and must be the same after a reboot.
+    """
+
+    def __init__(self, groups: ServiceGroups, tag: str = "") -> None:
+        self.managed: set[str] = set()
+        """The units of all services, whether or not they have a drop-in yet."""
+        self._files = {
+            UNIT_DIRECTORY: f"zz-{groups.name}.conf",
+            PERSISTENT_DIRECTORY: f"zz-{PREFIX}{tag}.conf",
+        }
         self._groups = groups
-        self._bound: dict[str, str] = {}
-        """The service of each unit that has a drop-in."""
+        self._bound: dict[str, ServicePlan] = {}
+
+    def mark(self, name: str) -> str:
+        """Return the NAME=VALUE that is in the environment of the unit of the service `name`."""
+        return f"QUORUMDOG_UNIT_OF={self._groups.name}/{name}"
 
     async def bind(self, unit: str, service: ServicePlan) -> None:
-        """Install a drop-in so that only the lease holder can start `unit`. Raises OSError."""
+        """Install drop-ins so that only the lease holder can start `unit`. Raises OSError."""
         if unit in self._bound:
             return
-        path = UNIT_DIRECTORY / f"{unit}.d" / self._file
-        path.parent.mkdir(exist_ok=True)
-        more = NO_RESTART if unit.endswith(".service") else ""
-        text = DROP_IN.format(pattern=self._groups.start_pattern(service.name))
-        # A promotable service starts on every node.
-        path.write_text(more if service.where == "promoted" else text + more)
+        if self._groups.epoch_of(service.name):  # an earlier process has started it
+            self._groups.allow_start(service.name)
+        idle_triggers = await self._install(unit, service)
         await _systemctl("daemon-reload")
-        self._bound[unit] = service.name
+        self._bound[unit] = service
+        await _stop(idle_triggers)
 
     def unbind(self, name: str) -> bool:
         """Remove the drop-ins of the service `name`. Return True if `reload` must follow."""
-        units = [unit for unit, service in self._bound.items() if service == name]
-        for unit in units:
-            del self._bound[unit]
-            with contextlib.suppress(OSError):
-                (UNIT_DIRECTORY / f"{unit}.d" / self._file).unlink()
-        return bool(units)
+        self._bound = {unit: plan for unit, plan in self._bound.items() if plan.name != name}
+        return self._remove_if(lambda owner: owner == name)
+
+    async def prune(self, names: Collection[str]) -> None:
+        """Remove the drop-ins that earlier runs have left for services other than `names`."""
+        if self._remove_if(lambda owner: owner not in {"", *names}):
+            await self.reload()
 
     async def reload(self) -> None:
         with contextlib.suppress(OSError):
             await _systemctl("daemon-reload")
 
     async def release(self) -> None:
-        """Remove quorumdog's drop-ins from all units, including those of an earlier process."""
-        found = list(UNIT_DIRECTORY.glob(f"*.d/{self._file}"))
+        """Remove the drop-ins that must not outlive the daemon: those of units without triggers."""
         with contextlib.suppress(OSError):
-            for path in found:
-                path.unlink()
+            found, idle_triggers, kept = self._installed(), [], set()
+            for unit, service in self._bound.items():  # it may have a new trigger
+                idle_triggers += await self._install(unit, service)
+                kept |= {unit} if self._triggers_of(unit) else set()
+            for path in self._installed():
+                if path.is_relative_to(UNIT_DIRECTORY) and _owner(path)[0] not in kept:
+                    _remove(path)
             if found:
                 await _systemctl("daemon-reload")
+            await _stop(idle_triggers)
+
+    async def _install(self, unit: str, service: ServicePlan) -> list[str]:
+        """Write the drop-ins of `unit` and its triggers; return the triggers to be stopped now."""
+        shown = await _show(unit, "TriggeredBy,ActiveState")
+        triggers, active = self._triggers_of(unit), []
+        for trigger in shown.get("TriggeredBy", "").split():
+            if trigger.endswith(TRIGGERS):
+                state = await _show(trigger, "UnitFileState,ActiveState")
+                active += [trigger] if state.get("ActiveState") == "active" else []
+                if trigger in active or state.get("UnitFileState") in ENABLED:
+                    triggers.add(trigger)
+        header = HEADER.format(unit=unit, name=service.name) + "[Unit]\n"
+        text = header + self._guard("Assert", service)
+        text += "".join(f"Wants={trigger}\n" for trigger in sorted(triggers))
+        if unit.endswith(".service") and service.where != "everywhere":
+            variables = " ".join(f"{name}={value}" for name, value in NO_LOGIN_SESSION.items())
+            text += f"[Service]\nRestart=no\nEnvironment={variables} {self.mark(service.name)}\n"
+        is_persistent = bool(triggers) and service.where == "coordinator"
+        self._write(unit, text, is_persistent=is_persistent)
+        for trigger in triggers:  # unlike an assertion, a condition does not fail the boot
+            text = f"{header}{self._guard('Condition', service)}PartOf={unit}\n"
+            self._write(trigger, text, is_persistent=is_persistent)
+        return active if shown.get("ActiveState") in ("inactive", "failed") else []
+
+    def _guard(self, check: str, service: ServicePlan) -> str:
+        if service.where != "coordinator":  # it starts on every node
+            return ""
+        pattern = self._groups.start_pattern(service.name)
+        return GUARD.format(check=check, pattern=pattern, manual=manual.path_of(service.name))
+
+    def _write(self, unit: str, text: str, *, is_persistent: bool) -> None:
+        lasting, volatile = (
+            directory / f"{unit}.d" / self._files[directory]
+            for directory in (PERSISTENT_DIRECTORY, UNIT_DIRECTORY)
+        )
+        with contextlib.suppress(OSError):  # /etc may be read-only
+            if is_persistent:
+                _replace(lasting, text)
+                _remove(volatile)
+                return
+            _remove(lasting)
+        _replace(volatile, text)
+
+    def _remove_if(self, is_obsolete: Callable[[str], bool]) -> bool:
+        """Remove the drop-ins of each service whose name `is_obsolete`; return True if any."""
+        found = []
+        with contextlib.suppress(OSError):
+            found = [path for path in self._installed() if is_obsolete(_owner(path)[1])]
+            for path in found:
+                _remove(path)
+        return bool(found)
+
+    def _installed(self) -> list[Path]:
+        return [path for top, file in self._files.items() for path in top.glob(f"*.d/{file}")]
+
+    def _triggers_of(self, unit: str) -> set[str]:
+        """Return the triggers of `unit` that already have a drop-in."""
+        found = (path.parent.stem for path in self._installed() if _owner(path)[0] == unit)
+        return {name for name in found if name.endswith(TRIGGERS) and name != unit}
 
 
 async def is_main_process(pid: int, unit: str) -> bool:
     if not unit.endswith(".service") or not UNIT_DIRECTORY.is_dir():
         return False
-    return await _systemctl("show", "--value", "--property=MainPID", "--", unit) == str(pid)
+    return (await _show(unit, "MainPID")).get("MainPID") == str(pid)
+
+
+def _owner(drop_in: Path) -> tuple[str, str]:
+    """Return the unit and the service that a drop-in's HEADER names; empty strings without one."""
+    found = _HEADER.match(drop_in.read_text())
+    return (found[1], found[2]) if found else ("", "")
+
+
+def _replace(path: Path, text: str) -> None:
+    if not path.exists() or path.read_text() != text:
+        path.parent.mkdir(exist_ok=True)
+        new = path.with_suffix(".new")
+        new.write_text(text)
+        new.replace(path)
+
+
+def _remove(drop_in: Path) -> None:
+    drop_in.unlink(missing_ok=True)
+    with contextlib.suppress(OSError):  # it has other drop-ins
+        drop_in.parent.rmdir()
+
+
+async def _stop(units: list[str]) -> None:
+    if units:
+        await _systemctl("stop", "--no-ask-password", "--", *units)
+
+
+async def _show(unit: str, properties: str) -> dict[str, str]:
+    return unit_properties(await _systemctl("show", f"--property={properties}", "--", unit))
 
 
 async def _systemctl(*args: str) -> str:

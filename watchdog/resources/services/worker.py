@@ -18,6 +18,7 @@ from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentCall, AgentContext
 from watchdog.resources.agents.clones import CloneEvent
 from watchdog.resources.agents.results import AgentResult, CallExit
+from watchdog.resources.services import manual
 from watchdog.resources.services.rules.state import AgentJob, State
 from watchdog.resources.services.tracker import ProcessTracker, wait_for_exit
 from watchdog.resources.services.units import UnitDropIns
@@ -45,7 +46,7 @@ class ServiceWorker:
         died: Callable[[str], None],
     ) -> None:
         self.agent = Agent(plan, context, self._run)
-        self.tracker = ProcessTracker(self.agent, groups, units, tasks, died)
+        self.tracker = ProcessTracker(self.agent, groups, units, log, tasks, died)
         self.probe_ms: int | None = None
         self.probe_timeout_ms = plan.monitors[0].timeout_ms
         self._plan = plan
@@ -55,17 +56,21 @@ class ServiceWorker:
         self._log = log
         self._call_cgroup = ""
         """The cgroup for the next agent call. Monitors use none: entering takes milliseconds."""
+        self._is_stopping = False
         self._start_failed_harmlessly = False
         """The last start failed in a way that cannot have acquired shared storage."""
 
     async def execute(self, job: AgentJob, *, is_up: bool) -> Outcome:
         """Run a job, and return the resulting state. `is_up`: the service is believed to run."""
-        self._call_cgroup = ""
+        self._call_cgroup, self._is_stopping = "", job.verb == "stop"
         try:
+            if job.verb == "monitor" and job.is_stray_probe:
+                return await self._probe_for_stray()
             if job.verb == "monitor":
                 return await self._probe(job.monitor if is_up else None)
             if job.verb == "follow":
                 result = await self.agent.follow(job.leader)
+                self.tracker.verify()
                 return result.state, result.text
             pid = self.pid
             self.tracker.unwatch()
@@ -77,7 +82,7 @@ class ServiceWorker:
 
     async def notify(self, event: CloneEvent) -> AgentResult:
         """Send the agent a notification. No job may run meanwhile."""
-        self._call_cgroup = ""
+        self._call_cgroup, self._is_stopping = "", False
         try:
             return await self.agent.notify(event)
         except OSError as error:
@@ -103,7 +108,11 @@ class ServiceWorker:
     async def _run(self, call: AgentCall) -> CallExit:
         if call.leaves_daemons:  # the `cat` draining their output must not count as the service
             service_groups.make(self._readers)
-        return await running.run(call, self._call_cgroup, self._readers)
+        reapers = ""
+        if call.argv[0] == self._plan.target and not self._is_stopping:
+            reapers = self._groups.reapers(self._plan.name)
+            service_groups.make(reapers)
+        return await running.run(call, self._call_cgroup, self._readers, reapers)
 
     async def _monitor(self, monitor: MonitorPlan | None = None) -> AgentResult:
         self._call_cgroup = ""
@@ -130,18 +139,28 @@ class ServiceWorker:
         return self._plan.name in self._groups.owed() and not self._start_failed_harmlessly
 
     async def _probe(self, monitor: MonitorPlan | None) -> Outcome:
-        if monitor is None and self.agent.unit and self._plan.where != "everywhere":
+        if monitor is None and self.agent.unit:
             with contextlib.suppress(OSError):  # the start retries this, and reports the error
                 await self._units.bind(self.agent.unit, self._plan)
         result = await self._monitor(monitor)
         if result.ok and not self.pid:
             await self.tracker.find_main_process()
         if result.ok:
-            self.tracker.require_stop_unless_killable()
+            self.tracker.verify()
         is_first = monitor is None and result.ok and self._plan.where == "promoted"
         if is_first and self.pid and not self.tracker.has_processes():
             return "failed", "it was started outside of quorumdog"
         return result.state, f"monitor reports {result.state}: {result.text}"
+
+    async def _probe_for_stray(self) -> Outcome:
+        """Probe a stopped service. A monitor that fails is no reason to stop or fence anything."""
+        if not manual.is_under_test(self._plan.name):
+            result = await self._monitor()
+            if result.ok and not manual.is_under_test(self._plan.name):
+                if not self.pid:
+                    await self.tracker.find_main_process()
+                return result.state, f"monitor reports {result.state}: {result.text}"
+        return "stopped", ""
 
     async def _change_role(self, job: AgentJob) -> Outcome:
         """Start, promote or demote the service, and wait until the monitor confirms it."""
@@ -157,8 +176,7 @@ class ServiceWorker:
             self._call_cgroup = groups.kept(plan.name)
             service_groups.make(self._call_cgroup)
         began_ms = clock.now_ms()
-        if job.verb == "start":
-            self.tracker.on_starting(self._call_cgroup, began_ms)
+        self.tracker.on_action(self._call_cgroup if job.verb == "start" else "", began_ms)
         self._start_failed_harmlessly = False
         is_missing = self._is_missing()
         result = await action()
@@ -178,6 +196,7 @@ class ServiceWorker:
 
     async def _stop(self, epoch: int, pid: int, *, is_up: bool) -> Outcome:
         plan, groups = self._plan, self._groups
+        groups.forbid_start(plan.name)  # or a socket could start its unit again
         cgroups = groups.all_of(plan.name)
         if epoch and groups.epoch_of(plan.name) == epoch:
             self._call_cgroup = groups.held(plan.name, epoch)
@@ -193,13 +212,13 @@ class ServiceWorker:
                     await asyncio.wait_for(wait_for_exit(pid), (until_ms - clock.now_ms()) / 1000)
             found = await self._poll(lambda one: not one.ok, until_ms)
             if is_up:
-                await _wait_until(lambda: not any(map(is_populated, cgroups)))
+                await _wait_until(lambda: not self.tracker.has_processes())
         if found is None or found.ok:
             why = stop.text if found is None else "it is still running"
             self._log.warning("service_killed", service=plan.name, why=f"stop: {why}")
             unit = (await self.agent.processes()).cgroup
             cgroups += [groups.mount + unit] if unit else []
-        is_empty = await _wait_until(lambda: not sum(map(service_groups.kill, cgroups)))
+        is_empty = await _wait_until(lambda: not self.tracker.kill(cgroups))
         needs_proof = self._needs_proof() or (plan.shared_storage and is_up)
         if found is None or found.ok or (needs_proof and found.state != "stopped"):
             found = await self._poll(lambda one: one.state == "stopped", 0)

@@ -140,8 +140,15 @@ class ServicePlanner:
         for service in services:
             if service.job and service.job.leader not in ("", self._promoted_on(service)):
                 service.job = None  # the agent may be waiting for a former coordinator
+            if service.job and service.job.is_stray_probe and self._must_probe(service):
+                service.job = None  # a start must not wait for two probes
             if service.job is None:
                 self._schedule_local_job(service)
+            if service.job is None and self._is_stray_probe_due(service):
+                lowest, request = service.plan.monitors[0], service.probe_request
+                service.job = AgentJob(
+                    "monitor", monitor=lowest, probe_request=request, is_stray_probe=True
+                )
         if self.election.has_vips and all(map(self._is_settled, self.needed)):
             self.started = self.election.epoch
 
@@ -402,15 +409,24 @@ class ServicePlanner:
         is_confirmed = service.confirmed_probe == service.probe_request
         return "" if is_confirmed else f"waiting for the monitor of {name}"
 
+    def _must_probe(self, service: ServiceState) -> bool:
+        return service.probe_request not in ("", service.confirmed_probe) and not service.is_active
+
+    def _is_stray_probe_due(self, service: ServiceState) -> bool:
+        """Return True if it is time to check that a service that should be stopped still is."""
+        is_due = service.state == "stopped" and self.now >= service.stray_probe_ms
+        if not is_due or self.election.is_paused:
+            return False
+        return service.plan.where == "coordinator" or self.is_disabled(service)
+
     def _schedule_local_job(self, service: ServiceState) -> None:
         """Schedule an action that any node may run: monitor, notify, or a non-exclusive start."""
         due_ms, monitor = service.next_monitor
         request, leader = service.probe_request, self._promoted_on(service)
-        must_probe = request not in ("", service.confirmed_probe) and not service.is_active
         if not leader:
             service.followed = ""
         must_follow = leader not in ("", service.followed) and self.now >= service.repeat_ms
-        if service.state == "unknown" or must_probe:
+        if service.state == "unknown" or self._must_probe(service):
             lowest = service.plan.monitors[0]
             service.job = AgentJob("monitor", monitor=lowest, probe_request=request)
         elif service.state == "stopped" and service.plan.where != "coordinator":

@@ -25,6 +25,8 @@ RETRY_MS: Final = 5_000
 FIRST_PAUSE_MS: Final = 10_000
 """Initial backoff after too many restarts, if no other node can take over. It doubles."""
 DOUBLINGS_MAX: Final = 6
+STRAY_PROBE_MS: Final = (5_000, 30_000)
+"""Bounds of the interval at which a stopped service is probed. It is three monitor intervals."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -37,6 +39,8 @@ class AgentJob:
     """For `follow`: the node on which the service is promoted."""
     probe_request: str = ""
     """The coordinator's probe request that was pending when the job began."""
+    is_stray_probe: bool = False
+    """For `monitor`: a routine check that a stopped service has not been started by someone."""
 
 
 class ServiceState:
@@ -71,6 +75,8 @@ class ServiceState:
         """The service failed while the cluster was paused, and is not recovered yet."""
         self.stray_ms: int | None = None
         """When the service was found active here although quorumdog had not started it."""
+        self.stray_probe_ms = 0
+        """When the service is next probed, if it is then stopped."""
         self.banned_until_ms = 0
         """Until this time, another node is preferred as coordinator."""
         self.has_failed = False
@@ -150,11 +156,16 @@ class ServiceState:
             if state == "failed":
                 self.followed, self.repeat_ms = "", now + RETRY_MS
             return
+        shortest, longest = STRAY_PROBE_MS
+        self.stray_probe_ms = now + min(max(3 * self.plan.monitors[0].every_ms, shortest), longest)
         if job.monitor is not None:
             if job.monitor in self._due:  # a reload may have replaced it
                 self._due[job.monitor] = now + job.monitor.every_ms
             if self.may_adopt and state == "running":
                 state, self.found_ms = "stopped", self.found_ms or now
+            is_stray = job.is_stray_probe or (self.state, state) == ("running", "promoted")
+            if is_stray and is_paused and not self.epoch and not job.probe_request:
+                return  # an administrator may do this during a pause
             self._monitored(state, why, now, is_paused=is_paused)
         elif job.verb in ("start", "promote"):
             self._on_started(job, state, why, now)

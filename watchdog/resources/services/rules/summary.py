@@ -92,6 +92,19 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
     return found
 
 
+def containment_alarm(reasons: Mapping[str, str], *, has_fencing: bool) -> dict[str, str]:
+    """Return the alarm for the first service with a reason why a kill may not stop it, if any."""
+    for name, why in () if has_fencing else reasons.items():
+        if why:
+            return {
+                "SERVICE_UNCONTAINED": (
+                    f"{name} could run on two nodes after a failover, because a kill may not stop "
+                    f"it: {why}; set `fence` or `watchdog_device` in [cluster]"
+                )
+            }
+    return {}
+
+
 def status_of(
     planner: ServicePlanner,
     own: ServicesPayload,
