@@ -25,6 +25,7 @@ from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
+from watchdog.resources.services.system_shutdown import ShutdownBarrier
 from watchdog.resources.services.units import UnitDropIns
 from watchdog.resources.services.worker import ServiceWorker
 from watchdog.system.slot_file import SlotFile
@@ -74,6 +75,9 @@ class ServiceRunner:
         """The state and the definition for which each worker was last set up."""
         self._is_reloading = True
         self._installation = InstallationCheck(node, self._inactive_services)
+        self._barrier = ShutdownBarrier(
+            lambda: (x.plan for x in self._planner.services.values()), self._context, groups, log
+        )
         self._channel: NodeChannel | None = None
         self._running: dict[str, tuple[object, asyncio.Task[None]]] = {}
         self._view = NO_VIEW
@@ -115,6 +119,7 @@ class ServiceRunner:
                 self._tasks.create_task(self._store_changes())
                 self._tasks.create_task(self._installation.run())
                 await self._units.prune([service.name for service in self._node.services])
+                self._tasks.create_task(self._barrier.run())
                 while True:
                     await self._sleep()
                     if self._view != NO_VIEW:
@@ -157,6 +162,7 @@ class ServiceRunner:
         if self._managed == before:
             return
         self._store_definitions(services.values())
+        self._barrier.refresh()
         for name, (service, _) in before.items():
             if services.get(name) is not service:
                 self._drop_service(name)
@@ -244,7 +250,8 @@ class ServiceRunner:
 
     async def _run_job(self, service: ServiceState, job: AgentJob) -> None:
         name, began_ms = service.plan.name, clock.now_ms()
-        state, why = await self._ocf.execute(service, job)
+        async with self._barrier.around(name, job, is_up=service.is_up):
+            state, why = await self._ocf.execute(service, job)
         self._observe()
         if service.job is not job:
             return
