@@ -404,8 +404,8 @@ class ServicePlanner:
                 return f"{name} is not started, because it could not be stopped on {peer.name}"
             if row and row.answer != service.probe_request:
                 return f"waiting until {peer.name} confirms that {name} is not active there"
-        if service.promotion_wait:
-            return service.promotion_wait
+        if (choice := self.promotion.choices.get(name)) and choice.undecided:
+            return choice.undecided
         is_confirmed = service.confirmed_probe == service.probe_request
         return "" if is_confirmed else f"waiting for the monitor of {name}"
 

@@ -13,6 +13,7 @@ from watchdog.resources.services.rules.data_rank import (
     GENERATIONS_PER_PROMOTION,
     Instance,
     RankTracker,
+    promotion_of,
 )
 from watchdog.resources.services.rules.payload import DataRank, ElectionState, ServiceRow
 from watchdog.resources.services.rules.state import ServiceState
@@ -47,6 +48,8 @@ class PromotionChoice:
         self._scores: dict[str, int | None] = {}
         """The scores that are unchanged since the service was last promoted."""
         self._was_demoted = False
+        self._compares_positions = False
+        """The scores result from a comparison of replication positions, as with MariaDB."""
 
     def update(
         self, election: ElectionState, absent: Mapping[str, int], now: int, *, is_disabled: bool
@@ -66,6 +69,7 @@ class PromotionChoice:
         if promoted != self.promoted or not (self._has_quorum and self._since_ms) or is_disabled:
             self._since_ms = now
         self.promoted, self.age_ms = promoted, now - self._since_ms
+        self._compares_positions |= bool(service.promotion_wait)
         scores = {name: one.row.score for name, one in self.instances.items()}
         if promoted:
             self._scores, self._was_demoted = scores, False
@@ -104,7 +108,7 @@ class PromotionChoice:
             if source.row.state == "promoted" and not one.follows(source):
                 doing = "is still syncing" if one.row.state == "running" else "is not running"
                 return f"{name} {doing} on {node}"
-        elif better := self.better_than(node):
+        elif better := self.better_than(node) or self._ahead_of(node):
             return f"{name} has more recent data on {better} than on {node}"
         if (score := one.row.score) is not None and score < 0 and not one.rank.is_forced:
             return f"the agent of {name} forbids a promotion on {node} (score {score})"
@@ -117,6 +121,24 @@ class PromotionChoice:
         rivals = (x for x in self.instances if x == node or not self._is_rejected(x))
         best = max(rivals, key=self._quality)
         return best if self._quality(best) > self._quality(node) else ""
+
+    def _ahead_of(self, node: str) -> str:
+        """Return a replica of the same source that the agent has found to be ahead of `node`.
+
+        The source itself does not count: what only it has was not confirmed by a replica.
+        """
+        row, rank = self.instances[node]
+        is_final = self._compares_positions and not self.service.promotion_wait
+        if not is_final or row.state != "running" or rank.is_forced:
+            return ""
+        ahead = (
+            name
+            for name, one in self.instances.items()
+            if one.row.state == "running" and not one.rank.is_source
+            if promotion_of(one.rank) >= promotion_of(rank)
+            if (one.row.score or 0) > (row.score or 0)
+        )
+        return next(ahead, "")
 
     def _quality(self, node: str) -> tuple[bool, int, bool, bool]:
         """Return a sort key for the data on `node`; greater is better."""
@@ -139,7 +161,8 @@ class PromotionChoice:
     def _is_rejected(self, node: str) -> bool:
         row, rank = self.instances[node]
         is_negative = row.state == "running" and (row.score or 0) < 0 and not rank.is_forced
-        return is_negative or (self._lacks_score(node) and self.age_ms >= SCORE_WAIT_MS)
+        is_overdue = self._lacks_score(node) and self.age_ms >= SCORE_WAIT_MS
+        return is_negative or is_overdue or bool(self._ahead_of(node))
 
     def preference(self, node: str) -> tuple[bool, int]:
         """Return how much `node` is preferred among equally complete ones; greater is better.
@@ -179,6 +202,12 @@ class PromotionChoice:
         return ""
 
     @property
+    def undecided(self) -> str:
+        """Why the agent's scores are not final, and how to stop waiting; "" if they are."""
+        why = "" if self.tracker.rank.is_forced else self.service.promotion_wait
+        return why and f"{why}; {_remedy(self, self._me, is_paused=False)}"
+
+    @property
     def _missing(self) -> list[str]:
         """The unreachable nodes to wait for: indefinitely, if newer data is known to exist."""
         rank = self.tracker.rank
@@ -200,6 +229,8 @@ class PromotionChoice:
             return True
         if not self.promoted:
             better = self.better_than(self._me)
+            if self._compares_positions and self.age_ms >= SCORE_WAIT_MS:
+                better = ""  # the agent may need the position of this instance for its choice
             return bool(self._missing or (better and self.instances[better].rank.is_live))
         source = self.instances[self.promoted]
         is_pending = source.row.state != "promoted" or any(

@@ -46,3 +46,10 @@ def test_a_coordinator_without_the_service_is_named() -> None:
     """The standbys are restarted first, and then know a service that it does not."""
     body = with_app(state="unknown") | {"coordinator": "delta"}
     assert any("the coordinator delta does not report it" in line for line in lines(body))
+
+
+def test_a_syncing_replica_is_named() -> None:
+    body = with_app(place={"syncing": True, "fail_count": 0, "why": ""})
+    assert list(lines(body)) == [
+        "service app on alpha: it is still syncing, and cannot take over yet"
+    ]

@@ -99,7 +99,7 @@ class Cluster:
     def run_elections(self, after_ms: int = 0) -> list[str]:
         """Like `settle`, but an ineligible coordinator hands over, as in the real election."""
         done = self.settle(after_ms)
-        for _ in range(len(NAMES) + 1):
+        for _ in range(3 * len(NAMES)):
             if not self.step_election():
                 return done
             done += self.settle()

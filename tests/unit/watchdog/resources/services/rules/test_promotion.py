@@ -278,6 +278,36 @@ def test_a_replica_without_a_score_is_waited_for_only_a_while():
     assert promoted(cluster, SCORE_WAIT_MS) == "a"
 
 
+def compare_positions(cluster, why):
+    for planner in cluster.nodes.values():
+        planner.services["db"].promotion_wait = why
+    cluster.settle()
+
+
+def test_a_comparison_of_positions_overrules_the_ranks_of_one_promotion():
+    """The replica has kept replicating while its daemon was stopped."""
+    cluster = filled(scores=dict.fromkeys(NAMES, 1))
+    compare_positions(cluster, "comparing")
+    cluster.away = {"c"}
+    cluster.run_elections()
+    cluster.away, cluster.scores["c"] = {"a"}, 100
+    assert promoted(cluster, 60_000) == ""
+    compare_positions(cluster, "")
+    assert promoted(cluster) == "c"
+
+
+def test_a_comparison_that_does_not_finish_gets_the_former_source_and_can_be_overruled():
+    cluster = filled(is_durable=True, scores=dict.fromkeys(NAMES, 1))
+    compare_positions(cluster, "comparing")
+    cluster.crash("a", "db")
+    assert "a start db" not in cluster.run_elections()
+    assert "a start db" in cluster.run_elections(SCORE_WAIT_MS)
+    assert promoted(cluster) == ""
+    assert cluster.nodes["a"].waiting.startswith("comparing; to accept the data of a, run")
+    cluster.order("a", "promote", "db")
+    assert promoted(cluster) == "a"
+
+
 def test_if_the_agent_rejects_every_node_an_operator_can_choose_one():
     cluster = Cluster(DB)
     cluster.scores = dict.fromkeys(NAMES, -1)
