@@ -30,7 +30,7 @@ def execute(
         return False, "this node has no quorum; run this command on a node that has"
     if action == "promote":
         why = planner.promotion.force(name, planner.election.epoch)
-        return not why, why or f"{name} is promoted on {planner.me}; newer data elsewhere is lost"
+        return not why, why or f"{name} will be promoted on {planner.me}"
     if action == STOP:
         planner.commands.issue(entry._replace(for_ms=FOREVER_MS, by=by, reason=reason))
         text = f"{name} stops, and stays stopped until `quorumdog service start {name}`"

@@ -67,10 +67,14 @@ class RankTracker:
     ) -> None:
         """Apply the state of all instances. `leader` is the peer with the promoted one, or ""."""
         ranks = [self.rank, *(peer.rank for peer in peers.values())]
+        scores = [service.score, *(peer.row.score for peer in peers.values())]
+        has_scores = any(score is not None for score in scores)
+        if not leader and service.status != "promoted":  # else the agent may have been replaced
+            has_scores |= any(rank.has_scores for rank in ranks)
         self.rank = self.rank._replace(
             newest=max(rank.newest for rank in ranks),
             saved=max(rank.saved for rank in ranks),
-            has_scores=service.score is not None or any(rank.has_scores for rank in ranks),
+            has_scores=has_scores,
         )
         self._track_restarts(service, peers)
         if service.status == "promoted" and service.epoch:

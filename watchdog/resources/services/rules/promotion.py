@@ -15,7 +15,12 @@ from watchdog.resources.services.rules.data_rank import (
     RankTracker,
     promotion_of,
 )
-from watchdog.resources.services.rules.payload import DataRank, ElectionState, ServiceRow
+from watchdog.resources.services.rules.payload import (
+    DataRank,
+    ElectionState,
+    RunnerPeer,
+    ServiceRow,
+)
 from watchdog.resources.services.rules.state import ServiceState
 
 ABSENT_MS: Final = 30_000
@@ -318,7 +323,7 @@ class PromotionPolicy:
 
     def _judge(self, election: ElectionState) -> None:
         me, wanted = self._me, self._wanted
-        candidates = [x.name for x in election.peers if x.is_eligible and self._is_ready(x.name)]
+        candidates = [x for x in election.peers if x.is_eligible and self._is_ready(x.name)]
         for choice in wanted:
             why = choice.objection(me)
             self.objection = self.objection or why
@@ -333,12 +338,17 @@ class PromotionPolicy:
         elif why := self._preferred(candidates):
             self.ineligible = self.waiting = why
 
-    def _preferred(self, candidates: Collection[str]) -> str:
-        """Return why one of the `candidates` is preferred to this node; "" if none is."""
+    def _preferred(self, candidates: Collection[RunnerPeer]) -> str:
+        """Return why one of the `candidates` is preferred to this node; "" if none is.
+
+        A node with failures is never preferred, because it would in turn defer to this one.
+        """
         me, wanted = self._me, self._wanted
         if any(choice.promoted or choice.tracker.rank.is_forced for choice in wanted):
             return ""
-        best = max([me, *candidates], key=lambda node: [x.preference(node) for x in wanted])
+        payloads = ((peer.name, peer.payload) for peer in candidates)
+        healthy = [name for name, x in payloads if x and not (x.is_barred or x.failed)]
+        best = max([me, *healthy], key=lambda node: [x.preference(node) for x in wanted])
         for choice in wanted:
             if (theirs := choice.preference(best)) > choice.preference(me):
                 why = "was last promoted" if theirs[0] else "has a higher promotion score"

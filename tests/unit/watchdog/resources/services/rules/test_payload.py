@@ -10,6 +10,7 @@ import pytest
 from ipc.requests import NOTE_MAX
 from watchdog.resources.services.rules.operator_commands import BY_SIZE_MAX, REASON_SIZE_MAX
 from watchdog.resources.services.rules.payload import (
+    DataRank,
     LegacyOrder,
     ServiceRow,
     ServicesPayload,
@@ -46,6 +47,9 @@ def test_the_largest_payload_fits_into_hello_and_the_state_file() -> None:
         orders[f"restart {name}"] = LegacyOrder(rng.randrange(number), rng.choice(nodes))
     machines = [f"{node}@fd00:1111:2222:3333:{rng.randbytes(8).hex(':', 2)}" for node in nodes]
     stored = ServicesPayload({}, orders, dict.fromkeys(machines, StorageHolder(number)))
+    generation = rng.randrange(number) * 10**9
+    ranks = {x: DataRank(*(generation + rng.randrange(99) for _ in range(3))) for x in names}
+    stored = stored._replace(ranks=ranks)
     note = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300), machine=machines[0])
     assert read(note.text) == note
     assert len(note.text) <= NOTE_MAX

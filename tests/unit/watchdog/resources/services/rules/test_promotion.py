@@ -278,6 +278,24 @@ def test_a_replica_without_a_score_is_waited_for_only_a_while():
     assert promoted(cluster, SCORE_WAIT_MS) == "a"
 
 
+def test_no_score_is_awaited_from_an_agent_that_has_stopped_setting_them():
+    cluster = filled(scores=dict.fromkeys(NAMES, 1))
+    cluster.scores = {}
+    cluster.run_elections(60_000)
+    cluster.crash("a", "db")
+    assert promoted(cluster) == "b"
+
+
+def test_a_higher_score_does_not_attract_the_service_to_a_node_with_failures():
+    cluster = filled(scores={"a": 1, "b": 1, "c": 9})
+    cluster.nodes["c"].services["db"].has_failed = True
+    cluster.settle()
+    cluster.crash("a", "db")
+    cluster.settle()
+    assert (cluster.nodes["b"].ineligible, bool(cluster.nodes["c"].ineligible)) == (None, True)
+    assert promoted(cluster) == "b"
+
+
 def compare_positions(cluster, why):
     for planner in cluster.nodes.values():
         planner.services["db"].promotion_wait = why
