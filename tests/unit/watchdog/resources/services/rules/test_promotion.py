@@ -286,8 +286,14 @@ def test_no_score_is_awaited_from_an_agent_that_has_stopped_setting_them():
     assert promoted(cluster) == "b"
 
 
+def test_at_the_first_start_the_highest_score_is_promoted():
+    cluster = Cluster(DB)
+    cluster.scores = {"a": 1, "b": 1, "c": 9}
+    assert promoted(cluster) == "c"
+
+
 def test_a_higher_score_does_not_attract_the_service_to_a_node_with_failures():
-    cluster = filled(scores={"a": 1, "b": 1, "c": 9})
+    cluster = filled(scores={"a": 10, "b": 1, "c": 9})
     cluster.nodes["c"].services["db"].has_failed = True
     cluster.settle()
     cluster.crash("a", "db")
