@@ -126,6 +126,19 @@ def test_a_stop_kills_the_supervisor_that_a_failed_start_has_left(bench: Bench) 
     assert not survivors(bench)
 
 
+def test_a_stop_does_not_wait_for_a_server_that_its_supervisor_has_restarted(bench: Bench) -> None:
+    """The agent stops only the server, so its monitor finds the next one for ever."""
+    monitor = 'kill -0 "$(cat pid)" || exit 7'
+    stop = "old=$(cat pid); kill $old; until [ -s pid ] && ! grep -qx $old pid; do sleep .01; done"
+    cases = f"start) {supervisor(bench)};; stop) {stop};; *) {monitor};;"
+    put_script(bench.file, f"cd {bench.directory}\ncase $1 in {cases} esac")
+    options = {"pid_file": str(bench.directory / "pid"), "stop_timeout_ms": 60_000}
+    began_ms = clock.now_ms()
+    assert bench.run(START, STOP, **options) == ["running", "stopped"]
+    assert clock.now_ms() - began_ms < 60_000
+    assert not survivors(bench)
+
+
 def test_a_supervisor_that_quorumdog_did_not_start_is_reported_and_spared(bench: Bench) -> None:
     """The start only asks it for a new main process."""
     bench.agent(start="touch go; until [ -s pid ]; do sleep 0.01; done")

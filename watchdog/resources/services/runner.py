@@ -118,8 +118,8 @@ class ServiceRunner:
             async with self._tasks:
                 self._tasks.create_task(self._store_changes())
                 self._tasks.create_task(self._installation.run())
-                await self._units.prune([service.name for service in self._node.services])
                 self._tasks.create_task(self._barrier.run())
+                await self._units.prune(self._planner.services)
                 while True:
                     await self._sleep()
                     if self._view != NO_VIEW:

@@ -17,6 +17,7 @@ from watchdog.guardian.resources.database import TICKS
 from watchdog.guardian.resources.service_groups import ServiceGroups, is_populated
 from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents import pid_files
 from watchdog.resources.agents.agent import Agent
 from watchdog.resources.services.escapes import EscapeFinder, is_alive, is_inside, move_tree
 from watchdog.resources.services.units import UnitDropIns, is_main_process
@@ -50,6 +51,7 @@ class ProcessTracker:
         self._on_died = died
         self._start_cgroup = ""
         self._began_ticks = 0
+        self._last_pid = 0
         self._had_processes = False
         self._is_demoted = False
         self._watching: asyncio.Task[None] | None = None
@@ -79,6 +81,7 @@ class ProcessTracker:
         self._groups.release(self._plan.name)
         self._finder.forget_suspects()
         self._start_cgroup = self.uncontained = ""
+        self._last_pid = 0
 
     def has_emptied(self) -> bool:
         """Return True, once, when a service with no known main pid has lost its last process."""
@@ -106,6 +109,17 @@ class ProcessTracker:
         if any(map(is_populated, self._groups.all_of(self._plan.name))):
             return True
         return bool(self._finder.escaped())
+
+    def respawned(self) -> bool:
+        """Return True if the service itself has replaced its main process since it was watched.
+
+        A supervisor does that, so waiting for the service to exit is pointless.
+        """
+        pid = pid_files.pid_in(self._plan.pid_file) if self._last_pid else 0
+        if pid in (0, self._last_pid):
+            return False
+        own = self._groups.all_of(self._plan.name)
+        return is_inside(self._finder.cgroup(pid), own) or pid in self._finder.escaped()
 
     def kill(self, cgroups: list[str]) -> bool:
         """SIGKILL `cgroups` and the service's escaped processes. Return False if none was left."""
@@ -166,6 +180,7 @@ class ProcessTracker:
             return
         await self._confine(pid, cgroup)
         if watches:
+            self._last_pid = pid
             self.pid, self._watching = pid, self._tasks.create_task(self._watch(pid))
 
     async def _confine(self, pid: int, unit_cgroup: str) -> None:
@@ -194,7 +209,7 @@ class ProcessTracker:
             new_pid, cgroup = await self._agent.processes() if self._plan.pid_file else (0, "")
             if new_pid in (0, pid):
                 break
-            self.pid = pid = new_pid
+            self.pid = self._last_pid = pid = new_pid
             with contextlib.suppress(OSError):  # the agent's stop is then required
                 await self._confine(pid, cgroup)
             with contextlib.suppress(OSError):  # the next monitor retries this

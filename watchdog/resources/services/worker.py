@@ -210,7 +210,7 @@ class ServiceWorker:
             if is_up and pid:
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(wait_for_exit(pid), (until_ms - clock.now_ms()) / 1000)
-            found = await self._poll(lambda one: not one.ok, until_ms)
+            found = await self._poll(lambda one: not one.ok or self.tracker.respawned(), until_ms)
             if is_up:
                 await _wait_until(lambda: not self.tracker.has_processes())
         if found is None or found.ok:
