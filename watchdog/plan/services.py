@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, ClassVar, Final, Literal, NamedTuple
 
-from watchdog.plan.codec import INLINE, PlainOption
+from watchdog.plan.codec import INLINE, LIVE, PlainOption
 
 AgentKind = Literal["ocf", "lsb", "systemd", "program"]
 Where = Literal["coordinator", "everywhere", "promoted"]
@@ -49,6 +49,8 @@ class ServicePlan:
     restarts: Annotated[int, PlainOption(range(101)), INLINE] = 3
     restart_within_ms: Annotated[int, PlainOption("interval"), INLINE] = 600_000
     failed_for_ms: Annotated[int, PlainOption("interval"), INLINE] = 600_000
+    restart_grace_ms: Annotated[int, PlainOption("duration"), LIVE] = 30_000
+    """How long a service that was stopped outside quorumdog may stay down before it has failed."""
     start_timeout_ms: int = 60_000
     stop_timeout_ms: int = 60_000
     promote_timeout_ms: int = 60_000

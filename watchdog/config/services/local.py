@@ -24,14 +24,12 @@ from watchdog.guardian.resources import service_groups
 from watchdog.masking import is_secret
 from watchdog.plan.codec import encode
 from watchdog.plan.services import MonitorPlan, ServicePlan
-from watchdog.resources.agents import calls, metadata, pid_files, results, running
+from watchdog.resources.agents import calls, metadata, pid_files, results, running, unit_timeouts
 from watchdog.resources.agents.agent import SYSTEMD, unit_of
 from watchdog.resources.agents.metadata import AgentMetadata
 from watchdog.system import executables
 
 ACTION_MS: Final = 60_000
-UNIT_ACTION_MS: Final = 100_000
-"""Default timeout for starting or stopping a systemd unit; longer than systemd's own 90 s."""
 MONITOR: Final = MonitorPlan(0, 10_000, 20_000)
 NO_META_DATA: Final = AgentMetadata({}, {}, {})
 FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
@@ -62,10 +60,11 @@ def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
     agent = service.agent
     found = _describe(name, agent)
     meta = found if isinstance(found, AgentMetadata) else NO_META_DATA
+    unit = unit_of(ServicePlan(name, agent.text, agent.kind, agent.target, unit=service.unit or ""))
+    of_unit = _unit_limits_ms(unit) if unit else {}
 
     def timeout(action: str) -> int:
-        usual = UNIT_ACTION_MS if agent.kind == "systemd" else ACTION_MS
-        return meta.timeouts_ms.get(action) or usual
+        return meta.timeouts_ms.get(action) or of_unit.get(action, ACTION_MS)
 
     return ServicePlan(
         name=name,
@@ -280,6 +279,12 @@ def _trigger_warnings(path: Path, unit: str) -> Iterator[OptionProblem]:
                 "until quorumdog has run with this service here, that can start a second instance",
                 f"systemctl disable --now {trigger}; if {unit} needs it, give it Wants={trigger}",
             )
+
+
+def _unit_limits_ms(unit: str) -> dict[str, int]:
+    argv = "systemctl", "show", f"--property={unit_timeouts.PROPERTIES}", "--", unit
+    call = calls.AgentCall(argv, calls.ENVIRONMENT, calls.META_DATA_MS)
+    return unit_timeouts.limits_ms(asyncio.run(running.run(call)).output)
 
 
 def _unit_properties(unit: str) -> dict[str, str]:

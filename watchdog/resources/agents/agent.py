@@ -7,18 +7,31 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from lifecheck.probes import messages
+from watchdog.masking import mask
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import pid_files, running
-from watchdog.resources.agents.calls import Action, AgentContext, call_for, systemctl
+from watchdog.resources.agents.calls import Action, AgentContext, call_for, journalctl, systemctl
 from watchdog.resources.agents.clones import CloneEvent
-from watchdog.resources.agents.results import AgentResult, result_of, unit_cgroup, unit_properties
+from watchdog.resources.agents.results import (
+    AgentResult,
+    CallExit,
+    result_of,
+    secrets_of,
+    unit_cgroup,
+    unit_properties,
+)
 from watchdog.resources.agents.status_text import StatusText
 from watchdog.resources.agents.tool_files import provide_tools
+from watchdog.resources.agents.unit_status import UnitStatus, useful_line
+from watchdog.timing import clock
 
 ABSENT_CODES: Final = (2, 5)
 """OCF_ERR_ARGS and OCF_ERR_INSTALLED. The service's files may be on a disk that only the
 coordinator mounts, so a probe treats these codes as "stopped", as Pacemaker does.
 """
+FRESH_MS: Final = 5
+"""For how long the result of a unit's monitor also answers the question for its processes."""
 SYSTEMD: Final = Path("/run/systemd/system")
 """This directory exists if systemd is the service manager; see sd_booted(3)."""
 
@@ -43,6 +56,9 @@ class Agent:
         self._run = run
         self._text: StatusText | None = None
         self.unit = unit_of(service)
+        self.unit_status = UnitStatus()
+        """The status of the unit when it was last shown."""
+        self._monitored: tuple[int, CallExit] | None = None
         if service.kind in {"lsb", "program"}:
             self._text = StatusText(service.status, pid_files.text_of(service.target))
 
@@ -56,7 +72,8 @@ class Agent:
         """Start the service. A promotable service starts unpromoted."""
         if self.unit:  # only the `restarts` option may limit starts, not systemd
             await self._run(systemctl("reset-failed", self.unit, self.service.start_timeout_ms))
-        return await self._act("start")
+        result = await self._act("start")
+        return result if result.ok or not self.unit else await self._explain(result)
 
     async def stop(self) -> AgentResult:
         """Stop the service. If that fails while it is promoted, demote it and try again."""
@@ -89,11 +106,38 @@ class Agent:
     async def processes(self) -> ServiceProcesses:
         """Return the service's main pid, and the cgroup in which its unit runs or will run."""
         properties: dict[str, str] = {}
-        if self.unit:
-            call = systemctl("show", self.unit, self.service.monitors[0].timeout_ms)
-            properties = unit_properties((await self._run(call)).output)
+        monitored, self._monitored = self._monitored, None
+        if monitored and clock.now_ms() - monitored[0] <= FRESH_MS:
+            properties = unit_properties(monitored[1].output)
+        elif self.unit:
+            properties = unit_properties(await self._show())
         pid = int(properties.get("MainPID", 0)) or pid_files.pid_in(self.service.pid_file)
         return ServiceProcesses(pid, unit_cgroup(properties))
+
+    async def show_unit(self) -> UnitStatus:
+        await self._show()
+        return self.unit_status
+
+    async def log_line(self, status: UnitStatus) -> str:
+        """Return the log line that best explains the unit's failure in `status`; "" if none."""
+        if not status.started_us:
+            return ""
+        journal = await self._run(journalctl(self.unit, status.invocation))
+        return messages.clean(mask(useful_line(journal.output, status), secrets_of(self.service)))
+
+    async def _show(self) -> str:
+        shown = await self._run(systemctl("show", self.unit, self.service.monitors[0].timeout_ms))
+        self.unit_status = UnitStatus.parse(shown.output)
+        return shown.output
+
+    async def _explain(self, result: AgentResult) -> AgentResult:
+        """Replace systemctl's advice after a failed start with the unit's result and log line."""
+        status = await self.show_unit()
+        if not status.failure:  # a job that was cancelled, or a dependency that has failed
+            return result._replace(text=result.text.partition(" See ")[0])
+        line = await self.log_line(status) if status.state != "inactive" else ""
+        text = ": ".join(filter(None, (f"{self.unit} {status.failure}", line)))
+        return result._replace(text=messages.clean(text))
 
     async def _act(
         self, action: Action, monitor: MonitorPlan | None = None, event: CloneEvent | None = None
@@ -108,6 +152,10 @@ class Agent:
             call_for(self.service, self.context, action, monitor, event, self.states)
         )
         result = result_of(self.service, action, exited)
+        self._monitored = None
+        if action == "monitor" and self.service.kind == "systemd":
+            self._monitored = clock.now_ms(), exited
+            self.unit_status = UnitStatus.parse(exited.output)
         if action != "monitor":
             return result
         if self._text is not None:

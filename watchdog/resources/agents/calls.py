@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
 from watchdog.plan.services import MonitorPlan, ServicePlan
-from watchdog.resources.agents import clones
+from watchdog.resources.agents import clones, unit_status
 from watchdog.resources.agents.clones import CloneEvent
 
 Action = Literal["start", "stop", "monitor", "promote", "demote", "notify"]
@@ -23,7 +23,9 @@ OCF_ROOT: Final = "/usr/lib/ocf"
 FEATURE_SET: Final = "3.16.2"
 """The feature set of Pacemaker 2.1. Agents choose their tools and options by it."""
 META_DATA_MS: Final = 20_000
+JOURNAL_MS: Final = 2_000
 UNIT_PROPERTIES: Final = (
+    f"{unit_status.PROPERTIES},"
     "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState,TriggeredBy"
 )
 
@@ -101,6 +103,15 @@ def systemctl(verb: str, unit: str, timeout_ms: int) -> AgentCall:
     """Return the command `systemctl VERB UNIT`; `show` asks for the state, pid and cgroup."""
     option = f"--property={UNIT_PROPERTIES}" if verb == "show" else "--no-ask-password"
     return AgentCall(("systemctl", verb, option, "--", unit), ENVIRONMENT, timeout_ms)
+
+
+def journalctl(unit: str, invocation: str) -> AgentCall:
+    """Return the command that prints the last lines that a unit's processes have logged."""
+    matches = [f"_SYSTEMD_UNIT={unit}"]
+    matches += ["+", f"INVOCATION_ID={invocation}"] if invocation else []  # a failed exec
+    options = "--boot", "--quiet", "--all", "--lines=100", "--output=json"
+    fields = "--output-fields=MESSAGE,_PID,_SYSTEMD_INVOCATION_ID"
+    return AgentCall(("journalctl", *options, fields, *matches), ENVIRONMENT, JOURNAL_MS)
 
 
 def _ocf(name: str, file: str) -> dict[str, str]:

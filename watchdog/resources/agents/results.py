@@ -12,6 +12,7 @@ from lifecheck.probes import messages, styles
 from watchdog.masking import mask, secrets_in
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import Action
+from watchdog.resources.agents.unit_status import UnitStatus
 
 State = Literal["running", "promoted", "stopped", "failed"]
 OCF_STATES: Final[dict[int, State]] = {
@@ -78,9 +79,9 @@ def result_of(service: ServicePlan, action: Action, exited: CallExit) -> AgentRe
     elif code == 0:
         properties = unit_properties(exited.output)
         state = UNIT_STATES.get(properties.get("ActiveState", ""), state)
-        text = messages.clean(
-            f"{service.target} is {properties.get('ActiveState')} ({properties.get('SubState')})"
-        )
+        now = f"is {properties.get('ActiveState')} ({properties.get('SubState')})"
+        failure = "" if state == "running" else UnitStatus.parse(exited.output).failure
+        text = messages.clean(f"{service.target} {failure or now}")
     is_hard = is_ocf and code in HARD_CODES
     return AgentResult(state in {"running", "promoted"}, state, text, exited.took_ms, is_hard)
 

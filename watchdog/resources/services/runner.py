@@ -16,6 +16,7 @@ from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.fencing import fence
 from watchdog.resources.api import NO_VIEW, ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.process import ManagerContext
+from watchdog.resources.services.administration import AdministrationTracker
 from watchdog.resources.services.definitions import DefinitionFile
 from watchdog.resources.services.installation import InstallationCheck
 from watchdog.resources.services.ocf_environment import OcfEnvironment
@@ -74,6 +75,7 @@ class ServiceRunner:
         self._managed: dict[str, tuple[ServiceState, ServicePlan]] = {}
         """The state and the definition for which each worker was last set up."""
         self._is_reloading = True
+        self._administration = AdministrationTracker(self._planner, self._workers, log)
         self._installation = InstallationCheck(node, self._inactive_services)
         self._barrier = ShutdownBarrier(
             lambda: (x.plan for x in self._planner.services.values()), self._context, groups, log
@@ -148,6 +150,8 @@ class ServiceRunner:
     def execute(self, command: Mapping[str, Any]) -> None:
         if command.get("verb") == "service":
             self._tasks.create_task(self._command(command))
+        elif command.get("verb") == "restarting":
+            self._tasks.create_task(self._answer_restarting(command))
 
     def apply_plan(self, plan: Plan) -> None:
         self._node, self._is_reloading = plan.node, True
@@ -224,6 +228,7 @@ class ServiceRunner:
             if worker.tracker.has_emptied():
                 planner.services[name].monitor_now()
         self._ocf.step()
+        self._administration.step()
         planner.decide()
         self._ranks.write(planner.promotion.ranks)
         for name, service in planner.services.items():
@@ -261,7 +266,8 @@ class ServiceRunner:
             if state == "failed":
                 self._log.warning("service_not_following", service=name, why=why)
         elif service.state == "failed":
-            self._log_failure(service, why)
+            if before != "failed" or job.suspicion is None:  # not at each probe during a pause
+                self._log_failure(service, why)
         elif service.state == "stop_failed":
             if before != "stop_failed":
                 self._log.error("service_stop_failed", service=name, why=why)
@@ -273,6 +279,7 @@ class ServiceRunner:
     def _log_failure(self, service: ServiceState, why: str) -> None:
         name = service.plan.name
         self._log.warning("service_failed", service=name, why=why, fail_count=service.fail_count)
+        self._tasks.create_task(self._administration.add_log_line(service, self._workers[name]))
 
     def _log_success(self, job: AgentJob, name: str, took_ms: int) -> None:
         if job.verb == "start":
@@ -286,7 +293,9 @@ class ServiceRunner:
 
     def _on_died(self, service: ServiceState, why: str) -> None:
         self._observe()
-        if service.is_up and not service.is_changing:
+        if service.is_up and not service.is_changing and service.can_adopt:
+            service.suspect(why)
+        elif service.is_up and not service.is_changing:
             service.died(why, self._planner.now, is_paused=self._election.is_paused)
             self._log_failure(service, why)
         self._changed.set()
@@ -335,7 +344,9 @@ class ServiceRunner:
             name: {"pid": x.pid, "probe_ms": x.probe_ms, "probe_timeout_ms": x.probe_timeout_ms}
             for name, x in self._workers.items()
         }
-        is_steady = not planner.election.is_leaving and all(x.is_complete for x in planner.needed)
+        is_steady = not planner.election.is_leaving and all(
+            x.is_complete and not x.outside for x in planner.needed
+        )
         body = {
             "services": summary.status_of(planner, own, self._boot_ms + planner.now, local),
             "started": planner.started,
@@ -363,6 +374,13 @@ class ServiceRunner:
             text += await self._await_replication()
         assert self._channel is not None, "a command before the start"
         self._channel.reply(push, text, ok=is_accepted)
+
+    async def _answer_restarting(self, push: Mapping[str, Any]) -> None:
+        """Tell the node process whether a restart outside quorumdog explains a failing check."""
+        is_restarting = await self._administration.is_restarting(push["within_ms"])
+        self._changed.set()
+        assert self._channel is not None, "a request before the start"
+        self._channel.reply(push, "", ok=is_restarting)
 
     async def _await_replication(self) -> str:
         """Wait until operator commands are replicated; return a text naming unconfirmed nodes."""

@@ -204,9 +204,12 @@ class ProcessTracker:
 
         If the pid file names a new process, as after an nginx upgrade, watch that one instead.
         """
+        # The worker asks systemd about a unit, unless the service is promotable.
+        is_adoptable = self._agent.unit and self._plan.where != "promoted"
+        follows = self._plan.pid_file and not is_adoptable
         while True:
             await wait_for_exit(pid)
-            new_pid, cgroup = await self._agent.processes() if self._plan.pid_file else (0, "")
+            new_pid, cgroup = await self._agent.processes() if follows else (0, "")
             if new_pid in (0, pid):
                 break
             self.pid = self._last_pid = pid = new_pid

@@ -62,6 +62,9 @@ class UnitDropIns:
         if self._groups.epoch_of(service.name):  # an earlier process has started it
             self._groups.allow_start(service.name)
         idle_triggers = await self._install(unit, service)
+        # systemd forgets how a unit has stopped, unless an active unit refers to it.
+        loaded = " ".join(sorted({unit, *self._bound}))
+        self._write("system.slice", f"[Unit]\nBefore={loaded}\n", is_persistent=False)
         await _systemctl("daemon-reload")
         self._bound[unit] = service
         await _stop(idle_triggers)

@@ -18,7 +18,10 @@ from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentCall, AgentContext
 from watchdog.resources.agents.clones import CloneEvent
 from watchdog.resources.agents.results import AgentResult, CallExit
+from watchdog.resources.agents.unit_status import UnitStatus
 from watchdog.resources.services import manual
+from watchdog.resources.services.outside_watch import OutsideWatch
+from watchdog.resources.services.rules.outside_restart import OutsideEvidence, OutsideStep
 from watchdog.resources.services.rules.state import AgentJob, State
 from watchdog.resources.services.tracker import ProcessTracker, wait_for_exit
 from watchdog.resources.services.units import UnitDropIns
@@ -26,6 +29,8 @@ from watchdog.timing import clock
 
 SETTLE_MS: Final = 2_000
 """How long an agent may still report the old state, and how long processes may take to exit."""
+UNIT_SETTLE_MS: Final = 100_000
+"""The longest wait for a unit after its job has finished. Its timeouts may be unlimited."""
 PAUSE_MIN_S: Final = 0.005
 PAUSE_MAX_S: Final = 0.25
 
@@ -47,6 +52,9 @@ class ServiceWorker:
     ) -> None:
         self.agent = Agent(plan, context, self._run)
         self.tracker = ProcessTracker(self.agent, groups, units, log, tasks, died)
+        self.outside = OutsideWatch(self.agent, log)
+        self.failed_unit: UnitStatus | None = None
+        """The status of the unit that has just died, until its log has been read."""
         self.probe_ms: int | None = None
         self.probe_timeout_ms = plan.monitors[0].timeout_ms
         self._plan = plan
@@ -64,6 +72,8 @@ class ServiceWorker:
         """Run a job, and return the resulting state. `is_up`: the service is believed to run."""
         self._call_cgroup, self._is_stopping = "", job.verb == "stop"
         try:
+            if job.suspicion is not None:
+                return await self._examine(job.suspicion, is_up=is_up)
             if job.verb == "monitor" and job.is_stray_probe:
                 return await self._probe_for_stray()
             if job.verb == "monitor":
@@ -150,7 +160,75 @@ class ServiceWorker:
         is_first = monitor is None and result.ok and self._plan.where == "promoted"
         if is_first and self.pid and not self.tracker.has_processes():
             return "failed", "it was started outside of quorumdog"
-        return result.state, f"monitor reports {result.state}: {result.text}"
+        why = f"monitor reports {result.state}: {result.text}"
+        if result.ok:
+            self.outside.confirm(self.pid)
+        elif monitor and self._plan.where != "promoted":
+            return await self._examine(why, is_up=True)
+        return result.state, why
+
+    async def _examine(self, failure: str, *, is_up: bool) -> Outcome:
+        """Wait for a restart outside quorumdog, if there is one. Otherwise report `failure`."""
+        plan, outside = self._plan, self.outside
+        epoch = self._groups.epoch_of(plan.name)
+        if plan.where == "coordinator" and not epoch:
+            return "failed", failure or "its lease has expired"
+        evidence = await outside.explanation()
+        if evidence is OutsideEvidence.NONE and failure:
+            return self._failed(failure)
+        if evidence is OutsideEvidence.NONE and is_up:
+            return await self._probe(plan.monitors[0])
+        self.tracker.unwatch()
+        if epoch and not self.agent.unit:  # the new instance starts outside of our cgroups
+            self._groups.owe(plan.name)
+        if evidence is OutsideEvidence.NONE:
+            return await self._adopt(0)
+        try:
+            step, why = await outside.wait(evidence, self._is_healthy)
+            if step is OutsideStep.ADOPT:
+                return await self._adopt(SETTLE_MS)
+            if step is OutsideStep.FAIL:
+                return self._failed(why)
+            self._is_stopping = True
+            state, why = await self._stop(epoch, 0, is_up=False)
+            self._is_stopping = False
+            if state != "stopped":
+                return "failed", why
+            state, why = await self._change_role(AgentJob("start", epoch))
+            if state == "running":
+                self._log.info("service_adopted", service=plan.name, pid=self.pid)
+            return state, why
+        finally:
+            outside.finish()
+
+    async def _is_healthy(self) -> bool:
+        if not (await self._monitor()).ok:
+            return False
+        return not self._plan.pid_file or bool((await self.agent.processes()).pid)
+
+    async def _adopt(self, within_ms: int) -> Outcome:
+        """Take over the instance that somebody else has started, once the monitor confirms it."""
+        until_ms = clock.now_ms() + within_ms
+        while not (result := await self._monitor()).ok:
+            if clock.now_ms() >= until_ms:
+                return self._failed(f"monitor reports {result.state}: {result.text}")
+            await asyncio.sleep(PAUSE_MAX_S)
+        self.tracker.on_action("", clock.now_ms())
+        await self.tracker.on_role_reached(is_demoted=False)
+        self.outside.confirm(self.pid)
+        self._log.info("service_adopted", service=self._plan.name, pid=self.pid)
+        return "running", ""
+
+    def _failed(self, why: str) -> Outcome:
+        """Return a failure, with the result of the service's unit if it has one."""
+        status = self.agent.unit_status
+        self.failed_unit = status if self.agent.unit else None
+        is_new = status.failure not in why
+        return "failed", f"{why}; {self.agent.unit} {status.failure}" if is_new else why
+
+    def _settled_ms(self, until_ms: int) -> int:
+        """Limit the wait for the effect of an action that has returned."""
+        return min(until_ms, clock.now_ms() + UNIT_SETTLE_MS) if self.agent.unit else until_ms
 
     async def _probe_for_stray(self) -> Outcome:
         """Probe a stopped service. A monitor that fails is no reason to stop or fence anything."""
@@ -187,11 +265,14 @@ class ServiceWorker:
         if not result.ok:
             self._start_failed_harmlessly = is_harmless
             return "failed", f"{job.verb}: {result.text}"
-        result = await self._poll(lambda found: found.state == goal, began_ms + timeout_ms)
+        result = await self._poll(
+            lambda found: found.state == goal, self._settled_ms(began_ms + timeout_ms)
+        )
         if result.state != goal:
             self._start_failed_harmlessly = is_harmless
-            return "failed", f"after {job.verb}, monitor reports {result.state}: {result.text}"
+            return self._failed(f"after {job.verb}, monitor reports {result.state}: {result.text}")
         await self.tracker.on_role_reached(is_demoted=job.verb == "demote")
+        self.outside.confirm(self.pid)
         return result.state, ""
 
     async def _stop(self, epoch: int, pid: int, *, is_up: bool) -> Outcome:
@@ -205,6 +286,7 @@ class ServiceWorker:
             service_groups.make(self._call_cgroup)
         until_ms = clock.now_ms() + plan.stop_timeout_ms
         stop = await self.agent.stop()
+        until_ms = self._settled_ms(until_ms)
         found = None
         if stop.ok:  # many scripts only send a signal
             if is_up and pid:

@@ -11,6 +11,7 @@ import contextlib
 import os
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field, replace
+from functools import partial
 from typing import Final
 
 from ipc.messages import (
@@ -39,6 +40,7 @@ from watchdog.core.events import (
 )
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
+from watchdog.shell.handlers.check_grace import CheckGrace, recovery_ms
 from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.views.health import LifecheckState
@@ -100,6 +102,7 @@ class HealthRegistry:
         self._builtin: HealthClient | None = None
         self._managers: dict[str, HealthClient] = {}
         self.resources = ResourceRegistry(plan.node, inbox)
+        self._grace = CheckGrace(self._ask_if_restarting)
         self._rid = 0
         self._pending: dict[int, asyncio.Future[Answer]] = {}
         """The unanswered requests to the built-in health-check process, by request number."""
@@ -224,6 +227,11 @@ class HealthRegistry:
         if source is self._builtin and node.number and not node.lifecheck.follows:
             # The last result of a check that a reload removed would otherwise never be cleared.
             report = replace(report, own=replace(report.own, elsewhere=None))
+        if source is self._builtin:
+            may_wait = source.is_current and recovery_ms(node) > 0
+            before = source.last.own if may_wait and source.last else None
+            repeat = partial(self.report, client, report)
+            report = replace(report, own=self._grace.filter(before, report.own, repeat))
         non_members = report.peers.keys() - set(self._names)
         if non_members:
             members = {name: peer for name, peer in report.peers.items() if name in self._names}
@@ -375,6 +383,11 @@ class HealthRegistry:
             return in_transition(NO_RUNNER)
         fields = asdict(order) | {"by": order.by or f"uid {client.uid}"}
         return await self._ask_manager(runner, "service", fields)
+
+    def _ask_if_restarting(self) -> asyncio.Future[Answer] | None:
+        runner = self._current(self.resources.runner)
+        fields: dict[str, object] = {"within_ms": recovery_ms(self._plan.node)}
+        return None if runner is None else self._ask(runner, "restarting", fields)[1]
 
     def _current(self, manager: str | None) -> HealthClient | None:
         """Return the client of the named resource manager; None if it has no unexpired report."""

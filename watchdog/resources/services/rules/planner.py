@@ -115,7 +115,7 @@ class ServicePlanner:
         for service in self.services.values():
             if service.epoch and service.epoch != election.epoch:
                 service.interrupt()
-            service.is_unmanaged &= election.is_paused
+            service.is_unmanaged &= election.is_paused or service.can_adopt  # one more probe
 
     def decide(self) -> None:
         services = self.services.values()
@@ -429,6 +429,9 @@ class ServicePlanner:
         if service.state == "unknown" or self._must_probe(service):
             lowest = service.plan.monitors[0]
             service.job = AgentJob("monitor", monitor=lowest, probe_request=request)
+        elif service.is_unmanaged and service.can_adopt:
+            if self.now >= due_ms or not self.election.is_paused:
+                service.suspect("")
         elif service.state == "stopped" and service.plan.where != "coordinator":
             is_ready = all(
                 other.is_complete and not other.must_restart and not self.is_disabled(other)

@@ -39,6 +39,9 @@ class AgentJob:
     """For `follow`: the node on which the service is promoted."""
     probe_request: str = ""
     """The coordinator's probe request that was pending when the job began."""
+    suspicion: str | None = None
+    """For `monitor`: look for a restart outside quorumdog. Without one, this text is the failure;
+    with "" the agent's monitor decides."""
     is_stray_probe: bool = False
     """For `monitor`: a routine check that a stopped service has not been started by someone."""
 
@@ -65,6 +68,8 @@ class ServiceState:
         self.promotion_wait = ""
         """Why the scores are not final yet, so that no promotion may begin; "" if they are."""
         self.must_restart = False
+        self.outside = ""
+        """What is awaited during a restart outside quorumdog; "" if there is none."""
         self.is_outgoing = False
         """A reload has removed or replaced `plan`, so the service must stop and not start again."""
         self.may_adopt = False
@@ -111,6 +116,14 @@ class ServiceState:
         return self.is_exclusive and self.status != "stopped"
 
     @property
+    def can_adopt(self) -> bool:
+        """True if an instance that somebody else starts here may take the place of ours.
+
+        A promotable service would come back in the wrong role, and possibly with older data.
+        """
+        return not self.is_exclusive or (self.plan.where == "coordinator" and self.epoch != 0)
+
+    @property
     def is_changing(self) -> bool:
         return self.job is not None and self.job.verb in TRANSITIONS
 
@@ -134,6 +147,10 @@ class ServiceState:
 
     def monitor_now(self) -> None:
         self._due[self.plan.monitors[0]] = 0
+
+    def suspect(self, why: str) -> None:
+        """Find out whether the service is being restarted outside quorumdog; see `suspicion`."""
+        self.job = AgentJob("monitor", monitor=self.plan.monitors[0], suspicion=why)
 
     def interrupt(self) -> None:
         """Cancel the current job. The service then counts as failed until it is stopped."""
@@ -187,6 +204,11 @@ class ServiceState:
             self._ban(now, min(FIRST_PAUSE_MS, self.plan.failed_for_ms))
 
     def _monitored(self, state: State, why: str, now: int, *, is_paused: bool) -> None:
+        if self.is_unmanaged and self.can_adopt:  # an administrator may have started it again
+            self.is_unmanaged = is_paused and state != "running"
+            if state == "running":
+                self.state, self.why = state, ""
+            return
         if self.is_up and state not in (self.state, "promoted"):
             self.died(why, now, is_paused=is_paused)
             return

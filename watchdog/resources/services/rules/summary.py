@@ -18,10 +18,10 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     """Return the service state for the peers. `boot_ms` is the wall-clock time of the boot."""
     rows = {
         name: ServiceRow(
-            service.status,
+            "restarting" if service.outside else service.status,
             service.fail_count,
             service.starts,
-            cut(service.why),
+            cut(service.outside or service.why),
             boot_ms + until if (until := _banned_until(planner, service)) > planner.now else 0,
             service.probe_request if planner.election.epoch else "",
             "" if service.is_active else service.confirmed_probe,
