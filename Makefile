@@ -79,6 +79,7 @@ check: $(STAMP) ## formatter, linters, types, shell scripts, fast tests
 	$(PY) -m pytest -q -n $(WORKERS) --dist loadgroup -m "not slow" $(FAST) $(HUNG) $(ARGS)
 
 slow: $(STAMP) ## the tests that take more than a second of CPU time
+	@sh packaging/prerequisites.sh $(PYTHON) fence
 	$(PY) -m pytest -q -m slow $(FAST) $(HUNG) $(ARGS)
 
 fix: $(STAMP) ## format, apply safe fixes, regenerate docs/states.md

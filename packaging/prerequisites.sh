@@ -32,6 +32,11 @@ for group in "$@"; do
     check)
         need shellcheck shellcheck
         ;;
+    fence)
+        need /usr/sbin/fence_ipmilan fence-agents
+        need ipmitool ipmitool
+        need ipmi_sim openipmi
+        ;;
     network)
         need ip iproute2
         need nft nftables
@@ -59,6 +64,7 @@ for group in "$@"; do
         need /usr/lib/ocf/resource.d/heartbeat/redis resource-agents
         need modprobe kmod # its agent Filesystem needs these two
         need fuser psmisc
+        need /usr/sbin/fence_scsi fence-agents
         need promtool prometheus
         need /usr/sbin/pgbouncer pgbouncer
         set -- /usr/lib/postgresql/*/bin/postgres
@@ -125,7 +131,8 @@ if [ -n "$missing" ]; then
     case " $* " in *" pacemaker "*) set -- "$@" logd ;; esac # pacemaker installs logd
     case " $* " in *" etcd-server "*) set -- "$@" etcd ;; esac
     case " $* " in *" mariadb-server "*) set -- "$@" mariadb ;; esac
-    for unit in keepalived corosync pacemaker logd etcd pgbouncer mariadb; do
+    case " $* " in *" ipmitool "*) set -- "$@" ipmievd ;; esac
+    for unit in keepalived corosync pacemaker logd etcd openipmi ipmievd pgbouncer mariadb; do
         # They must not start at the next boot either: tests and benchmarks run their own.
         case " $* " in
         *" $unit "*) systemctl disable --no-reload "$unit" >/dev/null 2>&1 || true ;;

@@ -273,6 +273,7 @@ def opened(
     tables += f"wal_keep_mib = {KEEP_MIB}\n" if shape.is_production else ""
     tables += pooler.TABLES if shape.has_pooler else ""
     fence = pooler.FENCE_OPTION if shape.has_pooler else ""
+    fence += '\nfence_delay = "0s"' if fence and not shape.release else ""
     vips = tuple(vip.partition("/")[0] for vip in VIPS)
     # Without `cgroups` each node keeps a copy of all mounts, and no disk can be unmounted.
     with (

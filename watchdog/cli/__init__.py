@@ -43,6 +43,7 @@ VERBS: Final = {
     "pause": ("watchdog.cli.maintenance.pause", "Stop health checks from moving the VIPs."),
     "resume": ("watchdog.cli.maintenance.resume", "Cancel a pause."),
     "service": ("watchdog.cli.services.service", "List, restart, stop, start or test services."),
+    "fence": ("watchdog.cli.services.fence", "Test the fence agent without fencing a node."),
     "takeover": (
         "watchdog.cli.maintenance.takeover",
         "Promote a PostgreSQL standby despite data loss.",
@@ -68,6 +69,7 @@ EQUIVALENTS: Final = {
     **dict.fromkeys(("standby", "cordon", "evacuate"), "quorumdog drain NODE --for 2h"),
     **dict.fromkeys(("undrain", "unstandby", "uncordon"), "quorumdog drain NODE --off"),
     **dict.fromkeys(("resource", "resources"), "quorumdog service"),
+    "stonith": "quorumdog fence test",
     "cleanup": "quorumdog service reset",
     **dict.fromkeys(("add", "remove", "replace", "join", "member"), "quorumdog node --help"),
     **dict.fromkeys(("validate", "configtest", "test", "config"), "quorumdog check"),

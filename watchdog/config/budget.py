@@ -7,8 +7,9 @@ election round. docs/configuration.md explains them.
 from watchdog.config.checks.rules import AGAIN_MS
 from watchdog.config.checks.schema import CheckConfig, LogGrowthOptions, ProbeConfig, ProcessOptions
 from watchdog.config.derived import counts_gate, timing_of
-from watchdog.config.schema import ClusterConfig, Config
+from watchdog.config.schema import ClusterConfig, Config, plain_values
 from watchdog.config.timing import in_ms, outage_ms
+from watchdog.plan.model import NodePlan
 from watchdog.timing.duration import format_ms
 
 
@@ -36,8 +37,18 @@ def budget(config: Config) -> list[str]:
     else:
         lines.append("de-escalation hook: none, so no time is reserved for one")
     lines += [_gate(config.cluster, ms["ticket"]), _watchdog(config.cluster)]
+    if config.cluster.fence is not None:
+        lines.append(_fencing(config))
     lines += [_check(name, check) for name, check in config.check.items()]
     return [f"timing {kind}, scheduling {config.cluster.scheduling}", *lines]
+
+
+def _fencing(config: Config) -> str:
+    delay_ms = plain_values(NodePlan, config.cluster)["fence_delay_ms"]
+    return (
+        f"fencing: after a silent death, add {delay_ms / 1000:.2f} s (fence_delay) and the run time"
+        " of the agent; a node that returns within the delay is not fenced"
+    )
 
 
 def _gate(cluster: ClusterConfig, ticket_ms: int) -> str:

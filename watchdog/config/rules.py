@@ -28,9 +28,17 @@ from watchdog.config.derived import (
 from watchdog.config.errors import OptionProblem, Path
 from watchdog.config.options import did_you_mean
 from watchdog.config.partial import PartialConfig
-from watchdog.config.schema import ClusterConfig, HooksConfig, NodeConfig, TimingConfig, VipConfig
+from watchdog.config.schema import (
+    ClusterConfig,
+    HooksConfig,
+    NodeConfig,
+    TimingConfig,
+    VipConfig,
+    plain_values,
+)
 from watchdog.config.services.rules import fence_errors, postgresql_conflicts, service_errors
 from watchdog.config.timing import violations
+from watchdog.plan.model import NodePlan
 
 NAMES_SIZE_MAX: Final = 1890
 """Maximum encoded size of a member list in bytes; two lists must fit in a 4 KiB state record."""
@@ -140,7 +148,7 @@ def _short_timing(partial: PartialConfig) -> Iterator[OptionProblem]:
         return
     if overrides is None or "soft" in overrides.model_fields_set:
         return
-    if cluster.fence is not None:
+    if cluster.fence is not None and not plain_values(NodePlan, cluster)["fence_delay_ms"]:
         cost = "can get the coordinator fenced"
     elif partial.postgresql is not None:
         cost = "causes a PostgreSQL failover"

@@ -53,6 +53,7 @@ class Workloads(NamedTuple):
 
 _DISK: Final = "check the disk of data_dir on {node} (`dmesg`, `df`, `mount`)"
 _STATUS: Final = "run `quorumdog status` on {node}"
+_FENCE: Final = "run `quorumdog fence test` on {node}, and check the device and `fence_params`"
 FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
     FailoverCode.DISK_FAILING: (Impact.VOTE, "{node} cannot write to its disk", _DISK),
     FailoverCode.DISK_HUNG: (Impact.VOTE, "the disk of {node} does not respond", _DISK),
@@ -103,6 +104,8 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
         "{node} cannot run an agent",
         "install or repair it on {node}, and verify it with `quorumdog check`",
     ),
+    FailoverCode.FENCE_UNUSABLE: (Impact.LEAD, "{node} cannot fence", _FENCE),
+    FailoverCode.FENCE_DEGRADED: (Impact.NONE, "{node} could not fence a standby", _FENCE),
     FailoverCode.SERVICE_FAILED: (
         Impact.NONE,
         "a service has failed on {node}",

@@ -588,7 +588,7 @@ def _pending_fence(context: _MoveContext, since_ms: int) -> str:
     entries = _winner_entries(context)
     if context.move.delay_ms is not None or entries[-1:] != context.winner.entries[-1:]:
         return ""  # it has taken the VIPs, or has resigned
-    attempts = (e for e in reversed(entries) if e.event == "fencing")
+    attempts = (e for e in reversed(entries) if e.event in ("fencing", "fence_failed"))
     return next((e.text("target") for e in attempts if context.winner.at_ms(e) > since_ms), "")
 
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any, ClassVar, Final, Literal, NamedTuple
 
-from watchdog.plan.codec import INLINE, LOCAL, PlainOption, PlanKey, decode
+from watchdog.plan.codec import INLINE, LIVE, LOCAL, PlainOption, PlanKey, decode
 from watchdog.plan.services import FencePlan, ServicePlan
 from watchdog.timing.instant import MS
 from watchdog.timing.intervals import Timing
@@ -265,6 +265,9 @@ class NodePlan:
     earlier_handover_ms: int = 0
     """`handover_ms` before the last reload."""
     fence: FencePlan | None = None
+    fence_delay_ms: Annotated[int, PlainOption("duration"), LIVE, LOCAL] = 5_000
+    """How long an unreachable former coordinator gets to return before it is fenced."""
+    fence_poll_ms: Annotated[int, PlainOption("interval"), LIVE, LOCAL] = 60_000
     file: Annotated[str, PlanKey("source.file")] = ""
     """The configuration file that a reload reads; empty if the guardian cannot reload."""
     number: Annotated[int, PlanKey("source.number")] = 0
@@ -298,7 +301,9 @@ class NodePlan:
     def start_ms(self) -> int:
         """How long fencing and the start of all services may take."""
         fence_ms = (
-            self.fence.timeout_ms if self.fence and self.has_runner and not self.is_witness else 0
+            self.fence_delay_ms + self.fence.timeout_ms
+            if self.fence and self.has_runner and not self.is_witness
+            else 0
         )
         return fence_ms + sum(service.start_ms for service in self.services)
 

@@ -36,6 +36,8 @@ class FailoverCode(StrEnum):
     KEEPER_DOWN = "keeper_down"
     RUNNER_DOWN = "runner_down"
     AGENT_UNUSABLE = "agent_unusable"
+    FENCE_UNUSABLE = "fence_unusable"
+    FENCE_DEGRADED = "fence_degraded"
     SERVICE_FAILED = "service_failed"
     CONFIG_FILE_INVALID = "config_file_invalid"
     KEY_FILE_OUTDATED = "key_file_outdated"
@@ -69,6 +71,8 @@ ALARM_CODES: Final = {
     "VIP_LINK_DOWN": FailoverCode.VIP_LINK_DOWN,
     "ARP_CACHE": FailoverCode.ARP_CACHE,
     "AGENT_UNUSABLE": FailoverCode.AGENT_UNUSABLE,
+    "FENCE_UNUSABLE": FailoverCode.FENCE_UNUSABLE,
+    "FENCE_DEGRADED": FailoverCode.FENCE_DEGRADED,
     "SERVICE_FAILED": FailoverCode.SERVICE_FAILED,
     "HOOK_FAILED": FailoverCode.HOOK_FAILED,
     "VIP_CONFLICT": FailoverCode.VIP_CONFLICT,

@@ -44,6 +44,16 @@ def suspended_checks(body: StatusReply) -> list[str]:
     return [check["name"] for check in body["lifecheck"]["checks"] if check["when"] == "escalated"]
 
 
+def have_started(body: StatusReply, node: str) -> bool:
+    """Return True if `node` runs or has promoted every service that a coordinator should."""
+    return all(
+        node in one["nodes"]
+        and one["nodes"][node]["state"] == ("promoted" if one["where"] == "promoted" else "running")
+        for one in services(body)
+        if one["where"] != "everywhere" and one["stopped"] is None
+    )
+
+
 def failure(body: StatusReply) -> str:
     """Return the service failure that keeps the coordinator from becoming ready, or ""."""
     leader = body["coordinator"] or ""

@@ -158,7 +158,8 @@ def disk(tmp_path: Path) -> Iterator[str]:
 
 def test_nginx_moves_with_its_disk(disk: str) -> None:
     """Its workers outlive a killed main process, and would keep the port and the mount."""
-    with machines(WEB.replace("DEVICE", disk), 'fence = ["{shared}/fence", "{node}"]') as lab:
+    options = 'fence = ["{shared}/fence", "{node}"]\nfence_delay = "0s"'
+    with machines(WEB.replace("DEVICE", disk), options) as lab:
 
         def mounted() -> list[str]:
             tables = {n: Path(f"/proc/{lab.cluster.guardian_pid(n)}/mounts") for n in MEMBERS}

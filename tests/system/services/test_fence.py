@@ -11,7 +11,8 @@ pytestmark = pytest.mark.root
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[Managed]:
-    with managed(table("app", "shared_storage = true"), 'fence = ["{shared}/fence"]') as made:
+    options = 'fence = ["{shared}/fence"]\nfence_delay = "0s"'
+    with managed(table("app", "shared_storage = true", 'stop_timeout = "3s"'), options) as made:
         yield made
 
 
@@ -93,3 +94,14 @@ def test_the_next_guardian_stops_what_guardian_and_sentinel_have_left(lab: Manag
     cluster.start(old)
     new = lab.serving()
     assert lab.events() == [f"{old} app stops", f"{new} app starts"]
+
+
+def test_the_service_moves_although_the_fenced_node_stays_reachable(lab: Managed) -> None:
+    """Its stop fails, and the fence cuts off only its storage."""
+    old = lab.settled()
+    new = next(name for name in lab.cluster.names if name != old)
+    lab.file(old, "app.immortal").touch()
+    lab.command(old, "switchover", new, "--wait")
+    assert lab.row(new)["state"] == "running"
+    events = [line for line in lab.events() if not line.endswith("stops")]
+    assert (events, lab.row(old)["state"]) == (["fence ", f"{new} app starts"], "stop_failed")

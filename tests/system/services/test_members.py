@@ -22,7 +22,7 @@ def change(lab: Managed, node: str, *words: str) -> None:
 def test_a_holder_that_is_not_fenced_outlasts_changes_of_the_members() -> None:
     """In the end the machine that has replaced it leads, and still waits for it."""
     app = table("app", "shared_storage = true")
-    with managed(app, 'fence = ["{shared}/fence"]', spare=1) as lab:
+    with managed(app, 'fence = ["{shared}/fence"]\nfence_delay = "0s"', spare=1) as lab:
         cluster, old = lab.cluster, lab.settled()
         addresses = cluster.cluster.layout.addresses
         one, two = (name for name in cluster.names[:3] if name != old)

@@ -32,6 +32,7 @@ WAIT_S: Final = 30.0
 SETTLED_S: Final = 0.5
 """How long to ignore a HANDOVER_FAILED alarm, which may be left from an earlier switchover."""
 HANDOVER_FAILED: Final = "HANDOVER_FAILED"
+OFF_FAILED: Final = "OFF_FAILED"
 
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
@@ -103,9 +104,11 @@ def command(
     click.echo(when + printable(answer.get("MESSAGE") or "accepted"))
     if wait and not dry_run:
         successor = wait_for_successor(daemon, status)
-        if to in {None, successor} or daemon.status()["coordinator"] != successor:
+        if to in {None, successor} or _coordinator(daemon.status()) != successor:
             wait_for_hook(daemon, successor)
         click.echo(f"coordinator is {printable(successor)}")
+        if _is_stuck(daemon.status()):
+            click.echo("this node has not stopped everything; see `quorumdog status`", err=True)
         if to not in {None, successor}:
             advice = f"`quorumdog status` on {to} shows the reason"
             fail(REFUSED_CODE, f"{successor} became the coordinator instead of {to}", advice)
@@ -144,7 +147,7 @@ def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
     before, started_s = initial["coordinator"], time.monotonic()
     while True:
         body = daemon.status()
-        now = body["coordinator"]
+        now = _coordinator(body)
         if now is not None and now != before:
             return str(now)
         move = body["last_move"]
@@ -158,6 +161,18 @@ def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
             advice = "see `quorumdog status` and the log of the nodes for the reason"
             return fail(REFUSED_CODE, f"no other coordinator within {timeout_s:g} s", advice)
         time.sleep(POLL_S)
+
+
+def _is_stuck(body: StatusReply) -> bool:
+    return any(alarm["name"] == OFF_FAILED for alarm in body["alarms"])
+
+
+def _coordinator(body: StatusReply) -> str | None:
+    """Return the coordinator. A node that cannot stop follows none, but knows its peers' states."""
+    if body["coordinator"] is not None or not _is_stuck(body):
+        return body["coordinator"]
+    peers = (row for row in body["nodes"] if row["reachable"] and row["name"] != body["local"])
+    return next((row["name"] for row in peers if row["state"] == "COORDINATOR"), None)
 
 
 def _failure(body: StatusReply, before: str | None) -> str:
@@ -178,10 +193,14 @@ def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
     started_s = time.monotonic()
     while True:
         body = daemon.status()
-        if body["coordinator"] != successor:
+        if _coordinator(body) != successor:
             fail(REFUSED_CODE, printable(_reverted(body, successor)), advice)
         if body["coordinator_ready"]:
             return
+        if body["coordinator"] is None:  # only the successor's services show how far it is
+            body["coordinator"] = successor
+            if services.have_started(body, successor):
+                return
         if failure := services.failure(body):
             fail(REFUSED_CODE, printable(f"{successor} is the coordinator, but {failure}"), advice)
         timeout_s = WAIT_S + body["hook_timeout_s"]

@@ -43,6 +43,7 @@ from watchdog.config.plan import resolve
 from watchdog.config.postgresql import postgresql_warnings
 from watchdog.config.reloading import options_of
 from watchdog.config.schema import Config
+from watchdog.config.services.fence import fence_warnings, password_warning
 from watchdog.config.services.local import cgroup_problem, service_problems, service_warnings
 from watchdog.guardian.programs import users
 from watchdog.guardian.programs.children import account_for
@@ -181,6 +182,9 @@ def _programs(report: ConfigReport) -> None:
     report.warn(postgresql_warnings(report.config, report.name))
     report.refuse(service_problems(report.config, report.name))
     report.warn(service_warnings(report.config, report.name))
+    is_quick = report.is_start or report.is_reload
+    report.warn(fence_warnings(report.config, report.name, is_quick=is_quick))
+    report.warn([password_warning(report.config, report.loaded.file)])
 
 
 def _resets(report: ConfigReport) -> None:

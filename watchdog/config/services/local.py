@@ -26,13 +26,13 @@ from watchdog.plan.codec import encode
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import calls, metadata, pid_files, results, running, unit_timeouts
 from watchdog.resources.agents.agent import SYSTEMD, unit_of
+from watchdog.resources.agents.fencing import FENCE_AGENTS
 from watchdog.resources.agents.metadata import AgentMetadata
 from watchdog.system import executables
 
 ACTION_MS: Final = 60_000
 MONITOR: Final = MonitorPlan(0, 10_000, 20_000)
 NO_META_DATA: Final = AgentMetadata({}, {}, {})
-FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
 LIBRARY_PARAMETERS: Final = ("trace_ra", "trace_file")
 """Parameters of the OCF shell library, which no agent lists in its meta-data."""
 
@@ -93,7 +93,7 @@ def service_problems(config: Config, node: str | None) -> Iterator[OptionProblem
     if not _is_witness(config, node):
         for name, service in config.service.items():
             yield from agent_problems(name, service)
-        yield from _fence_problems(config)
+        yield from fence_problems(config)
 
 
 def cgroup_problem(config: Config, node: str | None) -> OptionProblem | None:
@@ -302,7 +302,7 @@ def _unit_problems(name: str, unit: str) -> Iterator[OptionProblem]:
         yield OptionProblem(path, what, "", f"correct the name, or see `systemctl status {unit}`")
 
 
-def _fence_problems(config: Config) -> Iterator[OptionProblem]:
+def fence_problems(config: Config) -> Iterator[OptionProblem]:
     path, tables = ("cluster", "fence"), config.cluster.fence_params or {}
     if config.cluster.fence is None:
         return

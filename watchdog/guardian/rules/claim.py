@@ -114,6 +114,11 @@ class ClaimState:
         return self.phase is ClaimPhase.ON and self._is_hook_ok
 
     @property
+    def is_waiting_for_services(self) -> bool:
+        """True while no VIP is added yet, because the service runner has not asked for them."""
+        return VipHold.SERVICES in self._holds
+
+    @property
     def _is_lease_extended(self) -> bool:
         """True if the lease can be renewed: the VIPs are held or, with services, being added."""
         is_early = self.phase is ClaimPhase.ADDING and self.policy.has_services

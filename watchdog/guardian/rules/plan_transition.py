@@ -89,10 +89,19 @@ class PlanTransition:
             self._refusal = self._refusal or "the daemon is being stopped"
         if self._refusal:
             self._begin(PlanTransitionStep.UNCOVERING, act.UnprotectVips())
-        elif self._claims.phase in (ClaimPhase.OFF, ClaimPhase.ON):
+        elif self._claims.phase in (ClaimPhase.OFF, ClaimPhase.ON) or self._may_apply_early:
             self._proceed()
         else:
             self._step = PlanTransitionStep.WAITING
+
+    @property
+    def _may_apply_early(self) -> bool:
+        """True if the VIPs wait for the service runner, and the reload does not change them.
+
+        That wait is unbounded, and may end only when the reload has corrected the fence agent.
+        """
+        asked = self._asked
+        return self._claims.is_waiting_for_services and not (asked.added or asked.removed)
 
     def _proceed(self) -> None:
         claims, new = self._claims, self._asked.policy
@@ -113,7 +122,10 @@ class PlanTransition:
         elif is_adding and self._has_gate and not self._is_armed:
             self._step = PlanTransitionStep.ARMING
         else:
-            self._begin(PlanTransitionStep.SWITCHING, act.SwitchVips(claims.lifetime_s))
+            self._begin(
+                PlanTransitionStep.SWITCHING,
+                act.SwitchVips(0 if self._may_apply_early else claims.lifetime_s),
+            )
 
     def _on_switched(self, switched: act.VipsSwitched) -> None:
         self._refusal = switched.why

@@ -1,48 +1,167 @@
 """Runs the fence agent, which cuts another node off from shared storage.
 
 Only exit code 0 means that the node is fenced. Parameters are passed as lines on standard input, as
-the programs of the `fence-agents` package expect.
+the programs of the `fence-agents` package expect. A program that is not known to be such an agent
+may ignore its action, so it is run only to fence a node.
 """
 
+import asyncio
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import pairwise
-from typing import Final
+from pathlib import Path
+from typing import Final, Literal
 
 from watchdog.masking import is_secret, secrets_in
 from watchdog.plan.services import FencePlan
-from watchdog.resources.agents import running
-from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
+from watchdog.resources.agents import fence_metadata, fence_targets, running
+from watchdog.resources.agents.calls import ENVIRONMENT, META_DATA_MS, AgentCall, AgentContext
+from watchdog.resources.agents.fence_metadata import FenceMetadata
+from watchdog.resources.agents.fence_targets import FenceTarget
 from watchdog.resources.agents.results import AgentResult, describe_exit
 
+FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
+CONTENT_MAX: Final = 4 << 20
+STATUS_OFF: Final = 2
+NOT_SECRET: Final = ("key", "auth")
+"""A reservation key, which only names a node, and the name of an authentication method."""
 _is_plain: Final = re.compile(r"[a-z0-9:][a-z0-9_.:-]*").fullmatch
 """Validates the target, which peers supply: it must not inject an input line or an option."""
 
 
+class FenceAgent:
+    """The configured fence agent. `context.addresses` has the nodes that may have to be fenced."""
+
+    def __init__(self, plan: FencePlan, context: AgentContext) -> None:
+        self.plan = plan
+        self.meta: FenceMetadata | None = None
+        self.targets: dict[str, FenceTarget] = {}
+        """Empty unless `describe` has found a standard agent whose parameters are known."""
+        self._context = context
+
+    @property
+    def actions(self) -> frozenset[str]:
+        """The actions that the agent is known to tell apart."""
+        return self.meta.actions if self.meta and self.targets else frozenset()
+
+    @property
+    def can_poll(self) -> bool:
+        return bool(self.actions & {"status", "monitor"})
+
+    @property
+    def needs_unfencing(self) -> bool:
+        return self.meta is not None and self.meta.needs_unfencing
+
+    async def describe(self) -> str:
+        """Read the metadata, if this is a standard agent. Return why it did not answer, or ""."""
+        plan, file = self.plan, self.plan.argv[0]
+        # Every release has asked an agent with this path and with parameters for its metadata.
+        is_packaged = file.startswith(FENCE_AGENTS) and any(plan.params.values())
+        if self.meta or not (is_packaged or await asyncio.to_thread(_is_standard_agent, file)):
+            return ""
+        call = AgentCall((file, "-o", "metadata"), ENVIRONMENT, META_DATA_MS, b"action=metadata\n")
+        exited = await running.run(call)
+        self.meta = fence_metadata.read(exited.output)
+        if self.meta:
+            self.targets = fence_targets.resolve(plan, self.meta, self._context.addresses)
+        elif exited.error or exited.code < 0:
+            return f"the fence agent did not print its metadata: {describe_exit(exited, ())}"
+        return ""
+
+    async def validate(self, node: str) -> str:
+        """Return what is wrong with the parameters for `node`, or "". No device is contacted."""
+        if error := self.error_of(node):
+            return error
+        if "validate-all" not in self.actions:
+            return ""
+        result = await self._act("validate-all", node)
+        return (
+            "" if result.ok else f"the fence agent rejects its parameters for {node}: {result.text}"
+        )
+
+    def error_of(self, node: str) -> str:
+        """Return why the parameters for `node` are unsafe to fence with, or ""."""
+        return self.targets[node].error if node in self.targets else ""
+
+    async def poll(self, node: str) -> AgentResult:
+        """Query the device without changing it. The state is `stopped` if `node` is off."""
+        assert self.can_poll, "the agent has no harmless action"
+        return await self._act("status" if "status" in self.actions else "monitor", node)
+
+    async def unfence(self) -> AgentResult:
+        """Give this node access to the shared storage."""
+        assert self.needs_unfencing, "`on` would power a machine on"
+        return await self._act("on", self._context.node)
+
+    async def fence(self, node: str) -> AgentResult:
+        target = self.targets.get(node)
+        params = target.params if target and target.has_default_plug else None
+        return await fence(self.plan, node, self._context, params)
+
+    async def _act(
+        self, action: Literal["validate-all", "status", "monitor", "on"], node: str
+    ) -> AgentResult:
+        # With arguments, an agent would ignore the action on its standard input, and reboot.
+        params = {"nodename": node, **self.targets[node].params, "action": action}
+        return await _run(self.plan, self.plan.argv[:1], params, node, self._context)
+
+
 async def fence(
-    plan: FencePlan, target: str, context: AgentContext, run: running.Run = running.run
+    plan: FencePlan, target: str, context: AgentContext, params: Mapping[str, str] | None = None
 ) -> AgentResult:
+    """Fence the node `target`, by default with its configured parameters."""
     address = context.addresses.get(target, "")
     if not _is_plain(target) or (address and not _is_plain(address)):
         return AgentResult(False, "failed", "its name or its address is invalid")
-    argv = tuple(word.replace("{node}", target).replace("{address}", address) for word in plan.argv)
-    own_params = plan.params.get(target, plan.params.get("", {}))
-    params = {"action": "off", "nodename": target, **own_params}
+    own = params or plan.params.get(target, plan.params.get("", {}))
+    argv = fence_targets.arguments_for(plan, target, address)
+    return await _run(plan, argv, {"action": "off", "nodename": target, **own}, target, context)
+
+
+async def _run(
+    plan: FencePlan,
+    argv: tuple[str, ...],
+    params: dict[str, str],
+    target: str,
+    context: AgentContext,
+) -> AgentResult:
     env = {
         **ENVIRONMENT,
         "QUORUMDOG_NODE": context.node,
         "QUORUMDOG_FENCE_NODE": target,
-        "QUORUMDOG_FENCE_ADDRESS": address,
+        "QUORUMDOG_FENCE_ADDRESS": context.addresses.get(target, ""),
     }
     lines = "".join(f"{name}={value}\n" for name, value in params.items())
-    exited = await run(AgentCall(argv, env, plan.timeout_ms, lines.encode()))
-    ok = exited.code == 0 and not exited.error
-    text = describe_exit(exited, _secrets(argv, params))
-    return AgentResult(ok, "stopped" if ok else "failed", text, exited.took_ms)
+    exited = await running.run(AgentCall(argv, env, plan.timeout_ms, lines.encode()))
+    action, code = params["action"], None if exited.error else exited.code
+    text = describe_exit(exited._replace(output=_reason(exited.output)), _secrets(argv, params))
+    if code != 0 and (action, code) != ("status", STATUS_OFF):
+        return AgentResult(False, "failed", text, exited.took_ms)
+    is_off = code == STATUS_OFF or action in ("off", "reboot")
+    return AgentResult(True, "stopped" if is_off else "running", text, exited.took_ms)
+
+
+def _reason(output: str) -> str:
+    """Remove the general remarks with which the fence-agents library follows an error message."""
+    return re.sub(r"(?m)^.*(Please use '-h' for usage|ERROR: validate-all failed)$", "", output)
+
+
+def _is_standard_agent(file: str) -> bool:
+    try:
+        with Path(file).open("rb") as opened:
+            return fence_metadata.is_standard_agent(opened.read(CONTENT_MAX))
+    except OSError:
+        return False
+
+
+def is_password(name: str) -> bool:
+    """Return True if the value of this fence parameter is a credential."""
+    return (bool(is_secret(name)) or name == "hexadecimal_kg") and name not in NOT_SECRET
 
 
 def _secrets(argv: tuple[str, ...], params: dict[str, str]) -> Iterator[str]:
-    yield from secrets_in(params)
+    yield from secrets_in({name: x for name, x in params.items() if name not in NOT_SECRET})
+    yield params.get("hexadecimal_kg", "")
     for word, following in pairwise((*argv, "")):
         option, _, value = word.partition("=")
         if option == "-p" or (option.startswith("-") and is_secret(option)):

@@ -19,6 +19,7 @@ from watchdog.child.startup import die_with_the_guardian
 from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
 
 SOCKET: Final = "runner.sock"
+RUNNER: Final = (sys.executable, "-I", "-m", "watchdog.resources.services")
 START_S: Final = 30.0
 DESCRIPTORS_MAX: Final = 16
 CREDENTIALS: Final = struct.Struct("iII")
@@ -37,11 +38,14 @@ def main(args: list[str]) -> int:
     options = dict(zip(args[::2], args[1::2], strict=True))
     descriptors = [int(value) for name, value in options.items() if name.endswith("-fd")]
     plan = parse_plan(os.pread(int(options["--plan-fd"]), PLAN_SIZE_MAX, 0))
+    if plan.node.is_witness:
+        # It runs no agent, and may lack the privileges to start a unit.
+        os.execv(RUNNER[0], [*RUNNER, *args])
     path, unit = Path(plan.node.run_dir, SOCKET), f"quorumdog-runner-{options['--tag']}.service"
     subprocess.run(["systemctl", "stop", unit], check=False, stderr=subprocess.DEVNULL)
     argv = ["systemd-run", "--quiet", "--collect", f"--unit={unit}"]
     argv += [f"--property={one}" for one in PROPERTIES]
-    argv += ["--", sys.executable, "-I", "-m", "watchdog.resources.services", *args]
+    argv += ["--", *RUNNER, *args]
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
         path.unlink(missing_ok=True)
         listener.bind(str(path))

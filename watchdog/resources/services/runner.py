@@ -13,11 +13,11 @@ from watchdog.guardian.storage.directories import tag_of
 from watchdog.plan.model import Plan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import AgentContext
-from watchdog.resources.agents.fencing import fence
 from watchdog.resources.api import NO_VIEW, ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.process import ManagerContext
 from watchdog.resources.services.administration import AdministrationTracker
 from watchdog.resources.services.definitions import DefinitionFile
+from watchdog.resources.services.fence_device import FenceDevice
 from watchdog.resources.services.installation import InstallationCheck
 from watchdog.resources.services.ocf_environment import OcfEnvironment
 from watchdog.resources.services.rank_file import RankFile, durable
@@ -80,6 +80,9 @@ class ServiceRunner:
         self._barrier = ShutdownBarrier(
             lambda: (x.plan for x in self._planner.services.values()), self._context, groups, log
         )
+        self._fence: FenceDevice | None = None
+        if node.fence and not node.is_witness:
+            self._fence = FenceDevice(node, self._context, self._planner.fencing, log)
         self._channel: NodeChannel | None = None
         self._running: dict[str, tuple[object, asyncio.Task[None]]] = {}
         self._view = NO_VIEW
@@ -155,6 +158,8 @@ class ServiceRunner:
 
     def apply_plan(self, plan: Plan) -> None:
         self._node, self._is_reloading = plan.node, True
+        if self._fence:
+            self._fence.apply_plan(plan.node)
         self._changed.set()
 
     def _reload(self) -> None:
@@ -233,7 +238,8 @@ class ServiceRunner:
         self._ranks.write(planner.promotion.ranks)
         for name, service in planner.services.items():
             self._sync_task(name, service.job, partial(self._run_job, service))
-        self._sync_task(FENCE_KEY, planner.fencing.target, self._fence)
+        if fence := self._fence:
+            self._sync_task(FENCE_KEY, fence.next_job(planner.election, planner.now), fence.run)
         if planner.wants_vips and self._vips_epoch != planner.election.epoch:
             self._vips_epoch = planner.election.epoch
             self._tasks.create_task(self._guardian.ask(VipsWanted(0, self._vips_epoch)))
@@ -300,19 +306,6 @@ class ServiceRunner:
             self._log_failure(service, why)
         self._changed.set()
 
-    async def _fence(self, target: tuple[str, int]) -> None:
-        assert self._node.fence is not None, "fencing without a fence"
-        name, _, address = target[0].partition("@")
-        self._log.warning("fencing", target=name)
-        context = self._context._replace(addresses={name: address})
-        result = await fence(self._node.fence, name, context)
-        if result.ok:
-            self._log.warning("fenced", target=name, took_ms=result.took_ms)
-        else:
-            self._log.error("fence_failed", target=name, why=result.text)
-        if self._planner.fencing.target is target:
-            self._planner.fencing.ended("" if result.ok else result.text, clock.now_ms())
-
     async def _store_changes(self) -> None:
         planner = self._planner
         while True:
@@ -347,11 +340,13 @@ class ServiceRunner:
         is_steady = not planner.election.is_leaving and all(
             x.is_complete and not x.outside for x in planner.needed
         )
+        alarms = summary.alarms_of(planner) | self._installation.alarms | self._uncontained()
+        alarms |= self._fence.alarms if self._fence else {}
         body = {
             "services": summary.status_of(planner, own, self._boot_ms + planner.now, local),
             "started": planner.started,
             "is_steady": is_steady,
-            "alarms": summary.alarms_of(planner) | self._installation.alarms | self._uncontained(),
+            "alarms": alarms,
             "commands": planner.commands.missing_from(planner.election.commands),
         }
         node.send_status(body)

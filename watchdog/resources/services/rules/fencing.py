@@ -3,13 +3,17 @@
 A *holder* is a node that may have run a workload in some epoch and has not confirmed that it has
 stopped. A coordinator starts nothing until a quorum has stored it as a holder. Any two quorums
 intersect, so the coordinator learns of every earlier holder from its quorum, even after restarts.
+
+A fence is cancelled as soon as its target is known to have stopped. The device may already have
+received the command, so the node can still lose its power or its disk, even as the next
+coordinator. That is as safe as any crash: it is then a holder again, and is fenced again.
 """
 
 import hashlib
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from watchdog.resources.services.rules.payload import ElectionState, StorageHolder
+from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload, StorageHolder
 
 PAUSE_MIN_MS: Final = 1_000
 PAUSE_MAX_MS: Final = 30_000
@@ -42,6 +46,16 @@ class Fencing:
         self.stored = 0
         self.target: tuple[str, int] | None = None
         """The machine that must be fenced now, with its epoch."""
+        self.delay_ms = 0
+        """How long an unreachable holder gets to return before it is fenced."""
+        self.needs_unfencing: bool | None = False
+        """Whether this node must run the agent's `on` action for itself; None if not known yet."""
+        self.unfencing: tuple[str, int] | None = None
+        """This machine and its epoch, while it must run that action as the coordinator."""
+        self.is_idle = False
+        """This node is not the coordinator, and has stopped everything."""
+        self.has_leftovers = False
+        """This node has not stopped everything since it last held the lease, in this boot."""
         self.waiting = ""
         """Why no service may start; "" if they may."""
         self.failure = ""
@@ -55,6 +69,9 @@ class Fencing:
         self._everywhere = everywhere
         self._is_enabled = is_enabled
         self._cleared = 0
+        self._unfenced: int | None = None
+        self._missing_ms: dict[tuple[str, int], int] = {}
+        self._silent: Collection[str] = ()
         self._informed = 0
         self._on_disk: list[tuple[str, int]] = []
         self._retry_ms = 0
@@ -88,32 +105,63 @@ class Fencing:
     def _digest(self) -> str:
         return f"holders {hashlib.sha256(repr(self._on_disk).encode()).hexdigest()[:16]}"
 
+    @property
+    def is_cut_off(self) -> bool:
+        """True if this node was fenced, so that the services it has not stopped block no start."""
+        return self.has_leftovers and self.holders.get(self._me, StorageHolder()).is_fenced
+
+    @property
+    def has_storage_access(self) -> bool:
+        """False until this node has been unfenced once, if the agent requires that."""
+        return self.needs_unfencing is False or self._unfenced is not None
+
+    def is_settled(self, election: ElectionState) -> bool:
+        """Return True if the coordinator is the only holder, so that no node is being fenced."""
+        return [_name_of(one) for one, _ in _unreleased(self.holders)] == [election.coordinator]
+
     def decide(
-        self, election: ElectionState, silent: Collection[str], now: int, *, has_active: bool
+        self,
+        election: ElectionState,
+        silent: Collection[str],
+        now: int,
+        *,
+        has_active: bool,
+        has_started: bool = False,
     ) -> None:
         """Decide which node to fence next, and whether services must wait.
 
-        `silent` are the reachable nodes that have stopped reporting their services.
+        `silent` are the reachable nodes that have stopped reporting their services. `has_started`
+        is True if a service was started in the current epoch, perhaps by an earlier runner.
         """
         if not self._is_enabled:
             return
         for peer in election.peers:
             for name, holder in peer.payload.holders.items() if peer.payload else ():
                 self._merge(name, holder)
-        is_idle = not election.epoch and not has_active and election.is_off
+        self._silent = silent
+        self.is_idle = not election.epoch and not has_active and election.is_off
+        self.has_leftovers = bool(election.epoch) or (self.has_leftovers and not self.is_idle)
         for name, holder in self.holders.items():
-            has_stopped = name == self._me and is_idle
+            has_stopped = name == self._me and self.is_idle
             if has_stopped or holder.epoch == election.released:
                 self._merge(name, StorageHolder(holder.epoch, is_over=True))
-        if self._failed not in _unreleased(self.holders) or now >= self._banned_until_ms:
+        unreleased = _unreleased(self.holders)
+        if (self._failed and self._failed not in unreleased) or now >= self._banned_until_ms:
             self.banned = ""
+        if self.target not in unreleased:
+            self.target = None
+        if election.epoch and (has_started or election.has_vips):
+            self._unfenced = election.epoch
+        if self.unfencing != (self._me, election.epoch) or has_active:
+            self.unfencing = None
         self.waiting = ""
         if election.epoch and election.epoch != self._cleared:
             self._merge(self._me, StorageHolder(election.epoch))
-            self.waiting = self._start_blocker(election, silent, now)
+            self.waiting = self._start_blocker(election, now, has_active=has_active)
         if not self.waiting:
             self._cleared, self.target, self.failure = election.epoch, None, ""
             self._retry_ms, self._pause_ms, self._failures = 0, PAUSE_MIN_MS, 0
+            self._missing_ms.clear()
 
     def ended(self, failure: str, now: int) -> None:
         """Record the result of the fence agent. `failure` is "" on success."""
@@ -121,20 +169,34 @@ class Fencing:
         (machine, epoch), self.target = self.target, None
         self.failure = failure and f"{_name_of(machine)} could not be fenced: {failure}"
         if failure:
-            self._retry_ms = now + self._pause_ms
-            self._pause_ms = min(2 * self._pause_ms, PAUSE_MAX_MS)
-            self._failed, self._failures = (machine, epoch), self._failures + 1
-            if self._failures >= ATTEMPTS_MAX:
-                self.banned, self._banned_until_ms = self.failure, now + self._ban_ms
+            self._back_off((machine, epoch), now)
         else:
-            self._merge(machine, StorageHolder(epoch, is_over=True))
+            self._merge(machine, StorageHolder(epoch, is_over=True, is_fenced=True))
+
+    def unfenced(self, failure: str, now: int) -> None:
+        """Record the result of the agent's `on` action for this node; `failure` is "" if none."""
+        pending, self.unfencing = self.unfencing, None
+        if not failure:
+            self._unfenced = pending[1] if pending else 0
+            if self._failed is None:
+                self.banned = self.failure = ""
+        elif pending:
+            self.failure = f"{_name_of(self._me)} could not be unfenced: {failure}"
+            self._back_off(None, now)
+
+    def _back_off(self, holder: tuple[str, int] | None, now: int) -> None:
+        self._retry_ms = now + self._pause_ms
+        self._pause_ms = min(2 * self._pause_ms, PAUSE_MAX_MS)
+        self._failed, self._failures = holder, self._failures + 1
+        if self._failures >= ATTEMPTS_MAX:
+            self.banned, self._banned_until_ms = self.failure, now + self._ban_ms
 
     def confirm(self, name: str, election: ElectionState) -> str:
-        """Accept an operator's statement that node `name` is off. Return an error, or ""."""
+        """Accept an operator's statement that node `name` is fenced. Return an error, or ""."""
         found = [one for one in _unreleased(self.holders) if _name_of(one[0]) == name]
-        gone = [one for one in found if not self._is_reachable(one[0], election)]
+        gone = [one for one in found if not self._may_stop_by_itself(one[0], election)]
         for machine, epoch in gone:
-            self._merge(machine, StorageHolder(epoch, is_over=True))
+            self._merge(machine, StorageHolder(epoch, is_over=True, is_fenced=True))
         if gone:
             return ""
         if name == _name_of(self._me) or any(peer.name == name for peer in election.peers):
@@ -158,7 +220,29 @@ class Fencing:
         names = {_name_of(self._me), *(peer.name for peer in election.peers)}
         return _name_of(machine) in names and not self._is_replaced(machine, election)
 
-    def _start_blocker(self, election: ElectionState, silent: Collection[str], now: int) -> str:
+    def _may_stop_by_itself(self, machine: str, election: ElectionState) -> bool:
+        """Return True if a holder is reachable, and nothing shows that it cannot stop."""
+        name = _name_of(machine)
+        payload = next((x.payload for x in election.peers if x.name == name), None)
+        payload = payload or ServicesPayload()
+        is_stuck = payload.is_stuck or any(
+            row.state == "stop_failed"
+            for service, row in payload.rows.items()
+            if service not in self._everywhere
+        )
+        return self._is_reachable(machine, election) and name not in self._silent and not is_stuck
+
+    def _unfencing_blocker(self, epoch: int, now: int, *, has_active: bool) -> str:
+        """Unfence the coordinator once in each epoch: it may have been fenced without knowing."""
+        if self.needs_unfencing is False or self._unfenced == epoch:
+            return ""
+        if self.needs_unfencing is None:
+            return "waiting for the metadata of the fence agent"
+        if not has_active and now >= self._retry_ms:
+            self.unfencing = self.unfencing or (self._me, epoch)
+        return f"waiting until {_name_of(self._me)} is unfenced"
+
+    def _start_blocker(self, election: ElectionState, now: int, *, has_active: bool) -> str:
         payloads = {peer.name: peer.payload for peer in election.peers}
         agreed = {name for name, x in payloads.items() if x and x.stored == election.epoch}
         if self.stored != election.epoch or not election.is_quorum(agreed):
@@ -168,16 +252,8 @@ class Fencing:
             if machine == self._me or epoch > election.epoch:
                 continue
             name, _, address = machine.partition("@")
-            payload = payloads.get(name)
-            is_stuck = payload and (
-                payload.is_stuck
-                or any(
-                    row.state == "stop_failed"
-                    for service, row in payload.rows.items()
-                    if service not in self._everywhere
-                )
-            )
-            if self._is_reachable(machine, election) and name not in silent and not is_stuck:
+            if self._may_stop_by_itself(machine, election):
+                self._missing_ms.pop((machine, epoch), None)
                 return f"waiting until {name} has stopped its services"
             remedy = f"if you are sure that it is powered off: quorumdog service fenced {name}"
             is_replaced = self._is_replaced(machine, election)
@@ -185,10 +261,19 @@ class Fencing:
                 self.target = None
                 why = "was replaced" if is_replaced else "is not in the coordinator's configuration"
                 return f"{name} at {address} cannot be fenced, because it {why}; {remedy}"
+            is_missing = not self._is_reachable(machine, election)
+            if (
+                is_missing
+                and now < self._missing_ms.setdefault((machine, epoch), now) + self.delay_ms
+            ):
+                return f"waiting until {name} is fenced, unless it returns within `fence_delay`"
+            # Only a registered node can remove the reservation key of another one.
+            if why := self._unfencing_blocker(election.epoch, now, has_active=has_active):
+                return why
             if self.target is None and now >= self._retry_ms:
                 self.target = (machine, epoch)
             return f"waiting until {name} is fenced, because its stop is unconfirmed; {remedy}"
-        return ""
+        return self._unfencing_blocker(election.epoch, now, has_active=has_active)
 
 
 def _name_of(machine: str) -> str:

@@ -72,6 +72,7 @@ class StorageHolder(NamedTuple):
     epoch: int = 0
     is_over: bool = False
     """The node has stopped its services, has released its lease, or was fenced."""
+    is_fenced: bool = False
 
 
 class ServicesPayload(NamedTuple):
@@ -102,6 +103,8 @@ class ServicesPayload(NamedTuple):
     """The rank of the sender's instance of each promotable service. Version 0.2.0 sends none."""
     active: tuple[str, ...] | None = None
     """The services that may be active on the sender; None if it is version 0.2.0."""
+    is_cut_off: bool = False
+    """The sender was fenced, so the services that it cannot stop may start elsewhere."""
 
     @property
     def text(self) -> str:
@@ -193,12 +196,13 @@ def read(text: str) -> ServicesPayload | None:
         return ServicesPayload(
             {name: _row(row) for name, row in found["rows"].items()},
             {name: _command(row) for name, row in found["orders"].items()},
-            {name: StorageHolder(*_typed(StorageHolder(), row)) for name, row in holders},
+            {name: _holder(row) for name, row in holders},
             *_typed((0, False, ""), [found["stored"], found["is_barred"], found["waiting"]]),
             *_typed(("", False), [found["machine"], found.get("is_stuck", False)]),
         )._replace(
             attributes=decode_attributes(found.get("attributes")),
             notifications=decode_notify_rows(found.get("notifications")),
+            is_cut_off=found.get("is_cut_off") is True,
             failed={name: _typed(("",), [x])[0] for name, x in found.get("failed", {}).items()},
             ranks={name: _rank(row) for name, row in found.get("ranks", {}).items()},
             active=_names(found.get("active")),
@@ -225,6 +229,11 @@ def _rank(row: list[Any]) -> DataRank:
     if not all(0 <= number <= GENERATION_MAX for number in rank):
         raise ValueError(row)
     return rank
+
+
+def _holder(row: list[Any]) -> StorageHolder:
+    """Decode a fencing record. Version 0.2.0 omits `is_fenced`."""
+    return StorageHolder(*_typed(StorageHolder(), [*row, False] if row[1:] else row))
 
 
 def _command(row: list[Any]) -> LegacyOrder:

@@ -56,6 +56,7 @@ class ServicePlanner:
             self.machine, holders, everywhere, is_enabled=has_fence, has_database=has_database
         )
         self.promotion = PromotionPolicy(me, stored.ranks)
+        self.fencing.has_leftovers = any(x.epoch or x.state == "failed" for x in services)
         self.election = ElectionState()
         self.now = 0
         self.waiting = ""
@@ -128,7 +129,10 @@ class ServicePlanner:
         # Without services nothing waits for fencing. This node stays a holder: it may get new ones.
         has_active = self.is_empty_coordinator or any(service.is_active for service in services)
         election = self.election._replace(epoch=0) if self.is_empty_coordinator else self.election
-        self.fencing.decide(election, silent, self.now, has_active=has_active)
+        has_started = any(service.epoch for service in services)
+        self.fencing.decide(
+            election, silent, self.now, has_active=has_active, has_started=has_started
+        )
         for service in services:
             self._update_probe_request(service)
         stop_wait = self._stop_surplus()
@@ -397,6 +401,8 @@ class ServicePlanner:
         for peer in self.election.peers:
             if peer.name in self._silent_ms and peer.name not in silent:
                 return f"waiting for the service runner of {peer.name}"
+            if peer.payload and peer.payload.is_cut_off:
+                continue
             row = peer.payload.rows.get(name) if peer.payload else None
             if other := reloading.renamed_on(peer, name, self.services):
                 return f"waiting until {peer.name} has stopped {other}, which {name} may replace"
@@ -440,6 +446,7 @@ class ServicePlanner:
             )
             is_ready &= not self.promotion.must_stay_stopped(service.plan.name)
             is_ready &= not service.is_outgoing
+            is_ready &= self.fencing.has_storage_access or not service.plan.shared_storage
             due_ms = max(service.retry_ms, self._informed_ms or 0)
             if is_ready and self.now >= due_ms and not self.commands.stop_of(service.plan.name):
                 self._begin(service, "start")

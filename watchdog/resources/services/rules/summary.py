@@ -41,6 +41,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         failed=planner.failed,
         ranks=planner.promotion.ranks,
         active=tuple(name for name, service in planner.services.items() if service.is_active),
+        is_cut_off=planner.fencing.is_cut_off,
     )
 
 

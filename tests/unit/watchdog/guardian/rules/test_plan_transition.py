@@ -163,3 +163,16 @@ def test_a_stopping_daemon_refuses_a_new_plan() -> None:
     rig = Rig().start()
     rig.feed(ADD, act.StopRequested(), COVERED, UNCOVERED)
     assert answers(rig) == ["the daemon is being stopped"]
+
+
+@pytest.mark.parametrize("added", ["", ADD.added])
+def test_only_a_reload_that_keeps_the_vips_proceeds_while_they_wait_for_fencing(added) -> None:
+    """It must not add them."""
+    with_services = policy(**VIP_ONLY, has_services=True)
+    rig = Rig(with_services).start()
+    rig.open()
+    rig.escalate()
+    got = rig.feed(act.PlanChangeRequested(with_services, added), COVERED)
+    assert only(act.SwitchVips, got) == ([] if added else [act.SwitchVips(0)])
+    assert "AddVips" not in names(got)
+    assert "AddVips" in names(rig.feed(act.ServicesReady(5)))

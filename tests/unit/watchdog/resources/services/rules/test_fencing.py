@@ -130,3 +130,112 @@ def test_a_failed_stop_of_a_clone_does_not_cause_fencing() -> None:
     cluster.crash("a", "log")
     cluster.elect("b")
     assert (cluster.settle(), cluster.nodes["b"].fencing.target) == (["a stop log"], None)
+
+
+@pytest.mark.parametrize("has_database", [False, True])
+def test_a_node_that_returns_within_the_delay_is_not_fenced(has_database) -> None:
+    cluster = running(has_fence=True, has_database=has_database)
+    fencing = cluster.nodes["b"].fencing
+    fencing.delay_ms, cluster.away = 5000, {"a"}
+    cluster.elect("b")
+    assert (cluster.settle(), cluster.settle(4000), fencing.target) == ([], [], None)
+    cluster.away = set()
+    assert cluster.settle() == ["a stop app", "a stop data", "b start data", "b start app"]
+
+
+def test_a_fence_begins_after_the_delay_and_is_cancelled_by_a_confirmed_stop() -> None:
+    cluster = _after_the_loss_of_a()
+    fencing = cluster.nodes["b"].fencing
+    fencing.delay_ms = 5000
+    assert (cluster.settle(), cluster.settle(5000), fencing.target) == ([], [], ("a@::1", 1))
+    cluster.away, cluster.hanging = set(), {"a stop app"}
+    assert (cluster.settle(), fencing.target) == ([], ("a@::1", 1))
+    cluster.hanging = set()
+    assert (cluster.settle()[-1], fencing.target) == ("b start app", None)
+
+
+def test_a_node_that_dies_of_a_cancelled_fence_as_the_coordinator_is_fenced_again() -> None:
+    cluster = _after_the_loss_of_a()
+    cluster.settle()
+    cluster.away = set()
+    cluster.elect("a")
+    assert cluster.settle()[-1] == "a start app"
+    cluster.away = {"a"}
+    cluster.elect("b")
+    assert (cluster.settle(), cluster.nodes["b"].fencing.target) == ([], ("a@::1", 3))
+
+
+def _after_a_failed_stop_on_a() -> Cluster:
+    cluster = running(has_fence=True)
+    cluster.nodes["b"].fencing.delay_ms = 5000
+    cluster.failing = {"a stop app"}
+    cluster.elect("b")
+    cluster.settle()
+    assert cluster.nodes["b"].fencing.target == ("a@::1", 1), "it has no reason to wait"
+    cluster.real = {}
+    return cluster
+
+
+@pytest.mark.parametrize("by_operator", [False, True])
+def test_services_start_although_the_fenced_node_stays_reachable(by_operator) -> None:
+    """A fence of the storage leaves the node running, with its failed stop."""
+    cluster = _after_a_failed_stop_on_a()
+    if by_operator:
+        assert cluster.order("c", "fenced", "a")[0]
+    else:
+        cluster.nodes["b"].fencing.ended("", cluster.now)
+    assert cluster.settle() == ["b start data", "b start app"]
+
+
+def test_a_past_fence_does_not_excuse_what_the_node_runs_after_a_reboot() -> None:
+    cluster = _after_a_failed_stop_on_a()
+    cluster.nodes["b"].fencing.ended("", cluster.now)
+    del cluster.nodes["a"]
+    cluster.restart("a")
+    cluster.real["a", "app"] = "running"
+    assert "b start app" not in cluster.settle()
+    assert "could not be stopped on a" in cluster.nodes["b"].waiting
+
+
+def _with_unfencing() -> Cluster:
+    cluster = Cluster(service("data", before_vip=True), has_fence=True)
+    cluster.election = cluster.election._replace(has_vips=False)
+    for planner in cluster.nodes.values():
+        planner.fencing.needs_unfencing = True
+    assert cluster.settle() == []
+    return cluster
+
+
+def test_a_coordinator_unfences_itself_before_it_fences_or_starts() -> None:
+    cluster = _with_unfencing()
+    a, b = cluster.nodes["a"].fencing, cluster.nodes["b"].fencing
+    assert (a.unfencing, b.unfencing) == (("a@::1", 1), None)
+    a.unfenced("", cluster.now)
+    assert cluster.settle() == ["a start data"]
+    cluster.away = {"a"}
+    cluster.elect("b")
+    assert (cluster.settle(), b.unfencing, b.target) == ([], ("b@::2", 2), None)
+    b.unfenced("", cluster.now)
+    assert (cluster.settle(), b.target) == ([], ("a@::1", 1))
+
+
+def test_a_node_is_unfenced_only_after_it_has_stopped_everything() -> None:
+    cluster = _with_unfencing()
+    fencing = cluster.nodes["a"].fencing
+    fencing.unfenced("", cluster.now)
+    cluster.settle()
+    cluster.hanging = {"a stop data"}
+    cluster.elect("a")
+    assert (cluster.settle(), fencing.unfencing) == ([], None)
+    cluster.hanging = set()
+    assert (cluster.settle(), fencing.unfencing) == (["a stop data"], ("a@::1", 2))
+
+
+def test_a_coordinator_that_cannot_unfence_itself_steps_down() -> None:
+    cluster = _with_unfencing()
+    for _ in range(3):
+        cluster.nodes["a"].fencing.unfenced("no disk", cluster.now)
+        cluster.settle(5000)
+    cluster.elect("b")
+    cluster.settle()
+    assert cluster.nodes["a"].ineligible == ("fence_failed", "a could not be unfenced: no disk")

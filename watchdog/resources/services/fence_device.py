@@ -1,0 +1,202 @@
+"""Runs this node's calls of the fence agent: validation, polls, unfencing and fencing.
+
+There is one call at a time, and a fence cancels any other.
+"""
+
+import asyncio
+from dataclasses import dataclass
+from typing import Final, Literal, assert_never
+
+from watchdog.log.writer import LogWriter
+from watchdog.plan.model import NodePlan
+from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.agents.fencing import FenceAgent
+from watchdog.resources.services.rules.fence_polls import FencePolls
+from watchdog.resources.services.rules.fencing import Fencing
+from watchdog.resources.services.rules.payload import ElectionState
+from watchdog.timing import clock
+
+UNUSABLE: Final = "FENCE_UNUSABLE"
+DEGRADED: Final = "FENCE_DEGRADED"
+
+
+@dataclass(frozen=True, slots=True)
+class FenceJob:
+    verb: Literal["validate", "poll", "unfence", "fence"]
+    node: str = ""
+    epoch: int = 0
+
+
+class FenceDevice:
+    """The fence agent of a node that has one and is not a witness. It updates `fencing`."""
+
+    def __init__(
+        self, node: NodePlan, context: AgentContext, fencing: Fencing, log: LogWriter
+    ) -> None:
+        self._context, self._fencing, self._log = context, fencing, log
+        self._election = ElectionState()
+        self._node = node
+        self._reset()
+        self.apply_plan(node)
+
+    def apply_plan(self, node: NodePlan) -> None:
+        before, self._node = self._node, node
+        self._fencing.delay_ms = node.fence_delay_ms
+        if before.fence != node.fence or _addresses(before) != _addresses(node):
+            self._reset()
+
+    def _reset(self) -> None:
+        node = self._node
+        assert node.fence is not None, "a reload cannot remove the fence agent"
+        self._agent = FenceAgent(node.fence, self._context._replace(addresses=_addresses(node)))
+        self._polls = FencePolls()
+        self._job: FenceJob | None = None
+        self._errors: dict[str, str] = {}
+        """What validation has found, by node; the key "" is for the agent itself."""
+        self._validate_ms: int | None = 0
+        self._unfence_failure = ""
+        self._has_unfenced = False
+        self._fencing.needs_unfencing = None
+
+    @property
+    def alarms(self) -> dict[str, str]:
+        failures, me = self._polls.failures, self._node.name
+        errors = [
+            x for name, x in self._errors.items() if name != me or self._agent.needs_unfencing
+        ]
+        errors += [failures.pop(self._election.coordinator or "", ""), self._unfence_failure]
+        found = {
+            UNUSABLE: next(filter(None, errors), ""),
+            DEGRADED: next(iter(failures.values()), ""),
+        }
+        return {name: text for name, text in found.items() if text}
+
+    def next_job(self, election: ElectionState, now: int) -> FenceJob | None:
+        """Return the job that should be running; the same object for as long as it should."""
+        self._election, fencing, job = election, self._fencing, self._job
+        self._polls.schedule(election, self._poll_targets(), now, is_idle=fencing.is_idle)
+        if pending := fencing.target or fencing.unfencing:
+            name, epoch = pending[0].partition("@")[0], pending[1]
+            job = FenceJob("fence" if fencing.target else "unfence", name, epoch)
+        elif self._validate_ms is not None and now >= self._validate_ms:
+            job = FenceJob("validate")
+        elif not (job and job.verb == "poll" and self._polls.is_polled(job.node)):
+            job = FenceJob("poll", due) if (due := self._polls.due(now)) else None
+        if job != self._job:
+            self._job = job
+        return self._job
+
+    def _poll_targets(self) -> list[str]:
+        election, agent = self._election, self._agent
+        if not agent.actions or not self._fencing.is_settled(election):
+            return []
+        names = [x.name for x in election.peers if x.name in agent.targets]
+        if election.coordinator != election.me:
+            names = [name for name in names if name == election.coordinator]
+        elif agent.needs_unfencing:
+            return []  # a standby may be off here, and reports it if it cannot unfence itself
+        return [name for name in names if not agent.error_of(name)]
+
+    async def run(self, job: FenceJob) -> None:
+        agent = self._agent
+        try:
+            match job.verb:
+                case "validate":
+                    await self._validate(job, agent)
+                case "poll":
+                    await self._poll(job, agent)
+                case "unfence":
+                    await self._unfence(job, agent)
+                case "fence":
+                    await self._fence(job, agent)
+                case _:
+                    assert_never(job.verb)
+        finally:
+            if self._job is job:
+                self._job = None
+
+    async def _validate(self, job: FenceJob, agent: FenceAgent) -> None:
+        errors = {"": await agent.describe()}
+        if self._job is not job:
+            return
+        # With unsafe parameters `on` might unfence another node. The alarm reports them.
+        me = self._node.name
+        is_usable = me in agent.targets and not agent.error_of(me)
+        self._fencing.needs_unfencing = agent.needs_unfencing and is_usable
+        errors |= {name: await agent.validate(name) for name in agent.targets}
+        if self._job is job:
+            self._errors = {name: error for name, error in errors.items() if error}
+            may_change = any(not agent.error_of(name) for name in self._errors)
+            self._validate_ms = clock.now_ms() + self._node.fence_poll_ms if may_change else None
+
+    async def _poll(self, job: FenceJob, agent: FenceAgent) -> None:
+        result = await agent.poll(job.node) if agent.can_poll else None
+        is_off, error = result is not None and result.state == "stopped", ""
+        if result and not result.ok:
+            error = f"the fence device of {job.node} cannot be queried: {result.text}"
+        # The first registration reserves the disk, and would lock out an unregistered coordinator.
+        if self._fencing.needs_unfencing and not (error or is_off) and self._job is job:
+            await self._unfence_standby(job, agent)
+        if self._job is job:
+            self._polls.ended(
+                job.node, error, clock.now_ms(), self._node.fence_poll_ms, is_off=is_off
+            )
+
+    async def _unfence_standby(self, job: FenceJob, agent: FenceAgent) -> None:
+        if self._has_unfenced and agent.can_poll:
+            is_registered = (await agent.poll(self._node.name)).state == "running"
+            if is_registered and not self._unfence_failure:
+                return
+        election = self._election
+        if self._fencing.is_idle and election.is_quorum([x.name for x in election.peers]):
+            await self._unfence(job, agent)
+
+    async def _unfence(self, job: FenceJob, agent: FenceAgent) -> None:
+        if self._job is not job:
+            return
+        result, me = await agent.unfence(), self._node.name
+        if result.ok:
+            self._log.info("unfenced", took_ms=result.took_ms)
+        else:
+            self._log.error("unfence_failed", why=result.text)
+        if self._job is job:
+            self._has_unfenced = result.ok
+            self._unfence_failure = "" if result.ok else f"{me} cannot be unfenced: {result.text}"
+            self._fencing.unfenced("" if result.ok else result.text, clock.now_ms())
+
+    async def _fence(self, job: FenceJob, agent: FenceAgent) -> None:
+        target = self._fencing.target
+        failure = await agent.describe() or await self._refusal(job.node, agent)
+        if not failure:
+            self._log.warning("fencing", target=job.node)
+            try:
+                result = await agent.fence(job.node)
+            except asyncio.CancelledError:
+                self._log.warning("fence_cancelled", target=job.node)
+                raise
+            failure = "" if result.ok else result.text
+            if result.ok:
+                self._log.warning("fenced", target=job.node, took_ms=result.took_ms)
+        if failure:
+            self._log.error("fence_failed", target=job.node, why=failure)
+        if target is not None and self._fencing.target is target:
+            self._fencing.ended(failure, clock.now_ms())
+
+    async def _refusal(self, node: str, agent: FenceAgent) -> str:
+        """Return why a success of the agent would not prove that `node` is fenced; or ""."""
+        if error := agent.error_of(node):
+            return error
+        if agent.needs_unfencing and node not in agent.targets:
+            return "the arguments of the fence agent are not understood; use `fence_params`"
+        doubt = self._polls.doubt(node, needs_unfencing=agent.needs_unfencing)
+        if not doubt or "status" not in agent.actions:
+            return ""
+        result = await agent.poll(node)
+        if result.state == "running":
+            self._polls.saw_on(node)
+            return ""
+        return doubt if result.ok else result.text
+
+
+def _addresses(node: NodePlan) -> dict[str, str]:
+    return {one.name: one.address for one in node.file_members if not one.is_witness}
