@@ -85,19 +85,19 @@ def test_a_reload_adds_and_removes_a_pooler_beside_the_running_primary() -> None
     with site(POSTGRESQL) as (cluster, databases):
         first = cluster.names[0]
 
-        def reload(tables: str) -> None:
-            for name in reversed(cluster.names):
+        def reload(tables: str, names) -> None:
+            for name in names:
                 configure(cluster, name, replace(cluster.cluster.layout, tables=tables))
                 done = quorumdog(cluster, name, "reload")
                 assert done.returncode == 0, done.stdout + done.stderr
 
-        reload(POSTGRESQL + PGBOUNCER)
+        reload(POSTGRESQL + PGBOUNCER, reversed(cluster.names))
         cluster.wait("the pooler runs", lambda: steps(cluster) == takeover(first)[1:], WAIT_S)
         commit_through_pooler(databases, 1)
-        reload(POSTGRESQL)
+        reload(POSTGRESQL, [first])
         stopped = [f"{first} stopped pgbouncer server_up"]
         cluster.wait("the pooler has stopped", lambda: steps(cluster)[2:] == stopped, WAIT_S)
-        assert cluster.wait_healthy(WAIT_S) == first
+        assert databases.name_at(VIP) == first
 
 
 def is_standby(cluster: SystemCluster, name: str) -> bool:

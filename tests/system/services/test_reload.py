@@ -37,7 +37,7 @@ def test_services_come_and_go_while_the_vip_stays() -> None:
 
         assert "app will be started" in reload(lab, [*standbys, leader], app)
         assert lab.settled() == leader
-        pid = lab.pid(leader)
+        pid, releases = lab.pid(leader), lab.cluster.log(leader).count("event=going_off")
 
         reload(lab, [leader], app, data)
         lab.wait(lambda: lab.row(leader, "data").get("state") == "running")
@@ -53,8 +53,8 @@ def test_services_come_and_go_while_the_vip_stays() -> None:
         lab.wait(lambda: lab.events() == [f"{leader} data stops"] * 2)
         lab.file(leader, "data.slow_stop").unlink()
         lab.wait(lambda: [one["name"] for one in lab.view(leader)["list"]] == ["app"])
-        assert lab.is_gone("data")
-        assert not list(Path(lab.groups(leader).root).glob("*/_data"))
+        lab.wait(lambda: lab.is_gone("data"))
+        lab.wait(lambda: not list(Path(lab.groups(leader).root).glob("*/_data")))
         assert lab.pid(leader) == pid
 
         lab.forget()
@@ -62,11 +62,10 @@ def test_services_come_and_go_while_the_vip_stays() -> None:
         lab.wait(lambda: lab.events() == [f"{leader} app stops", f"{leader} app starts"])
         assert lab.settled() == leader
         assert b"mode=new" in Path(f"/proc/{lab.pid(leader)}/environ").read_bytes()
-        assert lab.cluster.log(leader).count("event=going_off") == 1  # at the start
+        assert lab.cluster.log(leader).count("event=going_off") == releases
 
         # The sentinel was forked before there were services.
-        reload(lab, standbys[:1])
-        reload(lab, standbys[1:])
+        reload(lab, standbys)
         lab.cluster.kill(leader, "guardian")
         lab.wait(lab.is_gone)
         lab.wait(lambda: set(lab.cluster.holding()) & set(standbys))

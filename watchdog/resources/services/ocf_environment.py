@@ -174,7 +174,7 @@ class OcfEnvironment:
     def _exchange(self) -> None:
         """Collect the agents' writes, and show them the current attributes and instances."""
         services = [x for x in self._planner.services.values() if x.plan.kind == "ocf"]
-        if not services:
+        if not services and not self.view.store.visible:  # a removed service leaves attributes
             return
         view, writes = self.view, {}
         with contextlib.suppress(OSError):  # `show` fails too, and that is reported

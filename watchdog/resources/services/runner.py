@@ -31,9 +31,12 @@ from watchdog.resources.services.units import UnitDropIns
 from watchdog.resources.services.worker import ServiceWorker
 from watchdog.system.slot_file import SlotFile
 from watchdog.timing import clock
+from watchdog.wire.maintenance import SIZE_MAX
 
 TICK_S: Final = 0.25
 SAVE_RETRY_S: Final = 5.0
+LINGER_S: Final = 2.0
+"""How long the helper processes of an agent call may outlive their service."""
 REPLICATION_TIMEOUT_MS: Final = 2_000
 """How long the reply to an operator command waits for the other nodes to confirm it."""
 REPLICATION_POLL_S: Final = 0.02
@@ -119,12 +122,13 @@ class ServiceRunner:
 
     async def run(self, node: NodeChannel) -> None:
         self._channel = node
+        configured = [service.name for service in self._node.services]
         try:
             async with self._tasks:
                 self._tasks.create_task(self._store_changes())
                 self._tasks.create_task(self._installation.run())
                 self._tasks.create_task(self._barrier.run())
-                await self._units.prune(self._planner.services)
+                await self._units.prune({*self._planner.services, *configured})
                 while True:
                     await self._sleep()
                     if self._view != NO_VIEW:
@@ -196,6 +200,11 @@ class ServiceRunner:
             self._ocf.forget(name)
         if self._units.unbind(name):
             self._tasks.create_task(self._units.reload())
+        asyncio.get_running_loop().call_later(LINGER_S, self._remove_cgroups, name)
+
+    def _remove_cgroups(self, name: str) -> None:
+        if name not in self._workers:
+            self._groups.forget(name)
 
     def _store_definitions(self, services: Iterable[ServiceState]) -> None:
         try:
@@ -317,6 +326,8 @@ class ServiceRunner:
                 failed=planner.failed,
                 ranks=durable(planner.promotion.ranks),
             )
+            if wanted.failed and len(zlib.compress(wanted.text.encode())) > SIZE_MAX:
+                wanted = wanted._replace(failed={})  # losing these costs only another attempt
             wanted = self._ocf.added_to_stored(wanted)
             if wanted == self._stored:
                 continue

@@ -106,6 +106,7 @@ class ServiceWorker:
     def close(self) -> None:
         """Remove what is left of a stopped service that is no longer managed."""
         self.tracker.unwatch()
+        self._units.managed.discard(self.agent.unit)
         self._groups.forget(self._plan.name)
 
     @property

@@ -249,3 +249,15 @@ def test_a_stopped_standby_is_expected_only_during_a_pause(work, state) -> None:
     cluster.post("b", events.PreparationReported())
     verdict = cluster.verdict()
     assert (verdict["state"], verdict["problems"][0]["code"]) == (state, "not_following")
+
+
+def test_a_standby_that_lacks_a_service_of_the_coordinator_is_no_candidate() -> None:
+    """An empty list alone means that its service runner is restarting."""
+    status = SelfTestedCluster(THREE).status("a")
+    workloads = Workloads(services={"a": ["app"], "b": [], "c": ["app", "more"]})
+    assert assess(status, workloads)["candidates"] == ["b", "c"]
+    for row in status["nodes"]:
+        row["config_differs"] = [] if row["name"] == "a" else ["service"]
+    verdict = assess(status, workloads)
+    assert verdict["candidates"] == ["c"]
+    assert [(x["node"], x["code"]) for x in verdict["problems"]] == [("b", "services_missing")]
