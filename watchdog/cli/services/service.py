@@ -154,8 +154,8 @@ def _services_or_exit(body: StatusReply) -> list[ServiceStatus]:
         fail(
             REFUSED_CODE,
             f"{printable(body['local'])} reports no services",
-            "its daemon was started without a [service.NAME] (the first one needs a restart), it "
-            "is a witness, or it is just starting",
+            "it has no [service.NAME] (after adding one, run `quorumdog reload`), it is a witness, "
+            "or it is just starting",
         )
     return found
 

@@ -32,7 +32,7 @@ def lines(body: StatusReply) -> Iterator[str]:
             yield f"service {name} is stopped by {by} (`quorumdog service start {name}` starts it)"
         leader = body["coordinator"]
         if service["state"] == "unknown" and leader and leader not in service["nodes"]:
-            advice = "if the service is new, restart the daemon there"
+            advice = "if the service is new, run `quorumdog reload` there"
             yield f"service {name}: the coordinator {leader} does not report it; {advice}"
         for node, row in service["nodes"].items():
             details = ["it is still syncing, and cannot take over yet"] if row["syncing"] else []
