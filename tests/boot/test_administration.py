@@ -32,7 +32,7 @@ where = "everywhere"
 [service.slow]
 agent = "systemd:slow.service"
 [check.app]
-process = "sleep 1234567"
+process = "/bin/sleep 1234567"
 when = "escalated"
 """
 RELAXED = 'timing = "relaxed"\n[nodes]'

@@ -165,7 +165,6 @@ PURE = (
     "watchdog.resources.agents.clones",
     "watchdog.resources.agents.metadata",
     "watchdog.resources.agents.status_text",
-    "watchdog.resources.agents.unit_status",
     "watchdog.resources.agents.unit_timeouts",
     "watchdog.status.services",
     "watchdog.status.postgresql",

@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 
 PROPERTIES: Final = (
     "Job,Result,InvocationID,NRestarts,RemainAfterExit,AssertResult,AssertTimestampMonotonic,"
-    "ConditionResult,ConditionTimestampMonotonic,ExecMainCode,ExecMainStatus,ExecStartPre,ExecStart,"
-    "ExecStartPost,InactiveExitTimestampMonotonic,ActiveEnterTimestampMonotonic,"
+    "ConditionResult,ConditionTimestampMonotonic,ExecMainCode,ExecMainStatus,ExecStartPre,"
+    "ExecStart,ExecStartPost,InactiveExitTimestampMonotonic,ActiveEnterTimestampMonotonic,"
     "ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic"
 )
 """What `UnitStatus` needs, besides the unit's name, its states and its main pid."""

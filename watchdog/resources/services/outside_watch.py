@@ -6,6 +6,7 @@ import fcntl
 import os
 import struct
 from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
 from typing import Final
 
 from watchdog.log.writer import LogWriter
@@ -122,7 +123,7 @@ def is_upgrading(locks: Sequence[str] = PACKAGE_LOCKS) -> bool:
     """Return True if a package manager holds one of its locks. This takes no lock itself."""
     wanted = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
     for path in locks:
-        with contextlib.suppress(OSError), open(path, "rb") as file:  # noqa: PTH123
+        with contextlib.suppress(OSError), Path(path).open("rb") as file:
             if _FLOCK.unpack(fcntl.fcntl(file, fcntl.F_GETLK, wanted))[0] == fcntl.F_WRLCK:
                 return True
     return False
@@ -136,7 +137,7 @@ def is_script_running(script: str) -> bool:
         if len(words) < 2 or words[-1] not in SCRIPT_ACTIONS:
             continue
         # The path may be relative to the working directory of that process.
-        path = os.path.realpath(os.path.join(f"/proc/{pid}/cwd", os.fsdecode(words[-2])))  # noqa: PTH118
+        path = os.path.realpath(Path(f"/proc/{pid}/cwd", os.fsdecode(words[-2])))
         if path in paths and b"QUORUMDOG_SERVICE=" not in procfs.read_all(f"/proc/{pid}/environ"):
             return True
     return False
