@@ -349,7 +349,7 @@ class ServiceRunner:
             for name, x in self._workers.items()
         }
         is_steady = not planner.election.is_leaving and all(
-            x.is_complete and not x.outside for x in planner.needed
+            x.is_complete and not x.is_in_doubt for x in planner.needed
         )
         alarms = summary.alarms_of(planner) | self._installation.alarms | self._uncontained()
         alarms |= self._fence.alarms if self._fence else {}
@@ -384,8 +384,10 @@ class ServiceRunner:
     async def _answer_restarting(self, push: Mapping[str, Any]) -> None:
         """Tell the node process whether a restart outside quorumdog explains a failing check."""
         is_restarting = await self._administration.is_restarting(push["within_ms"])
-        self._changed.set()
         assert self._channel is not None, "a request before the start"
+        if self._view != NO_VIEW:  # a crash must be known first: it is recovered in place
+            self._step()
+            self._publish(self._channel)
         self._channel.reply(push, "", ok=is_restarting)
 
     async def _await_replication(self) -> str:

@@ -124,6 +124,11 @@ class ServiceState:
         return not self.is_exclusive or (self.plan.where == "coordinator" and self.epoch != 0)
 
     @property
+    def is_in_doubt(self) -> bool:
+        """True while the service may be down, although no failure has been recorded."""
+        return bool(self.outside) or (self.job is not None and self.job.suspicion is not None)
+
+    @property
     def is_changing(self) -> bool:
         return self.job is not None and self.job.verb in TRANSITIONS
 
