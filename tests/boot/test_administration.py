@@ -108,7 +108,7 @@ def test_a_unit_that_a_package_has_stopped_is_started_after_the_upgrade(leader: 
 
 def test_a_start_during_a_pause_is_adopted(leader: Systemd) -> None:
     before = shown(leader, "app")
-    leader.run("quorumdog", "pause")
+    leader.run("quorumdog", "pause", "--for", "5m")
     leader.run("kill", "-KILL", str(main_pid(leader, "app")))
     leader.wait("the failure", lambda: shown(leader, "app")["state"] == "failed", 30)
     leader.run("systemctl", "restart", "app")
