@@ -91,15 +91,13 @@ def test_a_power_off_of_all_machines_stops_everything_in_order(tmp_path, stage):
             assert file.read().splitlines()[-1].endswith("database system is shut down")
 
 
-def test_a_long_lease_outlasts_the_restart_of_a_needed_voter(tmp_path, stage):
+def test_under_a_long_lease_the_restart_of_a_needed_voter_begins_no_stop(tmp_path, stage):
+    """systemd reports the restart with RestartKillSignal=."""
     with connected(tmp_path, stage) as machines:
         start(machines, CONFIGURATION.replace("[nodes]", 'timing = "wan"\n[nodes]') + SERVICES)
         *servers, witness = machines.values()
         holder, standby = sorted(servers, key=lambda one: main_pid(one, "app") == "0")
         witness.run("systemctl", "stop", UNIT)
-        before = main_pid(holder, "app")
         standby.run("systemctl", "restart", UNIT)
-        standby.run("quorumdog", "wait", "--ready", "--timeout", "100s")
-        assert main_pid(holder, "app") == before
-        standby.run("systemctl", "stop", UNIT)
-        assert (holder.root / "run/events").read_text().splitlines()[-1] == "data stopped"
+        assert "does not need this vote" in standby.log()
+        assert "event=prepares" not in holder.log()

@@ -47,6 +47,7 @@ RemainAfterExit=yes
 ExecStop=-"{python}" -I -m watchdog.resources.services.system_shutdown {state}
 TimeoutStopSec={timeout_s}
 """
+STATE_DIRECTORY: Final = Path("/run")
 TIMEOUT_MS: Final = 30_000
 UNBLOCK_S: Final = 0.3
 """The interval at which a stop in progress checks whether a system shutdown is holding it up."""
@@ -130,7 +131,7 @@ class ShutdownBarrier:
             "directory": self._context.directory,
             "services": [(codec.encode(x), sorted(self._units.get(x.name, ()))) for x in local],
         }
-        path = Path(f"/run/{self._name}.json")
+        path = STATE_DIRECTORY / f"{self._name}.json"
         _replace(path, json.dumps(state, default=dict), 0o600)  # parameters may be passwords
         most_ms = sum(2 * one.stop_timeout_ms + one.monitors[0].timeout_ms for one in local)
         text = BARRIER.format(
