@@ -107,8 +107,6 @@ def command(
         if to in {None, successor} or _coordinator(daemon.status()) != successor:
             wait_for_hook(daemon, successor)
         click.echo(f"coordinator is {printable(successor)}")
-        if _is_stuck(daemon.status()):
-            click.echo("this node has not stopped everything; see `quorumdog status`", err=True)
         if to not in {None, successor}:
             advice = f"`quorumdog status` on {to} shows the reason"
             fail(REFUSED_CODE, f"{successor} became the coordinator instead of {to}", advice)
@@ -200,6 +198,7 @@ def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
         if body["coordinator"] is None:  # only the successor's services show how far it is
             body["coordinator"] = successor
             if services.have_started(body, successor):
+                click.echo("this node has not stopped everything; see `quorumdog status`", err=True)
                 return
         if failure := services.failure(body):
             fail(REFUSED_CODE, printable(f"{successor} is the coordinator, but {failure}"), advice)
