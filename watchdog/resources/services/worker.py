@@ -65,12 +65,15 @@ class ServiceWorker:
         self._call_cgroup = ""
         """The cgroup for the next agent call. Monitors use none: entering takes milliseconds."""
         self._is_stopping = False
+        self._is_probing = False
+        """The job monitors a service that is not running. That needs no subreaper: two forks."""
         self._start_failed_harmlessly = False
         """The last start failed in a way that cannot have acquired shared storage."""
 
     async def execute(self, job: AgentJob, *, is_up: bool) -> Outcome:
         """Run a job, and return the resulting state. `is_up`: the service is believed to run."""
         self._call_cgroup, self._is_stopping = "", job.verb == "stop"
+        self._is_probing = job.verb == "monitor" and not is_up
         try:
             if job.suspicion is not None:
                 return await self._examine(job.suspicion, is_up=is_up)
@@ -120,7 +123,8 @@ class ServiceWorker:
         if call.leaves_daemons:  # the `cat` draining their output must not count as the service
             service_groups.make(self._readers)
         reapers = ""
-        if call.argv[0] == self._plan.target and not self._is_stopping:
+        is_tracked = not self._is_stopping and (call.leaves_daemons or not self._is_probing)
+        if call.argv[0] == self._plan.target and is_tracked:
             reapers = self._groups.reapers(self._plan.name)
             service_groups.make(reapers)
         return await running.run(call, self._call_cgroup, self._readers, reapers)
