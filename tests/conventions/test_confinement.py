@@ -44,6 +44,7 @@ SPAWNERS = {
     "watchdog/cli/daemon/run.py": "execs the guardian",
     "watchdog/cli/checks/hook.py": "`hook test`",
     "watchdog/resources/agents/running.py": "cat, for the output of daemons",
+    "watchdog/resources/agents/subreaper.py": "forks an agent, between fork and exec",
     "watchdog/cli/checks/under_unit.py": "asks systemd for the restrictions of the daemon's unit",
     "watchdog/cli/demo/": "the demo's nodes and namespaces",
     "watchdog/resources/services/launcher.py": "systemd-run, to leave the unit",

@@ -134,10 +134,10 @@ def ready(lab: Managed) -> tuple[str, str]:
 
 
 def kill(lab: Managed, node: str, pid_file: str) -> None:
-    """SIGKILL a main process. The runner has adopted it, and leaves no zombie."""
+    """SIGKILL a main process. A subreaper has adopted it, and leaves no zombie."""
     pid = int(seen_by(lab, node, pid_file).read_text())
-    runner = lab.cluster.helper_pid(node, b"watchdog.resources.services")
-    assert f"PPid:\t{runner}\n" in Path(f"/proc/{pid}/status").read_text()
+    parent = Path(f"/proc/{pid}/status").read_text().partition("PPid:")[2].split()[0]
+    assert f"/{lab.groups(node).name}/reapers/" in Path(f"/proc/{parent}/cgroup").read_text()
     os.kill(pid, signal.SIGKILL)
     lab.wait(lambda: not Path(f"/proc/{pid}").exists())
 

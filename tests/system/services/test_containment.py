@@ -12,10 +12,9 @@ import pytest
 from harness.processes import put_script
 from tests.system.services.test_worker import DAEMON, LATE_STOP, START, STOP, Bench, bench
 from watchdog.guardian.resources import service_groups
-from watchdog.resources.agents import running
+from watchdog.resources.agents import manual, running
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall
 from watchdog.resources.agents.results import CallExit
-from watchdog.resources.services import manual
 from watchdog.resources.services.escapes import cgroup_of, is_alive
 from watchdog.resources.services.rules.state import AgentJob
 from watchdog.timing import clock

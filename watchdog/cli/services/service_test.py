@@ -20,10 +20,10 @@ from watchdog.config.local.addresses import find_node, machine_addresses
 from watchdog.config.services.local import agent_problems, service_plan
 from watchdog.guardian.storage import locks
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents import manual
 from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.trial import AgentTrial, TrialStep
-from watchdog.resources.services import manual
 from watchdog.status import services
 from watchdog.status.parse import normalize
 from watchdog.timing.duration import format_ms

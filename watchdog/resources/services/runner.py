@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from watchdog.child.packets import VipsWanted
 from watchdog.guardian.resources.service_groups import ServiceGroups
-from watchdog.guardian.storage.directories import tag_of
 from watchdog.plan.model import Plan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import AgentContext
@@ -72,7 +71,7 @@ class ServiceRunner:
         )
         self._addresses = {one.name: one.address for one in node.members if not one.is_witness}
         self._context = AgentContext(node.name, self._addresses, f"/run/{groups.name}")
-        self._units = UnitDropIns(groups, tag_of(node.data_dir))
+        self._units = UnitDropIns(groups, node.data_dir)
         self._tasks = asyncio.TaskGroup()
         self._workers: dict[str, ServiceWorker] = {}
         self._managed: dict[str, tuple[ServiceState, ServicePlan]] = {}

@@ -8,6 +8,7 @@ start the unit while the daemon is stopped, or during the boot.
 
 import contextlib
 import re
+import zlib
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
@@ -15,10 +16,10 @@ from typing import Final
 from watchdog.guardian.programs.children import ENVIRONMENT
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents import manual
 from watchdog.resources.agents.calls import NO_LOGIN_SESSION, AgentCall
 from watchdog.resources.agents.results import unit_properties
 from watchdog.resources.agents.running import run
-from watchdog.resources.services import manual
 
 UNIT_DIRECTORY: Final = Path("/run/systemd/system")
 PERSISTENT_DIRECTORY: Final = Path("/etc/systemd/system")
@@ -38,15 +39,15 @@ GUARD: Final = """\
 class UnitDropIns:
     """Installs and removes the systemd drop-ins for this node's services.
 
-    `tag` distinguishes the clusters on this machine, and must be the same after a reboot.
+    `data_dir` distinguishes the clusters on this machine: the cgroups' name may change at a reboot.
     """
 
-    def __init__(self, groups: ServiceGroups, tag: str = "") -> None:
+    def __init__(self, groups: ServiceGroups, data_dir: str = "") -> None:
         self.managed: set[str] = set()
         """The units of all services, whether or not they have a drop-in yet."""
         self._files = {
             UNIT_DIRECTORY: f"zz-{groups.name}.conf",
-            PERSISTENT_DIRECTORY: f"zz-{PREFIX}{tag}.conf",
+            PERSISTENT_DIRECTORY: f"zz-{PREFIX}{zlib.crc32(data_dir.encode()):08x}.conf",
         }
         self._groups = groups
         self._bound: dict[str, ServicePlan] = {}

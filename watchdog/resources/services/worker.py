@@ -13,13 +13,12 @@ from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.service_groups import ServiceGroups, is_populated
 from watchdog.log.writer import LogWriter
 from watchdog.plan.services import MonitorPlan, ServicePlan
-from watchdog.resources.agents import running
+from watchdog.resources.agents import manual, running
 from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentCall, AgentContext
 from watchdog.resources.agents.clones import CloneEvent
 from watchdog.resources.agents.results import AgentResult, CallExit
 from watchdog.resources.agents.unit_status import UnitStatus
-from watchdog.resources.services import manual
 from watchdog.resources.services.outside_watch import OutsideWatch
 from watchdog.resources.services.rules.outside_restart import OutsideEvidence, OutsideStep
 from watchdog.resources.services.rules.state import AgentJob, State
