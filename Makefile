@@ -103,7 +103,7 @@ system: $(STAMP) ## real processes in network namespaces (as root)
 	$(PY) -m tests.system $(ARGS)
 
 boot: $(STAMP) ## the unit under a real systemd, in namespaces (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system)
+	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system services)
 	$(PY) -m pytest -q -p no:randomly tests/boot $(ARGS)
 
 packages: $(STAMP) ## the Debian package on clean Debian 12 and 13 systems (as root)

@@ -71,7 +71,7 @@ for group in "$@"; do
         [ -x "$1" ] || missing="$missing postgresql"
         ;;
     services)
-        # For `make nemesis ARGS="--service NAME"`.
+        # For `make boot`, and `make nemesis ARGS="--service NAME"`.
         need /usr/sbin/mariadbd mariadb-server
         need bc bc
         need dbus-daemon dbus

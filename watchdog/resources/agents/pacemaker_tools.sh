@@ -120,7 +120,8 @@ attribute() {
         esac
         case $tool:$option in
         *:-[BdlnNrsStUv] | *:--node | *:--*name | *:--update | *:--update-both | *:--attr-value | \
-            *:--lifetime | *:--type | *:--default | *:--delay | *:--set | *:--section | *:--resource)
+            *:--lifetime | *:--type | *:--default | *:--delay | *:--set | *:--section | \
+            *:--resource)
             [ $# -gt 0 ] || fail 64 "$option needs a value"
             argument=$1
             shift
@@ -214,7 +215,8 @@ locate() {
         previous=$word
     done
     located=$(each instance print_location)
-    if [ -n "$located" ]; then echo "$located"; else echo "resource $resource is NOT running" >&2; fi
+    [ -n "$located" ] || echo "resource $resource is NOT running" >&2
+    [ -z "$located" ] || echo "$located"
 }
 
 case "$tool $* " in

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from watchdog.resources.agents.agent import Agent
+from watchdog.resources.agents.clones import CloneEvent
 from watchdog.resources.agents.results import AgentResult, State
 
 NOT_STOPPED: Final = (
@@ -24,6 +25,7 @@ LEVEL: Final = (
 )
 ROLE: Final = "it must exit with 0, even if the service already has this role"
 PROMOTED: Final = "monitor must exit with 8 while the service is promoted"
+NOTIFY: Final = "notify must exit with 0"
 DEMOTED: Final = "monitor must exit with 0 after demote"
 STOP: Final = "stop must exit with 0. A failed stop keeps the service from moving"
 STOP_AGAIN: Final = (
@@ -85,6 +87,9 @@ class AgentTrial:
         for title in ("promote", "promote again"):
             self._expect(title, await agent.promote(), "promoted", ROLE)
         self._expect("monitor", await agent.monitor(lowest), "promoted", PROMOTED)
+        if agent.service.is_notified:  # some databases become read-only here, not in `demote`
+            before = await agent.notify(CloneEvent("pre", "demote", agent.context.node))
+            self._expect("notify", before, "running", NOTIFY)
         for title in ("demote", "demote again"):
             self._expect(title, await agent.demote(), "running", ROLE)
         self._expect("monitor", await agent.monitor(lowest), "running", DEMOTED)

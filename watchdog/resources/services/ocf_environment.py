@@ -14,7 +14,7 @@ from typing import Final
 
 from ipc.requests import NOTE_MAX
 from watchdog.log.writer import LogWriter
-from watchdog.resources.agents.clones import OPERATIONS
+from watchdog.resources.agents.clones import OPERATIONS, ROLES
 from watchdog.resources.agents.tool_files import ToolFiles
 from watchdog.resources.services.rules.agent_view import AgentView
 from watchdog.resources.services.rules.attributes import (
@@ -75,12 +75,14 @@ class OcfEnvironment:
         self._exchange()
         self._inputs = inputs if is_idle else None
         for name, notifier in self.view.notifiers.items():
-            if name in self._acting or name in self._notifying:
+            if name in self._notifying:
                 continue
-            if not services[name].is_up:
+            is_acting = name in self._acting
+            if not services[name].is_up or (is_acting and services[name].status == "stopping"):
                 notifier.queue.clear()
-            elif notifier.queue:
-                task = self._notifying[name] = self._tasks.create_task(self._notify(name, notifier))
+            elif notifier.queue and not is_acting:
+                task = self._tasks.create_task(self._notify(services[name], notifier))
+                self._notifying[name] = task
                 task.add_done_callback(partial(self._notified, name))
         self._stepped.set()
         self._stepped.clear()
@@ -94,11 +96,13 @@ class OcfEnvironment:
         self._show()
 
     def added_to(self, own: ServicesPayload) -> ServicesPayload:
-        """Return this node's payload with its notifications and, if they fit, its attributes."""
+        """Return this node's payload with its notifications and attributes, if they fit."""
         own = self.view.added_to(own)
         if own.attributes and len(own.text) > PAYLOAD_SIZE_MAX:
             self._report({"all": "the services' state is too large; use fewer or shorter names"})
-            return own._replace(attributes={})
+            own = own._replace(attributes={})
+        if own.notifications and len(own.text) > PAYLOAD_SIZE_MAX:
+            own = own._replace(notifications={})  # the peers then do not wait for this node
         return own
 
     def added_to_stored(self, stored: ServicesPayload) -> ServicesPayload:
@@ -131,16 +135,19 @@ class OcfEnvironment:
     async def _announce(
         self, service: ServiceState, phase: str, operation: str, *, waits: bool
     ) -> None:
-        notifier = self.view.notifiers[service.plan.name]
-        serial = notifier.announce(phase, operation, clock.now_ms(), service.plan.notify_timeout_ms)
+        plan = service.plan
+        if (notifier := self.view.notifiers.get(plan.name)) is None:
+            return  # a reload has changed the service
+        serial = notifier.announce(phase, operation, clock.now_ms(), plan.notify_timeout_ms)
         self._wake()
-        while waits and not notifier.is_complete(serial):
+        while (
+            waits and notifier in self.view.notifiers.values() and not notifier.is_complete(serial)
+        ):
             await self._stepped.wait()
 
     async def _act(self, service: ServiceState, job: AgentJob) -> Outcome:
         name = service.plan.name
-        notifier = self.view.notifiers.get(name)
-        while name in self._notifying or (notifier and notifier.queue and service.is_up):
+        while name in self._notifying or (service.is_up and self._has_queue(name)):
             if name in self._notifying and not service.is_up:
                 self._notifying[name].cancel()  # it must not delay the stop of a failed instance
             self._wake()
@@ -150,7 +157,7 @@ class OcfEnvironment:
             self._exchange()
             if job.verb == "monitor":
                 self.view.monitor_began(service)
-            outcome = await self._workers[name].execute(job, is_up=service.is_up)
+            outcome = await self._run(service, job)
         finally:
             self._acting.discard(name)
             self._inputs = None
@@ -159,9 +166,34 @@ class OcfEnvironment:
             self.view.monitor_succeeded(service, clock.wall_ms())
         return outcome
 
-    async def _notify(self, name: str, notifier: Notifier) -> None:
-        event = notifier.queue[0].event
-        result = await self._workers[name].notify(event)
+    async def _run(self, service: ServiceState, job: AgentJob) -> Outcome:
+        worker, source = self._workers[service.plan.name], self.view.binlog_source(service)
+        states = self.view.states_of(service)
+        if source and job.verb == "follow" and source.primary == job.leader:
+            return "running", ""
+        if source and job.verb == "start":
+            states = dict(source.states_for_start(states))
+        worker.agent.states = states
+        state, why = await worker.execute(job, is_up=service.is_up)
+        if source and job.verb in ("start", "follow") and state == "running":
+            promoted = (node for node, x in states.items() if ROLES.get(x) == "Promoted")
+            self.view.store.write(
+                source.key, source.record_for(next(promoted, "")), 0, clock.wall_ms()
+            )
+        return state, why
+
+    def _has_queue(self, name: str) -> bool:
+        return name in self.view.notifiers and bool(self.view.notifiers[name].queue)
+
+    async def _notify(self, service: ServiceState, notifier: Notifier) -> None:
+        name = service.plan.name
+        event, worker = notifier.queue[0].event, self._workers[name]
+        worker.agent.states = self.view.states_of(service)
+        if event[:2] == ("post", "demote") and (source := self.view.binlog_source(service)):
+            self.view.store.write(
+                source.key, "", 0, clock.wall_ms()
+            )  # the agent erases its position
+        result = await worker.notify(event)
         del notifier.queue[0]
         if not result.ok:  # as in Pacemaker, the operation continues
             why = f"{event.phase}-{event.operation} of {event.node}: {result.text}"
@@ -173,15 +205,13 @@ class OcfEnvironment:
 
     def _exchange(self) -> None:
         """Collect the agents' writes, and show them the current attributes and instances."""
-        services = [x for x in self._planner.services.values() if x.plan.kind == "ocf"]
-        if not services and not self.view.store.visible:  # a removed service leaves attributes
+        has_agents = any(x.plan.kind == "ocf" for x in self._planner.services.values())
+        if not has_agents and not self.view.store.visible:  # a removed service leaves attributes
             return
         view, writes = self.view, {}
         with contextlib.suppress(OSError):  # `show` fails too, and that is reported
             writes = self._files.collect()
         self._report(view.update(writes, clock.wall_ms()))
-        for service in services:
-            self._workers[service.plan.name].agent.states = view.states_of(service)
         self._show()
 
     def _show(self) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from watchdog.resources.agents.clones import ROLES
-from watchdog.resources.services.rules import gtid_election
+from watchdog.resources.services.rules import binlog_position, gtid_election
 from watchdog.resources.services.rules.attributes import (
     SIZES_MAX,
     AttributeStore,
@@ -14,6 +14,7 @@ from watchdog.resources.services.rules.attributes import (
     parse_score,
     transient_key,
 )
+from watchdog.resources.services.rules.binlog_position import BinlogSource
 from watchdog.resources.services.rules.gtid_election import GtidElection
 from watchdog.resources.services.rules.notifications import Notifier
 from watchdog.resources.services.rules.payload import ServiceRow, ServicesPayload
@@ -42,7 +43,8 @@ class AgentView:
         sent = {peer.name: peer.payload.attributes if peer.payload else None for peer in servers}
         self.store.merge(sent, election.servers)
         self.notifiers = {
-            name: self.notifiers.get(name) or Notifier(planner.me)
+            name: self.notifiers.get(name)
+            or Notifier(planner.me, awaits_successor=_is_replicated(service, binlog_position.AGENT))
             for name, service in planner.services.items()
             if service.plan.is_notified
         }
@@ -98,6 +100,12 @@ class AgentView:
         is_expected = service.plan.name in self._expects_gtid
         if vote and is_expected and vote.is_open and vote.gtid_key not in vote.attributes:
             self.store.write(vote.gtid_key, gtid_election.NO_TRANSACTIONS, 0, wall_ms)
+
+    def binlog_source(self, service: ServiceState) -> BinlogSource | None:
+        """Return the record of a replica of the mysql agent; None for any other service."""
+        if not _is_replicated(service, binlog_position.AGENT):
+            return None
+        return BinlogSource(service.plan.name, self._planner.me, self.store.visible)
 
     def states_of(self, service: ServiceState) -> dict[str, str]:
         """Return the state of `service` on this node and on each reachable peer."""
@@ -155,8 +163,7 @@ class AgentView:
 
     def _gtid_election(self, service: ServiceState) -> GtidElection | None:
         name, election = service.plan.name, self._planner.election
-        is_electing = service.plan.target.rpartition("/")[2] == gtid_election.AGENT
-        if not is_electing or service.plan.where != "promoted" or name not in self.notifiers:
+        if not _is_replicated(service, gtid_election.AGENT) or name not in self.notifiers:
             return None
         promotion = self.store.sent.get(f"forever::{name}_REPL_INFO", AttributeValue())
         return GtidElection(
@@ -173,3 +180,8 @@ class AgentView:
 def _is_named_after(attribute: str, service: str) -> bool:
     """Return True for names such as `master-SERVICE` and `SERVICE_REPL_INFO`."""
     return re.search(rf"(^|[-_]){re.escape(service)}($|[-_:])", attribute) is not None
+
+
+def _is_replicated(service: ServiceState, agent: str) -> bool:
+    """Return True if `service` is promotable, and its agent's file has the name `agent`."""
+    return service.plan.where == "promoted" and service.plan.target.endswith(f"/{agent}")

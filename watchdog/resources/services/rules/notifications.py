@@ -68,10 +68,14 @@ def _handled(items: object) -> tuple[str, int] | None:
 
 
 class Notifier:
-    """The notifications of one service on node `me`."""
+    """The notifications of one service on node `me`.
 
-    def __init__(self, me: str) -> None:
+    With `awaits_successor`, a lost primary counts as demoted only when the next promotion begins.
+    """
+
+    def __init__(self, me: str, *, awaits_successor: bool = False) -> None:
         self._me = me
+        self._awaits_successor = awaits_successor
         self._serial = 0
         self._deadlines: dict[Announcement, int] = {}
         self._received: set[tuple[str, int]] = set()
@@ -138,9 +142,9 @@ class Notifier:
         }
 
     def _derive_events(self, states: Mapping[str, str], coordinator: str | None) -> None:
-        if self.primary and states.get(self.primary) not in ("promoted", "demoting", "unknown"):
-            self._enqueue(CloneEvent("post", "demote", self.primary))
-            self.primary = ""
+        is_lost = states.get(self.primary) not in ("promoted", "demoting", "unknown")
+        if is_lost and (not self._awaits_successor or "promoted" in states.values()):
+            self._demote_primary()
         if coordinator and states.get(coordinator) == "promoted":
             self.primary = coordinator
         for node in sorted(self._active - states.keys()):
@@ -151,6 +155,13 @@ class Notifier:
             if state in ROLES or (state == "unknown" and node in self._active)
         }
 
+    def _demote_primary(self) -> None:
+        if self.primary:
+            self._enqueue(CloneEvent("post", "demote", self.primary))
+            self.primary = ""
+
     def _enqueue(self, event: CloneEvent, serial: int = 0) -> None:
+        if event[:2] == ("pre", "promote"):
+            self._demote_primary()
         if len(self.queue) < QUEUED_MAX:
             self.queue.append(QueuedEvent(event, serial))

@@ -1,0 +1,65 @@
+"""The scores that follow from the attributes of the mariadb agent."""
+
+import pytest
+
+from watchdog.resources.services.rules.gtid_election import GtidElection
+
+RUNNING = dict.fromkeys("abc", "running")
+CHOICE = {"reboot:a:master-db": "100"}
+FIRST_START = {"reboot:b:db-waiting-for-first-master": "true"}
+
+
+def election(gtids, more=None, states=RUNNING, **options) -> GtidElection:
+    """The election on b. `gtids` has the sequence number of each node that has published one."""
+    attributes = {f"reboot:{node}:db-gtid": f"0-1-{number}" for node, number in gtids.items()}
+    found = GtidElection("db", "b", states, attributes | (more or {}), 3, has_primary=False)
+    return found._replace(**options)
+
+
+def test_a_tie_does_not_defeat_a_switchover() -> None:
+    vote = election({"a": 7, "b": 7, "c": 6}, CHOICE)
+    assert (vote.newest, vote.score, vote.promotion_wait({})) == (["a", "b"], 100, "")
+
+
+def test_an_instance_that_is_behind_waits_until_the_scores_show_that() -> None:
+    vote = election({"a": 10, "b": 9, "c": 9}, CHOICE)
+    assert (vote.score, vote.promotion_wait({"a": 1})) == (1, "db has newer transactions on a")
+    assert not vote.promotion_wait({"a": 100})
+
+
+def test_a_choice_without_all_running_instances_is_dropped() -> None:
+    """Beside a score, the agent of the late instance would never publish its GTID."""
+    vote = election({"a": 7, "b": 8}, {"reboot:b:master-db": "100"})
+    assert (vote.newest, vote.corrections) == ([], {"reboot:b:master-db": ""})
+    assert vote.is_premature("reboot:a:master-db", "100")
+    assert not election({"a": 7, "b": 8, "c": 1}).is_premature("reboot:b:master-db", "100")
+
+
+@pytest.mark.parametrize(
+    ("number", "more", "options", "is_decided"),
+    [
+        (5, {}, {}, False),
+        (5, {}, {"was_primary": True}, True),
+        (0, {}, {}, True),
+        (0, FIRST_START, {}, False),
+    ],
+)
+def test_only_new_servers_and_the_last_primary_need_no_choice(number, more, options, is_decided):
+    vote = election({"b": number, "c": number}, more, RUNNING | {"a": "stopped"}, **options)
+    assert (not vote.promotion_wait({})) == is_decided
+
+
+def test_a_replica_keeps_nothing_from_an_earlier_election() -> None:
+    left = {"reboot:b:master-db": "100", **FIRST_START}
+    vote = election({"b": 3}, left, RUNNING | {"a": "promoted"}, has_primary=True)
+    assert (vote.corrections, vote.score) == (dict.fromkeys(vote.attributes, ""), 1)
+
+
+def test_a_gtid_does_not_count_before_the_relay_log_is_applied() -> None:
+    vote = election({"b": 3, "c": 3}, states={"b": "running", "c": "running"}, has_primary=True)
+    assert vote.corrections == {"reboot:b:db-gtid": ""}
+
+
+def test_the_promoted_instance_gets_a_score() -> None:
+    vote = election({}, states=RUNNING | {"b": "promoting"})
+    assert vote.corrections == {"reboot:b:master-db": "100"}
