@@ -408,6 +408,7 @@ def test_random_faults_lose_no_write_that_all_replicas_have_confirmed(seed):
         for name in NAMES * 2:
             cluster.step(name)
     cluster.hanging, cluster.away = set(), set()
+    cluster.order("a", "reset", "")  # a failed promotion delays the next start
     promoted(cluster, 60_000)
     assert promoted(cluster, 60_000)
     data.write()
