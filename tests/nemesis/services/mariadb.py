@@ -16,8 +16,10 @@ bind-address = 0.0.0.0
 server_id = {server_id}
 log_bin = binlog
 relay_log = relay
+log_slave_updates = ON
 read_only = ON
 rpl_semi_sync_slave_enabled = ON
+rpl_semi_sync_master_timeout = 4294967295
 init_rpl_role = SLAVE
 
 skip_name_resolve
@@ -30,7 +32,8 @@ aria_pagecache_buffer_size = 4M
 SCHEMA: Final = """
 FLUSH PRIVILEGES;
 CREATE USER repl@'%' IDENTIFIED BY 'secret', repl@localhost IDENTIFIED BY 'secret';
-GRANT ALL ON *.* TO repl@'%', repl@localhost;
+GRANT REPLICATION SLAVE ON *.* TO repl@'%';
+GRANT ALL ON *.* TO repl@localhost;
 CREATE DATABASE nemesis;
 CREATE TABLE nemesis.writes (number INT PRIMARY KEY);
 CREATE TABLE nemesis.probes (number INT);
