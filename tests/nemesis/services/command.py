@@ -25,7 +25,11 @@ from tests.nemesis.services.redis import RedisDatabase
 from tests.nemesis.services.trial import FaultResult, FaultTrials
 from tests.nemesis.services.verdict import Finding
 
-DATABASES: Final = {database.name: database for database in (RedisDatabase(), MariadbDatabase())}
+DATABASES: Final = {
+    "redis": RedisDatabase(starts_writable=False),
+    "redis-plain": RedisDatabase(starts_writable=True),
+    "mariadb": MariadbDatabase(),
+}
 ROW: Final = "{:>3} {:<42} {:<8} {:>8} {:>10}  {}"
 INTERRUPTION_S: Final = 0.6
 """A shorter gap between two writes may be the client's own wait for a replica."""

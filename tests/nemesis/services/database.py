@@ -45,6 +45,7 @@ class ReplicatedDatabase(Protocol):
     params: str
     """The agent's parameters, as TOML."""
     starts_writable: bool
+    """The server accepts writes until the agent's `start` action has demoted it."""
 
     def install(self, machine: ServiceMachine) -> None:
         """Configure the server as docs/services.md describes, and leave it stopped."""

@@ -15,6 +15,8 @@ protected-mode no
 repl-diskless-sync-delay 0
 syslog-ident {node}
 """
+"""`syslog-ident` lets the client find out which node has the VIP."""
+START_AS_REPLICA: Final = "replicaof no-such-master 6379\n"
 CONFIRM_MS: Final = 200
 BALLAST_KEYS: Final = 40
 KEY_DELAY_US: Final = 100_000
@@ -72,11 +74,14 @@ class RedisDatabase:
     server = "/usr/bin/redis-server"
     log = "var/log/redis/redis-server.log"
     params = '{ config = "/etc/redis/redis.conf" }'
-    starts_writable = True
     session = RedisSession
 
+    def __init__(self, *, starts_writable: bool) -> None:
+        self.starts_writable = starts_writable
+
     def install(self, machine: ServiceMachine) -> None:
-        machine.write("etc/redis/redis.conf", SETTINGS.format(node=machine.name), "a")
+        settings = SETTINGS + ("" if self.starts_writable else START_AS_REPLICA)
+        machine.write("etc/redis/redis.conf", settings.format(node=machine.name), "a")
         machine.run("find", "/var/lib/redis", "-mindepth", "1", "-delete")
 
     @contextmanager

@@ -9,7 +9,8 @@ therefore hide an overlap, but cannot invent one. Times are seconds of one monot
 
 Two kinds of overlap are counted, but are not violations, because no cluster manager prevents them:
 
-- The redis agent starts the server as a master, and demotes it before its `start` action returns.
+- Without `replicaof` in its configuration, Redis starts as a master. The agent demotes it before
+  its `start` action returns.
 - A machine that was frozen beyond its lease runs for a moment before it can kill the server.
 
 Neither is tolerated for a write through the VIP.
