@@ -11,6 +11,7 @@ from tests.nemesis.services.cluster import ServiceCluster
 from tests.nemesis.services.faults import FAULTS, FaultScene, FaultStep
 from tests.nemesis.services.verdict import Finding
 from tests.nemesis.victims import NotInjectedError
+from tests.system.manager import START_S
 
 RECOVERY_S: Final = 60.0
 CONVERGENCE_S: Final = 10.0
@@ -95,8 +96,9 @@ class FaultTrials:
                     return leader
             return None
 
+        limit_s = RECOVERY_S if result.before else START_S
         try:
-            result.after = until("the recovery", checked_leader, RECOVERY_S)
+            result.after = until("the recovery", checked_leader, limit_s)
         except TIMEOUTS as error:
             result.findings[Finding.NOT_RECOVERED] = f"{error}: {self._cluster.obstacle}"
 
