@@ -70,7 +70,9 @@ def _prepare(features: Collection[Feature], cleanup: ExitStack, testbed: Nemesis
         (home / "healthy").touch()
         put_script(home / "agent", AGENT)
         put_script(home / "fence", "exit 0")
-        options = f'fence = ["{home}/fence"]' if Feature.FENCE in features else ""
+        options = (
+            f'fence = ["{home}/fence"]\nfence_delay = "0s"' if Feature.FENCE in features else ""
+        )
         text = replace(daemons.layout, cluster=options).text(home / "authkey", home)
         daemons.config(name).write_text(text, encoding="utf-8")
 
