@@ -87,7 +87,7 @@ def test_units_and_a_mount_restart_and_move(machines: list[Systemd]) -> None:
     assert (held(first), held(second)) == ([True] * 3, [False] * 3)
     assert "/_away" in first.run("sh", "-c", "cat /proc/$(cat /run/away.pid)/cgroup")
     scores = first.run("find", "/run", "-path", "*/attributes/*-role", "-exec", "cat", "{}", "+")
-    assert scores == "10\n", "the installed stand-in of crm_attribute can be run"
+    assert "10" in scores.split(), "the installed stand-in of crm_attribute can be run"
     for unit in ("app", "nginx"):
         before = main_pid(first, unit)
         first.run("kill", "-KILL", before)

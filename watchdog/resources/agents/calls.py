@@ -133,5 +133,5 @@ def _tools(context: AgentContext) -> dict[str, str]:
     return {
         "HA_SBIN_DIR": f"{context.directory}/tools",
         "PATH": f"{context.directory}/tools:{PATH}",
-        "QUORUMDOG_TOOL_FILES": context.directory,
+        "QUORUMDOG_ATTRIBUTES": f"{context.directory}/attributes",
     }

@@ -6,7 +6,7 @@ set -euf
 export LC_ALL=C
 
 tool=${0##*/}
-directory=$QUORUMDOG_TOOL_FILES
+directory=${QUORUMDOG_ATTRIBUTES%/*}
 me=$QUORUMDOG_NODE
 
 fail() {
