@@ -48,7 +48,7 @@ class ReplicatedDatabase(Protocol):
     """The server accepts writes until the agent's `start` action has demoted it."""
 
     def install(self, machine: ServiceMachine) -> None:
-        """Configure the server as docs/services.md describes, and leave it stopped."""
+        """Configure the server as the manual describes, and leave it stopped."""
 
     def session(self, line: socket.socket) -> DatabaseSession: ...
 

@@ -20,6 +20,7 @@ log_slave_updates = ON
 read_only = ON
 rpl_semi_sync_slave_enabled = ON
 rpl_semi_sync_master_timeout = 4294967295
+rpl_semi_sync_slave_kill_conn_timeout = 1
 init_rpl_role = SLAVE
 
 skip_name_resolve
@@ -28,7 +29,7 @@ innodb_log_file_size = 8M
 key_buffer_size = 1M
 aria_pagecache_buffer_size = 4M
 """
-"""The first group is that of the manual; the second makes the servers small."""
+"""The first group is that of docs/ocf-agents.md; the second makes the servers small."""
 SCHEMA: Final = """
 FLUSH PRIVILEGES;
 CREATE USER repl@'%' IDENTIFIED BY 'secret', repl@localhost IDENTIFIED BY 'secret';
