@@ -7,7 +7,7 @@ every copy of the data that is in memory, because Redis with snapshots cannot su
 import random
 import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Final
@@ -94,10 +94,12 @@ class FaultScene:
             yield
 
     @contextmanager
-    def switching(self, *words: str) -> Iterator[Future]:
-        """Run a switchover during the block. It may be refused or fail."""
+    def switching(self, *words: str) -> Iterator[None]:
+        """Run a switchover during the block. It may be refused or fail, but must return."""
         with ThreadPoolExecutor() as pool:
-            yield pool.submit(self.leader.quorumdog, "switchover", "--wait", *words)
+            command = pool.submit(self.leader.quorumdog, "switchover", "--wait", *words)
+            yield
+            command.result()
 
     def kill(self, what: str, machine: ServiceMachine) -> None:
         """Send SIGKILL to the `server`, the `guardian`, the `runner` or the `node` process."""
