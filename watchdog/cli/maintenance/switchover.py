@@ -143,6 +143,7 @@ def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
     old coordinator between two polls is returned too.
     """
     before, started_s = initial["coordinator"], time.monotonic()
+    reelected_s = started_s
     while True:
         body = daemon.status()
         now = _coordinator(body)
@@ -151,6 +152,11 @@ def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
         move = body["last_move"]
         if move and move != initial["last_move"] and move["to"] == before and move["from"]:
             return move["from"]
+        if now is None or body["term"] == initial["term"] or not body["coordinator_ready"]:
+            reelected_s = time.monotonic()
+        elif time.monotonic() - reelected_s >= SETTLED_S:  # a voter may know the term first
+            what = f"no other node could take over, and {now} was elected again"
+            fail(REFUSED_CODE, printable(what), "`quorumdog status` shows the state of the nodes")
         elapsed_s = time.monotonic() - started_s
         if elapsed_s >= SETTLED_S and (why := _failure(body, before)):
             fail(REFUSED_CODE, printable(why), "fix the cause, then try again")

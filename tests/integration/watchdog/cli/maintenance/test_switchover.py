@@ -116,6 +116,20 @@ def test_wait_reports_a_successor_that_stepped_down_between_two_polls(tmp_path: 
     assert "beta stepped down again: hook_failed" in found.stderr
 
 
+def test_wait_fails_when_the_same_node_is_elected_again(tmp_path: Path) -> None:
+    """The target became ineligible while the coordinator was stopping its services."""
+    with ScriptedDaemon(tmp_path / "s", after({"coordinator": "alpha", "term": 99})):
+        found = run(tmp_path / "s", "--to", "beta", "--wait")
+    assert found.exit_code == 1
+    assert "alpha was elected again" in found.stderr
+
+
+def test_wait_continues_when_a_new_term_precedes_its_coordinator(tmp_path: Path) -> None:
+    voted = {"coordinator": "alpha", "term": 99}
+    with ScriptedDaemon(tmp_path / "s", after(voted, voted | {"coordinator": "beta"})):
+        assert run(tmp_path / "s", "--to", "beta", "--wait").exit_code == 0
+
+
 def test_wait_fails_with_the_reason_when_the_handover_fails(tmp_path: Path) -> None:
     """PostgreSQL could not shut down cleanly, or no standby could take over."""
     why = "this node remains coordinator, but should hand over (operator): beta lacks WAL"
