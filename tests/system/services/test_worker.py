@@ -208,3 +208,14 @@ def test_no_stop_is_pending_after_a_demotion(bench: Bench) -> None:
     jobs = AgentJob("start"), AgentJob("promote", 1), AgentJob("demote", 1), AgentJob("monitor")
     assert bench.run(*jobs, where="promoted") == ["running", "promoted", "running", "running"]
     assert not bench.groups.owed()
+
+
+def test_a_demotion_fails_soon_after_the_service_has_died(bench: Bench, monkeypatch) -> None:
+    """The agent for Redis would wait for the dead server until its timeout."""
+    monkeypatch.setattr("watchdog.resources.services.worker.DEMOTE_RESTART_S", 0.1)
+    cases = f"start) {DAEMON};; demote) kill $(cat pid); sleep 20; touch returned;;"
+    put_script(bench.file, f"cd {bench.directory}\ncase $1 in {cases} esac\n")
+    jobs = AgentJob("start"), AgentJob("demote")
+    states = bench.run(*jobs, where="promoted", pid_file=str(bench.directory / "pid"))
+    assert states == ["running", "failed"]
+    assert not (bench.directory / "returned").exists()

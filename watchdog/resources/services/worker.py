@@ -30,6 +30,7 @@ SETTLE_MS: Final = 2_000
 """How long an agent may still report the old state, and how long processes may take to exit."""
 UNIT_SETTLE_MS: Final = 100_000
 """The longest wait for a unit after its job has finished. Its timeouts may be unlimited."""
+DEMOTE_RESTART_S: Final = 5.0
 PAUSE_MIN_S: Final = 0.005
 PAUSE_MAX_S: Final = 0.25
 
@@ -61,6 +62,7 @@ class ServiceWorker:
         self._readers = groups.readers(plan.name)
         self._units = units
         self._log = log
+        self._tasks = tasks
         self._call_cgroup = ""
         """The cgroup for the next agent call. Monitors use none: entering takes milliseconds."""
         self._is_stopping = False
@@ -88,6 +90,8 @@ class ServiceWorker:
             self.tracker.unwatch()
             if job.verb == "stop":
                 return await self._stop(job.epoch, pid, is_up=is_up)
+            if job.verb == "demote" and pid:
+                return await self._demote(job, pid)
             return await self._change_role(job)
         except OSError as error:
             return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
@@ -243,6 +247,29 @@ class ServiceWorker:
                     await self.tracker.find_main_process()
                 return result.state, f"monitor reports {result.state}: {result.text}"
         return "stopped", ""
+
+    async def _demote(self, job: AgentJob, pid: int) -> Outcome:
+        """Demote the service, and give up if it dies: the agent may wait for it until the timeout.
+
+        An agent that restarts the service has `DEMOTE_RESTART_S` to write a new pid file.
+        """
+
+        async def watch() -> None:
+            current = pid
+            while current:
+                await wait_for_exit(current)
+                await asyncio.sleep(DEMOTE_RESTART_S)
+                current = (await self.agent.processes()).pid
+            limit.reschedule(0)
+
+        watching = self._tasks.create_task(watch())
+        try:
+            async with asyncio.timeout(None) as limit:
+                return await self._change_role(job)
+        except TimeoutError:
+            return "failed", f"demote: its process {pid} has exited"
+        finally:
+            watching.cancel()
 
     async def _change_role(self, job: AgentJob) -> Outcome:
         """Start, promote or demote the service, and wait until the monitor confirms it."""
