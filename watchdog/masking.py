@@ -18,10 +18,11 @@ is_secret: Final = re.compile(
 ).search
 """Matches the name of a parameter, variable or option whose value must be masked."""
 
-_QUOTED: Final = r"""'(?:[^'\\\n]|\\.)*+'?|"(?:[^"\\\n]|\\.)*+"?"""
+# Atomic groups, because `(...)*+` matches too much before Python 3.11.5, as in Debian 12.
+_QUOTED: Final = r"""'(?>(?:[^'\\\n]|\\.)*)'?|"(?>(?:[^"\\\n]|\\.)*)"?"""
 _END: Final = r"""[,;&][\w.-]{1,40}=|,r[ow]\b|['")\]},;]{1,4}(?:\s|$)"""
 """What ends an unquoted value, besides white space: the next setting, or closing punctuation."""
-_VALUE: Final = re.compile(rf"(?:{_QUOTED})?(?:(?!{_END})(?:\\.|\S))*+")
+_VALUE: Final = re.compile(rf"(?:{_QUOTED})?(?>(?:(?!{_END})(?:\\.|\S))*)")
 _NAMED: Final = re.compile(
     r"""(?<![\w./-])(?:
         (?P<assigned>[\w.-]++)[ \t]*+=>?[ \t]*+
