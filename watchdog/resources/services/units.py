@@ -28,6 +28,7 @@ TRIGGERS: Final = (".socket", ".timer", ".path")
 ENABLED: Final = ("enabled", "enabled-runtime")
 HEADER: Final = "# quorumdog starts and stops {unit}, as the service {name}.\n"
 _HEADER: Final = re.compile(HEADER.format(unit=r"(\S+)", name=r"(\S+)"))
+_TREE: Final = re.compile(rf"{PREFIX}[\w-]+/")
 GUARD: Final = """\
 # To start it by hand: touch {manual}
 # If it is no longer a service of quorumdog, delete this file and run `systemctl daemon-reload`.
@@ -64,7 +65,7 @@ class UnitDropIns:
             self._groups.allow_start(service.name)
         idle_triggers = await self._install(unit, service)
         # systemd forgets how a unit has stopped, unless an active unit refers to it.
-        loaded = " ".join(sorted({unit, *self._bound}))
+        loaded = " ".join(sorted({unit, *self._bound, *self.managed} - {""}))
         self._write("system.slice", f"[Unit]\nBefore={loaded}\n", is_persistent=False)
         await _systemctl("daemon-reload")
         self._bound[unit] = service
@@ -76,8 +77,18 @@ class UnitDropIns:
         return self._remove_if(lambda owner: owner == name)
 
     async def prune(self, names: Collection[str]) -> None:
-        """Remove the drop-ins that earlier runs have left for services other than `names`."""
-        if self._remove_if(lambda owner: owner not in {"", *names}):
+        """Remove the drop-ins that earlier runs have left for services other than `names`.
+
+        Update the cgroups' name in the others. A unit that an agent starts is bound only after that
+        start, which an outdated name would forbid.
+        """
+        is_changed = self._remove_if(lambda owner: owner not in {"", *names})
+        with contextlib.suppress(OSError):
+            for path in self._installed():
+                text = _TREE.sub(f"{self._groups.name}/", path.read_text())
+                is_changed |= text != path.read_text()
+                _replace(path, text)
+        if is_changed:
             await self.reload()
 
     async def reload(self) -> None:
