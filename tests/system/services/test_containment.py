@@ -156,6 +156,19 @@ def test_a_supervisor_that_quorumdog_did_not_start_is_reported_and_spared(bench:
         assert (bench.groups.owed(), sh.poll()) == (["app"], None)
 
 
+def test_a_container_keeps_its_cgroup_and_needs_the_stop(bench: Bench) -> None:
+    """A move would lift its limits. The agent's descendants are still killed with the lease."""
+    inside = "read -r pid _ < /proc/self/stat; echo $pid > new; mv new pids; exec sleep 600"
+    put_script(bench.directory / "inside", inside)
+    runtime = f"(echo 0 > {bench.elsewhere()}; exec unshare --pid --fork ./inside) > /dev/null 2>&1"
+    bench.agent(start=f"{runtime} & until [ -e pids ]; do sleep 0.01; done")
+    assert bench.run(START) == ["running"]
+    assert [cgroup_of(pid).rpartition("/")[2] for pid in survivors(bench)] == ["elsewhere"]
+    assert bench.groups.owed() == ["app"]
+    expire(bench)
+    assert not survivors(bench)
+
+
 def test_a_stray_probe_ignores_a_broken_monitor_and_a_service_under_test(bench: Bench) -> None:
     bench.agent(start=DAEMON, absent=1)
     assert bench.run(STRAY_PROBE) == ["stopped"]

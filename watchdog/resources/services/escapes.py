@@ -134,6 +134,14 @@ def is_alive(pid: int) -> bool:
     return stat is not None and (stat.threads > 1 or not stat.flags & procfs.PF_EXITING)
 
 
+def is_in_container(pid: int) -> bool:
+    """Return True if a process is in another pid namespace than this one."""
+    try:
+        return not Path(f"/proc/{pid}/ns/pid").samefile("/proc/self/ns/pid")
+    except OSError:
+        return False
+
+
 def _own_ancestry() -> Iterator[int]:
     """Yield this process and its ancestors, which adopt orphans but do not restart them."""
     yield from (0, 1)

@@ -19,7 +19,13 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import pid_files
 from watchdog.resources.agents.agent import Agent
-from watchdog.resources.services.escapes import EscapeFinder, is_alive, is_inside, move_tree
+from watchdog.resources.services.escapes import (
+    EscapeFinder,
+    is_alive,
+    is_in_container,
+    is_inside,
+    move_tree,
+)
 from watchdog.resources.services.units import UnitDropIns, is_main_process
 
 
@@ -151,7 +157,10 @@ class ProcessTracker:
 
     def _recapture(self, cgroup: str) -> int:
         """Move escaped processes into `cgroup`; return one that could not be moved, or 0."""
-        for pid in self._finder.escaped():
+        escaped = self._finder.escaped()
+        if container := next(filter(is_in_container, escaped), 0):
+            return container  # its cgroup enforces its limits, and restricts its devices
+        for pid in escaped:
             try:
                 move_tree(pid, cgroup)
             except OSError:
