@@ -9,7 +9,7 @@ import pytest
 
 from harness.processes import put_script
 from tests.system.services.test_worker import DAEMON, START, Bench, bench
-from watchdog.resources.services.outside_watch import is_upgrading
+from watchdog.resources.services.outside_watch import is_script_running, is_upgrading
 from watchdog.resources.services.rules.state import AgentJob
 from watchdog.resources.services.tracker import wait_for_exit
 
@@ -56,3 +56,13 @@ def test_the_lock_of_a_package_manager_is_seen_from_another_process(tmp_path) ->
         assert not is_upgrading([str(path), "/missing"])
         fcntl.lockf(file, fcntl.LOCK_EX)
         assert subprocess.check_output([sys.executable, "-c", code]) == b"True\n"
+
+
+def test_a_subshell_that_a_start_has_left_is_not_a_restart(tmp_path) -> None:
+    """It has the command line of the script for as long as the service runs."""
+    script = tmp_path / "agent"
+    put_script(script, "exec 3<&0; (echo; read -r _ <&3; :) &")
+    with subprocess.Popen([script, "start"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as sh:
+        sh.stdout.readline()
+        sh.wait()
+        assert not is_script_running(str(script))

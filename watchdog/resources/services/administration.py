@@ -34,6 +34,9 @@ class AdministrationTracker:
                 needs.update(other.plan.after if other.plan.name in needs else ())
             watch.dependencies = [self._workers[x].outside for x in needs if x in running]
             service.outside = watch.waiting if name in running else ""
+            service.wants_start = watch.wants_start and name in running
+            if service.wants_start:
+                watch.start_blocker = self._planner.in_place_blocker(service)
 
     async def is_restarting(self, within_ms: int) -> bool:
         """Return True if a service is being restarted outside quorumdog, or was `within_ms` ago."""

@@ -34,6 +34,8 @@ POLL_S: Final = (0.02, 0.5)
 AFTERMATH_MS: Final = 2_000
 """How long after a restart it can still explain the failure of a dependent service."""
 UNDECIDED: Final = (OutsideEvidence.NONE, OutsideEvidence.DEPENDENCY)
+PF_FORKNOEXEC: Final = 0x40
+"""The /proc/PID/stat flag of a subshell. One that a start leaves has the script's command line."""
 _FLOCK: Final = struct.Struct("hhqqi4x")
 
 
@@ -46,6 +48,9 @@ class OutsideWatch:
         self.ended_ms: int | None = None
         """When the last restart ended."""
         self.is_paused = False
+        self.wants_start = False
+        """The service is to be started in place, once `start_blocker` is empty."""
+        self.start_blocker = ""
         self.dependencies: Sequence[OutsideWatch] = ()
         self._agent = agent
         self._log = log
@@ -63,6 +68,7 @@ class OutsideWatch:
         return bool(self.waiting) or has_ended
 
     def finish(self) -> None:
+        self.wants_start = False
         if self.waiting:
             self.waiting, self.ended_ms = "", clock.now_ms()
 
@@ -86,7 +92,8 @@ class OutsideWatch:
     async def explanation(self) -> OutsideEvidence:
         """Return why the service may be down without having failed."""
         own = await self.evidence()
-        if own is not OutsideEvidence.NONE:
+        # systemd stops a unit together with one that it requires, but does not start it again.
+        if own not in (OutsideEvidence.NONE, OutsideEvidence.STOPPED):
             return own
         for other in self.dependencies:
             if other.is_recent(AFTERMATH_MS) or await other.evidence() is not OutsideEvidence.NONE:
@@ -106,12 +113,16 @@ class OutsideWatch:
             step = wait.decide(
                 evidence, clock.now_ms(), is_upgrading=is_upgrading(), is_paused=self.is_paused
             )
-            if step is not OutsideStep.WAIT:
+            if not self.wants_start:
+                self.start_blocker = wait.text  # until the planner has answered
+            self.wants_start = step is OutsideStep.START
+            text = self.start_blocker if self.wants_start else wait.text
+            if step is not OutsideStep.WAIT and not (self.wants_start and text):
                 self.waiting = self.waiting or "it was restarted outside quorumdog"
                 return step, wait.text
-            if self.waiting != wait.text:
-                self.waiting = wait.text
-                self._log.info("service_restarting", service=plan.name, why=wait.text)
+            if self.waiting != text:
+                self.waiting = text
+                self._log.info("service_restarting", service=plan.name, why=text)
             await asyncio.sleep(pause_s)
             pause_s = min(1.5 * pause_s, longest_s)
             evidence = await self.explanation()
@@ -138,6 +149,9 @@ def is_script_running(script: str) -> bool:
             continue
         # The path may be relative to the working directory of that process.
         path = os.path.realpath(Path(f"/proc/{pid}/cwd", os.fsdecode(words[-2])))
-        if path in paths and b"QUORUMDOG_SERVICE=" not in procfs.read_all(f"/proc/{pid}/environ"):
+        stat = procfs.stat(pid) if path in paths else None
+        if stat is None or stat.flags & PF_FORKNOEXEC:
+            continue
+        if b"QUORUMDOG_SERVICE=" not in procfs.read_all(f"/proc/{pid}/environ"):
             return True
     return False

@@ -122,7 +122,7 @@ class ServicePlanner:
         services = self.services.values()
         self._failures.update(self.services, self._wanted, self.election, self.now)
         self.promotion.update(services, self._wanted, self.election, self.now)
-        silent = [name for name, since in self._silent_ms.items() if self.now - since >= SILENT_MS]
+        silent = self._silent
         for service in services:
             may_start = self._is_coordinator and not self.is_disabled(service)
             reloading.review_adoption(service, self._needs(service), self.now, may_start=may_start)
@@ -256,7 +256,27 @@ class ServicePlanner:
                 names.update(other.plan.after)
         return any(self.commands.stop_of(name) for name in names)
 
+    def in_place_blocker(self, service: ServiceState) -> str:
+        """Return what a service that `wants_start` must wait for; "" if it may start.
+
+        It may have been started on another node while it was down, so the usual probes apply.
+        """
+        for other in self._needs(service):
+            is_down = not other.is_complete or other.is_in_doubt
+            if is_down and (service.is_exclusive or not other.is_exclusive):
+                return f"waiting until {other.plan.name} has started"
+        if not service.is_exclusive:
+            return ""
+        if not self._is_coordinator or not service.probe_request:
+            return "waiting until the other nodes have probed it"
+        return self._peer_blocker(service, self._silent)
+
     # --- internals
+
+    @property
+    def _silent(self) -> list[str]:
+        """The reachable nodes whose service runner is no longer waited for."""
+        return [name for name, since in self._silent_ms.items() if self.now - since >= SILENT_MS]
 
     @property
     def _wanted(self) -> list[ServiceState]:
@@ -294,10 +314,11 @@ class ServicePlanner:
         """
         if not service.is_exclusive:
             return
+        is_down = service.status in ("failed", "stopping") or service.wants_start
         if not self._is_coordinator:
             service.probe_request = self._coordinator_row(service).question
         elif (
-            (service.epoch and service.status not in ("failed", "stopping"))
+            (service.epoch and not is_down)
             or service.is_unmanaged
             or self.now < service.retry_ms
             or self.is_disabled(service)
@@ -398,6 +419,16 @@ class ServicePlanner:
         name = service.plan.name
         if not service.plan.before_vip and not self.election.has_vips:
             return "waiting for the VIPs and the escalation hook"
+        if why := self._peer_blocker(service, silent):
+            return why
+        if (choice := self.promotion.choices.get(name)) and choice.undecided:
+            return choice.undecided
+        is_confirmed = service.confirmed_probe == service.probe_request
+        return "" if is_confirmed else f"waiting for the monitor of {name}"
+
+    def _peer_blocker(self, service: ServiceState, silent: Sequence[str]) -> str:
+        """Return why the service may still be active on a peer; "" if all have answered."""
+        name = service.plan.name
         for peer in self.election.peers:
             if peer.name in self._silent_ms and peer.name not in silent:
                 return f"waiting for the service runner of {peer.name}"
@@ -410,10 +441,7 @@ class ServicePlanner:
                 return f"{name} is not started, because it could not be stopped on {peer.name}"
             if row and row.answer != service.probe_request:
                 return f"waiting until {peer.name} confirms that {name} is not active there"
-        if (choice := self.promotion.choices.get(name)) and choice.undecided:
-            return choice.undecided
-        is_confirmed = service.confirmed_probe == service.probe_request
-        return "" if is_confirmed else f"waiting for the monitor of {name}"
+        return ""
 
     def _must_probe(self, service: ServiceState) -> bool:
         return service.probe_request not in ("", service.confirmed_probe) and not service.is_active

@@ -70,6 +70,8 @@ class ServiceState:
         self.must_restart = False
         self.outside = ""
         """What is awaited during a restart outside quorumdog; "" if there is none."""
+        self.wants_start = False
+        """That restart has left the service down, so its current job is about to start it."""
         self.is_outgoing = False
         """A reload has removed or replaced `plan`, so the service must stop and not start again."""
         self.may_adopt = False
