@@ -134,9 +134,15 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
             "write {node} in an argument, or use `fence_params` with a table for each node",
         )
     has_fencing = config.cluster.fence is not None or bool(config.cluster.watchdog_device)
+    owners: dict[str, str] = {}
     for name, service in () if _is_witness(config, node) else config.service.items():
         plan, path = service_plan(name, service), ("service", name, "agent")
-        unit = unit_of(plan) if plan.where != "everywhere" else ""
+        unit = unit_of(plan)
+        if unit and (owner := owners.setdefault(unit, name)) != name:
+            what = f"[service.{owner}] and [service.{name}] both manage {unit}"
+            why = "stopping one stops the other, and each treats the other's instance as a stray"
+            yield OptionProblem(path, what, why, "remove one of the tables, or correct its unit")
+        unit = unit if plan.where != "everywhere" else ""
         if unit and _unit_properties(unit).get("UnitFileState") == "enabled":
             why = "systemd starts it at each boot, also while it runs on another node"
             yield OptionProblem(path, f"{unit} is enabled", why, f"systemctl disable {unit}")

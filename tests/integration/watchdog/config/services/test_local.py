@@ -108,3 +108,20 @@ def test_no_fencing_warning_where_fencing_is_unnecessary_or_configured(
     """A warning that cannot be resolved is soon ignored."""
     text = GOOD.replace("[nodes]", f"{cluster}\n[nodes]") + f"[service.app]\n{service}"
     assert not list(service_warnings(loaded(tmp_path, text).config, "alpha"))
+
+
+@pytest.mark.parametrize(
+    ("second", "count"),
+    [
+        ('agent = "systemd:shop"', 1),
+        ('agent = "/usr/local/bin/shop"\nunit = "shop.service"', 1),
+        ('agent = "systemd:shop@2.service"', 0),
+    ],
+    ids=["agent", "unit", "other"],
+)
+def test_two_services_with_the_same_unit_are_a_warning(second, count, tmp_path) -> None:
+    """A copied table would otherwise stop the running service as a stray."""
+    text = f'{GOOD}[service.app]\nagent = "systemd:shop.service"\n[service.copy]\n{second}'
+    warnings = service_warnings(loaded(tmp_path, text).config, "alpha")
+    expected = "[service.app] and [service.copy] both manage shop.service"
+    assert [one.what for one in warnings] == [expected] * count
