@@ -124,6 +124,8 @@ async def _test(agent: FenceAgent, name: str, *, is_local: bool, is_alive: bool)
         text = f"the device cannot be queried: {result.text}"
         if is_local and not agent.needs_unfencing:
             text += "; a node never fences itself, so test this from another one"
+        elif not agent.needs_unfencing:  # agents rarely distinguish a rejected login from no answer
+            text += "; check the address and the credentials in `fence_params`"
         return FenceTestResult(name, False, "unknown", text)
     if "status" not in agent.actions:
         return FenceTestResult(name, True, "unknown", "the device answers; it reports no status")

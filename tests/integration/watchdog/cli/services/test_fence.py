@@ -43,6 +43,7 @@ def test_the_devices_are_queried_and_only_a_fence_switches_one_off(tmp_path):
         )
         assert (found.exit_code, "cannot be queried" in found.output) == (1, True), found.output
         assert "sesame" not in found.output
+        assert "check the address and the credentials in `fence_params`" in found.output
 
 
 def test_an_action_in_the_arguments_is_not_passed_to_a_test(tmp_path):
