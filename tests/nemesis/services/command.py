@@ -84,7 +84,7 @@ def _install(folder: Path, stage: Path | None, commit: str) -> Path:
 def _results(
     options: argparse.Namespace, stage: Path, steps: Sequence[FaultStep]
 ) -> Iterator[FaultResult]:
-    """Run all steps, also after a violation. A cluster that has not recovered is replaced."""
+    """Run all steps, also after a violation. A damaged cluster is replaced."""
     left = list(steps)
     while left:
         with ExitStack() as cleanup:

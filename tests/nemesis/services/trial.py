@@ -49,6 +49,7 @@ class FaultTrials:
         self._lost: set[int] = set()
         self._sizes = dict.fromkeys(cluster.log_sizes(), 0)
         self.leader = ""
+        """The promoted node; "" if the cluster is unfit for further faults."""
 
     def start(self) -> FaultResult:
         """Judge the first start of the cluster."""
@@ -82,7 +83,8 @@ class FaultTrials:
                 if machine.systemd and not result.after:
                     result.log += f"\n--- status on {machine.name}\n"
                     result.log += machine.quorumdog("status").stdout
-        self._sizes, self.leader = cluster.log_sizes(), result.after
+        self._sizes = cluster.log_sizes()
+        self.leader = "" if Finding.DIVERGED in result.findings else result.after
         if result.after:
             cluster.reset_fail_counts(result.after)
         return result
