@@ -219,3 +219,59 @@ def test_a_demotion_fails_soon_after_the_service_has_died(bench: Bench, monkeypa
     states = bench.run(*jobs, where="promoted", pid_file=str(bench.directory / "pid"))
     assert states == ["running", "failed"]
     assert not (bench.directory / "returned").exists()
+
+
+def promotable(bench: Bench) -> dict[str, str]:
+    """Write an agent whose server has a supervisor. Return the options of the service."""
+    monitor = "[ -s pid ] && kill -0 $(cat pid) || exit 7"
+    cases = f"start) {DAEMON}; {DAEMON};; stop) rm -f pid;; monitor) {monitor};;"
+    put_script(bench.file, f"cd {bench.directory}\ncase $1 in {cases} esac\n")
+    return {"where": "promoted", "pid_file": str(bench.directory / "pid")}
+
+
+def respawn(bench: Bench, *, is_ready: bool = True) -> None:
+    """Kill the server, and let the pid file name the other process, or nothing yet."""
+    file = bench.directory / "pid"
+    old = int(file.read_text())
+    (new,) = set(service_groups.members(bench.groups.kept("app"))) - {old}
+    file.write_text(f"{new}\n" if is_ready else "")
+    os.kill(old, 9)
+
+
+@pytest.mark.parametrize(
+    ("server", "expected"), [("same", "running"), ("new", "failed"), ("recovering", "failed")]
+)
+def test_a_new_runner_notices_that_a_promotable_server_has_restarted(
+    bench: Bench, server: str, expected: str
+) -> None:
+    """Crash recovery may have discarded writes that its replicas have."""
+    options = promotable(bench)
+
+    async def work() -> list[str]:
+        states = []
+        async with asyncio.TaskGroup() as tasks, asyncio.timeout(60):
+            for verbs in (["start"], ["monitor"], ["monitor", "stop", "start"], ["monitor"]):
+                worker = bench.worker(tasks, print, **options)
+                for verb in verbs:
+                    state, _ = await worker.execute(AgentJob(verb), is_up=False)
+                    states.append(state)
+                worker.tracker.unwatch()
+                if verbs == ["start"] and server != "same":
+                    respawn(bench, is_ready=server == "new")
+        return states
+
+    assert asyncio.run(work()) == ["running", expected, expected, "stopped", "running", "running"]
+
+
+def test_a_promotable_server_that_is_replaced_at_once_has_failed(bench: Bench) -> None:
+    options = promotable(bench)
+
+    async def work() -> None:
+        died = asyncio.Event()
+        async with asyncio.TaskGroup() as tasks, asyncio.timeout(10):
+            worker = bench.worker(tasks, lambda _: died.set(), **options)
+            await worker.execute(AgentJob("start"), is_up=False)
+            respawn(bench)
+            await died.wait()
+
+    asyncio.run(work())

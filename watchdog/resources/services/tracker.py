@@ -30,13 +30,17 @@ from watchdog.resources.services.units import UnitDropIns, is_main_process
 
 
 class ProcessTracker:
-    """Keeps a service's processes killable. Calls `died` with a reason when the main one exits."""
+    """Keeps a service's processes killable. Calls `died` with a reason when the main one exits.
+
+    `directory` outlasts this process, but not a reboot.
+    """
 
     def __init__(
         self,
         agent: Agent,
         groups: ServiceGroups,
         units: UnitDropIns,
+        directory: str,
         log: LogWriter,
         tasks: asyncio.TaskGroup,
         died: Callable[[str], None],
@@ -53,6 +57,8 @@ class ProcessTracker:
         mark = units.mark(self._plan.name) if agent.unit else ""
         self._finder = EscapeFinder(self._plan.name, groups, mark)
         self._logged = ""
+        self._pid_record = Path(directory, f"main-{self._plan.name}")
+        """The main process of a promotable service, from its start until its stop."""
         self._tasks = tasks
         self._on_died = died
         self._start_cgroup = ""
@@ -70,6 +76,7 @@ class ProcessTracker:
         """Record that a start in `start_cgroup`, or with "" a change of role, is about to run."""
         self._finder.on_action()
         if start_cgroup:
+            self._forget_pid()
             self._start_cgroup, self._began_ticks = start_cgroup, now_ms * TICKS // 1000
 
     async def on_role_reached(self, *, is_demoted: bool) -> None:
@@ -88,6 +95,31 @@ class ProcessTracker:
         self._finder.forget_suspects()
         self._start_cgroup = self.uncontained = ""
         self._last_pid = 0
+        self._forget_pid()
+
+    def has_restarted(self) -> bool:
+        """Return True if a promotable service has processes, but not the main one of its start.
+
+        A supervisor may have restarted it while no runner was watching. It then has only the data
+        that it had saved, and lacks the settings that the agent makes after a start.
+        """
+        try:
+            recorded = int(self._pid_record.read_text())
+        except (OSError, ValueError):
+            return False
+        is_same = recorded == self.pid if self.pid else is_alive(recorded)
+        return not is_same and self.has_processes()
+
+    def _record_pid(self) -> None:
+        if self._plan.where == "promoted" and not self._pid_record.exists():
+            with contextlib.suppress(OSError):
+                self._pid_record.parent.mkdir(parents=True, exist_ok=True)
+                self._pid_record.write_text(f"{self.pid}\n")
+
+    def _forget_pid(self) -> None:
+        if self._plan.where == "promoted":
+            with contextlib.suppress(OSError):
+                self._pid_record.unlink()
 
     def has_emptied(self) -> bool:
         """Return True, once, when a service with no known main pid has lost its last process."""
@@ -191,6 +223,7 @@ class ProcessTracker:
         if watches:
             self._last_pid = pid
             self.pid, self._watching = pid, self._tasks.create_task(self._watch(pid))
+            self._record_pid()
 
     async def _confine(self, pid: int, unit_cgroup: str) -> None:
         # A pid file may be stale or wrong: accept only a process created after the start began.
@@ -213,9 +246,8 @@ class ProcessTracker:
 
         If the pid file names a new process, as after an nginx upgrade, watch that one instead.
         """
-        # The worker asks systemd about a unit, unless the service is promotable.
-        is_adoptable = self._agent.unit and self._plan.where != "promoted"
-        follows = self._plan.pid_file and not is_adoptable
+        # The worker asks systemd about a unit. A promotable service may have lost data.
+        follows = self._plan.pid_file and not self._agent.unit and self._plan.where != "promoted"
         while True:
             await wait_for_exit(pid)
             new_pid, cgroup = await self._agent.processes() if follows else (0, "")

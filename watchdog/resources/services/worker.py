@@ -51,7 +51,9 @@ class ServiceWorker:
         died: Callable[[str], None],
     ) -> None:
         self.agent = Agent(plan, context, self._run)
-        self.tracker = ProcessTracker(self.agent, groups, units, log, tasks, died)
+        self.tracker = ProcessTracker(
+            self.agent, groups, units, context.directory, log, tasks, died
+        )
         self.outside = OutsideWatch(self.agent, log)
         self.failed_unit: UnitStatus | None = None
         """The status of the unit that has just died, until its log has been read."""
@@ -168,6 +170,8 @@ class ServiceWorker:
         is_first = monitor is None and result.ok and self._plan.where == "promoted"
         if is_first and self.pid and not self.tracker.has_processes():
             return "failed", "it was started outside of quorumdog"
+        if monitor is None and self._plan.where == "promoted" and self.tracker.has_restarted():
+            return "failed", "its main process has exited since the start"
         why = f"monitor reports {result.state}: {result.text}"
         if result.ok:
             self.outside.confirm(self.pid)
