@@ -41,7 +41,7 @@ class OwnDeparture:
         """The service manager will start this daemon again as soon as it has exited."""
         self._until_ns = self._report_ns = 0
 
-    def begin(self, now: Instant) -> None:
+    def start_waiting(self, now: Instant) -> None:
         """Start to wait if the node that this one supports may be running workloads."""
         ctx, promise = self._ctx, self._ctx.voter.promise
         hello = None if promise is None else self._hello_of(promise.tenure)

@@ -447,7 +447,7 @@ class OperatorHandler:
         parts.candidacy.abandon(now)
         leadership = parts.active
         if leadership is None:
-            parts.departure.begin(now)
+            parts.departure.start_waiting(now)
             return
         best = None if parts.resources.is_promoting(leadership) else parts.roster.best(now)
         if best is None or parts.handover.objection_to(best, leadership, now):
