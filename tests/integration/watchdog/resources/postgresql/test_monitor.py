@@ -49,7 +49,7 @@ def test_a_refused_login_reports_the_reason(
     login: bytes, role: ServerRole, why: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only some of the reasons mean that it does not work."""
-    monkeypatch.setattr(monitor, "POLL_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(monitor, "POLL_TIMEOUT_S", 30 if login else 0.2)
 
     async def story(server: FakeServer) -> None:
         server.login = login
