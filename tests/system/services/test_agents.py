@@ -245,6 +245,15 @@ def test_redis_is_promoted_at_the_vip_and_the_other_one_follows() -> None:
         first, second = ready(lab)
         write_and_read("a", second)
         wait_complete(lab, first, second)
+        # The agent's monitor does not notice a broken link.
+        ask(lab, second, "redis-cli", "config", "set", "masterauth", "x", "masteruser", "nobody")
+        ask(lab, second, "redis-cli", "client", "kill", "type", "master")
+        lab.wait(lambda: lab.view(first)["list"][0]["nodes"][second]["syncing"])
+        refused = quorumdog(lab.cluster, first, "switchover", "--to", second)
+        assert refused.returncode
+        assert "syncing" in refused.stdout + refused.stderr
+        ask(lab, second, "redis-cli", "config", "set", "masterauth", "", "masteruser", "")
+        wait_complete(lab, first, second)
         lab.command(first, "switchover", "--wait")
         write_and_read("ab", first)
         facts = ask(lab, second, "redis-cli", "info", "server").split()

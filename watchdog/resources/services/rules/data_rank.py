@@ -158,7 +158,9 @@ class RankTracker:
             service.followed = ""
             if is_notifying:
                 service.job = None
-        elif self.rank.is_syncing and service.followed == leader and not is_notifying:
+        elif service.followed != leader or is_notifying:  # also after a lost replication link
+            self.rank = self.rank._replace(is_syncing=True)
+        elif self.rank.is_syncing:
             self.rank = self.rank._replace(is_live=True, is_source=False, is_syncing=False)
             self._advance(source.rank.generation)
 
