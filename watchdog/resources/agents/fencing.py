@@ -38,6 +38,7 @@ class FenceAgent:
         self.targets: dict[str, FenceTarget] = {}
         """Empty unless `describe` has found a standard agent whose parameters are known."""
         self._context = context
+        self._is_described = False
 
     @property
     def actions(self) -> frozenset[str]:
@@ -57,13 +58,20 @@ class FenceAgent:
         plan, file = self.plan, self.plan.argv[0]
         # Every release has asked an agent with this path and with parameters for its metadata.
         is_packaged = file.startswith(FENCE_AGENTS) and any(plan.params.values())
-        if self.meta or not (is_packaged or await asyncio.to_thread(_is_standard_agent, file)):
+        if self._is_described:
+            return ""
+        content = await asyncio.to_thread(_content_of, file)
+        is_standard = fence_metadata.is_standard_agent(content)
+        if not (is_packaged or is_standard):
             return ""
         call = AgentCall((file, "-o", "metadata"), ENVIRONMENT, META_DATA_MS, b"action=metadata\n")
         exited = await running.run(call)
-        self.meta = fence_metadata.read(exited.output)
-        if self.meta:
+        if meta := fence_metadata.read(exited.output):
+            self.meta = fence_metadata.with_node_name(meta, content)
             self.targets = fence_targets.resolve(plan, self.meta, self._context.addresses)
+            self._is_described = True
+        elif content and not is_standard:
+            self._is_described = True  # only its path is that of a packaged agent
         elif exited.error or exited.code < 0:
             return f"the fence agent did not print its metadata: {describe_exit(exited, ())}"
         return ""
@@ -88,6 +96,17 @@ class FenceAgent:
         assert self.can_poll, "the agent has no harmless action"
         return await self._act("status" if "status" in self.actions else "monitor", node)
 
+    async def disk_without_key(self, node: str) -> str:
+        """Return one of several `devices` on which `node` is not known to be registered, or "".
+
+        fence_scsi and fence_mpath report a node as on if any one of the disks has its key.
+        """
+        disks = self.targets[node].params.get("devices", "").replace(",", " ").split()
+        for disk in disks if disks[1:] and "status" in self.actions else ():
+            if (await self._act("status", node, devices=disk)).state != "running":
+                return disk
+        return ""
+
     async def unfence(self) -> AgentResult:
         """Give this node access to the shared storage."""
         assert self.needs_unfencing, "`on` would power a machine on"
@@ -99,10 +118,13 @@ class FenceAgent:
         return await fence(self.plan, node, self._context, params)
 
     async def _act(
-        self, action: Literal["validate-all", "status", "monitor", "on"], node: str
+        self,
+        action: Literal["validate-all", "status", "monitor", "on"],
+        node: str,
+        **overrides: str,
     ) -> AgentResult:
         # With arguments, an agent would ignore the action on its standard input, and reboot.
-        params = {"nodename": node, **self.targets[node].params, "action": action}
+        params = {"nodename": node, **self.targets[node].params, **overrides, "action": action}
         return await _run(self.plan, self.plan.argv[:1], params, node, self._context)
 
 
@@ -146,12 +168,12 @@ def _reason(output: str) -> str:
     return re.sub(r"(?m)^.*(Please use '-h' for usage|ERROR: validate-all failed)$", "", output)
 
 
-def _is_standard_agent(file: str) -> bool:
+def _content_of(file: str) -> bytes:
     try:
         with Path(file).open("rb") as opened:
-            return fence_metadata.is_standard_agent(opened.read(CONTENT_MAX))
+            return opened.read(CONTENT_MAX)
     except OSError:
-        return False
+        return b""
 
 
 def is_password(name: str) -> bool:

@@ -147,6 +147,13 @@ class FenceDevice:
             is_registered = (await agent.poll(self._node.name)).state == "running"
             if is_registered and not self._unfence_failure:
                 return
+        if disk := await agent.disk_without_key(job.node):
+            if self._job is job:
+                self._unfence_failure = (
+                    f"{self._node.name} is not unfenced, because {job.node} has no key on {disk} "
+                    f"and would be locked out; run `quorumdog switchover`"
+                )
+            return
         election = self._election
         if self._fencing.is_idle and election.is_quorum([x.name for x in election.peers]):
             await self._unfence(job, agent)

@@ -42,6 +42,7 @@ class Fencing:
         has_database: bool,
     ) -> None:
         self._ban_ms = BAN_WITH_DATABASE_MS if has_database else BAN_MS
+        self._has_database = has_database
         self.holders = dict(holders) if is_enabled else {}
         self.stored = 0
         self.target: tuple[str, int] | None = None
@@ -150,7 +151,7 @@ class Fencing:
             self.banned = ""
         if self.target not in unreleased:
             self.target = None
-        if election.epoch and (has_started or election.has_vips):
+        if election.epoch and (has_started or (self._has_database and election.has_vips)):
             self._unfenced = election.epoch
         if self.unfencing != (self._me, election.epoch) or has_active:
             self.unfencing = None

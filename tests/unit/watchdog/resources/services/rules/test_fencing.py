@@ -239,3 +239,16 @@ def test_a_coordinator_that_cannot_unfence_itself_steps_down() -> None:
     cluster.elect("b")
     cluster.settle()
     assert cluster.nodes["a"].ineligible == ("fence_failed", "a could not be unfenced: no disk")
+
+
+def test_a_coordinator_that_gets_its_first_service_by_a_reload_unfences_itself() -> None:
+    """Its VIPs are up already, which does not show that it was ever unfenced."""
+    cluster = Cluster(service("data"), has_fence=True)
+    fencing = cluster.nodes["a"].fencing
+    fencing.needs_unfencing = True
+    assert (cluster.settle(), fencing.unfencing) == ([], ("a@::1", 1))
+    fencing.unfenced("", cluster.now)
+    assert cluster.settle() == ["a start data"]
+    cluster.restart("a")
+    cluster.nodes["a"].fencing.needs_unfencing = True
+    assert (cluster.settle(), cluster.nodes["a"].fencing.unfencing) == ([], None)

@@ -1,0 +1,102 @@
+"""The calls of the fence agent on a standby, with a shell script as the agent."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from harness.processes import put_script
+from tests.integration.lifecheck_node import FakeLog
+from watchdog.plan.model import MemberPlan
+from watchdog.plan.services import FencePlan
+from watchdog.quorum import Weights
+from watchdog.resources.agents import fencing as agents
+from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.services.fence_device import FenceDevice
+from watchdog.resources.services.rules.fencing import Fencing
+from watchdog.resources.services.rules.payload import ElectionState, RunnerPeer, StorageHolder
+from watchdog.timing import clock
+
+ADDRESSES = {"a": "::1", "b": "::2"}
+READ_INPUT = """
+cd "${0%/*}" || exit
+eval "$(cat)"
+"""
+BY_NAME = """
+case $action in
+metadata) echo '<resource-agent><actions><action name="off"/></actions></resource-agent>' ;;
+off) echo "TARGET" > fenced ;;
+esac
+"""
+RESERVATIONS = """
+case $action in
+metadata) echo '<resource-agent><parameters><parameter name="key"/><parameter name="devices"/>
+    </parameters><actions><action name="on" automatic="1"/><action name="status"/></actions>
+    </resource-agent>' ;;
+on) for disk in $(echo $devices | tr , ' '); do touch $disk.$key; done ;;
+status) for disk in $(echo $devices | tr , ' '); do [ -e $disk.$key ] && exit 0; done; exit 2 ;;
+esac
+"""
+
+
+class Standby:
+    """Node b, which follows the coordinator a."""
+
+    def __init__(self, agent, params):
+        members = [MemberPlan(name, at, 1, 1, 1, False) for name, at in ADDRESSES.items()]
+        node = SimpleNamespace(
+            name="b",
+            fence=FencePlan((str(agent),), params=params),
+            file_members=members,
+            fence_delay_ms=0,
+            fence_poll_ms=1000,
+        )
+        holders = {"a@::1": StorageHolder(1)}
+        self.fencing = Fencing("b@::2", holders, (), is_enabled=True, has_database=False)
+        self.fencing.is_idle = True
+        context = AgentContext("b", ADDRESSES, "")
+        self.device = FenceDevice(node, context, self.fencing, FakeLog())
+        self.now = clock.now_ms()
+
+    def run_jobs(self):
+        voters, peers = Weights(dict.fromkeys(ADDRESSES, 1)), (RunnerPeer("a", None),)
+        election = ElectionState(0, "a", peers, voters, "b")
+        for _ in range(3):
+            self.now += 3_600_000
+            if job := self.device.next_job(election, self.now):
+                asyncio.run(self.device.run(job))
+
+
+@pytest.mark.parametrize("target", ["$nodename", "$QUORUMDOG_FENCE_NODE"])
+def test_an_own_agent_need_not_declare_that_it_selects_the_node_by_name(target, tmp_path):
+    put_script(tmp_path / "agent", READ_INPUT + BY_NAME.replace("TARGET", target))
+    standby = Standby(tmp_path / "agent", {})
+    standby.fencing.target = ("a@::1", 1)
+    standby.run_jobs()
+    assert (standby.fencing.failure, standby.device.alarms) == ("", {})
+    assert (tmp_path / "fenced").read_text() == "a\n"
+
+
+def test_an_own_program_among_the_packaged_agents_fences_without_metadata(tmp_path, monkeypatch):
+    monkeypatch.setattr(agents, "FENCE_AGENTS", (str(tmp_path),))
+    put_script(tmp_path / "agent", READ_INPUT + '[ -n "$nodename" ] || kill -9 $$')
+    standby = Standby(tmp_path / "agent", {"": {"host": "x"}})
+    standby.fencing.target = ("a@::1", 1)
+    standby.run_jobs()
+    assert standby.fencing.holders["a@::1"].is_fenced
+    assert standby.device.alarms == {}
+
+
+def test_a_standby_does_not_reserve_an_added_disk_on_which_the_coordinator_has_no_key(tmp_path):
+    put_script(tmp_path / "agent", READ_INPUT + RESERVATIONS)
+    (tmp_path / "old.1").touch()
+    keys = {"a": "1", "b": "2"}
+    params = {name: {"devices": "old,new", "key": key} for name, key in keys.items()}
+    standby = Standby(tmp_path / "agent", params)
+    standby.run_jobs()
+    assert not (tmp_path / "new.2").exists()
+    assert "a has no key on new" in standby.device.alarms["FENCE_UNUSABLE"]
+    (tmp_path / "new.1").touch()
+    standby.run_jobs()
+    assert (tmp_path / "new.2").exists()
+    assert standby.device.alarms == {}
