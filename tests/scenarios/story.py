@@ -130,6 +130,10 @@ class Story:
         for machine in self.world.machines.values():
             machine.plan = replace(machine.plan, has_workloads=True)
 
+    def do_records(self, name: str, content: str) -> None:
+        """`records b holder`, `records b clear`: whether its fencing records list another node."""
+        self.machine(name).post(ev.ServicesReported(has_other_holder=content == "holder"))
+
     def do_edit(self, name: str, *members: str) -> None:
         """`edit a a b c d`: change the members in the file of one machine, for its next start."""
         known = {m.name: m for m in self._members}

@@ -117,6 +117,11 @@ class ResourceManagers:
         """False while a managed service is down or restarting, when its checks are ignored."""
         return not self._ctx.settings.has_services or self._services.is_steady
 
+    @property
+    def has_other_holder(self) -> bool:
+        """True while the stored fencing records show that another node may run workloads."""
+        return self._services.has_other_holder
+
     def has_records(self, hello: Hello | None) -> bool:
         """Return True if a peer has our records of the primary and of where services may run."""
         return all(

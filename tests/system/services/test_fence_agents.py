@@ -1,11 +1,13 @@
 """The real fence_dummy and fence_scsi, on two nodes and a witness."""
 
+import signal
+
 import pytest
 
 from harness.fence_devices import SimulatedDisk
 from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import Managed, table
-from tests.system.services.test_agents import MEMBERS, machines, ready
+from tests.system.services.test_agents import MEMBERS, boot, machines, ready
 
 pytestmark = pytest.mark.root
 APP = table("app", "shared_storage = true")
@@ -83,3 +85,18 @@ def test_a_node_loses_its_reservation_key_and_gets_it_back_when_it_has_stopped(t
         reconfigure(lab, first, 'key = "3"', f'key = "{KEYS[second]}"')
         assert lab.serving(second) == first
         assert disk.registered() == {KEYS[first]}
+
+
+def test_a_node_that_stopped_cleanly_with_the_whole_cluster_is_not_fenced_if_it_starts_last():
+    with machines(APP, DUMMY.replace('"1m"', '"0s"')) as lab:
+        for name in MEMBERS:
+            (lab.shared / f"{name}.power").write_text("on")
+        first, second = ready(lab)
+        running = lab.cluster.cluster.running
+        for name in (second, "gamma", first):
+            running[name].signal(signal.SIGTERM)
+            lab.wait(lambda name=name: running[name].exit_code == 0)
+        for name in (second, "gamma"):
+            boot(lab, name)
+        assert lab.serving(first) == second
+        assert (lab.shared / f"{first}.power").read_text() == "on"

@@ -21,6 +21,8 @@ SPARE_NS: Final = PROMOTION_WAIT_NS + 2 * SECOND
 WAIT_MAX_NS: Final = 3600 * SECOND
 REPORT_GAP_NS: Final = 2 * SECOND
 """The interval at which a waiting voter asks its guardian for more time."""
+STORE_NS: Final = 5 * SECOND
+"""How long a voter waits until its fencing records show that the coordinator has stopped."""
 RESTART_NS: Final = 3 * SECOND
 """A lease that tolerates this much silence outlasts the restart of a daemon."""
 
@@ -56,11 +58,19 @@ class OwnDeparture:
             why="if the coordinator needs this vote, it stops its services and PostgreSQL first",
         )
 
-    def is_waiting(self, now: Instant) -> bool:
-        """Return True while the process must keep running. Call this in every step."""
+    def is_waiting(self, now: Instant, *, has_other_holder: bool) -> bool:
+        """Return True while the process must keep running. Call this in every step.
+
+        `has_other_holder` means that the stored fencing records show another node as running. A
+        coordinator whose clean stop is not stored would be fenced if it is the last to start.
+        """
         if self.awaited is None:
             return False
-        if why := self._why_over(self.awaited, now):
+        is_storing = has_other_holder and self._ctx.voter.is_released(self.awaited)
+        if is_storing:
+            self._until_ns = min(self._until_ns, now.boot_ns + STORE_NS)
+            is_storing = now.boot_ns < self._until_ns
+        if not is_storing and (why := self._why_over(self.awaited, now)):
             self.awaited = None
             self._ctx.out.log("stop_continues", why=why)
             return False

@@ -358,6 +358,7 @@ class ServiceRunner:
             "services": summary.status_of(planner, own, self._boot_ms + planner.now, local),
             "started": planner.started,
             "is_steady": is_steady,
+            "has_other_holder": planner.fencing.has_other_holder,
             "alarms": alarms,
             "commands": planner.commands.missing_from(planner.election.commands),
         }

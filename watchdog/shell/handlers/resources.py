@@ -92,7 +92,8 @@ class ResourceRegistry:
             is_busy = isinstance(services, dict) and any(map(services.get, ("waiting", "list")))
             self.services = services if is_busy else None
             texts = tuple((str(name), str(text)) for name, text in alarms.items())
-            self._inbox.put_local(ServicesReported(started, body.get("is_steady") is True, texts))
+            is_steady, has_holder = (body.get(x) is True for x in ("is_steady", "has_other_holder"))
+            self._inbox.put_local(ServicesReported(started, is_steady, texts, has_holder))
 
     def lost(self, manager: str) -> None:
         if manager == self.keeper:

@@ -107,6 +107,11 @@ class Fencing:
         return f"holders {hashlib.sha256(repr(self._on_disk).encode()).hexdigest()[:16]}"
 
     @property
+    def has_other_holder(self) -> bool:
+        """True if, by the records on disk, another node would have to be fenced if it is absent."""
+        return any(machine != self._me for machine, _ in self._on_disk)
+
+    @property
     def is_cut_off(self) -> bool:
         """True if this node was fenced, so that the services it has not stopped block no start."""
         return self.has_leftovers and self.holders.get(self._me, StorageHolder()).is_fenced
