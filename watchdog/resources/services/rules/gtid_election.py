@@ -112,7 +112,7 @@ class GtidElection(NamedTuple):
                 f"waiting until {self.service} has compared the GTIDs of all running instances, "
                 f"and of at least {self._needed}"
             )
-        if self.me in newest or any(scores.get(node) == NEWEST for node in newest):
+        if self.me in newest or all(scores.get(node) == NEWEST for node in newest):
             return ""  # the scores decide
         return f"{self.service} has newer transactions on {newest[0]}"
 

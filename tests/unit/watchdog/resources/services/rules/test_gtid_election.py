@@ -27,6 +27,13 @@ def test_an_instance_that_is_behind_waits_until_the_scores_show_that() -> None:
     assert not vote.promotion_wait({"a": 100})
 
 
+def test_an_instance_that_is_behind_waits_for_the_scores_of_all_that_are_ahead() -> None:
+    """The first score may be that of a former primary, which the promotion policy ignores."""
+    vote = election({"a": 10, "b": 9, "c": 10}, CHOICE)
+    assert vote.promotion_wait({"a": 100, "c": 1})
+    assert not vote.promotion_wait({"a": 100, "c": 100})
+
+
 def test_a_choice_without_all_running_instances_is_dropped() -> None:
     """Beside a score, the agent of the late instance would never publish its GTID."""
     vote = election({"a": 7, "b": 8}, {"reboot:b:master-db": "100"})
