@@ -23,7 +23,7 @@ from watchdog.resources.services.rules.attributes import (
     decode_attributes,
 )
 from watchdog.resources.services.rules.notifications import Notifier
-from watchdog.resources.services.rules.payload import ServicesPayload
+from watchdog.resources.services.rules.payload import ServicesPayload, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
 from watchdog.resources.services.worker import Outcome, ServiceWorker
@@ -32,6 +32,7 @@ from watchdog.wire.maintenance import SIZE_MAX
 
 PAYLOAD_SIZE_MAX: Final = NOTE_MAX - 256
 """Leaves space for the prefix that fencing adds."""
+SHORT_WHY: Final = 40
 
 
 class OcfEnvironment:
@@ -96,8 +97,14 @@ class OcfEnvironment:
         self._show()
 
     def added_to(self, own: ServicesPayload) -> ServicesPayload:
-        """Return this node's payload with its notifications and attributes, if they fit."""
+        """Return this node's payload with its notifications and attributes, if they fit.
+
+        The node process refuses a payload that is too large. The reasons of failures yield first.
+        """
         own = self.view.added_to(own)
+        if len(own.text) > PAYLOAD_SIZE_MAX:
+            rows = {name: x._replace(why=cut(x.why, SHORT_WHY)) for name, x in own.rows.items()}
+            own = own._replace(rows=rows)
         if own.attributes and len(own.text) > PAYLOAD_SIZE_MAX:
             self._report({"all": "the services' state is too large; use fewer or shorter names"})
             own = own._replace(attributes={})
@@ -195,6 +202,7 @@ class OcfEnvironment:
             )  # the agent erases its position
         result = await worker.notify(event)
         del notifier.queue[0]
+        self._inputs = None  # the next step must collect what the agent has written
         if not result.ok:  # as in Pacemaker, the operation continues
             why = f"{event.phase}-{event.operation} of {event.node}: {result.text}"
             self._log.warning("service_notify_failed", service=name, why=why)

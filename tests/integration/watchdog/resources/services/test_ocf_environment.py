@@ -5,15 +5,22 @@ from pathlib import Path
 
 import pytest
 
+from ipc.requests import NOTE_MAX
 from tests.integration.lifecheck_node import FakeLog
 from tests.integration.watchdog.resources.agents.test_agent import script
 from watchdog.plan.services import ServicePlan
 from watchdog.quorum import Weights
 from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentContext
-from watchdog.resources.services.ocf_environment import OcfEnvironment
+from watchdog.resources.services.ocf_environment import PAYLOAD_SIZE_MAX, OcfEnvironment
 from watchdog.resources.services.rules import payload, summary
-from watchdog.resources.services.rules.payload import ElectionState, RunnerPeer, ServicesPayload
+from watchdog.resources.services.rules.payload import (
+    WHY_SIZE_MAX,
+    ElectionState,
+    RunnerPeer,
+    ServiceRow,
+    ServicesPayload,
+)
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
 from watchdog.timing import clock
@@ -23,6 +30,7 @@ AGENT = """
 me=$QUORUMDOG_NODE
 if [ "$1" = notify ]; then
     [ $me = a ] || sleep 0.1
+    crm_attribute -l reboot -n notified -v yes
     seen=$(crm_attribute -n last -G -q -d nothing)
     echo "$me $OCF_RESKEY_CRM_meta_notify_type-$OCF_RESKEY_CRM_meta_notify_operation $seen" >>log
 elif [ "$1" = monitor ]; then
@@ -153,6 +161,38 @@ def test_a_score_for_another_node_reaches_its_planner_and_outlasts_its_runner(tm
         assert pair.planners["b"].services["db"].score is None
 
     with_pair(tmp_path, test)
+
+
+def test_the_writes_of_a_notification_are_sent_as_soon_as_it_counts_as_handled(tmp_path) -> None:
+    async def test(pair):
+        pair.step()
+        node, planner = pair.nodes["b"], pair.planners["b"]
+        notifier = pair.nodes["a"].view.notifiers["db"]
+        serial = notifier.announce("pre", "start", clock.now_ms(), 60_000)
+        sent = pair.nodes["a"].added_to(summary.payload_of(pair.planners["a"], 0))
+        planner.observe(planner.election._replace(peers=(RunnerPeer("a", sent),)), clock.now_ms())
+        node.step()
+        while node.view.notifiers["db"].queue:
+            await asyncio.sleep(0.01)
+        node.step()
+        own = node.added_to(ServicesPayload())
+        assert own.notifications["db"].handled == (("a", serial),)
+        assert "reboot:b:notified" in own.attributes
+
+    with_pair(tmp_path, test)
+
+
+def test_long_reasons_are_shortened_before_the_attributes_are_dropped(tmp_path) -> None:
+    async def test(pair):
+        await pair.shell("a", "crm_master -v 1")
+        rows = {f"s{number}": ServiceRow(why="x" * WHY_SIZE_MAX) for number in range(16)}
+        own = ServicesPayload(rows)
+        own = own._replace(machine="m" * (NOTE_MAX + 1000 - len(own.text)))
+        return pair.nodes["a"].added_to(own)
+
+    sent = with_pair(tmp_path, test)
+    assert len(sent.text) <= PAYLOAD_SIZE_MAX
+    assert list(sent.attributes) == ["reboot:a:master-db"]
 
 
 def test_a_demotion_runs_between_its_notifications_which_see_its_attributes(tmp_path) -> None:
