@@ -23,6 +23,7 @@ from watchdog.core.settings import Member
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.actions import PromotionAnnounced, ServicesReady, VipsAllowed
 from watchdog.resources.api import KEEPER
+from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS, SECOND
 
 DURATION: Final = re.compile(r"(\d+(?:\.\d+)?)(ms|s)$")
@@ -303,6 +304,11 @@ class Story:
         for name, machine in self.world.machines.items():
             why = "" if name == place else "db: status 503"
             machine.post(ev.StandingReported(ev.LIFECHECK, 0, "", elsewhere=why))
+
+    def do_older_data(self, name: str) -> None:
+        """`older-data a`: the service runner of a finds that a peer should be promoted instead."""
+        why, code = "service db has more recent data elsewhere", ReasonCode.SERVICE_DATA
+        self.machine(name).post(ev.StandingReported(KEEPER, 0, "", elsewhere=why, code=code))
 
     def do_work(self, place: str) -> None:
         """`work a`: work on a must end in order before a hands over. The others wait for it."""

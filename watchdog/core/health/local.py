@@ -171,6 +171,9 @@ class LocalHealth:
         if leadership is None:
             return
         if is_paused and leadership.phase is not LeadershipPhase.ELECTED:
+            # The runner reports this during a pause only if it has promoted nothing in this epoch.
+            if (why := eligibility.elsewhere) and why.code is ReasonCode.SERVICE_DATA:
+                parts.leave(why, now)
             return
         if reason := self._reason_to_leave(leadership, now):
             self._leave(leadership, reason, now)

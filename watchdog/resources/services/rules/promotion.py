@@ -11,6 +11,7 @@ from typing import Final
 
 from watchdog.resources.services.rules.data_rank import (
     GENERATIONS_PER_PROMOTION,
+    PROMOTIONS_PER_EPOCH,
     Instance,
     RankTracker,
     promotion_of,
@@ -68,7 +69,7 @@ class PromotionChoice:
         own = Instance(ServiceRow(service.status, score=service.score), self.tracker.rank)
         self.instances, self._absent = {self._me: own, **peers}, absent
         promoted = coordinator if state in ("promoting", "promoted") else ""
-        if service.epoch and service.status in ("promoting", "promoted"):
+        if service.epoch and service.status in ("unknown", "promoting", "promoted"):
             promoted = self._me
         self._has_quorum = election.is_quorum([peer.name for peer in election.peers])
         if promoted != self.promoted or not (self._has_quorum and self._since_ms) or is_disabled:
@@ -251,6 +252,11 @@ def _is_demoted(one: Instance) -> bool:
     return one.rank.is_source and one.rank.is_live and one.row.state in ("demoting", "running")
 
 
+def _is_same_instance(old: ServiceState, new: ServiceState) -> bool:
+    """Return True if `new` is the outgoing service `old` under any name, and so has its data."""
+    return old.is_outgoing and old.plan.instance == new.plan.instance
+
+
 def _remedy(choice: PromotionChoice, me: str, *, is_paused: bool) -> str:
     name = choice.service.plan.name
     force = f"to accept the data of {me}, run `quorumdog service promote {name}` there"
@@ -289,6 +295,11 @@ class PromotionPolicy:
         """True until the local instances run. Redis accepts writes while its agent starts it."""
         return not all(choice.service.is_up for choice in self._wanted)
 
+    def has_promoted(self, epoch: int) -> bool:
+        """Return True if a service was promoted here in `epoch`, even by an earlier runner."""
+        first = epoch * PROMOTIONS_PER_EPOCH
+        return any(x.is_source and promotion_of(x) >= first for x in self.ranks.values())
+
     def update(
         self,
         services: Collection[ServiceState],
@@ -302,7 +313,9 @@ class PromotionPolicy:
             name = service.plan.name
             choice = earlier.get(name)
             if choice is None or choice.service is not service:
-                choice = PromotionChoice(self._me, service, stored.get(name, DataRank()))
+                before = (x for x in earlier.values() if _is_same_instance(x.service, service))
+                if_renamed = next((x.tracker.rank for x in before), DataRank())
+                choice = PromotionChoice(self._me, service, stored.get(name, if_renamed))
             self.choices[name] = choice
         self._wanted = [x for x in self.choices.values() if x.service in wanted]
         if self.choices:
@@ -336,7 +349,8 @@ class PromotionPolicy:
         if self.objection and candidates:
             self.ineligible = self.objection
         elif why := self._preferred(candidates):
-            self.ineligible = self.waiting = why
+            remedy = "; switch over to it, or run `quorumdog resume`" if election.is_paused else ""
+            self.ineligible, self.waiting = why, why + remedy
 
     def _preferred(self, candidates: Collection[RunnerPeer]) -> str:
         """Return why one of the `candidates` is preferred to this node; "" if none is.

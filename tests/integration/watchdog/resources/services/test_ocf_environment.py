@@ -172,7 +172,7 @@ def test_the_writes_of_a_notification_are_sent_as_soon_as_it_counts_as_handled(t
         sent = pair.nodes["a"].added_to(summary.payload_of(pair.planners["a"], 0))
         planner.observe(planner.election._replace(peers=(RunnerPeer("a", sent),)), clock.now_ms())
         node.step()
-        while node.view.notifiers["db"].queue:
+        while node.view.notifiers["db"].queue:  # noqa: ASYNC110 there is no event for this
             await asyncio.sleep(0.01)
         node.step()
         own = node.added_to(ServicesPayload())

@@ -1,5 +1,6 @@
 """Which instance of a promotable service is promoted, and when."""
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -271,6 +272,47 @@ def test_a_score_that_is_set_after_the_demotion_overrules_a_switchover():
     assert promoted(cluster) == "a"
 
 
+def test_a_coordinator_that_is_elected_during_a_pause_hands_over_to_better_data():
+    cluster = filled(scores=dict.fromkeys(NAMES, 1))
+    cluster.election = cluster.election._replace(is_paused=True)
+    cluster.scores["a"] = 100
+    switch_over(cluster, "b")
+    assert promoted(cluster) == "a"
+
+
+def test_a_crash_during_a_pause_moves_nothing_even_if_the_runner_restarts():
+    cluster = filled()
+    cluster.election = cluster.election._replace(is_paused=True)
+    cluster.crash("a", "db")
+    assert promoted(cluster) == ""
+    cluster.restart("a")
+    assert (promoted(cluster), cluster.election.coordinator) == ("", "a")
+
+
+def test_during_a_pause_a_start_that_prefers_another_node_names_the_remedy():
+    cluster = filled(is_durable=True)
+    cluster.election = cluster.election._replace(is_paused=True)
+    cluster.order("a", "stop", "db")
+    switch_over(cluster, "b")
+    cluster.settle()
+    cluster.order("b", "start", "db")
+    assert promoted(cluster) == ""
+    assert "promoted on a; switch over to it, or run" in cluster.nodes["b"].waiting
+
+
+def test_a_renamed_service_keeps_its_rank():
+    """The standbys are reloaded first, and so miss the last writes."""
+    cluster = filled(is_durable=True, scores=dict.fromkeys(NAMES, 1))
+    cluster.scores["b"] = 2
+    data = cluster.data["cache"] = cluster.data["db"]
+    renamed = replace(DB, name="cache")
+    cluster.reload(renamed, on="bc")
+    cluster.run_elections()
+    data.write(replicas=0)
+    cluster.reload(renamed, on="a")
+    assert promoted(cluster) == "a"
+
+
 def test_a_replica_without_a_score_is_waited_for_only_a_while():
     cluster = filled(is_durable=True, scores={"a": 1})
     cluster.crash("a", "db")
@@ -357,6 +399,18 @@ def test_a_running_replica_of_version_0_2_0_counts_as_complete():
     cluster.crash("a", "db")
     assert cluster.settle() == ["a stop db"]
     assert cluster.nodes["a"].ineligible.code == "service_data"
+
+
+def test_the_first_runner_with_ranks_keeps_the_instance_that_version_0_2_0_has_promoted():
+    cluster = Cluster(DB)
+    cluster.unranked = {"a"}
+    cluster.settle()
+    cluster.restart("a")
+    cluster.unranked, cluster.hanging = set(), {"a monitor db"}
+    cluster.step("a")
+    assert cluster.nodes["a"].ineligible is None
+    cluster.hanging = set()
+    assert promoted(cluster) == "a"
 
 
 def test_beside_postgresql_worse_data_only_makes_a_node_less_suitable():
