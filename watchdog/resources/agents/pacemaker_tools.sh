@@ -35,7 +35,7 @@ END
 
 # lookup KIND KEY: set `first`, `second` and `third` to the other fields of that row.
 lookup() {
-    while read -r kind key first second third; do
+    while read -r kind key first _ third; do
         [ "$kind $key" != "$1 $2" ] || return 0
     done <<END
 $cluster
@@ -184,7 +184,7 @@ print_node_xml() {
 print_instance_xml() {
     # The redis agent waits for a full synchronization whenever it finds a promoted instance. It
     # may do so only after a promotion: nothing would cancel the wait if that instance failed.
-    case $OCF_RESOURCE_TYPE:$3:$OCF_RESKEY_CRM_meta_name in redis:Promoted:monitor) ;;
+    case $OCF_RESOURCE_TYPE:$3:${OCF_RESKEY_CRM_meta_name:-} in redis:Promoted:monitor) ;;
     redis:Promoted:*) [ -n "${QUORUMDOG_PROMOTED_NODE:-}" ] || return 0 ;;
     esac
     echo "<resource id=\"$1\" role=\"$3\" active=\"true\"" \
