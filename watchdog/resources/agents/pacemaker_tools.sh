@@ -33,7 +33,7 @@ $cluster
 END
 }
 
-# lookup KIND KEY: set `first`, `second` and `third` to the other fields of that row.
+# lookup KIND KEY: set `first` and `third` to those further fields of that row.
 lookup() {
     while read -r kind key first _ third; do
         [ "$kind $key" != "$1 $2" ] || return 0

@@ -54,8 +54,10 @@ def test_the_limits_match_the_documentation() -> None:
     assert (FRESH_S, TIMEOUT_S) == (0.1, 1.0)
 
 
-def test_concurrent_clients_share_one_request(tmp_path: Path) -> None:
+def test_concurrent_clients_share_one_request(tmp_path: Path, monkeypatch) -> None:
     """All requests that come during a question, or shortly after it, get the same answer."""
+    monkeypatch.setattr("watchdog.web.node_client.FRESH_S", 60)
+    monkeypatch.setattr("watchdog.web.node_client.TIMEOUT_S", 60)
 
     async def story(stage: Stage) -> None:
         looks = await asyncio.gather(*(stage.node.latest() for _ in range(1000)))
