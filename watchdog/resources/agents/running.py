@@ -26,6 +26,7 @@ Run = Callable[[AgentCall], Awaitable[CallExit]]
 HEAD_MAX: Final = 256 << 10
 """Bytes kept from the start of an agent's output; enough for the longest OCF meta-data."""
 TAIL_MAX: Final = 16 << 10
+SIGNALS: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 
 
 async def run(call: AgentCall, cgroup: str = "", readers: str = "", reapers: str = "") -> CallExit:
@@ -36,7 +37,8 @@ async def run(call: AgentCall, cgroup: str = "", readers: str = "", reapers: str
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
-    start = partial(_start, call, partial(_prepare_child, cgroup, reapers))
+    is_plain = not (cgroup or reapers or call.leaves_daemons) and _has_default_settings()
+    start = partial(_start, call, None if is_plain else partial(_prepare_child, cgroup, reapers))
     try:
         child = ChildProcess(start, HEAD_MAX, TAIL_MAX, spares_group=True)
     except OSError as error:
@@ -53,10 +55,21 @@ async def run(call: AgentCall, cgroup: str = "", readers: str = "", reapers: str
     return CallExit(code, child.output(), round((loop.time() - began) * 1000), failure)
 
 
-def _start(call: AgentCall, prepare: Callable[[], None], output: int) -> int:
+def _has_default_settings() -> bool:
+    """Return True if a child would inherit no priority, and no ignored or blocked signal."""
+    return (
+        os.sched_getscheduler(0) == os.SCHED_OTHER
+        and os.getpriority(os.PRIO_PROCESS, 0) == 0
+        and signal.SIG_IGN not in map(signal.getsignal, SIGNALS)
+        and not signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    )
+
+
+def _start(call: AgentCall, prepare: Callable[[], None] | None, output: int) -> int:
+    """Start the command. Without `prepare`, vfork is used, which is several times faster."""
     with os.fdopen(os.memfd_create("stdin"), "rb") as stdin:
         os.pwrite(stdin.fileno(), call.stdin, 0)
-        return popen(
+        pid = popen(
             call.argv,
             output,
             env=call.env,
@@ -66,6 +79,10 @@ def _start(call: AgentCall, prepare: Callable[[], None], output: int) -> int:
             # A shell in between would drop variables whose names it does not accept.
             preexec_fn=prepare,  # safe with threads: it takes no lock
         )
+    if prepare is None:
+        with contextlib.suppress(OSError):
+            Path(f"/proc/{pid}/oom_score_adj").write_bytes(b"0")
+    return pid
 
 
 def _discard_output(cgroup: str, pipe: int) -> None:
@@ -105,6 +122,6 @@ def _reset_child(cgroup: str) -> None:
         Path("/proc/self/oom_score_adj").write_bytes(b"0")
     if cgroup:
         Path(cgroup, "cgroup.procs").write_bytes(b"0")
-    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
+    for number in SIGNALS:
         signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())

@@ -3,6 +3,9 @@
 import asyncio
 import os
 import select
+import signal
+
+import pytest
 
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall
 from watchdog.resources.agents.running import HEAD_MAX, TAIL_MAX, run
@@ -54,3 +57,13 @@ def test_nothing_runs_outside_of_its_cgroup(tmp_path) -> None:
     """It could not be killed there."""
     assert "in the cgroup" in shell(f"touch {tmp_path}/ran", cgroup=f"{tmp_path}/none").error
     assert not (tmp_path / "ran").exists()
+
+
+@pytest.mark.parametrize("disposition", [signal.SIG_DFL, signal.SIG_IGN])
+def test_a_monitor_does_not_inherit_an_ignored_signal(disposition) -> None:
+    call = AgentCall(("sh", "-c", "kill -HUP $$"), ENVIRONMENT, 60_000)
+    before = signal.signal(signal.SIGHUP, disposition)
+    try:
+        assert asyncio.run(run(call)).code == -signal.SIGHUP
+    finally:
+        signal.signal(signal.SIGHUP, before)
