@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from harness.deadlines import until
 from ipc.messages import History, Reply
 from tests.integration.history_stage import Stage
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
@@ -63,9 +64,11 @@ def three(folder: Path) -> Iterator[dict[str, Node]]:
     world: dict[str, Node] = {}
     for name in ("a", "b", "c"):
         world[name] = Node(name, folder / name, world)
-    yield world
-    for node in world.values():
-        node.stage.end()
+    try:
+        yield world
+    finally:
+        for node in world.values():
+            node.stage.end()
 
 
 async def asked(node: Node, wanted: History) -> Reply:
@@ -150,6 +153,7 @@ def test_a_long_history_fits_into_one_message(tmp_path: Path) -> None:
 def test_an_unreadable_disk_is_reported(tmp_path: Path) -> None:
     """The reason comes from the node that has the disk."""
     with three(tmp_path) as world:
+        until("the file is created", (tmp_path / "a" / "history").exists)
         (tmp_path / "a" / "history").unlink()
         (tmp_path / "a" / "history").mkdir()
         assert "cannot be read" in ask(world["c"])["a"]["fault"]
