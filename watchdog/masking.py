@@ -18,11 +18,15 @@ is_secret: Final = re.compile(
 ).search
 """Matches the name of a parameter, variable or option whose value must be masked."""
 
+_VALUE_MAX: Final = 512
+"""Matching needs memory for each character, so a longer value is masked to the end of its line."""
+_MANY: Final = f"{{0,{_VALUE_MAX}}}"
 # Atomic groups, because `(...)*+` matches too much before Python 3.11.5, as in Debian 12.
-_QUOTED: Final = r"""'(?>(?:[^'\\\n]|\\.)*)'?|"(?>(?:[^"\\\n]|\\.)*)"?"""
+_QUOTED: Final = rf"""'(?>(?:[^'\\\n]|\\.){_MANY})'?|"(?>(?:[^"\\\n]|\\.){_MANY})"?"""
 _END: Final = r"""[,;&][\w.-]{1,40}=|,r[ow]\b|['")\]},;]{1,4}(?:\s|$)"""
 """What ends an unquoted value, besides white space: the next setting, or closing punctuation."""
-_VALUE: Final = re.compile(rf"(?:{_QUOTED})?(?>(?:(?!{_END})(?:\\.|\S))*)")
+_VALUE: Final = re.compile(rf"(?:{_QUOTED})?(?>(?:(?!{_END})(?:\\.|\S)){_MANY})")
+_REST_OF_LINE: Final = re.compile(r".*")
 _NAMED: Final = re.compile(
     r"""(?<![\w./-])(?:
         (?P<assigned>[\w.-]++)[ \t]*+=>?[ \t]*+
@@ -77,6 +81,8 @@ def _credentials(text: str) -> Iterator[tuple[int, int]]:
     while named := _NAMED.search(text, at):
         at = named.end()
         value = is_secret(named[named.lastgroup or 0]) and _VALUE.match(text, at)
+        if value and len(value[0]) >= _VALUE_MAX:
+            value = _REST_OF_LINE.match(text, at)
         if value and value[0]:
             yield value.span()
             at = value.end()

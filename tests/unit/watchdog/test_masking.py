@@ -63,3 +63,9 @@ def test_a_check_masks_a_password_before_it_truncates_the_line() -> None:
     line = f"mysql://app:{'S3' * 900}@db"
     assert styles.interpret("exit", 1, line).detail == "exit code 1: mysql://app:***@db"
     assert messages.quoted(line.encode()) == "'mysql://app:***@db'"
+
+
+@pytest.mark.parametrize("quote", ["", "'"])
+def test_a_very_long_value_is_masked_to_the_end_of_its_line(quote):
+    text = f"token={quote}{'x' * 5000}{quote} more\nnext"
+    assert mask(text) == "token=***\nnext"
