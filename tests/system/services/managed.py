@@ -176,6 +176,12 @@ class Managed:
         """SIGKILL a service."""
         os.kill(self.pid(node, service), signal.SIGKILL)
 
+    def crash(self, node: str) -> None:
+        """Kill a daemon so that no agent runs. Its runner would outlive the guardian briefly."""
+        os.kill(self.cluster.helper_pid(node, b"watchdog.resources.services"), signal.SIGSTOP)
+        self.cluster.kill(node, "guardian")
+        self.cluster.stop(node)
+
     def is_gone(self, service: str = "app") -> bool:
         """True if no node has a process of it. Use it only while no node can start it."""
         with (self.shared / f"{service}.lock").open() as file:

@@ -37,8 +37,7 @@ def test_nothing_starts_until_the_fence_succeeds_also_after_restarts(lab: Manage
     cluster, old = lab.cluster, lab.settled()
     others = [name for name in cluster.names if name != old]
     (lab.shared / "fence_fails").touch()
-    cluster.kill(old, "guardian")
-    cluster.stop(old)
+    lab.crash(old)
 
     def wait_for_the_alarm() -> None:
         lab.wait(lambda: any("no power switch" in str(lab.status(x).get("alarms")) for x in others))

@@ -28,8 +28,7 @@ def test_a_holder_that_is_not_fenced_outlasts_changes_of_the_members() -> None:
         one, two = (name for name in cluster.names[:3] if name != old)
         put_script(lab.shared / "fence", FENCE)
         lab.forget()
-        cluster.kill(old, "guardian")
-        cluster.stop(old)
+        lab.crash(old)
         lab.wait(lab.events)
         leader = lab.status(one)["coordinator"]
         standby = two if leader == one else one
