@@ -78,8 +78,8 @@ check: $(STAMP) ## formatter, linters, types, shell scripts, fast tests
 	shellcheck $(SHELL_FILES)
 	$(PY) -m pytest -q -n $(WORKERS) --dist loadgroup -m "not slow" $(FAST) $(HUNG) $(ARGS)
 
-slow: $(STAMP) ## the tests that take more than a second of CPU time
-	@sh packaging/prerequisites.sh $(PYTHON) fence
+slow: $(STAMP) ## the tests that take more than a second of CPU time, or need real agents
+	@sh packaging/prerequisites.sh $(PYTHON) agents
 	$(PY) -m pytest -q -m slow $(FAST) $(HUNG) $(ARGS)
 
 fix: $(STAMP) ## format, apply safe fixes, regenerate docs/states.md

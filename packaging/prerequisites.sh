@@ -32,7 +32,8 @@ for group in "$@"; do
     check)
         need shellcheck shellcheck
         ;;
-    fence)
+    agents)
+        need /usr/lib/ocf/resource.d/heartbeat/redis resource-agents
         need /usr/sbin/fence_ipmilan fence-agents
         need ipmitool ipmitool
         need ipmi_sim openipmi

@@ -7,6 +7,7 @@ import pytest
 from watchdog.config.services.agent_needs import pacemaker_warnings
 from watchdog.plan.services import ServicePlan
 
+pytestmark = pytest.mark.slow  # `make slow` installs the agents
 AGENTS = Path("/usr/lib/ocf/resource.d/heartbeat")
 
 
