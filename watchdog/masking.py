@@ -37,9 +37,13 @@ _NAMED: Final = re.compile(
     re.VERBOSE | re.MULTILINE,
 )
 """A name, up to where its value begins. After a colon, only a single word counts as a value."""
-_UNNAMED: Final = (
+_BEFORE_AT: Final = re.compile(r"(?<!\S)\S*@")
+"""A word up to its last `@`. Searching only there keeps a long line of URLs from being slow."""
+_IN_URL: Final = (
     re.compile(r"://[^:/\s]{0,256}+:(?!\d{1,5}[/?])(\S{1,2048})@"),  # scheme://user:password@
     re.compile(r"https?://([^:/@\s]{1,2048}+)@"),  # a token in place of the user
+)
+_UNNAMED: Final = (
     re.compile(r"(?<=\w):([^\s:]{1,256})@(?:tcp|unix)\("),  # the DSN of Go's MySQL driver
     re.compile(r"(?i:authorization: ?(?:basic|bearer|token) )([\w.~+/=-]++)"),
 )
@@ -75,6 +79,9 @@ def secrets_in(params: Mapping[str, str]) -> Iterator[str]:
 
 def _credentials(text: str) -> Iterator[tuple[int, int]]:
     """Yield the start and end of each credential that is recognisable by its context."""
+    for word in _BEFORE_AT.finditer(text):
+        for pattern in _IN_URL:
+            yield from (found.span(1) for found in pattern.finditer(text, *word.span()))
     for pattern in _UNNAMED:
         yield from (found.span(1) for found in pattern.finditer(text))
     at = 0
