@@ -22,19 +22,24 @@ except ImportError:
 
 from watchdog.cli.common.stdout import SafeStdout
 
-VERBS: Final = {
-    "run": ("watchdog.cli.daemon.run", "Run the daemon in the foreground."),
+SETUP: Final = {
     "init": ("watchdog.cli.setup.init", "Write a configuration and a key for a new cluster."),
-    "reload": ("watchdog.cli.daemon.reload", "Reload the daemon's configuration file."),
     "check": ("watchdog.cli.setup.check", "Validate the configuration and report every error."),
+    "run": ("watchdog.cli.daemon.run", "Run the daemon in the foreground."),
+    "reload": ("watchdog.cli.daemon.reload", "Reload the daemon's configuration file."),
+    "node": ("watchdog.cli.members.node", "Add, remove or replace a node while the cluster runs."),
     "key": ("watchdog.cli.keys.key", "Generate or rotate the cluster's authentication key."),
+    "demo": ("watchdog.cli.demo", "Run a local three-node cluster and inject failures."),
+}
+MONITORING: Final = {
     "status": ("watchdog.cli.monitoring.status", "Show the state of the cluster and its nodes."),
     "why": ("watchdog.cli.monitoring.why", "Explain why the VIPs moved."),
     "history": ("watchdog.cli.monitoring.history", "List the events recorded on all nodes."),
     "nodes": ("watchdog.cli.monitoring.nodes", "List the nodes as pgpool's clients see them."),
-    "node": ("watchdog.cli.members.node", "Add, remove or replace a node while the cluster runs."),
     "wait": ("watchdog.cli.monitoring.wait", "Wait for a state, a coordinator or a quorum."),
-    "inform": ("watchdog.cli.checks.inform", "Report a node to the daemon as dead or alive."),
+    "replay": ("watchdog.cli.monitoring.replay", "Replay a node's recording step by step."),
+}
+MAINTENANCE: Final = {
     "switchover": (
         "watchdog.cli.maintenance.switchover",
         "Move the VIPs gracefully to another node.",
@@ -42,8 +47,14 @@ VERBS: Final = {
     "drain": ("watchdog.cli.maintenance.drain", "Keep the VIPs off a node for maintenance."),
     "pause": ("watchdog.cli.maintenance.pause", "Stop health checks from moving the VIPs."),
     "resume": ("watchdog.cli.maintenance.resume", "Cancel a pause."),
+}
+WORKLOADS: Final = {
     "service": ("watchdog.cli.services.service", "List, restart, stop, start or test services."),
     "fence": ("watchdog.cli.services.fence", "Test the fence agent without fencing a node."),
+    "hook": ("watchdog.cli.checks.hook", "Test a hook with a sample event."),
+    "inform": ("watchdog.cli.checks.inform", "Report a node to the daemon as dead or alive."),
+}
+RECOVERY: Final = {
     "takeover": (
         "watchdog.cli.maintenance.takeover",
         "Promote a PostgreSQL standby despite data loss.",
@@ -53,10 +64,16 @@ VERBS: Final = {
         "watchdog.cli.members.accept",
         "Adopt the configured member list at the next start.",
     ),
-    "hook": ("watchdog.cli.checks.hook", "Test a hook with a sample event."),
-    "replay": ("watchdog.cli.monitoring.replay", "Replay a node's recording step by step."),
-    "demo": ("watchdog.cli.demo", "Run a local three-node cluster and inject failures."),
 }
+SECTIONS: Final = {
+    "Setup and configuration": SETUP,
+    "Monitoring": MONITORING,
+    "Maintenance": MAINTENANCE,
+    "Services, hooks and fencing": WORKLOADS,
+    "Disaster recovery": RECOVERY,
+}
+"""The subcommands by purpose, as `--help` and the manual page list them."""
+VERBS: Final = {verb: entry for section in SECTIONS.values() for verb, entry in section.items()}
 """Maps each subcommand to the module that defines its `command`, and to its short help text."""
 EQUIVALENTS: Final = {
     "help": "quorumdog --help",
@@ -123,8 +140,10 @@ class MainGroup(click.Group):
         ctx: click.Context,  # noqa: ARG002 click's interface
         formatter: click.HelpFormatter,
     ) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(subcommand, text) for subcommand, (_, text) in VERBS.items()])
+        width = max(map(len, VERBS))
+        for title, verbs in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(verb.ljust(width), text) for verb, (_, text) in verbs.items()])
 
 
 def _expand_home(word: str) -> str:

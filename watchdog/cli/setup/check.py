@@ -39,6 +39,7 @@ class CheckGroup(click.Group):
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 @click.option("--strict", is_flag=True, help="Exit with 1 when there are warnings.")
 @click.option("--accept-membership", is_flag=True, help="Validate as `run --accept-membership`.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
 @click.pass_context
 def command(
     ctx: click.Context,
@@ -48,6 +49,7 @@ def command(
     settings: tuple[str, ...],
     strict: bool,
     accept_membership: bool,
+    as_json: bool,
 ) -> None:
     """Validate the configuration and report all errors.
 
@@ -56,12 +58,18 @@ def command(
 
     Exit code: 0 ok, 1 warnings (with --strict), 2 errors, 3 the file cannot be read.
     """
-    if ctx.invoked_subcommand is None:
-        installation.require_package(installation.EXIT_REFUSED)
-        installation.require_system_calls()
-        from watchdog.cli.setup.check_file import check_file
+    if ctx.invoked_subcommand is not None:
+        if as_json:
+            ctx.fail(f"--json applies to `check` alone, not to `check {ctx.invoked_subcommand}`")
+        return
+    installation.require_package(installation.EXIT_REFUSED)
+    installation.require_system_calls()
+    from watchdog.cli.setup.check_file import check_file
+    from watchdog.cli.setup.check_result import format_json, format_text
 
-        check_file(file, node, settings, strict=strict, accepts=accept_membership)
+    result = check_file(file, node, settings, strict=strict, accepts=accept_membership)
+    click.echo(format_json(result) if as_json else format_text(result))
+    ctx.exit(result.exit_code)
 
 
 @command.command("test")

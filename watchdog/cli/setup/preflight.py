@@ -72,6 +72,8 @@ class ConfigReport:
     """Whether this process is about to become the daemon, so that its privileges count."""
     errors: list[ConfigDiagnostic] = field(default_factory=list)
     warnings: list[ConfigDiagnostic] = field(default_factory=list)
+    notices: list[ConfigDiagnostic] = field(default_factory=list)
+    """Facts that `check` prints, but that need no change."""
     unread: list[str] = field(default_factory=list)
     """What could not be checked, and why."""
     exit_code: int = EXIT_INVALID
