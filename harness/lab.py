@@ -3,7 +3,11 @@
 from collections.abc import Sequence
 from typing import Final
 
-from watchdog.cli.demo.lab import NETNS_FOLDER, Lab, bridge_port, run
+from watchdog.cli.demo.lab import FIRST_HOST, NETNS_FOLDER, Lab, bridge_port, run
+
+SECOND_SUBNET: Final = "10.78.0"
+SECOND_SUBNET6: Final = "fd78::"
+SECOND_INTERFACE: Final = "eth1"
 
 _CUTS: Final = """
 table bridge quorumdog {
@@ -16,8 +20,15 @@ table bridge quorumdog {
 """
 
 
+def _port(name: str, *, second: bool) -> str:
+    return f"s-{name}"[:15] if second else bridge_port(name)
+
+
 class FaultLab(Lab):
-    """A `Lab` that can also block traffic between two nodes and switch a carrier off."""
+    """A `Lab` that can also block traffic between two nodes and switch a carrier off.
+
+    With `second=True`, a fault strikes the network of `add_second_network`.
+    """
 
     def __init__(self, prefix: str, names: Sequence[str], *, keeps_cgroups: bool = False) -> None:
         super().__init__(prefix, names)
@@ -30,25 +41,45 @@ class FaultLab(Lab):
             return ["nsenter", f"--net={NETNS_FOLDER / self.places[name].namespace}", "--", *argv]
         return super().command(name, argv)
 
-    def block(self, source: str, target: str) -> None:
+    def add_second_network(self, names: Sequence[str]) -> None:
+        """Connect `names` by another bridge, which has no client. Reverse paths are filtered."""
+        self._in_network("link add br1 type bridge mcast_snooping 0", "link set br1 up")
+        for name in names:
+            namespace, port = self.places[name].namespace, _port(name, second=True)
+            wire = f"link add {port} netns {self.network} type veth peer name {SECOND_INTERFACE}"
+            run(["ip", *wire.split(), "netns", namespace])
+            batch = (
+                f"addr add {self.second_address(name)}/24 dev {SECOND_INTERFACE}\n"
+                f"addr add {self.second_address(name, 6)}/64 dev {SECOND_INTERFACE} nodad\n"
+                f"link set {SECOND_INTERFACE} up\n"
+            )
+            run(["ip", "-n", namespace, "-batch", "-"], batch)
+            run(self.command(name, ["tee", "/proc/sys/net/ipv4/conf/all/rp_filter"]), "1")
+            self._in_network(f"link set {port} master br1", f"link set {port} up")
+
+    def second_address(self, name: str, family: int = 4) -> str:
+        host = FIRST_HOST + self.places[name].nsid
+        return f"{SECOND_SUBNET}.{host}" if family == 4 else f"{SECOND_SUBNET6}{host:x}"
+
+    def block(self, source: str, target: str, *, second: bool = False) -> None:
         """Drop all frames from one node to another, in this direction only."""
         if not self._has_cuts:
             run(["ip", "netns", "exec", self.network, "nft", "-f", "-"], _CUTS)
             self._has_cuts = True
-        self._change_cut("add", source, target)
+        self._change_cut("add", source, target, second=second)
 
-    def unblock(self, source: str, target: str) -> None:
+    def unblock(self, source: str, target: str, *, second: bool = False) -> None:
         """Stop dropping frames from `source` to `target`."""
-        self._change_cut("delete", source, target)
+        self._change_cut("delete", source, target, second=second)
 
-    def _change_cut(self, action: str, source: str, target: str) -> None:
-        pair = f'{{ "{bridge_port(source)}" . "{bridge_port(target)}" }}'
+    def _change_cut(self, action: str, source: str, target: str, *, second: bool) -> None:
+        pair = f'{{ "{_port(source, second=second)}" . "{_port(target, second=second)}" }}'
         nft = ["nft", action, "element", "bridge", "quorumdog", "cut", pair]
         run(["ip", "netns", "exec", self.network, *nft])
 
-    def set_carrier(self, name: str, *, up: bool) -> None:
+    def set_carrier(self, name: str, *, up: bool, second: bool = False) -> None:
         """Switch the carrier of a node on or off, like a cable that is plugged in or out."""
-        self._in_network(f"link set {bridge_port(name)} {'up' if up else 'down'}")
+        self._in_network(f"link set {_port(name, second=second)} {'up' if up else 'down'}")
 
     def addresses(self, name: str) -> str:
         return run(["ip", "-n", self.places[name].namespace, "-o", "addr", "show"])
