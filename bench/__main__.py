@@ -18,6 +18,7 @@ from bench import (
     idle,
     ipc_rate,
     machine,
+    many_vips,
     postgres_killed,
     procd,
     report,
@@ -82,6 +83,9 @@ MORE: Final = {
     "procd 2008": Part(lambda chosen: procd.measure(chosen.kills), report.procd),
     "detection": Part(_detection, report.detection),
     "scale": Part(lambda _: scale.measure(), scale.table),
+    "many vips": Part(
+        lambda chosen: many_vips.measure(chosen.reps or many_vips.REPS), many_vips.table
+    ),
     "peers": Part(_peers, peers_table.text),
     "services": Part(lambda chosen: services.measure(chosen.reps or services.REPS), services.table),
     "postgres ha": Part(_ha, ha.table),

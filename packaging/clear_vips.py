@@ -51,10 +51,7 @@ def read(file: str) -> dict[str, object]:
 
 
 def addresses(config: dict[str, object], kind: str) -> Iterator[str]:
-    """Yield the addresses in all tables of one kind, without prefix. Report and skip invalid ones.
-
-    They must be skipped, because `ip` treats a word such as `any` as all addresses of the machine.
-    """
+    """Yield the addresses in all tables of one kind, without prefix. Report invalid ones."""
     tables = config.get(kind, {})
     for table in tables.values() if isinstance(tables, dict) else ():
         if isinstance(table, dict) and "address" in table:
@@ -116,23 +113,28 @@ def ip(*parts: str) -> str:
     return done.stdout
 
 
-def show(address: str) -> str:
-    """Return the output of `ip address show` for an address, retrying an interrupted dump."""
+def show() -> str:
+    """Return the output of `ip address show`, retrying an interrupted dump."""
     for _ in range(DUMPS_MAX - 1):
         with contextlib.suppress(InterruptedError):
-            return ip("-o", "address", "show", "to", address)
-    return ip("-o", "address", "show", "to", address)
+            return ip("-o", "address", "show")
+    return ip("-o", "address", "show")
 
 
-def places(address: str, where: set[int] | None) -> list[tuple[str, str]]:
-    """Return (interface, address with prefix) for each occurrence of an address. Raises OSError."""
+def places(wanted: dict[str, set[int] | None]) -> list[tuple[str, str]]:
+    """Return (interface, address with prefix) for each occurrence of a VIP. Raises OSError."""
     found = []
-    for line in show(address).splitlines():
-        parts = line.split()
-        if len(parts) < 4:
-            raise OSError(f"`ip` says {line!r}")
-        if where is None or int(parts[0].rstrip(":")) in where:
-            found.append((parts[1], parts[3]))
+    for line in show().splitlines():
+        try:
+            index, interface, _, shown = line.split()[:4]
+            address = ipaddress.ip_interface(shown).ip.compressed
+            number = int(index.rstrip(":"))
+        except ValueError:
+            if line.split()[2:3] in (["family"], ["mctp"]):
+                continue  # not an IP address
+            raise OSError(f"`ip` says {line!r}") from None
+        if address in wanted and ((where := wanted[address]) is None or number in where):
+            found.append((interface, shown))
     return found
 
 
@@ -173,22 +175,23 @@ def remove(address: str, interface: str) -> str:
     return ""
 
 
-def clear(address: str, where: set[int] | None) -> bool:
-    """Remove a VIP from the given interfaces. Return True if it is verified gone."""
+def clear(wanted: dict[str, set[int] | None]) -> list[str]:
+    """Remove each VIP from its given interfaces. Return those that are not verified gone."""
     try:
-        held = places(address, where)
+        held = places(wanted)[::-1] if wanted else []
         errors = [remove(shown, interface) for interface, shown in held]
-        left = places(address, where) if held else []
+        left = places(wanted) if held else []
     except OSError as error:
-        log(f"CANNOT TELL whether {address} is still there: {error}")
-        return False
+        for address in wanted:
+            log(f"CANNOT TELL whether {address} is still there: {error}")
+        return list(wanted)
     for place, problem in zip(held, errors, strict=True):
         interface, shown = place
         if place in left:
             log(f"COULD NOT REMOVE {shown} from {interface}{problem}")
         else:
             log(f"removed {shown} from {interface}")
-    return not left
+    return list(dict.fromkeys(shown.partition("/")[0] for _, shown in left))
 
 
 def data_dir(config: dict[str, object]) -> str:
@@ -269,7 +272,7 @@ def main(file: str) -> int:
     except (OSError, ValueError) as error:
         log(f"{file}: {error}; no VIP was looked for")
         return 1
-    kept = [address for address in vips(config) if not clear(address, interfaces(config, address))]
+    kept = clear({address: interfaces(config, address) for address in vips(config)})
     stored = clear_stored(config)
     kept += [stored] if stored else []
     # After the VIPs, because a killed server may take seconds to exit.

@@ -34,9 +34,9 @@ from watchdog.config.schema import (
 )
 from watchdog.config.services.schema import SERVICES_MAX, ServiceConfig
 from watchdog.config.values import check_name, is_name, read_node_address, read_vip
+from watchdog.plan.model import VIPS_MAX
 
 NODES_MAX: Final = 31
-VIPS_MAX: Final = 16
 _EXAMPLES: Final = {"nodes": "alpha", "vip": "db", "check": "db", "service": "app"}
 
 

@@ -23,6 +23,7 @@ from watchdog.config.postgresql import postgresql_plan
 from watchdog.config.schema import NAMED, TABLES, Config, plain_values
 from watchdog.config.services.local import fence_part, services_part
 from watchdog.config.timing import in_ms, outage_ms
+from watchdog.config.vip_limits import vips_max
 from watchdog.core.members.membership import members_digest
 from watchdog.plan.codec import LOCAL, encode
 from watchdog.plan.model import SCHEMA, NodePlan
@@ -60,6 +61,7 @@ def resolve(
         "authkey_file": key_file(cluster.authkey_file, env or {}),
         "pki": cluster.pki.model_dump() if cluster.pki else None,
         "vips": _vips(config, node),
+        "vips_max": vips_max(timing_ms(config)["drop"]),
         "hooks": _hooks(config),
         "timing_ms": timing_ms(config),
         "gate": cluster.gate,

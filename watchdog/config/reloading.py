@@ -14,6 +14,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
+from watchdog.config import vip_limits
 from watchdog.config.checks.plan import check_row, http_part
 from watchdog.config.errors import OptionProblem
 from watchdog.config.options import kind_of
@@ -58,6 +59,7 @@ def options_of(config: Config) -> Options:
 
 def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
     """Yield the changes that need a restart and make the rest of the reload unsafe to apply."""
+    yield from vip_limits.reload_errors(running, wanted)
     if wanted["witness"] != running["witness"]:
         yield OptionProblem(
             ("nodes", running["node"], "role"),

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
+from watchdog.config import vip_limits
 from watchdog.config.checks.rules import (
     check_errors,
     check_warnings,
@@ -37,7 +38,7 @@ from watchdog.config.schema import (
     plain_values,
 )
 from watchdog.config.services.rules import fence_errors, postgresql_conflicts, service_errors
-from watchdog.config.timing import violations
+from watchdog.config.timing import in_ms, violations
 from watchdog.plan.model import NodePlan
 
 NAMES_SIZE_MAX: Final = 1890
@@ -62,6 +63,7 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
         yield from _roles(partial.nodes)
         yield from _names(partial.nodes)
         yield from _interfaces(partial.nodes, partial.vip)
+        yield from vip_limits.interface_errors(partial.nodes, partial.vip)
     if partial.cluster is not None:
         yield from _directories(partial.cluster)
         yield from _watchdog(partial.cluster)
@@ -71,6 +73,8 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
             yield from fence_errors(partial.cluster, partial.nodes, partial.service)
         if partial.hooks is not None and partial.timing is not None:
             yield from _timing(partial.cluster, partial.hooks, partial.timing)
+            timing = timing_of(partial.cluster, partial.hooks, partial.timing)
+            yield from vip_limits.count_errors(len(partial.vip), in_ms(timing)["drop"])
 
 
 def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:

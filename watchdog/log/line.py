@@ -5,9 +5,10 @@ another field or line is therefore quoted and escaped, and long values are trunc
 """
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, Literal, NamedTuple
 
+LISTED_MAX: Final = 16
 VALUE_SIZE_MAX: Final = 2000
 PIPE_LINE_MAX: Final = 4096
 """Bytes that a writable pipe accepts without blocking (PIPE_BUF)."""
@@ -66,3 +67,9 @@ def _truncate(value: Value) -> Value:
     if isinstance(value, str) and len(value) > VALUE_SIZE_MAX:
         return f"{value[:VALUE_SIZE_MAX]}... ({len(value)} characters)"
     return value
+
+
+def abridged(items: Sequence[str], separator: str = ", ") -> str:
+    """Join `items`. If there are more than LISTED_MAX, the rest is only counted."""
+    rest = len(items) - LISTED_MAX
+    return separator.join(items[:LISTED_MAX]) + (f" and {rest} more" if rest > 0 else "")

@@ -18,6 +18,9 @@ from watchdog.timing.intervals import Timing
 
 SCHEMA: Final = 1
 PLAN_SIZE_MAX: Final = 1 << 20
+VIPS_MAX: Final = 256
+VIP_LIST_SIZE_MAX: Final = 2 * VIPS_MAX * 512
+"""Bytes for a list of VIPs as JSON. During a reload it has both the old and the new ones."""
 WAL_MAX_MIB: Final = 1 << 20
 
 HANDOVER_MS: Final = 60_000

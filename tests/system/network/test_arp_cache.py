@@ -135,6 +135,19 @@ def test_behind_a_cache_only_a_host_that_has_the_vip_is_a_holder(
     assert _holders(hosts) == [VIP, VIP6]
 
 
+def test_the_one_vip_that_a_host_has_is_found_among_256_cached_answers(hosts: Hosts) -> None:
+    mac, port = _mac(hosts, "beta"), bridge_port("beta")
+    vips = [VIP, *(f"198.51.100.{number}" for number in range(255))]
+    _cache(hosts, "beta")
+    _on(hosts, "", *(f"neigh replace {vip} lladdr {mac} dev br0 nud stale" for vip in vips))
+    _on(hosts, "", f"link set {port} type bridge_slave neigh_suppress on")
+    _hold(hosts)
+    claims = (arp.VipClaim(bytes.fromhex(mac.replace(":", "")), socket.inet_aton(v)) for v in vips)
+    suspects = [Suspect(INTERFACE, claim) for claim in claims]
+    found = inside(hosts.lab.places["alpha"].namespace, lambda: find_holders(suspects, 9000))
+    assert found == suspects[:1]
+
+
 def test_a_router_that_answers_as_a_proxy_is_not_a_holder(hosts: Hosts) -> None:
     _on(
         hosts,

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from harness.deadlines import until
 from tests.system.guardian.bench import in_namespace, ip, wait_for
 from tests.system.network.gated import (
     KINDS,
@@ -19,6 +20,7 @@ from tests.system.network.gated import (
     PORT,
     VIP,
     VIP6,
+    VIPS,
     FrameRecorder,
     GateTestbed,
     TrafficGenerator,
@@ -26,6 +28,7 @@ from tests.system.network.gated import (
 )
 from watchdog.guardian.network import arp
 from watchdog.guardian.rules import actions as act
+from watchdog.plan.model import VipPlan
 
 pytestmark = pytest.mark.root
 GRANT_MS = 500
@@ -74,6 +77,33 @@ def test_every_kind_of_frame_from_a_vip_stops_in_time(
         middle = statistics.median(ends)
         print(f"{kind}: last {min(ends):.0f} / {middle:.0f} / {max(ends):.0f} ms after the call")
         assert middle > GRANT_MS / 2
+
+
+def test_among_256_vips_each_kind_of_frame_needs_the_lease_also_after_a_reload(
+    stage: GateTestbed, recorder: FrameRecorder
+) -> None:
+    """Rules for several VIPs match sets, which are replaced together with the rules."""
+    others = [VipPlan(f"v{n}", f"10.77.1.{n}", 24, 4, "v0") for n in range(1, 128)]
+    others += [VipPlan(f"w{n}", f"fd77::1:{n}", 64, 6, "v0") for n in range(1, 128)]
+    driver, kinds, errors = stage.gate((*others, *VIPS)), set(), []
+
+    def is_every_kind_heard() -> bool:
+        kinds.update(frame.kind for frame in recorder.heard())
+        return kinds == KINDS
+
+    with TrafficGenerator(stage):
+        time.sleep(0.2)
+        assert recorder.heard() == []
+        assert driver.renew(60_000).ok
+        until("every kind of frame passes", is_every_kind_heard, 10)
+        driver.gate.change(tuple(others), errors.append)
+        driver.close()
+        kinds.clear()
+        recorder.heard()
+        until("frames of former VIPs pass without a lease", is_every_kind_heard, 10)
+    driver.gate.check()
+    driver.close()
+    assert (errors, driver.others) == ([""], [])
 
 
 def test_renewals_leave_no_gap_and_a_refused_one_changes_nothing(

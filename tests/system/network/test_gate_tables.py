@@ -206,15 +206,21 @@ def test_an_interface_that_is_not_there_yet_is_guarded_once_it_is(stage: GateTes
 
 
 def test_many_vips_on_one_machine_are_one_lease(stage: GateTestbed) -> None:
-    """The size of a renewal does not depend on their number."""
+    """Neither a renewal nor the rules grow with their number, and `nft` can restore the sets."""
     many = [VipPlan(f"v{n}", f"10.77.1.{n}", 24, 4, "v0") for n in range(1, 65)]
     many += [VipPlan(f"w{n}", f"fd77::1:{n}", 64, 6, "v0") for n in range(1, 65)]
     driver = stage.gate(tuple(many))
     assert driver.renew(1000).ok
-    assert stage.nft("list", "ruleset").count(" != @lease drop") == 64 * (2 + 1 + 3) + 64 * (3 + 3)
     driver.gate.check()
     driver.close()
     assert driver.others == []
+    stage.nft("flush", "set", "inet", stage.table, "tickets")
+    listed = stage.nft("list", "ruleset")
+    assert listed.count(" != @lease drop") == (2 + 1 + 3) + (3 + 3)
+    assert (listed.count("10.77.1.64 }"), listed.count("fd77::1:64 }")) == (6, 4)
+    stage.nft("flush", "ruleset")
+    stage.nft("-f", "-", text=listed)
+    assert stage.nft("list", "ruleset") == listed
 
 
 def test_two_clusters_on_one_machine_have_gates_of_their_own(stage: GateTestbed) -> None:

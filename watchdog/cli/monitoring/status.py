@@ -8,6 +8,7 @@ import json
 import sys
 import textwrap
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, Unpack
 
@@ -19,6 +20,7 @@ from watchdog.cli.common.stdout import has_reader
 from watchdog.cli.common.table import columns, cut, fitted
 from watchdog.cli.maintenance import options
 from watchdog.cli.services import service_lines
+from watchdog.log.line import LISTED_MAX
 from watchdog.status import failover, postgresql, services
 from watchdog.status.failover import FailoverCode
 from watchdog.status.health import (
@@ -39,6 +41,7 @@ from watchdog.status.reply import (
     ProbeStatus,
     StandbyStatus,
     StatusReply,
+    VipStatus,
 )
 
 KIB: Final = 1024
@@ -291,9 +294,7 @@ def _footer(body: StatusReply) -> Iterator[str]:
     if not services.waiting(body):
         yield from _hook(body)
     yield from _health(body)
-    for vip in body["vips"]:
-        place = "held here" if vip["held"] else "not held here"
-        yield f"VIP {vip['name']} {vip['address']}: {place}"
+    yield from _vip_lines(body["vips"])
     yield from postgresql_lines(body)
     yield from (f"problem: {problem}" for problem in postgresql.in_status(body))
     quorum = body["quorum"]
@@ -361,6 +362,18 @@ def _is_reason_shown(row: NodeStatus, body: StatusReply) -> bool:
         ReasonCode.DRAINED: row["drained"],
     }
     return repeated.get(row["reason_code"], False)
+
+
+def _vip_lines(vips: Sequence[VipStatus]) -> Iterator[str]:
+    """Yield a line per VIP, but only count those in a state that many of them share."""
+    counts = Counter(vip["held"] for vip in vips)
+    places = {True: "held here", False: "not held here"}
+    for is_held, count in counts.items():
+        if count > LISTED_MAX:
+            yield f"{count} VIPs: {places[is_held]} (--json lists them)"
+    for vip in vips:
+        if counts[vip["held"]] <= LISTED_MAX:
+            yield f"VIP {vip['name']} {vip['address']}: {places[vip['held']]}"
 
 
 def _hook(body: StatusReply) -> Iterator[str]:

@@ -16,7 +16,7 @@ from binascii import crc32
 from typing import Final, NamedTuple
 
 from watchdog.child.packets import PACKET_SIZE_MAX
-from watchdog.plan.model import VipPlan
+from watchdog.plan.model import VIP_LIST_SIZE_MAX, VipPlan
 from watchdog.timing.instant import Instant
 
 READS_MAX: Final = 16
@@ -30,8 +30,8 @@ _NODE: Final = struct.Struct("=QQ")
 WATCHED_SIZE: Final = _WATCHED.size
 NODE_SIZE: Final = _NODE.size + PACKET_SIZE_MAX
 SERVER_SIZE: Final = 1024
-TARGETS_SIZE: Final = 16384
-"""Bytes reserved for the VIP list, enough for both the old and the new VIPs during a reload."""
+TARGETS_SIZE: Final = VIP_LIST_SIZE_MAX
+"""Only the pages that are written use memory."""
 
 
 class WatchedClaim(NamedTuple):

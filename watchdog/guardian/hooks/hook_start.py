@@ -264,7 +264,10 @@ class HookStarter:
         stdin, feed = os.pipe2(os.O_CLOEXEC)
         payload = stdin_payload(self._plan, data)
         try:
-            os.write(feed, json.dumps(payload).encode() + b"\n")
+            text = json.dumps(payload).encode() + b"\n"
+            if len(text) > fcntl.fcntl(feed, fcntl.F_GETPIPE_SZ):  # the write would block forever
+                fcntl.fcntl(feed, fcntl.F_SETPIPE_SZ, len(text))
+            os.write(feed, text)
             moves = [(stdin, 0), (stdout, 1), (stdout, 2)]
             return spawning.spawn(parts, environment(payload), moves)
         finally:

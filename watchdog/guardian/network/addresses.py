@@ -59,6 +59,8 @@ SUBNET_METRIC: Final = 100_000
 MESSAGES_MAX: Final = 100_000
 DUMPS_MAX: Final = 5
 TIMEOUT_S: Final = 2
+SEARCHED_MAX: Final = 4
+"""Searching a message for more addresses than this takes longer than parsing it."""
 
 _TIMES: Final = struct.Struct("=II")
 """The first fields of IFA_CACHEINFO: preferred and valid lifetime."""
@@ -127,8 +129,12 @@ def parse_address(body: bytes) -> Address | None:
     family, prefix, _, _, index = ADDRESS.unpack_from(body)
     if family not in IP_SIZES:
         return None
-    found = dict(attributes(body[ADDRESS.size :]))
-    packed = found.get(IFA_LOCAL, found.get(IFA_ADDRESS, b""))
+    packed = b""
+    for kind, value in attributes(body[ADDRESS.size :]):
+        if kind in (IFA_ADDRESS, IFA_LOCAL):
+            packed = value
+        if kind == IFA_LOCAL:
+            break
     is_whole = len(packed) == IP_SIZES[family]
     return Address(index, family, packed, prefix) if is_whole else None
 
@@ -158,7 +164,7 @@ def _address_of(message: NetlinkMessage, wanted: Collection[bytes]) -> Address |
     if message.kind != RTM_NEWADDR:
         return None
     # Parsing costs time. Skip the thousands of messages that cannot contain one of ours.
-    if wanted and not any(packed in message.body for packed in wanted):
+    if 0 < len(wanted) <= SEARCHED_MAX and not any(packed in message.body for packed in wanted):
         return None
     address = parse_address(message.body)
     return address if address and (not wanted or address.packed in wanted) else None

@@ -124,7 +124,9 @@ def checksum_of(data: bytes) -> int:
 _LOAD_WORD: Final = 0x20
 _LOAD_HALF: Final = 0x28
 _LOAD_BYTE: Final = 0x30
+_LOADS: Final = {1: _LOAD_BYTE, 2: _LOAD_HALF, 4: _LOAD_WORD}
 _JUMP_EQUAL: Final = 0x15
+_JUMP_MAX: Final = 255
 _RETURN: Final = 0x06
 _WHOLE: Final = 0xFFFF
 _Instruction = tuple[int, int, int, int]
@@ -133,20 +135,23 @@ FrameField = tuple[int, int, int]
 
 
 def claim_filter(addresses: list[bytes]) -> bytes:
-    """Build a classic BPF program that passes only ARP or NDP announcements of `addresses`.
+    """Build a classic BPF program that passes ARP or NDP announcements of `addresses`.
 
-    All addresses must be of one family.
+    All addresses must be of one family. Only their last four bytes are compared, so the caller must
+    check an IPv6 address. A longer program would exceed `net.core.optmem_max`, which is 20 KiB
+    before Linux 6.9.
     """
-    is_advertisement = [(12, 2, ETH_IPV6), (20, 1, ICMPV6), (54, 1, ND_ADVERTISEMENT)]
+    required = [(12, 2, ETH_IPV6), (20, 1, ICMPV6), (54, 1, ND_ADVERTISEMENT)]
+    offset = _ND_TARGET + 12
     if addresses and len(addresses[0]) == 4:
-        return filter_of([_words(one, _ARP_SENDER) for one in addresses], [(12, 2, ETH_ARP)])
-    return filter_of([_words(one, _ND_TARGET) for one in addresses], is_advertisement)
-
-
-def _words(packed: bytes, offset: int) -> list[FrameField]:
-    return [
-        (offset + at, 4, int.from_bytes(packed[at : at + 4])) for at in range(0, len(packed), 4)
-    ]
+        required, offset = [(12, 2, ETH_ARP)], _ARP_SENDER
+    words = sorted({int.from_bytes(packed[-4:]) for packed in addresses})
+    program = [*_requiring(required), (_LOAD_WORD, 0, 0, offset)]
+    for start in range(0, len(words), _JUMP_MAX):
+        *others, last = words[start : start + _JUMP_MAX]
+        program += [(_JUMP_EQUAL, len(others) - at, 0, word) for at, word in enumerate(others)]
+        program += [(_JUMP_EQUAL, 0, 1, last), (_RETURN, 0, 0, _WHOLE)]
+    return _assembled(program)
 
 
 def filter_of(cases: list[list[FrameField]], required: Iterable[FrameField] = ()) -> bytes:
@@ -155,13 +160,22 @@ def filter_of(cases: list[list[FrameField]], required: Iterable[FrameField] = ()
     BPF jumps have a short range. Each test jumps at most to the end of its own case, so that range
     does not limit the number of cases.
     """
-    loads = {1: _LOAD_BYTE, 2: _LOAD_HALF, 4: _LOAD_WORD}
-    program: list[_Instruction] = []
-    for offset, size, value in required:
-        program += [(loads[size], 0, 0, offset), (_JUMP_EQUAL, 1, 0, value), (_RETURN, 0, 0, 0)]
+    program = _requiring(required)
     for fields in cases:
         for index, (offset, size, value) in enumerate(fields):
             to_next_case = 2 * (len(fields) - index) - 1
-            program += [(loads[size], 0, 0, offset), (_JUMP_EQUAL, 0, to_next_case, value)]
+            program += [(_LOADS[size], 0, 0, offset), (_JUMP_EQUAL, 0, to_next_case, value)]
         program.append((_RETURN, 0, 0, _WHOLE))
+    return _assembled(program)
+
+
+def _requiring(fields: Iterable[FrameField]) -> list[_Instruction]:
+    program: list[_Instruction] = []
+    for offset, size, value in fields:
+        program += [(_LOADS[size], 0, 0, offset), (_JUMP_EQUAL, 1, 0, value), (_RETURN, 0, 0, 0)]
+    return program
+
+
+def _assembled(program: list[_Instruction]) -> bytes:
+    """Encode `program`, followed by the rejection of the frame."""
     return b"".join(struct.pack("=HBBI", *step) for step in [*program, (_RETURN, 0, 0, 0)])

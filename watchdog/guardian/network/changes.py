@@ -55,7 +55,7 @@ class AddressMonitor:
         removed: Callable[[], None],
         changed: Callable[[str, bool], None],
     ) -> None:
-        self._packed = {packed_of(vip) for vip in vips}
+        self._packed: set[bytes] = set()
         self._removed = removed
         self._changed = changed
         kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
@@ -68,7 +68,8 @@ class AddressMonitor:
             raise
         self._downs: set[int] = set()
         """Indexes of interfaces that were administratively down since they were last usable."""
-        self._states = {vip.interface: self._query(vip.interface) for vip in vips}
+        self._states: dict[str, InterfaceState | None] = {}
+        self.set_vips(vips)
 
     @property
     def fd(self) -> int:
@@ -76,7 +77,7 @@ class AddressMonitor:
 
     def set_vips(self, vips: tuple[VipPlan, ...]) -> None:
         self._packed = {packed_of(vip) for vip in vips}
-        known, names = self._states, [vip.interface for vip in vips]
+        known, names = self._states, dict.fromkeys(vip.interface for vip in vips)
         self._states = {name: known[name] if name in known else self._query(name) for name in names}
 
     def take(self) -> None:
@@ -93,7 +94,7 @@ class AddressMonitor:
                 if message.kind != RTM_DELADDR:
                     is_link = True
                     self._note_down(message.body)
-                is_removed |= any(packed in message.body for packed in self._packed)
+                is_removed = is_removed or any(packed in message.body for packed in self._packed)
         for name in self._states if is_link else ():
             self._compare(name)
         if is_removed and all(map(self._query, self._states)):

@@ -19,6 +19,7 @@ from watchdog.guardian.network.link import (
     PACKET_OTHERHOST,
     PACKET_OUTGOING,
     attach_filter,
+    enlarge_buffers,
     hardware_address,
 )
 from watchdog.timing import clock
@@ -27,6 +28,8 @@ ROUNDS: Final = 4
 """Copies of each decoy and of each direct request, because frames may be lost."""
 ROUND_S: Final = 0.09
 FRAMES_MAX: Final = 8192
+FRAMES_PER_SUSPECT: Final = 16 * ROUNDS
+"""Added to FRAMES_MAX: in each round, a host and a cache may each answer four requests."""
 _ETH_ALL: Final = 3
 
 
@@ -61,6 +64,11 @@ class _Examination:
             for name, claim in suspects
         ]
         self._evidence = [HolderEvidence() for _ in suspects]
+        self._claims = {claim for _, claim in suspects}
+        self._numbers: dict[bytes, list[int]] = {}
+        """The positions in `_suspects` for each VIP."""
+        for number, (_, claim) in enumerate(suspects):
+            self._numbers.setdefault(claim.packed, []).append(number)
         self._is_decoy = True
         self._frames = 0
         self._poll = select.poll()
@@ -71,6 +79,7 @@ class _Examination:
         sources = [self._source(suspect) for suspect in self._suspects]
         decoy = b"\x02" + os.urandom(5)
         self._socket.setblocking(False)
+        enlarge_buffers(self._socket)
         attach_filter(self._socket, challenge.reply_filter(self._own_port))
         with contextlib.suppress(BlockingIOError):
             for _ in range(FRAMES_MAX):
@@ -107,7 +116,7 @@ class _Examination:
     def _receive(self, end_s: float) -> None:
         while self._poll.poll(max(0.0, end_s - clock.boot_s()) * 1000):
             self._frames += 1
-            if self._frames > FRAMES_MAX:
+            if self._frames > FRAMES_MAX + FRAMES_PER_SUSPECT * len(self._suspects):
                 raise OSError("too many frames arrive")
             with contextlib.suppress(BlockingIOError):
                 frame, (interface, _, packet_type, *_) = self._socket.recvfrom(FRAME_MAX)
@@ -118,10 +127,8 @@ class _Examination:
     def _record(
         self, reply: challenge.ChallengeReply, interface: str, *, is_outgoing: bool
     ) -> None:
-        claims = [claim for _, claim in self._suspects]
-        for number, (suspect, found) in enumerate(zip(self._suspects, self._evidence, strict=True)):
-            if suspect.claim.packed != reply.claim.packed:
-                continue
+        for number in self._numbers.get(reply.claim.packed, ()):
+            suspect, found = self._suspects[number], self._evidence[number]
             if reply.kind is ReplyKind.NEIGHBOUR:
                 # A bridge may send this host's own replies back to it; these cancel out.
                 count = (suspect == (interface, reply.claim)) * (-1 if is_outgoing else 1)
@@ -135,4 +142,6 @@ class _Examination:
                 found.is_forwarder |= number == reply.number
             else:
                 # A reply that came through a router may be from any of the suspects.
-                found.has_ip_reply |= reply.claim == suspect.claim or reply.claim not in claims
+                found.has_ip_reply |= (
+                    reply.claim == suspect.claim or reply.claim not in self._claims
+                )

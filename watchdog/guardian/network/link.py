@@ -18,6 +18,10 @@ from typing import Final
 from watchdog.guardian.network import arp, ipv6
 
 SO_ATTACH_FILTER: Final = 26
+SO_SNDBUFFORCE: Final = 32
+SO_RCVBUFFORCE: Final = 33
+BUFFER_SIZE: Final = 1 << 20
+"""Room for the announcements of 256 VIPs, or for the answers to a probe of them."""
 SIOCGIFHWADDR: Final = 0x8927
 PACKET_OTHERHOST: Final = 3
 PACKET_OUTGOING: Final = 4
@@ -39,6 +43,7 @@ class PacketSocket:
         packet = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_CLOEXEC, 0)
         try:
             packet.setblocking(False)
+            enlarge_buffers(packet)
             attach_filter(packet, arp.claim_filter(addresses))
             packet.bind((interface, kind))
         except OSError:
@@ -70,9 +75,13 @@ class PacketSocket:
         # Read each time, as the setting may change. `self.interface` may be an alternative name.
         is_v6 = len(self._addresses[0]) == 16
         is_router = is_v6 and ipv6.is_forwarding(self._socket.getsockname()[0])
-        for packed in self._addresses * BURST:
-            for frame in arp.announcements(mac, packed, is_router=is_router):
-                self._socket.send(frame)
+        frames = [
+            frame
+            for packed in self._addresses
+            for frame in arp.announcements(mac, packed, is_router=is_router)
+        ]
+        for frame in frames * BURST:
+            self._socket.send(frame)
 
     def probe(self) -> None:
         """Ask by ARP or NDP which host has the VIPs. Raises OSError."""
@@ -94,6 +103,8 @@ class PacketSocket:
             except BlockingIOError:
                 break
             claim = arp.parse_claim(frame)
+            if claim and claim.packed not in self._addresses:
+                continue
             is_for_us = sender[2] not in (PACKET_OTHERHOST, PACKET_OUTGOING)
             if claim and is_for_us and claim.mac not in self._macs:
                 found.append(claim)
@@ -118,6 +129,15 @@ def hardware_address(any_socket: socket.socket, interface: str) -> bytes:
     """Return the current 6-byte hardware address of an interface. Raises OSError."""
     request = struct.pack("@16s24x", interface.encode())
     return fcntl.ioctl(any_socket, SIOCGIFHWADDR, request)[18:24]
+
+
+def enlarge_buffers(packet: socket.socket) -> None:
+    """Raise both buffer limits. Without CAP_NET_ADMIN on the host, the sysctl maximums apply."""
+    for forced, plain in ((SO_SNDBUFFORCE, socket.SO_SNDBUF), (SO_RCVBUFFORCE, socket.SO_RCVBUF)):
+        try:
+            packet.setsockopt(socket.SOL_SOCKET, forced, BUFFER_SIZE)
+        except PermissionError:
+            packet.setsockopt(socket.SOL_SOCKET, plain, BUFFER_SIZE)
 
 
 def attach_filter(packet: socket.socket, program: bytes) -> None:

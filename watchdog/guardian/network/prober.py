@@ -19,7 +19,7 @@ from watchdog.guardian.network import arp
 from watchdog.guardian.network.holders import Suspect, find_holders
 from watchdog.guardian.network.vip import VipSet, packed_of, text_of
 from watchdog.guardian.rules import actions as act
-from watchdog.plan.model import Plan
+from watchdog.plan.model import VIPS_MAX, Plan
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 
@@ -28,7 +28,7 @@ PROBES: Final = 2
 LONG_PROBE_NS: Final = SECOND
 CHALLENGE_AFTER_NS: Final = 200 * MS
 """How long a long probe collects answers before it challenges them."""
-SUSPECTS_MAX: Final = 48
+SUSPECTS_MAX: Final = 3 * VIPS_MAX
 SELF_TEST_GAP_NS: Final = 300 * SECOND
 """Shorter than the ten minutes for which the node process shows an alarm."""
 
@@ -135,12 +135,13 @@ class VipProber:
 
     def _suspects(self, claims: list[arp.VipClaim]) -> list[Suspect]:
         """Pair each ARP or NDP answer with its VIP's interfaces; [] if there are too many."""
-        vips = self._plan().held_vips
+        interfaces: dict[bytes, list[str]] = {}
+        for vip in self._plan().held_vips if claims else ():
+            interfaces.setdefault(packed_of(vip), []).append(vip.interface)
         found = [
-            Suspect(vip.interface, claim)
+            Suspect(interface, claim)
             for claim in claims[: SUSPECTS_MAX + 1]
-            for vip in vips
-            if packed_of(vip) == claim.packed
+            for interface in interfaces.get(claim.packed, ())
         ]
         return found if max(len(found), len(claims)) <= SUSPECTS_MAX else []
 

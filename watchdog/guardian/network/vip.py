@@ -4,6 +4,9 @@ Removal starts with the configured interfaces, without listing addresses, becaus
 Then all interfaces are checked. Link-local VIPs are removed only from their own interface, since
 other links may use the same address. A failed announcement does not abort an escalation: clients
 still find the VIP, only later. Other addresses are never removed along with a VIP.
+
+The guardian's loop waits for each operation, so interfaces are queried once per operation, not once
+per VIP.
 """
 
 import contextlib
@@ -17,6 +20,7 @@ from watchdog.guardian.network import arp, ipv6
 from watchdog.guardian.network.addresses import Address, AddressRank, AddressSocket, is_link_local
 from watchdog.guardian.network.link import PacketSocket
 from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
+from watchdog.log.line import abridged
 from watchdog.plan.model import VipPlan
 
 _GONE: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
@@ -148,9 +152,9 @@ class VipSet:
 
     def problem(self) -> str:
         """Return a foreseeable reason why a VIP cannot be added now, or ""."""
-        for vip in self._vips:
+        for vip in _one_per_link(self._vips):
             try:
-                _resolve(vip)
+                socket.if_nametoindex(vip.interface)
             except OSError as error:
                 return _explain(vip, error)
         return _obstacle(self._vips)
@@ -162,45 +166,47 @@ class VipSet:
         A VIP that cannot work on any node must not block the others. But if all are unusable, all
         are returned, so that adding them fails.
         """
-        return tuple(vip for vip in self._vips if not _ipv6_problem(vip)) or self._vips
+        unusable = {_link_key(vip) for vip in _one_per_link(self._vips) if _ipv6_problem(vip)}
+        return tuple(vip for vip in self._vips if _link_key(vip) not in unusable) or self._vips
 
     def add(self, lifetime_s: int) -> VipsAdded:
         """Add all usable VIPs. If one fails, roll back the others and report the error."""
         done: list[Address] = []
-        usable = self.usable
-        for vip in usable:
+        indexes: dict[str, int] = {}
+        kept: set[int] = set()
+        for vip in self.usable:
             try:
-                address = _resolve(vip)
-                self._keep_others(address)
+                address = _resolve(vip, indexes)
+                self._keep_others(address, kept)
                 self._kernel.add(address, lifetime_s)
                 self._put_link_locals.update([address] if _link_of(address) else [])
                 done.append(address)
             except OSError as error:
-                for address in done:
-                    self._remove_one(address)
+                self._remove_each(done)
                 return VipsAdded(ok=False, why=_explain(vip, error))
         return VipsAdded(ok=True, why="", left_out=_obstacle(self._vips))
 
     def refresh(self, lifetime_s: int) -> VipsAdded:
         """Renew the lifetime of all usable VIPs, and restore missing ones."""
         put_back, is_moved = [], False
-        ranks: dict[int, list[AddressRank]] = {}  # one dump per interface, because it may be long
-        usable = self.usable
-        for vip in usable:
+        misplaced: dict[int, set[bytes]] = {}  # one dump per interface, because it may be long
+        indexes: dict[str, int] = {}
+        kept: set[int] = set()
+        for vip in self.usable:
             try:
-                address = _resolve(vip)
-                self._keep_others(address)
+                address = _resolve(vip, indexes)
+                self._keep_others(address, kept)
                 if self._kernel.refresh(address, lifetime_s):
                     self._put_link_locals.update([address] if _link_of(address) else [])
                     put_back.append(f"{vip.address} on {vip.interface}")
                 elif vip.family == 4:
-                    is_moved |= self._move_behind_own(address, lifetime_s, ranks)
+                    is_moved |= self._move_behind_own(address, lifetime_s, misplaced)
             except OSError as error:
                 return VipsAdded(ok=False, why=_explain(vip, error))
-        return VipsAdded(True, "", ", ".join(put_back), _obstacle(self._vips), is_moved)
+        return VipsAdded(True, "", abridged(put_back), _obstacle(self._vips), is_moved)
 
     def _move_behind_own(
-        self, address: Address, lifetime_s: int, seen: dict[int, list[AddressRank]]
+        self, address: Address, lifetime_s: int, seen: dict[int, set[bytes]]
     ) -> bool:
         """Re-add a VIP that is listed before the host's own addresses. Return True if it was moved.
 
@@ -212,25 +218,13 @@ class VipSet:
         """
         try:
             if address.interface not in seen:
-                seen[address.interface] = self._kernel.ranks(address.interface)
+                ranks = self._kernel.ranks(address.interface)
+                seen[address.interface] = _misplaced(ranks, self._ours, lifetime_s)
         except OSError:
             return False  # the next refresh tries again
-        ranks = seen[address.interface]
-        here = next((one for one in ranks if one.packed == address.packed), None)
-        if not (here and here.is_first and _keeps_secondaries(address.interface)):
+        if address.packed not in seen[address.interface]:
             return False
-        ours = self._ours
-        own = [
-            (place, other)
-            for place, other in enumerate(ranks)
-            if other.packed not in ours and other.valid_s > 2 * lifetime_s
-        ]
-        is_in_subnet = any(other.subnet == here.subnet for _, other in own)
-        # Move the VIP only if it precedes *all* host addresses. One that was added later, such as a
-        # container's, does not count.
-        firsts = [place for place, other in own if other.is_first]
-        is_before_all = bool(firsts) and ranks.index(here) < min(firsts)
-        if not (is_in_subnet or is_before_all):
+        if not _keeps_secondaries(address.interface):
             return False
         del seen[address.interface]
         self._kernel.remove(address)
@@ -253,13 +247,13 @@ class VipSet:
                 return ""
             left = self._remove_each(here)
             if left and not seen.is_torn:
-                return "; ".join(left)
+                return abridged(left, "; ")
             errors = left or errors
             why = seen.problem or "they change all the time"
             unsure = f"cannot list addresses: {why}" if seen.is_torn else ""
             if seen.problem:
                 break  # do not retry: this attempt may have blocked for two seconds
-        return "; ".join([*errors, *filter(None, [unsure])]) or "still there"
+        return "; ".join(filter(None, [abridged(errors, "; "), unsure])) or "still there"
 
     def present(self) -> int:
         """Return how many VIPs are on local interfaces, or -1 if addresses cannot be listed."""
@@ -274,7 +268,7 @@ class VipSet:
     def open_links(self) -> str:
         """Open the packet sockets for announcements and probes. Return the errors, or ""."""
         errors = []
-        for vip in self._vips:
+        for vip in _one_per_link(self._vips):
             try:
                 self._link(vip)
             except OSError as error:
@@ -307,21 +301,26 @@ class VipSet:
 
     def _without_foreign_link_locals(self, found: list[Address]) -> list[Address]:
         """Filter out link-local addresses on interfaces where they are not VIPs."""
+        if not any(map(_link_of, found)):
+            return found
         ours = {_place(address) for address in (*self._configured(), *self._put_link_locals)}
         return [address for address in found if not _link_of(address) or _place(address) in ours]
 
     def _configured(self) -> list[Address]:
         found: list[Address] = []
+        indexes: dict[str, int] = {}
         for vip in self._vips:
             with contextlib.suppress(OSError):
-                found.append(_resolve(vip))
+                found.append(_resolve(vip, indexes))
         return found
 
     def _remove_each(self, addresses: list[Address]) -> list[str]:
-        return [problem for address in addresses if (problem := self._remove_one(address))]
+        """Remove the last address first: for a subnet's first, the kernel re-routes all others."""
+        kept: set[int] = set()
+        return [why for address in reversed(addresses) if (why := self._remove_one(address, kept))]
 
-    def _remove_one(self, address: Address) -> str:
-        self._keep_others(address)
+    def _remove_one(self, address: Address, kept: set[int]) -> str:
+        self._keep_others(address, kept)
         try:
             self._kernel.remove(address)
         except OSError as error:
@@ -329,21 +328,25 @@ class VipSet:
                 return f"{text_of(address.packed)}: {error.strerror}"
         return ""
 
-    def _keep_others(self, address: Address) -> None:
+    def _keep_others(self, address: Address, kept: set[int]) -> None:
         """Make the kernel keep the other addresses of the subnet when `address` is removed.
 
         By default, when a subnet's primary IPv4 address is removed or expires, the kernel deletes
         the secondary ones too. The interface's `promote_secondaries` setting prevents this, so it
         is enabled while a VIP is present and before one is removed. It is never disabled again,
-        because another daemon's VIP or a later expiry may need it.
+        because another daemon's VIP or a later expiry may need it. `kept` collects the interfaces
+        that are done.
         """
-        if address.family == socket.AF_INET and not _keeps_secondaries(address.interface):
+        if address.family != socket.AF_INET or address.interface in kept:
+            return
+        kept.add(address.interface)
+        if not _keeps_secondaries(address.interface):
             with contextlib.suppress(OSError):  # the VIP must be removed in any case
                 self._kernel.promote_secondaries(address.interface)
 
     def _each_link(self, act: Callable[[PacketSocket], None]) -> str:
         errors = []
-        for key in {(vip.interface, vip.family): vip for vip in self._vips}.values():
+        for key in _one_per_link(self._vips):
             try:
                 self._use_socket(key, act)
             except OSError as error:
@@ -360,14 +363,14 @@ class VipSet:
             act(self._link(vip))
 
     def _link(self, vip: VipPlan) -> PacketSocket:
-        key = (vip.interface, vip.family)
+        key = _link_key(vip)
         if key not in self._links:
             link = self._links[key] = PacketSocket(vip.interface, self._addresses_of(key))
             self._watch(link.fd, lambda: self._read_claims(vip, link))
         return self._links[key]
 
     def _addresses_of(self, key: tuple[str, int]) -> list[bytes]:
-        return [packed_of(vip) for vip in self._vips if (vip.interface, vip.family) == key]
+        return [packed_of(vip) for vip in self._vips if _link_key(vip) == key]
 
     def _read_claims(self, vip: VipPlan, link: PacketSocket) -> None:
         try:
@@ -381,7 +384,7 @@ class VipSet:
             self._claimed(detail, claim)
 
     def _close(self, vip: VipPlan) -> None:
-        link = self._links.pop((vip.interface, vip.family), None)
+        link = self._links.pop(_link_key(vip), None)
         if link:
             self._forget(link.fd)
             link.close()
@@ -431,7 +434,7 @@ def _name_of(vip: VipPlan) -> str:
 
 def _obstacle(vips: Iterable[VipPlan]) -> str:
     """Return why one of `vips` would be unreachable on this host, or "" if all would work."""
-    for vip in vips:
+    for vip in _one_per_link(vips):
         if problem := _ipv6_problem(vip):
             return f"{_title(vip)}: {problem}"
         owner = _owner_of_port(vip)
@@ -466,9 +469,41 @@ def text_of(packed: bytes) -> str:
     return socket.inet_ntop(socket.AF_INET if len(packed) == 4 else socket.AF_INET6, packed)
 
 
-def _resolve(vip: VipPlan) -> Address:
-    index = socket.if_nametoindex(vip.interface)
-    return Address(index, _family(vip), packed_of(vip), vip.prefix)
+def _resolve(vip: VipPlan, indexes: dict[str, int]) -> Address:
+    """Return the kernel's form of a VIP. `indexes` caches interface indexes. Raises OSError."""
+    if vip.interface not in indexes:
+        indexes[vip.interface] = socket.if_nametoindex(vip.interface)
+    return Address(indexes[vip.interface], _family(vip), packed_of(vip), vip.prefix)
+
+
+def _link_key(vip: VipPlan) -> tuple[str, int]:
+    return vip.interface, vip.family
+
+
+def _one_per_link(vips: Iterable[VipPlan]) -> Iterable[VipPlan]:
+    """Return the first VIP of each interface and address family."""
+    firsts: dict[tuple[str, int], VipPlan] = {}
+    for vip in vips:
+        firsts.setdefault(_link_key(vip), vip)
+    return firsts.values()
+
+
+def _misplaced(ranks: list[AddressRank], ours: set[bytes], lifetime_s: int) -> set[bytes]:
+    """Return the VIPs of an interface that the kernel prefers to the host's own addresses."""
+    own = [
+        (place, one)
+        for place, one in enumerate(ranks)
+        if one.packed not in ours and one.valid_s > 2 * lifetime_s
+    ]
+    subnets = {one.subnet for _, one in own}
+    # In another subnet, a VIP counts only if it precedes *all* host addresses. One that was added
+    # later, such as a container's, is ignored.
+    first = min((place for place, one in own if one.is_first), default=0)
+    return {
+        one.packed
+        for place, one in enumerate(ranks)
+        if one.packed in ours and one.is_first and (one.subnet in subnets or place < first)
+    }
 
 
 def _explain(vip: VipPlan, error: OSError) -> str:

@@ -18,6 +18,7 @@ from watchdog.guardian.resources import service_groups
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.storage import locks
+from watchdog.log.line import abridged
 from watchdog.plan.model import Plan, VipPlan
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
@@ -136,7 +137,7 @@ class PlanChange:
 
 
 def _describe(vips: tuple[VipPlan, ...]) -> str:
-    return ", ".join(f"{vip.address}/{vip.prefix} on {vip.interface}" for vip in vips)
+    return abridged([f"{vip.address}/{vip.prefix} on {vip.interface}" for vip in vips])
 
 
 def _local_problem(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> str:
@@ -147,11 +148,15 @@ def _local_problem(added: tuple[VipPlan, ...], fresh: tuple[VipPlan, ...]) -> st
     missing = missing_capabilities() if added else []
     if missing:
         return f"a VIP needs {' and '.join(missing)}: grant that, and restart the daemon"
-    for vip in added:
-        with contextlib.closing(VipSet.unwatched((vip,))) as one:
-            why, present = one.problem(), one.present() if vip in fresh else 0
-        if why:
+    with contextlib.closing(VipSet.unwatched(added)) as vips:
+        if why := vips.problem():
             return why
+        vips.set_vips(fresh)
+        if not vips.present():
+            return ""
+    for vip in fresh:
+        with contextlib.closing(VipSet.unwatched((vip,))) as one:
+            present = one.present()
         if present < 0:
             return "the addresses of this machine cannot be listed; try again"
         if present:

@@ -13,10 +13,10 @@ from typing import Final
 from watchdog.guardian.network.vip import VipSet, packed_of
 from watchdog.guardian.programs import processes
 from watchdog.guardian.storage import ledger, locks
-from watchdog.plan.model import VipPlan
+from watchdog.plan.model import VIP_LIST_SIZE_MAX, VipPlan
 
 FILE: Final = "guardian.vips"
-SIZE_MAX: Final = 16384
+SIZE_MAX: Final = VIP_LIST_SIZE_MAX
 
 
 def write(data_dir: str, vips: tuple[VipPlan, ...]) -> str:

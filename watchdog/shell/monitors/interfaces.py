@@ -77,6 +77,8 @@ class Interfaces:
         self._addresses: dict[_AddressEntry, bool] = {}
         """Maps each address to whether it failed duplicate address detection."""
         self.done = 0
+        self.revision = 0
+        """Counts the messages, except those that only renew a known address."""
         self.has_failed = False
         """Whether a dump failed or was interrupted, which leaves the state incomplete."""
 
@@ -103,6 +105,7 @@ class Interfaces:
 
     def _handle(self, message: NetlinkMessage) -> None:
         kind, flags, seq, body = message
+        self.revision += 1
         if seq == self._seq and not self.is_complete:
             self._track_dump(kind, flags, body)
         if len(body) < _SIZES.get(kind, 0):
@@ -114,7 +117,9 @@ class Interfaces:
                 self._drop_link(body)
             case RtnetlinkType.NEW_ADDRESS:
                 is_duplicate = bool(ADDRESS.unpack_from(body)[2] & _IFA_F_DADFAILED)
-                self._addresses[_address(body)] = is_duplicate
+                entry = _address(body)
+                self.revision -= self._addresses.get(entry) == is_duplicate
+                self._addresses[entry] = is_duplicate
             case RtnetlinkType.DELETE_ADDRESS:
                 self._addresses.pop(_address(body), None)
             case _:
@@ -129,7 +134,7 @@ class Interfaces:
             self.done += 1
 
     def has(self, index: int, address: str) -> bool:
-        return any(entry[:2] == (index, address) for entry in self._addresses)
+        return any(e.address == address and e.interface == index for e in self._addresses)
 
     def has_anywhere(self, address: str) -> bool:
         return any(entry.address == address for entry in self._addresses)

@@ -20,6 +20,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from watchdog.core.events import OwnAddressesChanged, UplinkChanged, VipLinksChanged
+from watchdog.log.line import abridged
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors.interfaces import Interfaces
 
@@ -27,6 +28,8 @@ _GROUPS: Final = 0x1 | 0x10 | 0x100
 """The netlink multicast groups RTMGRP_LINK, RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR."""
 _READ_SIZE: Final = 65_536
 _READ_BURST: Final = 16
+_BUFFER_SIZE: Final = 1 << 20
+"""Each renewal of the VIPs causes one notification per VIP."""
 _ANSWER_S: Final = 2.0
 """Timeout for the link and address dumps, which normally take milliseconds."""
 _PAUSE_S: Final = 0.1
@@ -146,12 +149,13 @@ class InterfaceWatch:
             self._handle(data)
 
     def _handle(self, data: bytes) -> None:
-        dumps = self._interfaces.done
+        dumps, revision = self._interfaces.done, self._interfaces.revision
         self._interfaces.feed(data)
         if self._interfaces.has_failed:
             self._start_over("the netlink dump was refused or interrupted")
         elif self._interfaces.is_complete:
-            self._evaluate()
+            if self._interfaces.revision != revision:
+                self._evaluate()
         elif self._interfaces.done != dumps:
             try:
                 self._request_dump()
@@ -193,7 +197,7 @@ class InterfaceWatch:
             index = self._find(interface)
             problem = "does not exist" if index is None else self._interfaces.link_problem(index)
             if problem:
-                problems.append(f"{interface} {problem} (VIP {', '.join(vips)})")
+                problems.append(f"{interface} {problem} (VIP {abridged(vips)})")
                 down += len(vips)
                 is_missing = is_missing or index is None
         links = VipLinksChanged(down, is_missing, "; ".join(problems))
@@ -217,6 +221,7 @@ def _kernel() -> socket.socket:
     kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
     kernel = socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE)
     try:
+        kernel.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_SIZE)
         kernel.bind((0, _GROUPS))
     except OSError:
         kernel.close()

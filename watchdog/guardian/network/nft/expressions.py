@@ -19,6 +19,8 @@ META_L4PROTO: Final = 16
 LOCAL: Final = 2
 """RTN_LOCAL: an address of this machine."""
 ZERO: Final = b"\0" * 4
+ANONYMOUS: Final = "__set%d"
+"""The name of an anonymous set; the kernel fills in a number."""
 
 _META_MARK: Final = 3
 _FIB_DESTINATION: Final = 2
@@ -37,8 +39,13 @@ def meta(key: int, expected: bytes) -> bytes:
 
 def payload(base: int, offset: int, expected: bytes) -> bytes:
     """Match packets that have the bytes `expected` at `offset` of the header `base`."""
-    load = (u32(1, REGISTER), u32(2, base), u32(3, offset), u32(4, len(expected)))
-    return _expression("payload", *load) + _equal(expected)
+    return _load(base, offset, len(expected)) + _equal(expected)
+
+
+def payload_in(base: int, offset: int, size: int, set_id: int) -> bytes:
+    """Match packets whose `size` bytes at `offset` are in an anonymous set of this transaction."""
+    lookup = (u32(2, REGISTER), text(1, ANONYMOUS), u32(4, set_id))
+    return _load(base, offset, size) + _expression("lookup", *lookup)
 
 
 def is_to_this_machine() -> bytes:
@@ -62,6 +69,10 @@ def unless_in(name: str) -> bytes:
 def drop() -> bytes:
     verdict = nest(2, nest(2, u32(1, DROP)))
     return _expression("immediate", u32(1, VERDICT), verdict)
+
+
+def _load(base: int, offset: int, size: int) -> bytes:
+    return _expression("payload", u32(1, REGISTER), u32(2, base), u32(3, offset), u32(4, size))
 
 
 def _equal(expected: bytes) -> bytes:

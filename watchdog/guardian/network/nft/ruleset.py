@@ -4,8 +4,12 @@ The rules drop packets that would be delivered to a VIP on *this* host, or that 
 their source. Traffic to and from a VIP on another host passes, so a standby can be a client
 (docs/operations.md). Tables are always created without a lease, in the same transaction that
 deletes the old ones. When the VIPs change, only the rules are replaced, so set elements survive.
+
+The number of rules does not depend on the number of VIPs, because every packet of the host passes
+them. A rule for several VIPs has an anonymous set, which cannot change and is deleted with it.
 """
 
+import functools
 import socket
 import struct
 from collections.abc import Iterable
@@ -24,6 +28,7 @@ from watchdog.guardian.network.nft.batch import (
     NEWCHAIN,
     NEWRULE,
     NEWSET,
+    NEWSETELEM,
     NEWTABLE,
     NLM_F_APPEND,
     NLM_F_CREATE,
@@ -40,7 +45,11 @@ PRIORITY: Final = -300
 _COMMENT: Final = "quorumdog: a VIP has traffic only while there is a lease; see docs/operations.md"
 _TYPE_MARK: Final = 19
 _TWO_MARKS: Final = _TYPE_MARK << 6 | _TYPE_MARK
+_TYPE_INTEGER: Final = 4
+_TYPE_ADDRESS: Final = {4: 7, 6: 8}
+_ANONYMOUS_CONSTANT: Final = 0x3
 _HAS_TIMEOUT: Final = 0x10
+_FIRST_ANONYMOUS_ID: Final = 3
 _POLICY_ACCEPT: Final = 1
 _PREROUTING: Final = 0
 _LOCAL_OUT: Final = 3
@@ -52,10 +61,10 @@ _ETH: Final = {4: struct.pack(">H", 0x0800), 6: struct.pack(">H", 0x86DD)}
 _NFPROTO: Final = {4: b"\x02", 6: b"\x0a"}
 _SOURCE: Final = {4: 12, 6: 8}
 _DESTINATION: Final = {4: 16, 6: 24}
-_ARP_SENDER: Final = 14
+_ARP_SENDER: Final = (on.NETWORK, 14)
 _ICMPV6: Final = b"\x3a"
 _ADVERTISEMENT: Final = b"\x88"
-_ND_TARGET: Final = 8
+_ND_TARGET: Final = (on.TRANSPORT, 8)
 
 
 _CHAINS: Final = {
@@ -79,6 +88,18 @@ class GateSetup(NamedTuple):
         return (INET, ARP, NETDEV) if has_v4 else (INET, NETDEV)
 
 
+class _Rule(NamedTuple):
+    """Drop packets that match `before`, have one of `vips` at `field`, and match `after`."""
+
+    family: int
+    chain: str
+    before: bytes
+    field: tuple[int, int]
+    """Header and offset."""
+    vips: tuple[VipPlan, ...]
+    after: bytes = b""
+
+
 def chains(family: int) -> tuple[str, ...]:
     return tuple(_CHAINS[family])
 
@@ -93,12 +114,23 @@ def removal(table: str, families: Iterable[int]) -> list[NftRequest]:
 
 def creation(setup: GateSetup) -> list[NftRequest]:
     """Return requests that create or replace all tables, which initially block VIP traffic."""
+    return _containers(setup) + _rule_requests(setup)
+
+
+def object_count(setup: GateSetup) -> int:
+    """Return how many tables, named sets, chains and rules `creation` leaves in the kernel."""
+    return len(_containers(setup)) - 2 * len(setup.families) + len(_rules(setup))
+
+
+def _containers(setup: GateSetup) -> list[NftRequest]:
     requests = []
     for family in setup.families:
         table = _table(setup.table, family)
         requests += [table, *removal(setup.table, [family]), table, _set(setup, family, LEASE)]
     requests.append(_set(setup, INET, TICKETS))
-    return requests + _inet(setup) + _arp(setup) + _netdev(setup)
+    for family in setup.families:
+        requests += _chains(setup, family) if family != NETDEV or setup.interfaces else []
+    return requests
 
 
 def replacement(old: GateSetup, new: GateSetup) -> list[NftRequest]:
@@ -112,12 +144,12 @@ def replacement(old: GateSetup, new: GateSetup) -> list[NftRequest]:
         kept_chains.remove(NETDEV)  # older kernels cannot change the devices of a chain
         names = chains(NETDEV) if old.interfaces else ()
         requests += [NftRequest(DELCHAIN, 0, NETDEV, table + text(3, name)) for name in names]
-    return requests + [
+    requests += [
         request
-        for request in creation(new)
-        if request.kind == NEWRULE
-        or request.family not in (kept_chains if request.kind == NEWCHAIN else kept)
+        for request in _containers(new)
+        if request.family not in (kept_chains if request.kind == NEWCHAIN else kept)
     ]
+    return requests + _rule_requests(new)
 
 
 def _table(table: str, family: int) -> NftRequest:
@@ -140,47 +172,38 @@ def _set(setup: GateSetup, family: int, name: str) -> NftRequest:
     return NftRequest(NEWSET, NLM_F_CREATE, family, b"".join(attributes))
 
 
-def _inet(setup: GateSetup) -> list[NftRequest]:
-    requests = _chains(setup, INET)
-    for vip in setup.vips:
-        if is_link_local(_packed(vip)):
-            continue  # other interfaces may have the same address; `_netdev` has its rule
-        is_family = on.meta(on.META_NFPROTO, _NFPROTO[vip.family])
-        to_vip = is_family + _address(vip, _DESTINATION) + on.is_to_this_machine()
-        requests.append(_rule(setup, INET, "prerouting", to_vip))
-        requests.append(_rule(setup, INET, "output", is_family + _address(vip, _SOURCE)))
-        if vip.family == 6:
-            requests.append(_rule(setup, INET, "output", is_family + _advertises(vip)))
-    return requests
+def _rules(setup: GateSetup) -> list[_Rule]:
+    rules: list[_Rule] = []
+    for version in (4, 6):
+        vips = tuple(vip for vip in setup.vips if vip.family == version)
+        # Other interfaces may have the same link-local address, so only netdev chains match it.
+        routed = tuple(vip for vip in vips if not is_link_local(_packed(vip)))
+        rules += _host_rules(version, routed) if routed else []
+        rules += _interface_rules(version, vips) if vips and setup.interfaces else []
+    return rules
 
 
-def _arp(setup: GateSetup) -> list[NftRequest]:
-    if ARP not in setup.families:
-        return []
-    claims = [
-        _rule(setup, ARP, "output", on.payload(on.NETWORK, _ARP_SENDER, _packed(vip)))
-        for vip in setup.vips
-        if vip.family == 4 and not is_link_local(_packed(vip))
+def _host_rules(version: int, vips: tuple[VipPlan, ...]) -> list[_Rule]:
+    is_family = on.meta(on.META_NFPROTO, _NFPROTO[version])
+    source, destination = (on.NETWORK, _SOURCE[version]), (on.NETWORK, _DESTINATION[version])
+    return [
+        _Rule(INET, "prerouting", is_family, destination, vips, on.is_to_this_machine()),
+        _Rule(INET, "output", is_family, source, vips),
+        _Rule(INET, "output", is_family + _is_advertisement(), _ND_TARGET, vips)
+        if version == 6
+        else _Rule(ARP, "output", b"", _ARP_SENDER, vips),
     ]
-    return _chains(setup, ARP) + claims
 
 
-def _netdev(setup: GateSetup) -> list[NftRequest]:
-    if not setup.interfaces:
-        return []
-    requests = _chains(setup, NETDEV)
-    for vip in setup.vips:
-        is_family = on.meta(on.META_PROTOCOL, _ETH[vip.family])
-        to_vip = is_family + _address(vip, _DESTINATION)
-        requests.append(_rule(setup, NETDEV, "ingress", to_vip))
-        requests.append(_rule(setup, NETDEV, "egress", is_family + _address(vip, _SOURCE)))
-        if vip.family == 6:
-            claim = is_family + _advertises(vip)
-        else:
-            claim = on.meta(on.META_PROTOCOL, _ETH_ARP)
-            claim += on.payload(on.NETWORK, _ARP_SENDER, _packed(vip))
-        requests.append(_rule(setup, NETDEV, "egress", claim))
-    return requests
+def _interface_rules(version: int, vips: tuple[VipPlan, ...]) -> list[_Rule]:
+    is_family = on.meta(on.META_PROTOCOL, _ETH[version])
+    return [
+        _Rule(NETDEV, "ingress", is_family, (on.NETWORK, _DESTINATION[version]), vips),
+        _Rule(NETDEV, "egress", is_family, (on.NETWORK, _SOURCE[version]), vips),
+        _Rule(NETDEV, "egress", is_family + _is_advertisement(), _ND_TARGET, vips)
+        if version == 6
+        else _Rule(NETDEV, "egress", on.meta(on.META_PROTOCOL, _ETH_ARP), _ARP_SENDER, vips),
+    ]
 
 
 def _chains(setup: GateSetup, family: int) -> list[NftRequest]:
@@ -201,22 +224,42 @@ def _chain(setup: GateSetup, family: int, name: str, hook: int) -> NftRequest:
     return NftRequest(NEWCHAIN, NLM_F_CREATE, family, b"".join(attributes))
 
 
-def _rule(setup: GateSetup, family: int, chain: str, match: bytes) -> NftRequest:
-    steps = match + on.unless_in(LEASE) + on.drop()
-    attributes = text(1, setup.table) + text(2, chain) + nest(4, steps)
-    return NftRequest(NEWRULE, NLM_F_CREATE | NLM_F_APPEND, family, attributes)
+def _rule_requests(setup: GateSetup) -> list[NftRequest]:
+    requests = []
+    for set_id, rule in enumerate(_rules(setup), _FIRST_ANONYMOUS_ID):
+        keys = tuple(dict.fromkeys(map(_packed, rule.vips)))
+        if len(keys) == 1:
+            match = on.payload(*rule.field, keys[0])
+        else:
+            requests += _anonymous_set(setup, rule, keys, set_id)
+            match = on.payload_in(*rule.field, len(keys[0]), set_id)
+        steps = rule.before + match + rule.after + on.unless_in(LEASE) + on.drop()
+        attributes = text(1, setup.table) + text(2, rule.chain) + nest(4, steps)
+        requests.append(NftRequest(NEWRULE, NLM_F_CREATE | NLM_F_APPEND, rule.family, attributes))
+    return requests
 
 
-def _address(vip: VipPlan, offset: dict[int, int]) -> bytes:
-    return on.payload(on.NETWORK, offset[vip.family], _packed(vip))
+def _anonymous_set(
+    setup: GateSetup, rule: _Rule, keys: tuple[bytes, ...], set_id: int
+) -> list[NftRequest]:
+    name = text(1, setup.table) + text(2, on.ANONYMOUS)
+    # `nft` uses the type only for printing. Some versions print the target as a raw number.
+    key_type = _TYPE_INTEGER if rule.field == _ND_TARGET else _TYPE_ADDRESS[rule.vips[0].family]
+    shape = u32(3, _ANONYMOUS_CONSTANT) + u32(4, key_type) + u32(5, len(keys[0]))
+    size = nest(9, u32(1, len(keys)))
+    return [
+        NftRequest(NEWSET, NLM_F_CREATE, rule.family, name + shape + u32(10, set_id) + size),
+        NftRequest(NEWSETELEM, NLM_F_CREATE, rule.family, name + u32(4, set_id) + _elements(keys)),
+    ]
 
 
-def _advertises(vip: VipPlan) -> bytes:
-    return (
-        on.meta(on.META_L4PROTO, _ICMPV6)
-        + on.payload(on.TRANSPORT, 0, _ADVERTISEMENT)
-        + on.payload(on.TRANSPORT, _ND_TARGET, _packed(vip))
-    )
+@functools.lru_cache(maxsize=4)
+def _elements(keys: tuple[bytes, ...]) -> bytes:
+    return nest(3, *(nest(on.ELEMENT, nest(1, on.value(key))) for key in keys))
+
+
+def _is_advertisement() -> bytes:
+    return on.meta(on.META_L4PROTO, _ICMPV6) + on.payload(on.TRANSPORT, 0, _ADVERTISEMENT)
 
 
 def _packed(vip: VipPlan) -> bytes:

@@ -94,8 +94,7 @@ class GateTables:
         self._is_proven = False
         self._count_from(self._read_generation())
         self._created = self._list()
-        expected = len(ruleset.creation(setup)) - 2 * len(self._families)
-        if len(self._created) != expected:
+        if len(self._created) != ruleset.object_count(setup):
             self._created = ()  # another program interfered; the next check recreates the tables
 
     def open(self, no: int, round_no: int, timeout_ms: int) -> GateResult:

@@ -101,3 +101,15 @@ def test_a_claim_has_a_key_of_the_same_form_for_both_families() -> None:
     v4, v6 = bytes((10, 0, 0, 100)), bytes(range(16))
     assert arp.key_of(arp.VipClaim(mac, v4)) == mac + bytes(10) + b"\xff\xff" + v4
     assert arp.key_of(arp.VipClaim(mac, v6)) == mac + v6
+
+
+@pytest.mark.parametrize("first", [V4, V6])
+def test_the_filter_for_256_vips_passes_each_and_fits_the_limit_of_older_kernels(
+    first: bytes,
+) -> None:
+    """The kernel may double each instruction, and charges for two programs during a reload."""
+    addresses = [bytes([*first[:-2], 7, number]) for number in range(256)]
+    program = arp.claim_filter(addresses)
+    assert all(passes(program, arp.announcements(MAC, one)[0]) for one in addresses)
+    assert not passes(program, arp.announcements(MAC, bytes([*first[:-2], 8, 0]))[0])
+    assert 4 * len(program) < 20480
