@@ -1,5 +1,6 @@
 """The gate's tables beside other rules, after changes by other programs, and on new interfaces."""
 
+import re
 import time
 from collections.abc import Iterator
 
@@ -220,7 +221,12 @@ def test_many_vips_on_one_machine_are_one_lease(stage: GateTestbed) -> None:
     assert (listed.count("10.77.1.64 }"), listed.count("fd77::1:64 }")) == (6, 4)
     stage.nft("flush", "ruleset")
     stage.nft("-f", "-", text=listed)
-    assert stage.nft("list", "ruleset") == listed
+    assert _in_decimal(stage.nft("list", "ruleset")) == _in_decimal(listed)
+
+
+def _in_decimal(ruleset: str) -> str:
+    """`nft` prints raw numbers in hexadecimal only if it has created their set itself."""
+    return re.sub(r"0x[0-9a-f]+", lambda found: str(int(found[0], 16)), ruleset)
 
 
 def test_two_clusters_on_one_machine_have_gates_of_their_own(stage: GateTestbed) -> None:
