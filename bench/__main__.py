@@ -16,6 +16,7 @@ from bench import (
     detection,
     failover,
     idle,
+    idle_comparison,
     ipc_rate,
     machine,
     many_vips,
@@ -25,6 +26,7 @@ from bench import (
     scale,
     services,
     slow_disks,
+    soak,
 )
 from bench.ha import measure as ha
 from bench.peers import measure as peers
@@ -92,6 +94,10 @@ MORE: Final = {
     "slow disks": Part(
         lambda chosen: slow_disks.measure(chosen.reps or slow_disks.REPS), slow_disks.table
     ),
+    "idle comparison": Part(
+        lambda chosen: idle_comparison.measure(chosen.idle, chosen.release), idle_comparison.table
+    ),
+    "soak": Part(lambda chosen: soak.measure(chosen.minutes), soak.table),
 }
 PARTS: Final = (*failover.FAULTS, "idle", "status", *MORE)
 
@@ -105,6 +111,7 @@ def options() -> argparse.Namespace:
     parser.add_argument("--only", choices=PARTS, action="append", help="may be repeated")
     parser.add_argument("--profile", default="default", help="of outages: default,fast")
     parser.add_argument("--idle", type=float, default=IDLE_S, help="seconds (%(default)s)")
+    parser.add_argument("--minutes", type=float, default=soak.MINUTES, help="of soak (%(default)s)")
     parser.add_argument("--quick", action="store_true", help="each fault once beside the peers")
     parser.add_argument(
         "--peer", action="append", help="only this one of peers and postgres ha; may be repeated"
@@ -119,7 +126,7 @@ def options() -> argparse.Namespace:
         "--release",
         default="",
         metavar="COMMIT",
-        help="also measure this version (outages, postgres ha)",
+        help="also measure this version (outages, idle comparison, postgres ha)",
     )
     parser.add_argument("--out", type=Path, default=FOLDER, help="folder of the raw figures")
     chosen = parser.parse_args()

@@ -8,7 +8,7 @@ import resource
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -16,6 +16,7 @@ from bench.cluster import running
 from harness.cluster import SystemCluster
 
 SETTLE_S: Final = 5.0
+ROLES: Final = ("coordinator", "standby")
 STATUS_TIMES: Final = 20
 NS_PER_S: Final = 1_000_000_000
 MEMORY: Final = {"uss_mib": ("Private_",), "pss_mib": ("Pss:",)}
@@ -35,7 +36,9 @@ def measure(seconds: float) -> dict[str, Any]:
     with running(has_service=True) as cluster:
         coordinator = cluster.wait_healthy()
         cluster.pause(SETTLE_S)
-        idle = _watch(cluster, coordinator, seconds) if seconds else {}
+        meter = Meter(cluster, coordinator)
+        cluster.pause(seconds)
+        idle = meter.costs() if seconds else {}
         return {
             "profile": "default",
             "seconds": seconds,
@@ -45,36 +48,42 @@ def measure(seconds: float) -> dict[str, Any]:
         }
 
 
-def _watch(cluster: SystemCluster, coordinator: str, seconds: float) -> Costs:
-    standby = next(name for name in cluster.names if name != coordinator)
-    processes: dict[str, Callable[[str], int]] = {
-        "guardian": cluster.guardian_pid,
-        "sentinel": cluster.sentinel_pid,
-        "node": cluster.node_pid,
-        "lifecheck": cluster.lifecheck_pid,
-        "history": lambda name: cluster.history_pids(name)[0],
-        "history writer": lambda name: cluster.history_pids(name)[-1],
-    }
-    pids = {
-        f"{role} {process}": find(name)
-        for role, name in (("coordinator", coordinator), ("standby", standby))
-        for process, find in processes.items()
-    }
-    before = {what: spent(pid) for what, pid in pids.items()}
-    started = time.monotonic()
-    cluster.pause(seconds)
-    minutes = (time.monotonic() - started) / 60
-    after = {what: spent(pid) for what, pid in pids.items()}
+def processes(cluster: SystemCluster, name: str) -> dict[str, int]:
+    """Return the pids of a node's long-lived processes, by their job."""
+    history = cluster.history_pids(name)
     return {
-        what: {
-            **memory(Path(f"/proc/{pid}/smaps_rollup").read_text(encoding="ascii")),
-            "cpu_s_per_minute": round((after[what].cpu_s - before[what].cpu_s) / minutes, 3),
-            "wake_ups_per_s": round(
-                (after[what].wake_ups - before[what].wake_ups) / minutes / 60, 1
-            ),
-        }
-        for what, pid in pids.items()
+        "guardian": cluster.guardian_pid(name),
+        "sentinel": cluster.sentinel_pid(name),
+        "node": cluster.node_pid(name),
+        "lifecheck": cluster.lifecheck_pid(name),
+        **dict(zip(("history", "history writer"), history, strict=False)),
     }
+
+
+class Meter:
+    """Measures the processes of a coordinator and of one standby, from its creation on."""
+
+    def __init__(self, cluster: SystemCluster, coordinator: str) -> None:
+        standby = next(name for name in cluster.names if name != coordinator)
+        self._pids = {
+            f"{role} {job}": pid
+            for role, name in zip(ROLES, (coordinator, standby), strict=True)
+            for job, pid in processes(cluster, name).items()
+        }
+        self._before = {what: spent(pid) for what, pid in self._pids.items()}
+        self._started = time.monotonic()
+
+    def costs(self) -> Costs:
+        minutes = (time.monotonic() - self._started) / 60
+        found = {}
+        for what, pid in self._pids.items():
+            before, after = self._before[what], spent(pid)
+            found[what] = {
+                **memory(Path(f"/proc/{pid}/smaps_rollup").read_text(encoding="ascii")),
+                "cpu_s_per_minute": round((after.cpu_s - before.cpu_s) / minutes, 3),
+                "wake_ups_per_s": round((after.wake_ups - before.wake_ups) / minutes / 60, 1),
+            }
+        return found
 
 
 def spent(pid: int) -> Usage:

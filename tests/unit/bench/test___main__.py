@@ -15,6 +15,7 @@ def test_all_is_measured_when_nothing_is_said() -> None:
     """What takes longest comes last."""
     files = ["failover-default", "idle", "postgres-killed", "ipc", "procd-2008", "detection"]
     files += ["scale", "many-vips", "peers", "services", "postgres-ha", "slow-disks"]
+    files += ["idle-comparison", "soak"]
     assert list(parts(_chosen())) == files
 
 
