@@ -23,12 +23,18 @@ from watchdog.cli.demo.lab import VIP, VIP6
 from watchdog.cli.demo.namespaces import ASK_MS, ObserverProcess
 from watchdog.cli.demo.observer_loop import ObserverSpec
 from watchdog.cli.demo.processes import NODE_MODULE, RunningNode, runs
-from watchdog.guardian import history_process
 from watchdog.guardian.programs import run_record
+from watchdog.history import writer
 
 VIPS: Final = (f"{VIP}/24", f"{VIP6}/64")
 LOG_LINES: Final = 40
-OWN_MODULES: Final = (NODE_MODULE, "lifecheck", "watchdog.web", "watchdog.guardian")
+OWN_MODULES: Final = (
+    NODE_MODULE,
+    "lifecheck",
+    "watchdog.web",
+    "watchdog.history",
+    "watchdog.guardian",
+)
 """Python modules run by the daemon's own processes; forks of the guardian show the last one."""
 
 
@@ -147,7 +153,7 @@ class SystemCluster(Hosts):
         return self.helper_pid(name, b"lifecheck")
 
     def history_pids(self, name: str) -> list[int]:
-        """The history process of a node and its writer."""
+        """The history process of a node. Release 0.2.0 has two."""
         return [pid for pid in self.cluster.running[name].family() if _is_history(pid)]
 
     def helper_pid(self, name: str, module: bytes) -> int:
@@ -226,7 +232,7 @@ class SystemCluster(Hosts):
 
 def _is_history(pid: int) -> bool:
     try:
-        return Path(f"/proc/{pid}/comm").read_text(encoding="ascii").strip() == history_process.NAME
+        return Path(f"/proc/{pid}/comm").read_text(encoding="ascii").strip() == writer.PROCESS_NAME
     except OSError:
         return False
 

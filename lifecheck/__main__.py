@@ -5,6 +5,9 @@ guardian. It also inherits ICMP sockets and process event sources, which need pr
 Every exit is logged. Exit codes: 0 stopped on request, 2 unusable configuration, 1 any other error.
 """
 
+import lifecheck.asyncio_without_tls  # noqa: F401
+
+# isort: split
 import asyncio
 import gc
 import os
@@ -19,11 +22,12 @@ from lifecheck.probes import PingSockets
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.restart_client import GuardianGoneError
 from lifecheck.runner import CheckRunner
-from watchdog.child.startup import die_with_the_guardian, make_undumpable, read, refuse
+from watchdog.child.startup import die_with_the_guardian, make_undumpable, read, read_options
 from watchdog.history.sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
+from watchdog.system import libc
 
 NAME: Final = "lifecheck"
 TRACEBACK_SIZE_MAX: Final = 1900
@@ -38,7 +42,8 @@ class LifecheckPlanError(Exception):
 
 
 def main(arguments: Sequence[str]) -> int:
-    options = read_options(arguments)
+    options = read_options(NAME, arguments, NEEDED, OPTIONAL)
+    libc.set_process_name("qd-lifecheck")
     die_with_the_guardian(NAME)
     make_undumpable()
     for descriptor in (number for numbers in options.values() for number in numbers):
@@ -96,20 +101,6 @@ async def _run(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> Non
     gc.collect()
     gc.freeze()
     await runner.run(feed_of(next(iter(options["reload-fd"]), None), plan))
-
-
-def read_options(arguments: Sequence[str]) -> dict[str, list[int]]:
-    """Parse `--name 3,4` arguments into file descriptor lists; argparse would cost 0.5 MB."""
-    found: dict[str, list[int]] = {name: [] for name in (*NEEDED, *OPTIONAL)}
-    for name, value in zip(arguments[::2], arguments[1::2], strict=False):
-        key = name.removeprefix("--")
-        if key not in found or not all(number.isdecimal() for number in value.split(",")):
-            refuse(NAME, f"unknown argument {name} {value}")
-        found[key] = [int(number) for number in value.split(",")]
-    missing = [name for name in NEEDED if not found[name]]
-    if missing or len(arguments) % 2:
-        refuse(NAME, f"started by the guardian only; missing: {', '.join(missing) or 'a value'}")
-    return found
 
 
 def _socket(descriptors: list[int]) -> socket.socket | None:

@@ -73,6 +73,7 @@ SPAWNS = (
 )
 
 FILE_WRITERS = {
+    "watchdog/shell/monitors/self_test.py": "a nameless file, to test the disk",
     "watchdog/shell/recorder.py": "`run --record`",
     "watchdog/shell/transport/identity.py": "a memfd, because OpenSSL loads a key only from a file",
 }
@@ -90,7 +91,7 @@ CATCHERS = {
     "watchdog/guardian/main.py": "the daemon's edge",
     "watchdog/guardian/__main__.py": "the daemon's edge",
     "watchdog/guardian/backstops/sentinel_loop.py": "the edge of the sentinel, which never returns",
-    "watchdog/guardian/history_process.py": "the edge of a fork, which never returns",
+    "watchdog/history/writer.py": "the history process's edge",
     "watchdog/web/__main__.py": "the health port's edge",
     "watchdog/resources/process.py": "the edge of the resource managers",
     "lifecheck/__main__.py": "the process's edge",

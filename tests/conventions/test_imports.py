@@ -261,6 +261,9 @@ LATE_IMPORTS = (
     "watchdog.cli",
     "lifecheck.probes",
     "watchdog.resources.postgresql.client.host_lookup",
+    "watchdog.shell.transport.identity",
+    "watchdog.system.executables",
+    "watchdog.wire.authkey",
 )
 """These load large libraries only when they are needed."""
 

@@ -6,11 +6,28 @@ No child may outlive the guardian: an orphaned node process could even remain co
 import ctypes
 import os
 import signal
+from collections.abc import Sequence
 from typing import Final, NoReturn
 
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_DUMPABLE: Final = 4
 _MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4
+
+
+def read_options(
+    name: str, arguments: Sequence[str], needed: Sequence[str], optional: Sequence[str]
+) -> dict[str, list[int]]:
+    """Parse `--name 3,4` arguments into file descriptor lists; argparse would cost 0.5 MB."""
+    found: dict[str, list[int]] = {key: [] for key in (*needed, *optional)}
+    for option, value in zip(arguments[::2], arguments[1::2], strict=False):
+        key = option.removeprefix("--")
+        if key not in found or not all(number.isdecimal() for number in value.split(",")):
+            refuse(name, f"unknown argument {option} {value}")
+        found[key] = [int(number) for number in value.split(",")]
+    missing = [key for key in needed if not found[key]]
+    if missing or len(arguments) % 2:
+        refuse(name, f"started by the guardian only; missing: {', '.join(missing) or 'a value'}")
+    return found
 
 
 def die_with_the_guardian(name: str) -> None:

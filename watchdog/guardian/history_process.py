@@ -1,67 +1,80 @@
 """The process that writes this node's event history, so that no other process waits for disk.
 
 It is forked from the guardian before any thread exists, which saves the start-up time and memory of
-another interpreter. It restarts the writer if that is killed. It exits when all other processes of
-the node have exited and their entries are written.
+another interpreter. If it dies, forking is no longer safe, so its successor is spawned. It exits
+when all other processes of the node have exited and their entries are written.
 """
 
 import gc
-import mmap
 import os
 import socket
 import sys
-from typing import Final, Never
+from collections.abc import Callable
+from typing import Final, NamedTuple, Never
 
+from watchdog.guardian import scheduling
 from watchdog.guardian.log import GuardianLog
-from watchdog.guardian.programs import processes
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.programs import children, processes, users
+from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.programs.spawning import separate
-from watchdog.guardian.programs.users import Account
-from watchdog.history.file import HistoryFile
+from watchdog.history import writer
 from watchdog.history.sink import ROOM, open_pair
-from watchdog.history.writer import HistoryWriter
 from watchdog.plan.model import Plan
-from watchdog.timing import clock
+from watchdog.timing.instant import SECOND
 
-NAME: Final = "qd-history"
+COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.history")
+FIRST_FD: Final = 3
 OOM_SCORE: Final = 0
 """OOM score that drops the guardian's OOM killer protection, which this process does not need."""
-AGAIN_S: Final = 1.0
+RESTART_NS: Final = SECOND
 INTERRUPTED: Final = "history_interrupted"
+ERROR_SIZE_MAX: Final = 500
 EXIT_FAILURE: Final = 1
 END_WITHIN_MS: Final = 300
 """How long the guardian waits at exit for the last history entries to be written."""
 
 
+class RestartContext(NamedTuple):
+    loop: EventLoop
+    reaper: Reaper
+    log: GuardianLog
+    account: users.Account | None
+    scheduling: str
+    plan_fd: Callable[[], int]
+
+
 class HistoryProcess:
     """The guardian's handle on the process that writes the event history.
 
-    All processes write their events to the socket `entries`, which buffers them until `start` is
-    called. The node process sends queries to the socket `questions`.
+    All processes write their events to the socket `entries`, which buffers them while that process
+    is not running. The node process sends queries to the socket `questions`.
     """
 
     def __init__(self) -> None:
         self._written, self.entries = open_pair()
         self._asked, self.questions = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._asked.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, ROOM)
+        self._error = os.memfd_create("history-error", os.MFD_CLOEXEC)
         self.pid = 0
         self._pidfd = -1
-        self._is_json = mmap.mmap(-1, 1)
-        """The log format flag, shared with the forked process."""
 
-    def use_json(self, is_json: bool) -> None:
-        self._is_json[0] = is_json
-
-    def start(self, plan: Plan, account: Account | None) -> None:
+    def start(self, plan: Plan, account: users.Account | None) -> None:
         """Fork the process, before any thread exists and before the scheduling class is set."""
-        self.use_json(plan.node.log_json)
         gc.collect()
         gc.freeze()  # avoids copy-on-write of pages that only the garbage collector touches
         self.pid = os.fork()
         if self.pid == 0:
             self._run_child(plan, account)
         self._pidfd = os.pidfd_open(self.pid)
-        self._written.close()
-        self._asked.close()
+
+    def supervise(self, context: RestartContext) -> None:
+        """Restart the process whenever it exits, or if it could not be started."""
+        if self._pidfd < 0:
+            context.loop.call_in(RESTART_NS, lambda: self._spawn(context))
+            return
+        context.reaper.expect(self.pid, lambda code: self._on_exited(context, code))
+        context.loop.watch(self._pidfd, context.reaper.reap)
 
     def end(self) -> None:
         self.entries.close()
@@ -69,39 +82,47 @@ class HistoryProcess:
         if self._pidfd >= 0:
             processes.has_exited(self._pidfd, END_WITHIN_MS)
 
-    # --- in the forked process
+    def _on_exited(self, context: RestartContext, code: int) -> None:
+        context.loop.forget(self._pidfd)
+        os.close(self._pidfd)
+        self.pid, self._pidfd = 0, -1
+        error = os.pread(self._error, ERROR_SIZE_MAX, 0).decode(errors="replace")
+        os.ftruncate(self._error, 0)
+        if code < 0:
+            context.log.warning(INTERRUPTED, why=f"signal {-code} killed the history writer")
+        else:
+            context.log.alarm(INTERRUPTED, why=error or f"the writer exited with code {code}")
+        self.supervise(context)
 
-    def _run_child(self, plan: Plan, account: Account | None) -> Never:
-        """Supervise the history writer. Never returns, so no guardian code runs in the child."""
+    def _spawn(self, context: RestartContext) -> None:
+        ours = context.plan_fd(), self._written.fileno(), self._asked.fileno(), self._error
+        inherited = dict(enumerate(ours, FIRST_FD))
+        whose = users.prefix(context.account, keeps_nothing=True) if context.account else []
         try:
-            separate(NAME, {self._written.fileno(), self._asked.fileno()})
-            log = GuardianLog(sys.stderr.fileno(), is_json=plan.node.log_json, node=plan.node.name)
-            try:
-                _drop_privileges(account)
-                while code := self._run_writer(plan):
-                    log.use_json(is_json=bool(self._is_json[0]))
-                    if code < 0:  # otherwise the writer has logged the reason
-                        log.warning(INTERRUPTED, why=f"signal {-code} killed the history writer")
-                    clock.pause(AGAIN_S)
-                os._exit(0)
-            except BaseException as error:
-                log.use_json(is_json=bool(self._is_json[0]))
-                log.alarm(INTERRUPTED, why=f"{type(error).__name__}: {error}")
-                raise
+            argv = [*whose, *COMMAND, *map(str, inherited)]
+            self.pid = children.spawn(argv, inherited, children.ENVIRONMENT)
+            self._pidfd = os.pidfd_open(self.pid)
+        except OSError as error:
+            context.log.warning(INTERRUPTED, why=error.strerror or str(error))
+        else:
+            scheduling.apply_to_hook(self.pid, context.scheduling)
+            # Unlike the fork, it has the guardian's mark. This keeps it from counting as a hook.
+            processes.set_oom_score(self.pid, processes.KEPT_OOM_SCORE)
+        self.supervise(context)
+
+    def _run_child(self, plan: Plan, account: users.Account | None) -> Never:
+        """Run the writer in the fork. Never returns, so no guardian code runs in the child."""
+        try:
+            kept = {self._written.fileno(), self._asked.fileno(), self._error}
+            separate(writer.PROCESS_NAME, kept)
+            _drop_privileges(account)
+            gc.enable()
+            os._exit(writer.serve(plan, self._written, self._asked, self._error))
         finally:
             os._exit(EXIT_FAILURE)
 
-    def _run_writer(self, plan: Plan) -> int:
-        pid = os.fork()
-        if pid:
-            return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-        gc.enable()
-        file = HistoryFile(plan.node.data_dir, plan.node.history_mib << 20)
-        HistoryWriter(file, self._written, self._asked, plan.node.outage_ms, plan.node.name).run()
-        os._exit(0)
 
-
-def _drop_privileges(account: Account | None) -> None:
+def _drop_privileges(account: users.Account | None) -> None:
     processes.set_oom_score("self", OOM_SCORE)
     if account:
         os.setgroups(account.groups)

@@ -23,7 +23,7 @@ from watchdog.guardian.background_jobs import BackgroundJobs
 from watchdog.guardian.backstops import hardware_watchdog, self_fence
 from watchdog.guardian.backstops.sentinel import Sentinel
 from watchdog.guardian.exit_release import ExitReleaseSender
-from watchdog.guardian.history_process import HistoryProcess
+from watchdog.guardian.history_process import HistoryProcess, RestartContext
 from watchdog.guardian.hooks.hook_start import HookStarter
 from watchdog.guardian.hooks.repeater import HookRepeater
 from watchdog.guardian.hooks.restarts import RestartRunner
@@ -185,6 +185,11 @@ class Machine:
             self._server.store = sentinel.register_server
             self._reaper.expect(sentinel.pid, self._on_sentinel_exited)
             self._loop.watch(sentinel.pidfd, self.reap)
+        if prepared.history:
+            services = self._loop, self._reaper, self._log, prepared.account, node.scheduling
+            prepared.history.supervise(
+                RestartContext(*services, lambda: self._prepared.handles.plan.public)
+            )
         problem = self._vips.open_links()
         if problem:
             self._log.warning("vip_interface", why=problem)
@@ -381,8 +386,6 @@ class Machine:
         """Start and stop child processes to match `plan`. New ones read it from `sealed`."""
         handles = self._prepared.handles._replace(plan=sealed)
         self._startup = self._prepared._replace(handles=handles)
-        if self._prepared.history:
-            self._prepared.history.use_json(plan.node.log_json)
         self._restarts.apply_plan(plan)
         self._helpers.apply_plan(helpers_of(plan), sealed)
         if self.needs_subreaper:

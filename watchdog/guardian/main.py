@@ -130,6 +130,7 @@ def run(
     if not __debug__:
         sys.stderr.write("quorumdog: assertions are off (-O), but they are safety checks\n")
         return EXIT_REFUSED
+    libc.set_process_name("quorumdog")
     plan = parse_plan(os.pread(plan_fd, PLAN_SIZE_MAX, 0))
     history = HistoryProcess()
     log = GuardianLog(

@@ -5,6 +5,7 @@ it is full. If the disk is full, entries are dropped, and their number is logged
 delayed by a second, so that it does not compete with an election's write to the state file.
 """
 
+import os
 import select
 import socket
 from collections.abc import Mapping
@@ -25,14 +26,28 @@ from watchdog.history.page import (
     read_request,
 )
 from watchdog.history.sink import FLAGS, LOST
+from watchdog.plan.model import Plan
 from watchdog.timing import clock
 
+PROCESS_NAME: Final = "qd-history"
 BATCH_MAX: Final = 256
 SYNC_MS: Final = 1000
 PATIENCE_MS: Final = 500
 """Page requests older than this are dropped, because their sender has already timed out."""
 LOCK_BUSY: Final = "the previous daemon's history process is still blocked on the disk"
 NO_PAGE: Final = HistoryPage(b"", 0)
+
+
+def serve(plan: Plan, entries: socket.socket, requests: socket.socket, error_fd: int) -> int:
+    """Run the writer and return the exit code. The guardian logs the text in `error_fd`."""
+    node = plan.node
+    try:
+        file = HistoryFile(node.data_dir, node.history_mib << 20)
+        HistoryWriter(file, entries, requests, node.outage_ms, node.name).run()
+    except Exception as error:  # noqa: BLE001 top level: report the crash and exit
+        os.pwrite(error_fd, f"{type(error).__name__}: {error}".encode(errors="replace"), 0)
+        return 1
+    return 0
 
 
 class HistoryWriter:

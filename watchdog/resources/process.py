@@ -18,6 +18,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanUpdate, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, IpcPlan, Plan, parse_plan
 from watchdog.resources.api import KEEPER, VIEW_EVENT, ClusterView, ResourceManager
+from watchdog.system import libc
 
 DESCRIPTORS: Final = ("plan", "guard", "memory", "history", "reload")
 REPEAT_S: Final = 5.0
@@ -97,6 +98,7 @@ def run_manager(
     name: str, options: argparse.Namespace, create: Callable[[ManagerContext], ResourceManager]
 ) -> int:
     """Run a manager until SIGTERM. Return the exit status: 0, or 1 after an internal error."""
+    libc.set_process_name(f"qd-{name}")
     make_undumpable()
     plan = parse_plan(read(options.plan, PLAN_SIZE_MAX))
     for descriptor in (options.history, options.guard):

@@ -6,7 +6,6 @@ and the guardian exits too. After code 1 (any other failure), the guardian relea
 starts a new node process.
 """
 
-import argparse
 import asyncio
 import os
 import socket
@@ -15,15 +14,26 @@ import traceback
 from typing import Final
 
 from watchdog.child import packets
-from watchdog.child.startup import die_with_the_guardian, lock_memory, make_undumpable, read, refuse
+from watchdog.child.startup import (
+    die_with_the_guardian,
+    lock_memory,
+    make_undumpable,
+    read,
+    read_options,
+    refuse,
+)
 from watchdog.history.sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
 from watchdog.shell.daemon import START_ERRORS, NodeDaemon, NodeInputs
 from watchdog.shell.transport.secret import Secret
+from watchdog.system import libc
 
 NAME: Final = "watchdog.shell"
+NEEDED: Final = ("guard-fd", "plan-fd", "key-fd")
+OPTIONAL: Final = ("questions-fd", "history-fd", "reload-fd")
+"""An older guardian that survived a package upgrade does not pass these."""
 KEY_SIZE_MAX: Final = 4096
 TRACEBACK_SIZE_MAX: Final = 1900
 EXIT_FAILED: Final = 1
@@ -34,17 +44,13 @@ def main() -> int:
     if sys.flags.optimize:
         why = "python -O disables the assertions that guard against split brain: run without it"
         refuse(NAME, why)
-    parser = argparse.ArgumentParser(prog=NAME, description=__doc__)
-    for name in ("guard", "plan", "key"):
-        parser.add_argument(f"--{name}-fd", type=int, required=True)
-    for name in ("questions", "history", "reload"):
-        # Optional, because an older guardian that survived a package upgrade does not pass them.
-        parser.add_argument(f"--{name}-fd", type=int)
-    options = parser.parse_args()
+    found = read_options(NAME, sys.argv[1:], NEEDED, OPTIONAL)
+    options = {name: numbers[0] for name, numbers in found.items() if numbers}
+    libc.set_process_name("qd-node")
     die_with_the_guardian(NAME)
     make_undumpable()
-    plan = parse_plan(read(options.plan_fd, PLAN_SIZE_MAX))
-    history = _socket(options.history_fd)
+    plan = parse_plan(read(options["plan-fd"], PLAN_SIZE_MAX))
+    history = _socket(options.get("history-fd"))
     log = LogWriter(
         plan.node.name,
         "node",
@@ -60,11 +66,11 @@ def main() -> int:
         log.info(
             "memory_not_locked", why="grant CAP_IPC_LOCK; otherwise paging may delay heartbeats"
         )
-    guard = socket.socket(fileno=options.guard_fd)
+    guard = socket.socket(fileno=options["guard-fd"])
     try:
-        key = Secret(read(options.key_fd, KEY_SIZE_MAX))
-        feed = feed_of(options.reload_fd, plan)
-        return serve(NodeInputs(plan, key, guard, _socket(options.questions_fd), feed), log)
+        key = Secret(read(options["key-fd"], KEY_SIZE_MAX))
+        feed = feed_of(options.get("reload-fd"), plan)
+        return serve(NodeInputs(plan, key, guard, _socket(options.get("questions-fd")), feed), log)
     finally:
         log.close()
         # Keep the socket open: the guardian kills this process when it reads EOF.

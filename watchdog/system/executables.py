@@ -4,7 +4,6 @@ Files are interpreted as execve(2) does: the first line of a script names its in
 byte. `quorumdog check`, `hook test` and the daemon all use this module, so they agree.
 """
 
-import hashlib
 import os
 import re
 import shlex
@@ -92,6 +91,8 @@ def mark(argv: tuple[str, ...]) -> bytes:
     System files are excluded, because they differ between distribution releases. The digest is
     empty if no other file is involved, or if one is unreadable.
     """
+    import hashlib  # noqa: PLC0415 loads OpenSSL, which the guardian does not need
+
     own = [path for path in (argv[0], script_of(argv)) if path and not _is_system_file(path)]
     digest = hashlib.sha256()
     try:

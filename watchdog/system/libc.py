@@ -13,6 +13,7 @@ MCL_CURRENT: Final = 1
 MCL_FUTURE: Final = 2
 MCL_ONFAULT: Final = 4
 PR_SET_PDEATHSIG: Final = 1
+PR_SET_NAME: Final = 15
 PR_SET_CHILD_SUBREAPER: Final = 36
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -50,6 +51,11 @@ def become_subreaper() -> None:
 
 def set_parent_death_signal(number: int) -> None:
     _checked(_LIBC.prctl(PR_SET_PDEATHSIG, number, 0, 0, 0), "prctl")
+
+
+def set_process_name(name: str) -> None:
+    """Set the name that `ps -e` and top show, at most 15 bytes. Call it before threads start."""
+    _LIBC.prctl(PR_SET_NAME, name.encode(), 0, 0, 0)
 
 
 def syscall(number: int, *arguments: int | bytes | ctypes.Array[ctypes.c_char] | None) -> int:

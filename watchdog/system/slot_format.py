@@ -7,12 +7,13 @@ valid slot is only a lower bound. Slots are 4096 bytes at fixed offsets. Except 
 record fits in one 512-byte sector, which disks write atomically. `slot_file` does the I/O.
 """
 
-import hashlib
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final
+
+from watchdog.system.digest import sha256
 
 SECTOR_SIZE: Final = 512
 SLOT_SIZE: Final = 4096
@@ -23,7 +24,7 @@ _MAGIC: Final = b"QDSLOT"
 _VERSION: Final = 1
 _HEAD: Final = struct.Struct(">6sBBHQ32s")
 """The slot header: magic, version, name length, payload length, sequence number and cluster ID."""
-_SUM_SIZE: Final = hashlib.sha256().digest_size
+_SUM_SIZE: Final = 32
 _NODE_SIZE_MAX: Final = 63
 
 
@@ -74,7 +75,7 @@ def encode(seq: int, payload: bytes, cluster_id: bytes, node: str) -> bytes:
     assert 0 < len(name) <= _NODE_SIZE_MAX
     head = _HEAD.pack(_MAGIC, _VERSION, len(name), len(payload), seq, cluster_id)
     body = head + name + payload
-    whole = body + hashlib.sha256(body).digest()
+    whole = body + sha256(body)
     assert len(whole) <= SLOT_SIZE, f"a record of {len(payload)} bytes does not fit a slot"
     return whole.ljust(SLOT_SIZE, b"\0")
 
@@ -120,7 +121,7 @@ def _read(index: int, raw: bytes, cluster_id: bytes, node: str) -> _Slot:
     if magic != _MAGIC or version != _VERSION:
         return _damaged(index, f"not a slot of format {_VERSION}")
     end = _HEAD.size + name_size + size
-    if hashlib.sha256(slot[:end]).digest() != slot[end : end + _SUM_SIZE]:
+    if sha256(slot[:end]) != slot[end : end + _SUM_SIZE]:
         return _damaged(index, "the checksum does not match")
     name = slot[_HEAD.size : _HEAD.size + name_size].decode("ascii", "replace")
     if owner != cluster_id or name != node:

@@ -14,6 +14,7 @@ from typing import Final
 from watchdog.child.startup import die_with_the_guardian, make_undumpable, read
 from watchdog.plan.feed import PlanFeed, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
+from watchdog.system import libc
 from watchdog.web.log import WebLog
 from watchdog.web.run import START_ERRORS, run
 
@@ -30,6 +31,7 @@ def main() -> int:
     parser.add_argument("--plan-fd", type=int, required=True)
     parser.add_argument("--reload-fd", type=int)
     options = parser.parse_args()
+    libc.set_process_name("qd-web")
     die_with_the_guardian(NAME)
     make_undumpable()
     limit_memory()

@@ -7,7 +7,6 @@ the output of `base64 authkey` yields the same key as `authkey`.
 
 import base64
 import codecs
-import hashlib
 import itertools
 import re
 from typing import Final, NamedTuple
@@ -77,6 +76,8 @@ def of(content: bytes) -> bytes:
 
 def fingerprint(key: bytes) -> str:
     """Return eight hex digits that let an operator compare keys without revealing them."""
+    import hashlib  # noqa: PLC0415 loads OpenSSL, which the guardian does not need
+
     digest = hashlib.pbkdf2_hmac("sha256", key, b"quorumdog fingerprint", ROUNDS, 4).hex()
     return f"{digest[:4]}-{digest[4:]}"
 

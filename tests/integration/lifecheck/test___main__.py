@@ -2,12 +2,13 @@
 
 import pytest
 
-from lifecheck.__main__ import EXIT_REFUSED, main, read_options
+from lifecheck.__main__ import EXIT_REFUSED, NAME, NEEDED, OPTIONAL, main
+from watchdog.child.startup import read_options
 
 
 def test_descriptors_are_given_by_name() -> None:
     """The guardian passes them as options."""
-    found = read_options(["--plan-fd", "3", "--guard-fd", "5"])
+    found = read_options(NAME, ["--plan-fd", "3", "--guard-fd", "5"], NEEDED, OPTIONAL)
     assert (found["plan-fd"], found["guard-fd"]) == ([3], [5])
     assert (found["icmp-fd"], found["connector-fd"], found["perf-fds"]) == ([], [], [])
 
@@ -15,7 +16,8 @@ def test_descriptors_are_given_by_name() -> None:
 def test_a_descriptor_list_is_comma_separated() -> None:
     """There is one perf event per CPU."""
     needed = ["--plan-fd", "3", "--guard-fd", "5"]
-    assert read_options([*needed, "--perf-fds", "6,7"])["perf-fds"] == [6, 7]
+    found = read_options(NAME, [*needed, "--perf-fds", "6,7"], NEEDED, OPTIONAL)
+    assert found["perf-fds"] == [6, 7]
 
 
 @pytest.mark.parametrize(

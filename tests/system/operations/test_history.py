@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.cluster import SystemCluster, run_cluster
+from harness.cluster import SystemCluster, own_pids, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.observers import scenario
 from tests.system.operator_actions import quorumdog
@@ -59,7 +59,7 @@ def explained(cluster: SystemCluster, at: str) -> dict[str, object]:
 def hanging(cluster: SystemCluster, name: str) -> Iterator[None]:
     """Freeze a node's history process. Always resume it, because the cluster is shared."""
     writers = cluster.history_pids(name)
-    assert len(writers) == 2
+    assert len(writers) == 1
     try:
         for pid in writers:
             os.kill(pid, signal.SIGSTOP)
@@ -125,7 +125,7 @@ def test_a_killed_writer_is_started_again(cluster: SystemCluster) -> None:
         cluster.cluster.interrupt.wait(
             "another one",
             lambda: (
-                len(cluster.history_pids(told.leader)) == 2
+                len(cluster.history_pids(told.leader)) == 1
                 and writer not in cluster.history_pids(told.leader)
             ),
             10,
@@ -165,3 +165,15 @@ def test_a_writer_error_is_logged_and_the_writer_continues(cluster: SystemCluste
         cluster.cluster.interrupt.wait(
             "the entry", lambda: '"history_lost"' in stored(cluster, told.leader), 10
         )
+
+
+def test_every_process_has_a_recognisable_name(cluster: SystemCluster) -> None:
+    for name in cluster.names:
+        pids = own_pids(cluster.cluster.running[name])
+        found = {Path(f"/proc/{pid}/comm").read_text(encoding="ascii").strip() for pid in pids}
+        assert found - {"qd-lifecheck", "qd-web"} == {
+            "quorumdog",
+            "qd-sentinel",
+            "qd-history",
+            "qd-node",
+        }

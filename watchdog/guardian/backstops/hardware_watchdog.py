@@ -13,7 +13,6 @@ import os
 import stat
 import struct
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final
 
 GETSUPPORT: Final = 0x80285700
@@ -135,22 +134,27 @@ def _sysfs_problem(path: str, timeout_s: int, classes: str) -> str:
 def _attribute(path: str, name: str, classes: str) -> str:
     """Return a sysfs attribute of the device, or "" if it is missing."""
     try:
-        directory = _sysfs_directory(path, Path(classes))
-        return (directory / name).read_text(encoding="ascii").strip() if directory else ""
+        directory = _sysfs_directory(path, classes)
+        return _read(f"{directory}/{name}") if directory else ""
     except (OSError, UnicodeDecodeError):
         return ""
 
 
-def _sysfs_directory(path: str, classes: Path) -> Path | None:
+def _sysfs_directory(path: str, classes: str) -> str | None:
     device = os.stat(path).st_rdev
     numbers = os.major(device), os.minor(device)
     if numbers == _LEGACY:
-        return classes / "watchdog0"
+        return f"{classes}/watchdog0"
     wanted = f"{numbers[0]}:{numbers[1]}"
-    for directory in classes.iterdir():
-        if (directory / "dev").read_text(encoding="ascii").strip() == wanted:
-            return directory
+    for name in os.listdir(classes):
+        if _read(f"{classes}/{name}/dev") == wanted:
+            return f"{classes}/{name}"
     return None
+
+
+def _read(path: str) -> str:
+    with open(path, encoding="ascii") as file:
+        return file.read().strip()
 
 
 def _set_up(fd: int, timeout_s: int) -> str:

@@ -19,7 +19,9 @@ from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes, spawning, users
 from watchdog.guardian.storage.sealed_memory import SealedPlan
 
-NODE_COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.shell")
+PYTHON: Final = (sys.executable, "-I", "-X", "no_debug_ranges")
+"""The interpreter for long-lived processes. Column numbers for tracebacks would cost 0.5 MiB."""
+NODE_COMMAND: Final = (*PYTHON, "-m", "watchdog.shell")
 GUARD_FD: Final = 3
 PLAN_FD: Final = 4
 KEY_FD: Final = 5

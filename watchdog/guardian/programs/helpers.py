@@ -54,10 +54,10 @@ KEEPER: Final = "keeper"
 RUNNER: Final = "runner"
 """The child process that manages the configured services. It runs as the guardian's user."""
 COMMANDS: Final[Mapping[str, Sequence[str]]] = {
-    LIFECHECK: (sys.executable, "-I", "-m", "lifecheck"),
-    WEB: (sys.executable, "-I", "-m", "watchdog.web"),
-    KEEPER: (sys.executable, "-I", "-m", "watchdog.resources.postgresql"),
-    RUNNER: (sys.executable, "-I", "-m", "watchdog.resources.services"),
+    LIFECHECK: (*children.PYTHON, "-m", "lifecheck"),
+    WEB: (*children.PYTHON, "-m", "watchdog.web"),
+    KEEPER: (*children.PYTHON, "-m", "watchdog.resources.postgresql"),
+    RUNNER: (*children.PYTHON, "-m", "watchdog.resources.services"),
 }
 OUTSIDE: Final = (sys.executable, "-I", "-m", "watchdog.resources.services.launcher")
 PRIVILEGED: Final = (sys.executable, "-I", "-m", "watchdog.guardian.programs.privileged")

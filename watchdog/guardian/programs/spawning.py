@@ -16,6 +16,7 @@ from typing import Any
 
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes
+from watchdog.system import libc
 
 
 def spawn(
@@ -80,8 +81,7 @@ def separate(name: str, kept: set[int]) -> None:
     _close_all_but(kept)
     os.setsid()
     gc.disable()
-    with contextlib.suppress(OSError), open("/proc/self/comm", "w") as file:
-        file.write(name)
+    libc.set_process_name(name)
 
 
 def _close_all_but(kept: set[int]) -> None:

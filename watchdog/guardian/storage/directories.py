@@ -6,7 +6,6 @@ directory's group; the node process is not in that group, so it could not chgrp 
 """
 
 import grp
-import hashlib
 import os
 import stat
 from typing import Final
@@ -14,6 +13,7 @@ from typing import Final
 from watchdog.guardian.programs.users import Account
 from watchdog.plan.model import NodePlan
 from watchdog.system import file_errors
+from watchdog.system.digest import sha256
 
 DATA_MODE: Final = 0o700
 RUN_MODE: Final = 0o750
@@ -44,7 +44,7 @@ def group_tag_of(data_dir: str) -> str:
 
 
 def _digest(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()[:12]
+    return sha256(text.encode()).hex()[:12]
 
 
 def make(path: str, mode: int) -> None:

@@ -17,6 +17,7 @@ from typing import Final
 
 from watchdog.child.startup import die_with_the_guardian
 from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
+from watchdog.system import libc
 
 SOCKET: Final = "runner.sock"
 RUNNER: Final = (sys.executable, "-I", "-m", "watchdog.resources.services")
@@ -34,6 +35,7 @@ PROPERTIES: Final = (
 
 def main(args: list[str]) -> int:
     """Start quorumdog's service runner in a transient systemd unit, and wait until it exits."""
+    libc.set_process_name("qd-launcher")
     die_with_the_guardian("runner")
     options = dict(zip(args[::2], args[1::2], strict=True))
     descriptors = [int(value) for name, value in options.items() if name.endswith("-fd")]

@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import errno
 import os
-import tempfile
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -93,8 +92,7 @@ class DiskProbe:
 
     def _write(self) -> int:
         if self._fd is None:
-            with tempfile.TemporaryFile(dir=self._directory) as file:
-                self._fd = os.dup(file.fileno())
+            self._fd = _open_nameless(self._directory)
         began_ns = clock.now().boot_ns
         self._disk.write(self._fd, began_ns.to_bytes(BLOCK_SIZE), 0)
         self._disk.sync(self._fd)
@@ -105,6 +103,20 @@ class DiskProbe:
             with contextlib.suppress(OSError):
                 self._disk.close(self._fd)
         self._fd = None
+
+
+def _open_nameless(directory: Path) -> int:
+    """Create a file without a name. `tempfile` would load `shutil` and three compressors."""
+    try:
+        return os.open(directory, os.O_RDWR | os.O_TMPFILE, 0o600)
+    except OSError as error:
+        if error.errno != errno.EOPNOTSUPP:
+            raise
+    path = directory / f"self-test.{os.urandom(8).hex()}"
+    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
+    with contextlib.suppress(OSError):
+        path.unlink()
+    return fd
 
 
 def _failure(code: FailoverCode, path: Path, error: OSError) -> DiskSample:

@@ -1,0 +1,29 @@
+"""The long-lived processes do not load large modules that they have no use for."""
+
+import subprocess
+import sys
+
+import pytest
+
+UNWANTED = {
+    "watchdog.guardian.main": ("_hashlib", "_ssl", "asyncio", "pathlib", "argparse"),
+    "lifecheck.__main__": ("_hashlib", "_ssl", "argparse"),
+    "watchdog.shell.__main__": ("cryptography.x509", "argparse", "shutil"),
+}
+
+
+def output_of(code: str) -> list[str]:
+    return subprocess.check_output([sys.executable, "-I", "-c", code], text=True).split()
+
+
+@pytest.mark.parametrize("entry", UNWANTED)
+def test_a_process_does_not_load_modules_that_it_does_not_need(entry: str) -> None:
+    code = f"import sys; old = set(sys.modules); import {entry}; print(*sys.modules.keys() - old)"
+    loaded = output_of(code)
+    assert entry in loaded
+    assert not set(loaded).intersection(UNWANTED[entry])
+
+
+def test_lifecheck_can_load_tls_when_a_reload_adds_an_http_probe() -> None:
+    code = "import lifecheck.__main__, lifecheck.probes.http as http; print(http._context())"
+    assert output_of(code)[0] == "<ssl.SSLContext"
