@@ -2,8 +2,9 @@
 
 A quorum has more than half of all *configured* vote weight, so two quorums always share a voter. A
 tie-breaker node needs no rule here, because the configuration doubles every weight and adds 1 to
-the tie-breaker's (docs/election.md, "Two nodes"). During a membership change, a quorum needs more
-than half of the weight in both the old and the new member list.
+the tie-breaker's (docs/election.md, "Two nodes"). Only the node that has the deciding vote of a
+pair counts exactly half as a quorum, if it is part of that half. During a membership change, a
+quorum is needed in both the old and the new member list.
 """
 
 from collections.abc import Collection, Mapping
@@ -18,7 +19,11 @@ class VoteResult(Enum):
 
 class Weights:
     def __init__(
-        self, weights: Mapping[str, int], coming: "Weights | None" = None, total: int | None = None
+        self,
+        weights: Mapping[str, int],
+        coming: "Weights | None" = None,
+        total: int | None = None,
+        tie_breaker: str | None = None,
     ) -> None:
         """Store each voter's weight. If `weights` omits voters, `total` is the weight of all.
 
@@ -26,6 +31,7 @@ class Weights:
         sets of weights. `self.total`, `need` and `sum` ignore `coming`.
         """
         self._coming = coming
+        self._tie_breaker = tie_breaker
         self._weights = dict(weights)
         self.total = sum(self._weights.values()) if total is None else total
 
@@ -40,20 +46,23 @@ class Weights:
         return sum(self._weights.get(name, 0) for name in names)
 
     def has_quorum(self, names: Collection[str]) -> bool:
-        """Return True if `names` have more than half of all configured weight."""
-        if 2 * self.sum(names) <= self.total:
+        """Return True if `names` have more than half of all weight, or half and the tie-breaker."""
+        has_tie_breaker = self._tie_breaker is not None and self._tie_breaker in names
+        if 2 * self.sum(names) + has_tie_breaker <= self.total:
             return False
         return self._coming is None or self._coming.has_quorum(names)
 
     def meets_every_quorum(self, names: Collection[str]) -> bool:
         """Return True if every possible quorum includes at least one of `names`."""
-        if 2 * self.sum(names) < self.total:
+        has_other_half = self._tie_breaker is not None and self._tie_breaker not in names
+        if 2 * self.sum(names) - has_other_half < self.total:
             return False
         return self._coming is None or self._coming.meets_every_quorum(names)
 
     @property
     def need(self) -> int:
-        return self.total // 2 + 1
+        """The weight of the smallest quorum."""
+        return (self.total - (self._tie_breaker is not None)) // 2 + 1
 
     def tally(self, granted: Collection[str], refused: Collection[str]) -> VoteResult:
         """Return WON if `granted` is a quorum, LOST if `refused` prevents one, else PENDING."""

@@ -121,6 +121,21 @@ class Story:
         doubled = (replace(m, weight=2 * m.weight + (m.name == name)) for m in self._members)
         self._file(tuple(doubled))
 
+    def do_two_node(self, mode: str, *names: str) -> None:
+        """`two-node manual`, `two-node off b`: set the mode in all files or these, and reload."""
+        for name in names or tuple(self.world.machines):
+            machine = self.machine(name)
+            machine.plan = replace(machine.plan, two_node="" if mode == "off" else mode)
+            if machine.node is not None:
+                event = unchanged(machine.node._parts.ctx.settings)
+                machine.post(replace(event, two_node=machine.plan.two_node))
+
+    def do_expect_deciding(self, *names: str) -> None:
+        """`expect-deciding a`, `expect-deciding`: exactly this node has the deciding vote."""
+        nodes = {name: m.node for name, m in self.world.machines.items() if m.node is not None}
+        holders = tuple(name for name, node in nodes.items() if node._parts.deciding_vote.is_held)
+        self.expect(holders == names, f"the deciding vote on {names}, not on {holders}")
+
     def do_vip(self) -> None:
         """`vip`: the nodes have a VIP, and probe it before they take it."""
         for machine in self.world.machines.values():

@@ -24,6 +24,7 @@ from watchdog.config.timing import PROFILES
 from watchdog.config.values import (
     STRICT,
     Address,
+    Addresses,
     Command,
     Duration,
     DurationPair,
@@ -257,6 +258,7 @@ class Config(BaseModel):
 
 KINDS: Final[dict[str, object]] = {
     "address": Address,
+    "addresses": Addresses,
     "command": Command,
     "duration": Duration,
     "hosts": Hosts,

@@ -110,6 +110,12 @@ def read_address(value: object) -> str:
     return address.compressed
 
 
+def read_addresses(value: object) -> tuple[str, ...]:
+    """Accept one address, or a list of them."""
+    listed = value if isinstance(value, list | tuple) else [value]
+    return tuple(dict.fromkeys(map(read_address, listed)))
+
+
 def _why_no_address(text: str) -> str:
     if "://" in text:
         return "it is a URL"
@@ -282,6 +288,9 @@ DurationPair = Annotated[
     tuple[int, int], ValueKind("pair of durations"), BeforeValidator(read_pair)
 ]
 Address = Annotated[str, ValueKind("address"), BeforeValidator(read_address)]
+Addresses = Annotated[
+    tuple[str, ...], ValueKind("list of addresses"), BeforeValidator(read_addresses)
+]
 NodeAddress = Annotated[str, ValueKind("address"), BeforeValidator(read_node_address)]
 VipAddress = Annotated[str, ValueKind("address/prefix"), BeforeValidator(read_vip)]
 Hosts = Annotated[dict[str, str], ValueKind("table"), BeforeValidator(read_hosts)]

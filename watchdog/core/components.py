@@ -25,6 +25,7 @@ from watchdog.core.messages import Release
 from watchdog.core.resources import ResourceManagers
 from watchdog.core.settings import Settings
 from watchdog.core.states import NodeState
+from watchdog.core.two_node.deciding_vote import DecidingVote, VoteSource
 from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
@@ -83,6 +84,7 @@ class NodeComponents:
         self.verdicts = PeerHealthPolicy(self.ctx, self.eligibility)
         self.bootstrap = Bootstrap(self.ctx, amnesiac=amnesiac, now=now, wall_ms=wall_ms)
         self.candidacy = Candidacy(self.ctx, self.eligibility)
+        self.deciding_vote = DecidingVote(self.ctx, self.bootstrap, self.candidacy, now)
         self.vip_conflicts = VipConflicts(self.ctx)
         self.probe = VipProbe(self.ctx, self.vip_conflicts)
         self.handover = Handover(self.ctx, self.eligibility)
@@ -182,6 +184,8 @@ class NodeComponents:
         leadership = self.leadership
         assert leadership is not None, "no tenure to end"
         self.leadership = None
+        if self.handover.resignation and self.handover.resignation.successor:
+            self.deciding_vote.give_up("this node has handed over")
         self.handover.release(leadership, now)
         if leadership.was_on:
             self.probe.holder_released()
@@ -211,6 +215,11 @@ class NodeComponents:
             self.probe.holder_released()
         self.candidacy.redraw()
         self.verdicts.promise_ended(holder, now)
+
+    def take_over(self, source: VoteSource, now: Instant) -> None:
+        """Take the deciding vote from a silent peer, and probe the VIPs before adding them."""
+        self.deciding_vote.take_over(source, now)
+        self.probe.holder_fell_silent(now)
 
     def exit(self, code: int, why: str) -> None:
         if not self.has_exited:

@@ -20,6 +20,7 @@ class Invariants:
         state, term = parts.state.now, parts.store.term
         assert term >= self._term, "the term fell"
         self._term = term
+        assert parts.deciding_vote.mode or not parts.deciding_vote.is_held, "a vote without a mode"
         assert leadership is None or ballot is None, "a leader stands for election"
         if ballot is not None or pre is not None:
             assert state is State.STANDBY, f"a ballot in {state.value}"

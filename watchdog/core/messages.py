@@ -129,6 +129,12 @@ class Hello:
     """With `stopping`: the daemon will be started again immediately."""
     may_exit: tuple[str, ...] = ()
     """The stopping voters that the sender, as coordinator, does not need."""
+    two_node: str = ""
+    """The `two_node` mode in the sender's configuration file; "" if none."""
+    two_node_stored: bool = False
+    """The sender has stored that both nodes agree on that mode."""
+    deciding: bool = False
+    """The sender has the deciding vote. For display only."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,6 +199,8 @@ class Grant:
     is_vote: bool
     stored: bytes | None = None
     """The digest of the member list on the voter's disk; None if it is the configured list."""
+    two_node: str = ""
+    """The `two_node` mode in effect on the voter, which passes on the deciding vote; "" if none."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,8 @@
 """Applies the settings of a configuration reload to a running node.
 
 These settings only decide which node should lead. Members, weights and lease durations are
-unchanged, so a reload is safe in every phase of an election. Peers learn a new priority from the
-periodic status message, as they do when a check lowers it.
+unchanged, and a `two_node` mode takes effect only by agreement with the peer. So a reload is safe
+in every phase of an election. Peers learn a new priority from the periodic status message.
 """
 
 from dataclasses import replace
@@ -41,6 +41,7 @@ def reconfigure(
             follows_service=event.follows_service,
             on_loss_release=event.on_loss_release,
             lifecheck_deadtime_ns=event.lifecheck_deadtime_ns,
+            two_node=event.two_node,
         )
     )
     parts.roster.priorities |= priorities

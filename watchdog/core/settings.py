@@ -73,6 +73,8 @@ class Settings:
     """The member list from disk, if any, which overrides the members in the configuration file."""
     file_seats: Seats = ()
     """The members in the configuration file, if they can differ from `members`; otherwise ()."""
+    two_node: str = ""
+    """The configured mode of a two-node cluster: "manual", "fence" or "gateway"; "" if none."""
 
     def first_list(self) -> tuple[Membership, bytes]:
         """Return the member list as it was at startup, and its digest."""

@@ -116,7 +116,7 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
     return ClusterView(
         epoch=epoch,
         coordinator=parts.coordinator(),
-        need=roster.weights.need,
+        need=_need_for_records(parts, now),
         others=tuple(
             PeerView(name, peer.member.weight, payload_of(peer.hello, manager))
             for name, peer in roster.peers.items()
@@ -148,6 +148,12 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
         eligible=parts.ctx.voter.is_sitting_out(now)
         or not parts.eligibility.ineligibility_reason(now, is_prepared=True),
     )
+
+
+def _need_for_records(parts: NodeComponents, now: Instant) -> int:
+    """Return the weight that must store a manager's record. A reachable peer of a pair counts."""
+    roster = parts.roster
+    return roster.reachable_weight(now) if parts.deciding_vote.is_held else roster.weights.need
 
 
 def _armed_epoch(parts: NodeComponents) -> int:

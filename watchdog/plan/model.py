@@ -271,6 +271,9 @@ class NodePlan:
     fence_delay_ms: Annotated[int, PlainOption("duration"), LIVE, LOCAL] = 5_000
     """How long an unreachable former coordinator gets to return before it is fenced."""
     fence_poll_ms: Annotated[int, PlainOption("interval"), LIVE, LOCAL] = 60_000
+    two_node: Annotated[Literal["off", "manual", "fence", "gateway"], PlainOption(), LIVE] = "off"
+    gateway: Annotated[tuple[str, ...], PlainOption("addresses"), LIVE, LOCAL] = ()
+    """The routers whose answers show that this node has a network, with `two_node = "gateway"`."""
     file: Annotated[str, PlanKey("source.file")] = ""
     """The configuration file that a reload reads; empty if the guardian cannot reload."""
     number: Annotated[int, PlanKey("source.number")] = 0

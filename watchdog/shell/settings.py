@@ -101,6 +101,7 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
         preparation_ns=node.handover_limit_ms * MS,
         on_loss_release=lifecheck.is_expected and lifecheck.on_loss == "release",
         lifecheck_deadtime_ns=lifecheck.deadtime_ms * MS,
+        two_node="" if node.two_node == "off" else node.two_node,
     )
 
 
@@ -120,4 +121,5 @@ def reconfigured(plan: Plan) -> Reconfigured:
         file_seats=settings.file_seats,
         has_services=settings.has_services,
         preparation_ns=settings.preparation_ns,
+        two_node=settings.two_node,
     )

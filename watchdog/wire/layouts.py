@@ -116,6 +116,9 @@ LAYOUTS: Final = (
         stopping=added(FLAG),
         restarting=added(FLAG),
         may_exit=added(many(NAME)),
+        two_node=added(TEXT),
+        two_node_stored=added(FLAG),
+        deciding=added(FLAG),
     ),
     _layout(
         2,
@@ -160,6 +163,7 @@ LAYOUTS: Final = (
         voter_inc=INC,
         is_vote=FLAG,
         stored=added(maybe(DIGEST)),
+        two_node=added(TEXT),
     ),
     _layout(7, messages.Nack, term=U64, leading=FLAG, reason=TEXT),
     _layout(

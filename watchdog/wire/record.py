@@ -5,7 +5,8 @@ with a reason; no value is guessed. The payload is the msgpack array [version, s
 max_promise_ms, digest, members, old_members]. `members` is [name, weight, name, weight, ...],
 compact enough for nine typical members to fit in one sector. Version 2 stores the full membership
 in place of `members`. It is written only after a membership change by command, so until then a node
-can be downgraded to an earlier release.
+can be downgraded to an earlier release. Version 3 is written only while a `two_node` mode is
+agreed. It appends two elements: the version (1 or 2) that describes the others, and the mode.
 """
 
 from typing import Final, NoReturn
@@ -25,6 +26,7 @@ from watchdog.wire.fields import (
 
 VERSION: Final = 1
 VERSION_WITH_LIST: Final = 2
+VERSION_WITH_MODE: Final = 3
 
 MEMBERS_MAX: Final = 128
 """Maximum number of members decoded. How many fit in the state file depends on their names."""
@@ -38,9 +40,10 @@ class RecordError(Exception):
 
 def pack_record(record: HardState) -> bytes:
     """Encode `record`. Raises RecordError if a value is out of range, which indicates a bug."""
+    version = VERSION if record.membership is None else VERSION_WITH_LIST
     packed: bytes = msgpack.packb(
         (
-            VERSION if record.membership is None else VERSION_WITH_LIST,
+            VERSION_WITH_MODE if record.two_node else version,
             record.seq,
             record.term,
             record.voted_for,
@@ -48,6 +51,7 @@ def pack_record(record: HardState) -> bytes:
             record.digest,
             record.membership or _flat(record.members),
             _flat(record.old_members),
+            *((version, record.two_node) if record.two_node else ()),
         )
     )
     assert unpack_record(packed) == record
@@ -61,12 +65,15 @@ def unpack_record(packed: bytes) -> HardState:
         )
     except (ValueError, msgpack.UnpackException) as error:
         raise RecordError(f"state record: {error}") from None
+    two_node = None
+    if isinstance(array, tuple) and len(array) == _ARRAY_SIZE + 2 and array[0] == VERSION_WITH_MODE:
+        array, two_node = (array[-2], *array[1:-2]), array[-1]
     if not isinstance(array, tuple) or len(array) != _ARRAY_SIZE:
         _refuse(f"not an array of {_ARRAY_SIZE}, but {describe(array)}")
     version, seq, term, voted_for, max_promise_ms, digest, members, old = array
     if type(version) is not int or version not in (VERSION, VERSION_WITH_LIST):
         _refuse(
-            f"version {describe(version)}; this quorumdog reads up to version {VERSION_WITH_LIST}"
+            f"version {describe(version)}; this quorumdog reads up to version {VERSION_WITH_MODE}"
         )
     try:
         membership = None if version == VERSION else read_membership(members)
@@ -79,6 +86,7 @@ def unpack_record(packed: bytes) -> HardState:
             members=votes_of(membership.seats) if membership else _members(members),
             old_members=_members(old),
             membership=membership,
+            two_node="" if two_node is None else read_name(two_node),
         )
     except ValueError as error:
         raise RecordError(f"state record: expected {error}") from None

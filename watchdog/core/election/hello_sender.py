@@ -56,6 +56,8 @@ class Announced(NamedTuple):
     stopping: bool
     restarting: bool
     may_exit: tuple[str, ...]
+    two_node_stored: bool
+    deciding: bool
 
 
 Facts = tuple[object, ...]
@@ -107,6 +109,8 @@ class HelloSender:
             parts.departure.awaited is not None,
             parts.departure.is_restart,
             parts.departures.may_exit,
+            parts.deciding_vote.mode == (parts.ctx.settings.two_node or None),
+            parts.deciding_vote.is_held,
         )
 
     def hello(self, now: Instant) -> Hello:
@@ -171,6 +175,9 @@ class HelloSender:
             stopping=announced.stopping,
             restarting=announced.restarting,
             may_exit=announced.may_exit[:UNREACHABLE_SENT_MAX],
+            two_node=ctx.settings.two_node,
+            two_node_stored=announced.two_node_stored,
+            deciding=announced.deciding,
         )
 
     def renew(self) -> None:

@@ -55,19 +55,20 @@ class Lease:
         self._ctx.voter.give(self.tenure, round_no, now)
         return True
 
-    def credit(self, voter: str, grant: Grant, now: Instant) -> bool:
-        """Count a voter's acknowledgement towards the lease.
-
-        Return False if it is too late, is for another candidacy, or predates the voter's restart.
-        """
+    def counts(self, voter: str, grant: Grant, now: Instant) -> bool:
+        """Return False if `grant` is too late, for another candidacy, or from before a restart."""
         if grant.tenure != self.tenure or grant.voter_inc != self._ctx.roster.current_inc(voter):
             return False
         sent = self._sent.get(grant.round)
-        if sent is None or sent != grant.sent or elapsed_hi(now, sent) >= self._ctx.timing.soft_ns:
+        return sent == grant.sent and elapsed_hi(now, grant.sent) < self._ctx.timing.soft_ns
+
+    def credit(self, voter: str, grant: Grant, now: Instant) -> bool:
+        """Add a voter's acknowledgement to the lease. Return False if it does not count."""
+        if not self.counts(voter, grant, now):
             return False
         known = self._grants.get(voter)
         if known is None or grant.round > known.round:
-            self._grants[voter] = LeaseRound(grant.round, sent)
+            self._grants[voter] = LeaseRound(grant.round, grant.sent)
             self._stored[voter] = grant.stored
             self.refusals.pop(voter, None)
         return True

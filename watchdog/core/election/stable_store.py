@@ -41,6 +41,9 @@ class StableStore:
         self.max_promise_ms = loaded.max_promise_ms if loaded else 0
         self.old_members = settings.old_members or _unfinished(settings, loaded)
         self._list = settings.first_list()
+        is_same_list = loaded is not None and loaded.digest == self._list[1]
+        self.two_node = loaded.two_node if loaded and is_same_list else ""
+        """The `two_node` mode on which this node and its peer have agreed; "" if none."""
         self.durable = loaded
         """The newest record known to be on disk; None if nothing there can be trusted."""
         self._started = loaded
@@ -113,11 +116,17 @@ class StableStore:
         if elapsed_lo(now, self._longest_at) > longest * MS:
             self.max_promise_ms, self._is_dirty = promise_ms, True
 
+    def agree_on(self, two_node: str) -> None:
+        if two_node != self.two_node:
+            self.two_node, self._is_dirty = two_node, True
+
     def membership_accepted(self) -> None:
         self.old_members, self._is_dirty = (), True
 
     def use(self, membership: Membership) -> None:
         """Store a new member list, and advance to the term in which it was issued if higher."""
+        if membership.pair != self._list[0].pair:
+            self.two_node = ""
         self._list = membership, membership.digest(self._settings.cluster_id)
         self.old_members, self._is_dirty = (), True
         self.adopt(max(self.term, membership.term))
@@ -157,6 +166,7 @@ class StableStore:
             members=votes_of(membership.seats),
             old_members=self.old_members,
             membership=membership if membership.is_stored else None,
+            two_node=self.two_node,
         )
 
     def time_write(self, now: Instant) -> None:
@@ -203,6 +213,12 @@ class StableStore:
     def stored_list(self) -> bytes | None:
         """The digest of the member list on disk; None if it is the configured list."""
         return self.durable.digest if self.durable and self.durable.membership else None
+
+    @property
+    def durable_two_node(self) -> str:
+        """The agreed mode if it is on disk, and no write in progress replaces it; otherwise ""."""
+        records = (self.durable, self._started)
+        return self.two_node if all(r and r.two_node == self.two_node for r in records) else ""
 
     def holds_term(self, term: int) -> bool:
         return self.durable is not None and self.durable.term >= term

@@ -60,6 +60,8 @@ class Voter:
         self._guardian = guardian
         self.is_amnesiac = False
         self.promise: Promise | None = None
+        self.last_supported: Tenure | None = None
+        """The tenure that got this process's latest promise, even if that has ended."""
         self.reserve: VoteReservation | None = None
         self.free_since = now
         """When this node became free to vote. The candidates' start delays count from then."""
@@ -231,6 +233,7 @@ class Voter:
         """
         length_ms = self.length_ms(hard_ms)
         self.promise = Promise(tenure, round_no, now, length_ms)
+        self.last_supported = tenure
         self._store.promise(length_ms, now)
         self._remember(self._granted, tenure, (tenure.no, round_no))
 

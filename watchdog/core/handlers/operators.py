@@ -30,6 +30,7 @@ from watchdog.core.maintenance import (
 from watchdog.core.members.changes import MemberChanges
 from watchdog.core.members.vote_removal import ACCEPTING, VoteRemoval
 from watchdog.core.messages import MaintenanceEntry, ResignReply, ResignRequest, WorkRequest
+from watchdog.core.two_node.operator_takeover import OperatorTakeover
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
@@ -66,10 +67,15 @@ class _PendingReplication:
 
 class OperatorHandler:
     def __init__(
-        self, parts: NodeComponents, vote_removal: VoteRemoval, members: MemberChanges
+        self,
+        parts: NodeComponents,
+        vote_removal: VoteRemoval,
+        members: MemberChanges,
+        takeover: OperatorTakeover,
     ) -> None:
         self._parts = parts
         self._vote_removal = vote_removal
+        self._takeover = takeover
         self._members = members
         self._waiting: dict[int, int] = {}
         """The BOOTTIME until which each forwarded request waits for the coordinator's answer."""
@@ -93,8 +99,7 @@ class OperatorHandler:
             case Command.FORM:
                 self._form(command, now)
             case Command.LEAVE_OUT:
-                if objection := self._vote_removal.leave_out(command.rid, command.nodes, now):
-                    self._reply(command.rid, objection, ok=False)
+                self._continue_without(command, now)
             case Command.STOP:
                 self._stop(command, now)
             case Command.PLAN:
@@ -426,6 +431,12 @@ class OperatorHandler:
         return f"{target} was not ready"
 
     # --- the `form` and `stop` commands
+
+    def _continue_without(self, command: CommandReceived, now: Instant) -> None:
+        is_pair = bool(self._parts.deciding_vote.mode)
+        begin = self._takeover.take_over_from if is_pair else self._vote_removal.leave_out
+        if objection := begin(command.rid, command.nodes, now):
+            self._reply(command.rid, objection, ok=False)
 
     def _form(self, command: CommandReceived, now: Instant) -> None:
         bootstrap = self._parts.bootstrap

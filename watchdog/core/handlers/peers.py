@@ -5,8 +5,10 @@ never adopted, so a node that rejoins with a higher term does not disrupt the ot
 (docs/election.md, "The voter's rule").
 """
 
+from dataclasses import replace
 from typing import Final, assert_never
 
+from watchdog.child.packets import Reannounce
 from watchdog.core.components import PROMISE_REFUSED, NodeComponents
 from watchdog.core.effects import CloseLink
 from watchdog.core.election.handover import TransferOffer
@@ -235,6 +237,10 @@ class PeerHandler:
         )
         if not is_durable or not store.holds_promise(voter.required_sitout_ms):
             return True
+        deciding_vote = self._parts.deciding_vote
+        deciding_vote.give_up(f"this node supports {peer}")
+        if deciding_vote.mode:
+            grant = replace(grant, two_node=deciding_vote.mode)
         self._ctx.send(peer, grant, now)
         return False
 
@@ -248,6 +254,9 @@ class PeerHandler:
 
     def _grant(self, peer: str, grant: Grant, now: Instant) -> None:
         parts = self._parts
+        claim = parts.active or parts.candidacy.ballot
+        if grant.two_node and claim is not None and claim.lease.counts(peer, grant, now):
+            parts.deciding_vote.granted(peer, grant)
         if parts.leadership is not None:
             parts.leadership.granted(peer, grant, now)
             self._alarm_about_refusals(parts.leadership, now)
@@ -292,10 +301,19 @@ class PeerHandler:
 
     def _rival_nacked(self, peer: str, nack: Nack, now: Instant) -> None:
         """Resign because a second leader has rejected a heartbeat, and notify that leader once."""
+        if self._parts.deciding_vote.mode:
+            self._yield_to_peer(peer, nack.term, now)
+            return
         self._ctx.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {nack.term}: both resign")
         if nack.reason != SPLIT_BRAIN:
             answer = Nack(nack.term + 1, leading=True, reason=SPLIT_BRAIN)
             self._ctx.send(peer, answer, now)
+        self._parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
+
+    def _yield_to_peer(self, peer: str, term: int, now: Instant) -> None:
+        """Resolve a split brain between two nodes that have both taken the deciding vote."""
+        self._ctx.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {term}: this node resigns")
+        self._parts.deciding_vote.give_up(f"{peer} leads too")
         self._parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     def _hand_to_covered(self, now: Instant) -> None:
@@ -312,7 +330,8 @@ class PeerHandler:
         """Handle a heartbeat from a second leader. Safety does not depend on this check.
 
         A lower term may be a delayed heartbeat, and is rejected. An equal or higher term during a
-        valid lease should be impossible: it raises an alarm, and both leaders resign.
+        valid lease should be impossible: it raises an alarm, and both leaders resign. In a pair,
+        where a takeover can cause this, only the earlier leader resigns.
         """
         parts, leadership, store = self._parts, self._parts.leadership, self._ctx.store
         assert leadership is not None
@@ -320,6 +339,9 @@ class PeerHandler:
             self._ctx.send(peer, Nack(leadership.term, leading=True, reason="members"), now)
         elif beacon.term < leadership.term:
             self._ctx.send(peer, Nack(leadership.term, leading=True, reason="term"), now)
+        elif parts.deciding_vote.mode:
+            if parts.active and (beacon.term > leadership.term or peer < self._ctx.me):
+                self._yield_to_peer(peer, beacon.term, now)
         elif leadership.phase is not LeadershipPhase.RESIGNING:
             text = f"{peer} leads term {beacon.term} while this node leads {leadership.term}"
             self._ctx.out.alarm(SPLIT_BRAIN, f"{text}: both resign")
@@ -335,6 +357,12 @@ class PeerHandler:
         if release.successor == self._ctx.me:
             parts.inherited = max(parts.inherited, release.prepared)
         parts.resources.release_received(release.tenure)
+        parts.deciding_vote.release_received(release, now)
+        is_split = release.reason_code == ReasonCode.SPLIT_BRAIN.value and release.was_on
+        if is_split and parts.deciding_vote.mode and parts.guardian.is_on:
+            text = f"{release.tenure.node} held the VIPs at the same time, and has released them"
+            parts.out.alarm(SPLIT_BRAIN, text)
+            parts.out.put(Reannounce())
         was_held = self._ctx.voter.release(release, now)
         if was_held:
             parts.was_released(release, now)

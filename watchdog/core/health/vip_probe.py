@@ -41,6 +41,9 @@ class VipProbe:
         self._is_follow_up = False
         self._began_ns = 0
         self._due_ns = 0
+        self._is_long = False
+        self._holder: tuple[int, str] = (-1, "")
+        """When the latest conclusive probe began, and which host answered it; "" if none did."""
 
     def holder_fell_silent(self, now: Instant) -> None:
         """Start a probe when the leader's lease expires; the next leader needs the result."""
@@ -63,6 +66,20 @@ class VipProbe:
         if self._running is None or now.boot_ns >= self._due_ns:
             self._start(LONG_PROBE_NS if self._answered else self._ctx.timing.probe_ns, now)
         return False
+
+    def holder_since(self, since_ns: int, now: Instant) -> str | None:
+        """Return which host answers for a VIP, by a probe that began at `since_ns` or later.
+
+        Return "" if none does, and None until such a probe has finished. Start one if needed.
+        Caches, proxies and hosts that are known not to be members do not count.
+        """
+        if not self._ctx.settings.has_vip:
+            return ""
+        if self._holder[0] >= since_ns:
+            return self._holder[1]
+        if self._running is None or now.boot_ns >= self._due_ns:
+            self._start(LONG_PROBE_NS, now)
+        return None
 
     def is_answered(self) -> bool:
         """Return True if another host answered the latest probe sent before adding the VIPs."""
@@ -125,6 +142,9 @@ class VipProbe:
             self._may_override = False
             self._ctx.out.clear_alarm(CONFLICT)
             self._ctx.out.all_alarms.repaired(CLAIMED)
+        if not was_follow_up and (self._is_long or not answered):
+            is_holder = answered and not self._may_override
+            self._holder = self._began_ns, (detail or "unknown host") if is_holder else ""
         return not was_follow_up
 
     def _alarm(self, claims: tuple[bytes, ...], detail: str, *, is_follow_up: bool) -> None:
@@ -148,6 +168,7 @@ class VipProbe:
         self._running = self._rid
         self._claims = ()
         self._began_ns = now.boot_ns
+        self._is_long = duration_ns >= LONG_PROBE_NS
         # Probe again after this time if the guardian never replies.
         self._due_ns = now.boot_ns + 2 * duration_ns + LONG_PROBE_NS
         self._ctx.out.put(ProbeVip(self._rid, duration_ns // MS))

@@ -195,6 +195,9 @@ class MemberChanges:
             elif settings.has_services:
                 order.delay = f"the service runner of {names} has not stored where services may run"
             return
+        if not self._keeps_quorum(self._with_joining(request.seats), leadership, now):
+            order.delay = f"this change needs {self._parts.roster.pair_peer}, which is absent"
+            return
         order.is_begun, order.delay = True, NOT_STORED
         members = listed(request.seats)
         self._parts.out.log("members_ordered", members=members, by=request.by, on=order.asker)
@@ -219,14 +222,24 @@ class MemberChanges:
         """Give a vote to each joining member that has stored the member list."""
         seats = self._parts.roster.membership.seats
         joined = tuple(s._replace(joining=s.joining and s.name not in stored_by) for s in seats)
-        if joined != seats:
+        if joined != seats and self._keeps_quorum(joined, leadership, now):
             self._make(joined, leadership, now)
 
     def _make(self, seats: Seats, leadership: Leadership, now: Instant) -> None:
-        """Issue the next member list, which is a joint list if the voters change."""
+        self._lists.use(self._next_list(seats, leadership), now)
+
+    def _next_list(self, seats: Seats, leadership: Leadership) -> Membership:
+        """Return the list that leads to `seats`, which is a joint list if the voters change."""
         was = self._parts.roster.membership
         before = () if _voters(seats) == _voters(was.seats) else was.seats
-        self._lists.use(Membership(was.era, leadership.term, was.number + 1, seats, before), now)
+        return Membership(was.era, leadership.term, was.number + 1, seats, before)
+
+    def _keeps_quorum(self, seats: Seats, leadership: Leadership, now: Instant) -> bool:
+        """Return False if the change would void a deciding vote on which the lease depends."""
+        if not self._parts.deciding_vote.is_held:
+            return True
+        weights = self._next_list(seats, leadership).weights(self._parts.ctx.me)
+        return weights.has_quorum(leadership.lease.followers(now))
 
 
 def _voters(seats: Seats) -> dict[tuple[str, str, int], int]:

@@ -105,6 +105,7 @@ class MemberLists:
         parts.candidacy.abandon(now)
         gone = parts.roster.use(membership)
         parts.store.use(membership)
+        parts.deciding_vote.update(now)
         parts.bootstrap.members_changed(now)
         parts.maintenance.members_changed([parts.ctx.me, *parts.roster.peers], now)
         for name in gone:

@@ -10,6 +10,9 @@ from collections.abc import Iterable
 from enum import Enum
 from typing import Final, NamedTuple
 
+from watchdog.quorum import Weights
+
+PAIR_SIZE: Final = 2
 SEATS_MAX: Final = 16
 """The maximum number of members for online changes. More do not fit into a state record."""
 FILE_OUTDATED: Final = "FILE_OUTDATED"
@@ -80,6 +83,24 @@ class Membership(NamedTuple):
                 return MemberRole.JOINING if seat.joining else MemberRole.MEMBER
         is_leaving = any(seat.machine == own.machine for seat in self.before)
         return MemberRole.LEAVING if is_leaving else MemberRole.REMOVED
+
+    @property
+    def pair(self) -> frozenset[tuple[str, str, int]]:
+        """The two machines that vote, if they have equal weight and both can lead; else empty."""
+        voters = {seat for seat in (*self.before, *self.seats) if seat.weight and not seat.joining}
+        is_pair = len(voters) == len({seat.name for seat in voters}) == PAIR_SIZE
+        if not is_pair or len({seat.weight for seat in voters}) > 1:
+            return frozenset()
+        is_witnessed = any(seat.witness for seat in voters)
+        return frozenset(() if is_witnessed else (seat.machine for seat in voters))
+
+    def weights(self, tie_breaker: str | None = None) -> Weights:
+        """Return the votes. `tie_breaker` has the deciding vote, which counts only in a pair."""
+        tie_breaker = tie_breaker if self.pair else None
+        weights = Weights(dict(votes_of(self.seats)), tie_breaker=tie_breaker)
+        if not self.before:
+            return weights
+        return Weights(dict(votes_of(self.before)), weights, tie_breaker=tie_breaker)
 
     def digest(self, cluster: bytes) -> bytes:
         """Return a hash of the list. Before any online change, it covers only names and weights."""

@@ -12,10 +12,9 @@ from dataclasses import replace
 from enum import Enum
 from typing import Final
 
-from watchdog.core.members.membership import MemberRole, Membership, votes_of
+from watchdog.core.members.membership import MemberRole, Membership
 from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.core.settings import Member, Settings, promise_covers
-from watchdog.quorum import Weights
 from watchdog.timing.instant import Instant
 
 INCARNATIONS_MAX: Final = 16
@@ -102,6 +101,7 @@ class Roster:
         """The configured priority of each member. Members not configured here report their own."""
         self.me = next(m for m in settings.members if m.name == settings.name)
         self.peers: dict[str, PeerState] = {}
+        self._tie_breaker: str | None = None
         self.membership, self.digest = settings.first_list()
         self._apply_membership()
 
@@ -129,17 +129,21 @@ class Roster:
             elif seat.name != own.name:
                 self.peers[seat.name] = known.get(seat.name) or PeerState(member)
                 self.peers[seat.name].member = member
-        self.weights = self._weights_of(membership)
+        self.weights = membership.weights(self._tie_breaker)
+        others = [name for name, _, _ in membership.pair if name in self.peers]
+        self.pair_peer = others[0] if others and own.machine in membership.pair else None
+        """The other voter, if this node is one of exactly two; otherwise None."""
         self.standing: MemberRole = membership.standing_of(own)
         self.left_out = tuple(sorted(seat.name for seat in membership.present if not seat.weight))
         """The members that have lost their vote."""
         self.is_changing = bool(membership.before) or any(s.joining for s in membership.seats)
         self._weighed_until_ns = 0
 
-    @staticmethod
-    def _weights_of(membership: Membership) -> Weights:
-        weights = Weights(dict(votes_of(membership.seats)))
-        return Weights(dict(votes_of(membership.before)), weights) if membership.before else weights
+    def set_tie_breaker(self, *, is_me: bool) -> None:
+        """Count this node as the tie-breaker while it has the deciding vote of a pair."""
+        self._tie_breaker = self.me.name if is_me else None
+        self.weights = self.membership.weights(self._tie_breaker)
+        self._weighed_until_ns = 0
 
     def is_trusted(self, name: str, hello: Hello) -> bool:
         """Return True if `hello` has our cluster and protocol, and its sender has not exited."""

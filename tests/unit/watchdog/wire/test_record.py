@@ -43,8 +43,17 @@ def test_every_field_of_the_state_is_in_the_record() -> None:
     """A field that is missing here would be lost at every restart."""
     names = [field.name for field in fields(HardState)]
     defaults = HardState(0, 0, None, 0, b"", ())
-    assert all(getattr(RECORD_WITH_LIST, name) != getattr(defaults, name) for name in names)
-    assert unpack_record(pack_record(RECORD_WITH_LIST)) == RECORD_WITH_LIST
+    record = replace(RECORD_WITH_LIST, two_node="fence")
+    assert all(getattr(record, name) != getattr(defaults, name) for name in names)
+    assert unpack_record(pack_record(record)) == record
+
+
+@pytest.mark.parametrize(("record", "version"), [(RECORD, 1), (RECORD_WITH_LIST, 2)])
+def test_only_an_agreed_two_node_mode_needs_version_3(record: HardState, version: int) -> None:
+    agreed = replace(record, two_node="manual")
+    assert msgpack.unpackb(pack_record(record))[0] == version
+    assert msgpack.unpackb(pack_record(agreed))[0] == 3
+    assert unpack_record(pack_record(agreed)) == agreed
 
 
 def test_the_longest_joint_list_fits_a_slot() -> None:
@@ -116,7 +125,7 @@ def test_a_record_beyond_its_bounds_is_not_written(record: HardState) -> None:
     ("place", "bad", "words"),
     [
         (0, 2, "expected a list of members"),
-        (0, 3, "version 3; this quorumdog reads up to version 2"),
+        (0, 4, "version 4; this quorumdog reads up to version 3"),
         (0, True, "version True"),
         (1, -1, "expected an integer"),
         (2, None, "expected an integer"),

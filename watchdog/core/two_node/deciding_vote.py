@@ -1,0 +1,149 @@
+"""The deciding vote of a two-node cluster: the node that has it is a quorum alone.
+
+At most one node has it. A process never starts with it, and gets it only from a message that its
+peer sent after giving it up, or by a takeover. The rules T1 to T7 and the proof are in
+docs/election.md, "The deciding vote".
+"""
+
+from enum import Enum
+from typing import Final
+
+from watchdog.core.context import NodeContext
+from watchdog.core.election.bootstrap import Bootstrap
+from watchdog.core.election.candidacy import Candidacy
+from watchdog.core.messages import GONE_NO, Grant, Release
+from watchdog.timing.instant import SECOND, Instant, elapsed_hi
+
+ABSENCE_MAX_NS: Final = 5 * SECOND
+"""A node that has not run, or has had no network, for this long may have been replaced."""
+TERM_STEP: Final = 1_000
+"""How many terms the peer is assumed to have used alone, if the wall clock is behind."""
+
+
+class VoteSource(Enum):
+    """How a node got the deciding vote."""
+
+    GRANT = "its peer voted for it"
+    HANDOVER = "its peer handed over"
+    PEER_EXIT = "the daemon of its peer has exited"
+    OPERATOR = "the operator confirmed that its peer is off"
+    FENCE = "the fence device confirmed that its peer is off"
+    GATEWAY = "a gateway answers, and its peer and the VIP do not"
+
+
+class DecidingVote:
+    def __init__(
+        self, ctx: NodeContext, bootstrap: Bootstrap, candidacy: Candidacy, now: Instant
+    ) -> None:
+        self._ctx = ctx
+        self._bootstrap = bootstrap
+        self._candidacy = candidacy
+        self.mode = ""
+        """The `two_node` mode that is in effect; "" if there is none."""
+        self.source: VoteSource | None = None
+        """How this node got the deciding vote; None if it does not have it."""
+        self.returned_ns: int | None = None
+        """BOOTTIME of the end of the last absence in which this node may have been replaced."""
+        self._present_at = now
+        self._agreed_inc: bytes | None = None
+        """The process of the peer that has reported the same mode as stored."""
+        self.update(now)
+
+    @property
+    def is_held(self) -> bool:
+        return self.source is not None
+
+    def is_mode(self, mode: str) -> bool:
+        """Return True if `mode` is in effect and still configured, so that its test may be used."""
+        return self.mode == mode == self._ctx.settings.two_node
+
+    # --- agreement on the mode (T1)
+
+    def update(self, now: Instant) -> None:
+        """Store or erase the agreement with the peer, and derive the mode that is in effect.
+
+        While the peer is absent, the agreement outlasts a change of this node's configuration.
+        """
+        ctx, store = self._ctx, self._ctx.store
+        wanted, peer = ctx.settings.two_node, ctx.roster.pair_peer
+        if not (wanted or store.two_node or self.mode):
+            return
+        hello = None if peer is None else ctx.roster.peers[peer].hello
+        if peer is None or ctx.voter.is_amnesiac or store.old_members:
+            store.agree_on("")
+        elif hello is not None and ctx.roster.is_reachable(peer, now):
+            if hello.two_node == wanted and hello.digest == ctx.roster.digest:
+                store.agree_on(wanted)
+            elif not hello.two_node == wanted == store.two_node:
+                store.agree_on("")
+        mode = store.durable_two_node
+        if mode != self.mode:
+            self.give_up("the two-node mode has changed")
+            self.mode, self._agreed_inc = mode, None
+            ctx.out.log("two_node_mode", mode=mode or "off")
+        if hello is not None:
+            is_agreed = bool(mode) and hello.two_node == mode and hello.two_node_stored
+            self._agreed_inc = hello.inc if is_agreed else None
+
+    # --- losing the vote (T2, T6)
+
+    def give_up(self, why: str) -> None:
+        if self.source is not None:
+            self.source = None
+            self._ctx.roster.set_tie_breaker(is_me=False)
+            self._ctx.out.log("deciding_vote", held=False, why=why)
+
+    def expire(self, now: Instant, *, has_uplink: bool) -> None:
+        """Give up the vote if this node may have been replaced. Call this first in every step."""
+        if not self.mode:
+            self._present_at = now
+            return
+        if elapsed_hi(now, self._present_at) >= ABSENCE_MAX_NS:
+            cause = "did not run" if has_uplink else "had no network"
+            self.give_up(f"this node {cause} for {ABSENCE_MAX_NS // SECOND} s or longer")
+            self.returned_ns = now.boot_ns
+        if has_uplink:
+            self._present_at = now
+
+    def has_just_returned(self, now: Instant) -> bool:
+        """Return True if a message may have waited in a socket while this node was absent."""
+        return self.returned_ns is not None and now.boot_ns < self.returned_ns + ABSENCE_MAX_NS
+
+    def next_ns(self, now: Instant) -> int | None:
+        """Return the BOOTTIME of the next step, so that a slow timing is not taken for a freeze."""
+        return now.boot_ns + ABSENCE_MAX_NS // 2 if self.mode else None
+
+    # --- getting the vote (T3 to T5, T7)
+
+    def granted(self, peer: str, grant: Grant) -> None:
+        """Take the vote from a GRANT that counts for this node's current lease."""
+        if self.mode and grant.two_node == self.mode and peer == self._ctx.roster.pair_peer:
+            self._take(VoteSource.GRANT)
+
+    def release_received(self, release: Release, now: Instant) -> None:
+        """Take the vote if `release` passes it on. Call this before the voter sees `release`."""
+        ctx, tenure = self._ctx, release.tenure
+        if tenure.node != ctx.roster.pair_peer or tenure.inc != self._agreed_inc:
+            return
+        if self.is_held or self.has_just_returned(now) or ctx.voter.is_released(tenure):
+            return
+        if tenure.inc != ctx.roster.current_inc(tenure.node):
+            return
+        if tenure.no == GONE_NO:
+            self.take_over(VoteSource.PEER_EXIT, now)
+        elif release.successor == ctx.me and tenure == ctx.voter.last_supported:
+            self._candidacy.hint(release.term)
+            self._take(VoteSource.HANDOVER)
+
+    def take_over(self, source: VoteSource, now: Instant) -> None:
+        """Take the vote from a peer that is off, and skip the terms that it may have used."""
+        assert self.mode, "a takeover without a two-node mode"
+        known = max(self._ctx.store.term, self._ctx.guardian.last_epoch)
+        self._candidacy.hint(max(known + TERM_STEP, self._bootstrap.unix_ms(now)))
+        self._take(source)
+
+    def _take(self, source: VoteSource) -> None:
+        if self.source is None:
+            self.source = source
+            self._ctx.roster.set_tie_breaker(is_me=True)
+            self._ctx.out.log("deciding_vote", held=True, why=source.value)
