@@ -1,7 +1,7 @@
 # Run `make` to list the targets.
 # `make demo` and `make test` set up their prerequisites on the first run.
 
-PYTHON ?= $(firstword $(foreach p,python3 python3.13 python3.12 python3.11,$(shell $p -c \
+PYTHON ?= $(firstword $(foreach p,python3 python3.14 python3.13 python3.12 python3.11,$(shell $p -c \
 	'import sys; print(sys.executable if sys.version_info >= (3, 11) else "")' 2>/dev/null)) python3)
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -75,7 +75,7 @@ check: $(STAMP) ## formatter, linters, types, shell scripts, fast tests
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/mypy
-	shellcheck $(SHELL_FILES)
+	shellcheck -x $(SHELL_FILES)
 	$(PY) -m pytest -q -n $(WORKERS) --dist loadgroup -m "not slow" $(FAST) $(HUNG) $(ARGS)
 
 slow: $(STAMP) ## the tests that take more than a second of CPU time, or need real agents

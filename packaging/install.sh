@@ -51,6 +51,7 @@ grep -rlIF "$new" "$new/bin" "$new/pyvenv.cfg" | while IFS= read -r file; do
     sed -i "s|$new|$home|g" "$file"
 done
 "$python" -m compileall -q -s "$new" -p "$home" "$new/lib" >/dev/null
+write_manual "$root/usr/local/share" "$new/bin/python" -I
 rm -rf "$root$home.old"
 [ ! -e "$root$home" ] || mv "$root$home" "$root$home.old"
 mv "$new" "$root$home"

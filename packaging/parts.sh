@@ -1,5 +1,5 @@
 #!/bin/sh
-# Functions for install.sh and deb.sh, which source this file in the checkout.
+# Functions for install.sh and tree.sh, which source this file in the checkout.
 # Files in the repository contain the paths of `make install`; `relocate` replaces them.
 
 home=/opt/quorumdog
@@ -40,6 +40,13 @@ copy_share() {
     for file in scripts/*; do
         if [ -f "$file" ]; then cp -p "$file" "$1/scripts/"; fi
     done
+}
+
+# write_manual DIRECTORY PYTHON...: generate the manual pages and the shell completions
+write_manual() {
+    manual=$1
+    shift
+    "$@" -B -m watchdog.cli.manual docs/configuration.md "$manual"
 }
 
 # copy_units ROOT: copy units, user and directories for systemd

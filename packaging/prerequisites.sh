@@ -52,6 +52,9 @@ for group in "$@"; do
         need openssl openssl
         need curl curl
         need wget wget
+        need groff groff-base
+        need zsh zsh
+        need fish fish
         # The nemesis uses these to break disks and wall clocks.
         need mkfs.ext4 e2fsprogs
         need mount mount

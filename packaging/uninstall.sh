@@ -30,6 +30,10 @@ rm -f "$root/usr/local/bin/quorumdog" "$root/usr/lib/systemd/system/quorumdog.se
     "$root/usr/lib/systemd/system/quorumdog@.service" \
     "$root/usr/lib/systemd/system/quorumdog-awake.service" \
     "$root/usr/lib/sysusers.d/quorumdog.conf" "$root/usr/lib/tmpfiles.d/quorumdog.conf"
+for file in man/man8/quorumdog.8 man/man5/quorumdog.conf.5 bash-completion/completions/quorumdog \
+    zsh/site-functions/_quorumdog fish/vendor_completions.d/quorumdog.fish; do
+    rm -f "$root/usr/local/share/$file"
+done
 # Let systemd start the units of the services again.
 rm -f "$root"/etc/systemd/system/*.d/zz-quorumdog-services-*.conf \
     "$root"/run/systemd/system/*.d/zz-quorumdog-services-*.conf

@@ -66,6 +66,7 @@ grep -o 'rm -r /opt/quorumdog /usr/local/bin/quorumdog' /tmp/refused
 rm -r /opt/quorumdog
 dpkg --install $1 | grep 'nothing runs yet'
 dpkg --verify quorumdog
+test -e /usr/share/zsh/vendor-completions/_quorumdog
 quorumdog --version >/dev/null
 stat -c '%a %U %G %n' /etc/quorumdog /var/lib/quorumdog
 quorumdog init --nodes a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --vip 10.0.0.9/24@eth0 >/tmp/init
@@ -134,6 +135,8 @@ def test_a_staged_install_has_every_file_with_its_mode(stage: Path) -> None:
     assert (stage / UNIT).with_name("quorumdog@.service").exists()
     assert (stage / "opt/quorumdog/share/systemd/witness.conf").exists()
     assert (stage / "opt/quorumdog/share/prometheus/quorumdog.rules.yml").exists()
+    assert _mode(stage / "usr/local/share/man/man8/quorumdog.8") == 0o644
+    assert (stage / "usr/local/share/bash-completion/completions/quorumdog").exists()
 
 
 def test_the_links_of_the_installed_documents_lead_somewhere(stage: Path) -> None:

@@ -1,0 +1,54 @@
+"""The generated manual pages contain every command, flag and configuration option."""
+
+import re
+
+import click
+import pytest
+
+from tests.support import REPOSITORY
+from watchdog.cli import VERBS, main
+from watchdog.cli.manual import pages, roff
+from watchdog.cli.manual.commands import command_tree
+from watchdog.config.options import ANY, OPTIONS
+
+
+def test_every_command_has_a_section_with_its_visible_flags():
+    sections = {
+        text.partition("\n")[0]: text for text in pages.command_page(command_tree()).split("\n.SS ")
+    }
+    ctx = click.Context(main)
+    pending = [(verb, main.get_command(ctx, verb)) for verb in VERBS]
+    while pending:
+        name, command = pending.pop()
+        pending += [(f"{name} {n}", sub) for n, sub in getattr(command, "commands", {}).items()]
+        tags = " ".join(
+            re.findall(r"^\.TP\n(.*)", sections[f'"{roff.escape(name)}"'], re.MULTILINE)
+        )
+        for option in (param for param in command.params if isinstance(param, click.Option)):
+            assert (roff.bold(option.opts[-1]) in tags) != option.hidden, (name, option.opts)
+
+
+def test_every_option_of_the_schema_has_an_entry_with_its_type_and_default():
+    page = pages.configuration_page((REPOSITORY / "docs/configuration.md").read_text("utf-8"))
+    tags = re.findall(r"^\.TP\n\\fB(?:\w+\.)?(\w+)\\fR = (.*)", page, re.MULTILINE)
+    assert len(tags) == len(OPTIONS)
+    for option in OPTIONS.values():
+        default = f" (default: {roff.bold(option.default)})" if option.default else ""
+        note = " (required)" if option.required else default
+        name = next(part for part in reversed(option.path) if part != ANY)
+        assert (name, roff.italic(option.kind) + note) in tags
+    assert not re.search(r"\\\(ga|\]\(|\*\*|^\|", page, re.MULTILINE), "Markdown is left"
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (".so /etc/passwd", r"\&.so /etc/passwd"),
+        ("'quoted'", r"\(aqquoted\(aq"),
+        (r"`--x '^\d'`", r"\fB\-\-x \(aq\(ha\ed\(aq\fR"),
+        ("[`[hooks]`](hooks.md#order), [here](#x)", r"\fB[hooks]\fR (hooks.md), here"),
+        ("**`a` b** *c* 2 * 3 µs", r"\fBa b\fR \fIc\fR 2 * 3 \[u00B5]s"),
+    ],
+)
+def test_text_is_never_taken_for_a_roff_request(text, expected):
+    assert roff.inline(text) == expected

@@ -1,0 +1,1 @@
+"""Generates the manual pages and the shell completions, when quorumdog is installed or packaged."""
