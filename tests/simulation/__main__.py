@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 
 from tests.simulation import report
 from tests.simulation.mix import PROFILES, TOPOLOGIES, name_of
+from tests.simulation.pairs.mix import FIRST_PAIR_SEED
 from tests.simulation.postgresql.mix import FIRST_SEED
 from tests.simulation.swarm import Outcome, Total, run_many, run_seed
 from tests.simulation.trace import Trace
@@ -18,8 +19,8 @@ from tests.simulation.world import World
 
 FAILURES_SHOWN = 20
 TRACE_SHOWN = 400
-POSTGRESQL_EVERY = 5
-"""With `--hours`, one seed in so many runs PostgreSQL."""
+ORDINARY_SEEDS = 4
+"""With `--hours`, so many ordinary seeds run for each one with PostgreSQL, and for each pair."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -53,6 +54,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--postgresql", action="store_true", help=f"only PostgreSQL seeds: count from {FIRST_SEED}"
     )
+    parser.add_argument(
+        "--pairs", action="store_true", help=f"only `two_node` seeds: count from {FIRST_PAIR_SEED}"
+    )
     return parser
 
 
@@ -82,13 +86,15 @@ def _one(options: argparse.Namespace) -> int:
 
 
 def _seeds(options: argparse.Namespace) -> Iterator[int]:
-    offset = FIRST_SEED if options.postgresql else 0
+    offset = FIRST_SEED if options.postgresql else FIRST_PAIR_SEED if options.pairs else 0
     if options.seeds:
         first, last = options.seeds
         return iter(range(offset + first, offset + last + 1))
-    sources = [itertools.count(FIRST_SEED)]
-    if not options.postgresql:
-        sources += [itertools.count()] * (POSTGRESQL_EVERY - 1)
+    if offset:
+        return itertools.count(offset)
+    sources = [itertools.count(FIRST_SEED), *[itertools.count()] * ORDINARY_SEEDS]
+    if not options.nodes:
+        sources.append(itertools.count(FIRST_PAIR_SEED))
     return map(next, itertools.cycle(sources))
 
 
@@ -129,7 +135,7 @@ def _verdict(total: Total, options: argparse.Namespace, *, tell: bool = True) ->
     if tell:
         for outcome in total.failed:
             _tell(outcome, options)
-    is_fixed = options.profile or options.nodes or options.postgresql
+    is_fixed = options.profile or options.nodes or options.postgresql or options.pairs
     hours = report.hours_owed(total, options.hours, is_bounded=options.minutes is not None)
     if hours != options.hours:
         print(f"the time was up after {total.hours:.1f} of {options.hours:g} cluster-hours")

@@ -18,6 +18,7 @@ from tests.simulation.node_process import NodeProcess
 from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core.messages import GONE_NO, Beacon, Grant, Release, Tenure, Vote
+from watchdog.core.two_node.deciding_vote import TERM_STEP
 
 
 class Watched(Protocol):
@@ -81,7 +82,7 @@ class DocumentedExceptions:
     def __init__(self, stage: SimulationContext) -> None:
         self._stage = stage
         self._lost: set[str] = set()
-        self._old_copy = self._forgot = False
+        self._old_copy = self._forgot = self._took_over_behind = False
         self._recovering: set[str] = set()
         self._highest = 0
         stage.watch.state_gone.append(self.state_gone)
@@ -98,6 +99,10 @@ class DocumentedExceptions:
         """A node leads in this term."""
         self._highest = max(self._highest, term)
 
+    def saw_takeover(self, known_term: int, wall_ms: int) -> None:
+        """A node of a pair continues without its peer, and skips terms by its wall clock."""
+        self._took_over_behind |= max(known_term + TERM_STEP, wall_ms) <= self._highest
+
     def saw_record(self, machine: Watched, record: fx.HardState) -> None:
         """The first record after a loss has the term with which the node recovered."""
         if machine.name in self._recovering:
@@ -110,7 +115,9 @@ class DocumentedExceptions:
         offsets = stage.wall_offsets_ms
         wrong_walls = max(offsets) != min(offsets)
         most = 2 * len(self._lost) > len(offsets)
-        if not (self._old_copy or (wrong_walls and (most or self._forgot))):
+        if not (
+            self._old_copy or self._took_over_behind or (wrong_walls and (most or self._forgot))
+        ):
             raise Violation(checker, text)
         stage.excused[checker] += 1
 
@@ -326,9 +333,16 @@ class LeaseIsCovered:
         self._newest: dict[Tenure, dict[str, int]] = {}
         self._claimed: dict[bytes, int] = {}
         self._lent: dict[bytes, int] = {}
+        self._deciding: set[bytes] = set()
+        """The processes that have had the deciding vote of a pair since their last grant."""
+        stage.watch.logged.append(self.saw_event)
         stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
         stage.watch.sent.setdefault(Vote, []).append(self.saw_vote)
         stage.watch.accepted.append(self.saw_claim)
+
+    def saw_event(self, process: NodeProcess, event: fx.LogEvent) -> None:
+        if event.name == "deciding_vote" and ("held", "true") in event.fields:
+            self._deciding.add(process.inc)
 
     def saw_vote(self, process: NodeProcess, _: str, vote: Vote) -> None:
         """A node claims a tenure."""
@@ -336,6 +350,7 @@ class LeaseIsCovered:
 
     def saw_grant(self, process: NodeProcess, _: str, grant: Grant) -> None:
         """A voter has promised."""
+        self._deciding.discard(process.inc)
         self._lent[process.inc] = self._claimed.get(process.inc, 0)
         newest = self._newest.setdefault(grant.tenure, {})
         sent = grant.sent.raw_ns
@@ -354,6 +369,8 @@ class LeaseIsCovered:
         # The last lease under a list may reach the guardian after the next list was made. So the
         # list before counts too, but not for a round that was sent after that.
         lists = node.lists[max(0, bisect_left(node.listed_ns, claim.s.raw_ns) - 1) :]
+        if node.inc in self._deciding and machine.address in have and any(m.pair for m in lists):
+            return  # `OneDecidingVote` checks that
         if not any(is_majority(have, membership) for membership in lists):
             raise Violation(
                 "lease is covered", f"{node.name} counts from {claim.s}, grants: {newest}"

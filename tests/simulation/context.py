@@ -44,6 +44,8 @@ class CheckerHooks:
         """(process, Membership): it counts by another list from now on."""
         self.changed_state: list[Callback] = []
         """(process, StateChanged)."""
+        self.logged: list[Callback] = []
+        """(process, LogEvent)."""
         self.accepted: list[Callback] = []
         """(machine, Extend or Escalate): the guardian has accepted this claim."""
         self.claimed: list[Callback] = []

@@ -34,6 +34,7 @@ class ConfigFile:
     has_keeper: bool = False
     consent_wait_ns: int = CONSENT_NS
     preparation_ns: int = PREPARATION_NS
+    two_node: str = ""
 
 
 def address_of(index: int) -> str:
@@ -94,6 +95,7 @@ def settings_for(
         consent_wait_ns=file.consent_wait_ns,
         preparation_ns=file.preparation_ns,
         file_seats=tuple(member.seat for member in file.members),
+        two_node=file.two_node,
     )
     if stored is None:
         return settings

@@ -143,6 +143,7 @@ class Mix:
     """Whether work must stop cleanly before a planned resignation."""
     stays_slow: bool = False
     """Whether some disks need up to 3 s for each sync after the last round has been healed."""
+    two_node: str = ""
 
     @property
     def timing(self) -> Timing:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from tests.simulation.mix import KINDS
+from tests.simulation.pairs.mix import PAIR_KINDS
 from tests.simulation.postgresql.faults import POSTGRES_FAULTS
 from tests.simulation.swarm import Outcome, Total
 from watchdog.timing.instant import MS
@@ -42,7 +43,8 @@ def summary(total: Total, elapsed_s: float) -> Iterator[str]:
     """The histogram, the counts and the rate."""
     yield "faults by kind:"
     width = max(map(len, KINDS))
-    for kind in (*KINDS, *POSTGRES_FAULTS):
+    takeovers = sorted(kind for kind in total.faults if kind.startswith("takeover: "))
+    for kind in (*KINDS, *POSTGRES_FAULTS, *PAIR_KINDS, *takeovers):
         yield f"  {kind:{width}} {total.faults[kind]:7d}"
     clusters = ", ".join(f"{name}: {count}" for name, count in sorted(total.clusters.items()))
     yield f"clusters (seeds each): {clusters}"
@@ -52,7 +54,7 @@ def summary(total: Total, elapsed_s: float) -> Iterator[str]:
         median, most, worst = (value // MS for value in shown)
         yield f"healing to a holder: median {median} ms, 99 % {most} ms, worst {worst} ms"
     excused = ", ".join(f"{name}: {count}" for name, count in sorted(total.excused.items()))
-    why = "state wiped with wrong wall clocks, or an old copy put back"
+    why = "state wiped or a takeover with wrong wall clocks, or an old copy put back"
     yield f"excused ({why}): {excused or 0}"
     yield (
         f"{total.hours:.2f} cluster-hours, {total.seeds} seeds, {total.faults.total()} faults, "

@@ -16,6 +16,8 @@ from typing import Final
 
 from tests.simulation.context import Violation
 from tests.simulation.mix import draw, name_of
+from tests.simulation.pairs.mix import FIRST_PAIR_SEED, draw_pair
+from tests.simulation.pairs.world import PairWorld
 from tests.simulation.postgresql.mix import FIRST_SEED, draw_cluster
 from tests.simulation.postgresql.world import PostgresWorld
 from tests.simulation.world import World
@@ -63,6 +65,10 @@ def run_seed(
         mix, database = draw_cluster(seed, profile=profile, topology=topology)
         world: World = PostgresWorld(mix, database, outcomes_only=outcomes_only)
         cluster = f"PostgreSQL {database.durability} {mix.topology}"
+    elif seed >= FIRST_PAIR_SEED:
+        mix = draw_pair(seed, profile=profile)
+        world = PairWorld(mix, outcomes_only=outcomes_only)
+        cluster = f"pair {mix.two_node}"
     else:
         mix = draw(seed, profile=profile, topology=topology)
         world = World(mix, outcomes_only=outcomes_only)

@@ -58,6 +58,7 @@ class World:
     """One simulation run: its machines, network and checkers."""
 
     faults = FAULTS
+    machine_class = Machine
 
     def __init__(
         self,
@@ -92,6 +93,7 @@ class World:
             failback=mix.failback,
             on_loss_release=mix.on_loss_release,
             has_keeper=mix.has_keeper,
+            two_node=mix.two_node,
         )
         self.slowest = mix.timing
         """The slowest timing that a node may still have: a change is rolled out node by node."""
@@ -125,7 +127,7 @@ class World:
         return machine
 
     def _new_machine(self, name: str) -> Machine:
-        machine = Machine(self.stage, len(self.machines), name, self.file)
+        machine = self.machine_class(self.stage, len(self.machines), name, self.file)
         machine.has_services = self.mix.has_server and self.mix.has_services
         machine.has_server = self.mix.has_server and (self.mix.has_both or not machine.has_services)
         return machine

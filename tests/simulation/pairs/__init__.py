@@ -1,0 +1,1 @@
+"""Simulates two-node clusters with `two_node`: their operator, fence devices and gateway."""

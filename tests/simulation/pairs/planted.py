@@ -1,0 +1,84 @@
+"""Bugs planted in the rules for pairs, each with the faults that expose it."""
+
+from dataclasses import dataclass
+from typing import Any, Final
+
+from tests.simulation.pairs import mix
+from tests.simulation.planted import Function, Plant
+from watchdog.core.election.stable_store import StableStore
+from watchdog.core.two_node.deciding_vote import DecidingVote, VoteSource
+
+
+@dataclass(frozen=True, slots=True)
+class PairPlant:
+    """`checker` must find `plant` in pairs of this `mode`, with only these `kinds` of faults."""
+
+    plant: Plant
+    mode: str
+    kinds: tuple[str, ...]
+    checker: str
+
+
+def _mode_counts_at_once(_: Function) -> Any:
+    return property(lambda store: store.two_node)
+
+
+def _kept_after_handover(right: Function) -> Function:
+    def wrong(vote: DecidingVote, why: str) -> None:
+        if why != "this node has handed over":
+            right(vote, why)
+
+    return wrong
+
+
+def _stored_vote_is_used(right: Function) -> Function:
+    def init(vote: DecidingVote, ctx: Any, *args: Any) -> None:
+        right(vote, ctx, *args)
+        if vote.mode and ctx.store.voted_for == ctx.me:
+            vote._take(VoteSource.GRANT)
+
+    return init
+
+
+def _absence_ignored(_: Function) -> Function:
+    return lambda *_, **__: None
+
+
+def _no_terms_skipped(_: Function) -> Function:
+    return lambda vote, source, now: vote._take(source)
+
+
+PAIR_PLANTS: Final = (
+    PairPlant(
+        Plant(
+            "vote given away before durable", StableStore, "durable_two_node", _mode_counts_at_once
+        ),
+        "manual",
+        (mix.MODE_CHANGED, "fsync delay"),
+        "grant only after its fsync",
+    ),
+    PairPlant(
+        Plant("vote kept after a handover", DecidingVote, "give_up", _kept_after_handover),
+        "manual",
+        (mix.HANDOVER_CUT, "switchover"),
+        "one deciding vote",
+    ),
+    PairPlant(
+        Plant("stale vote used after a boot", DecidingVote, "__init__", _stored_vote_is_used),
+        "manual",
+        (mix.OPERATOR,),
+        "one deciding vote",
+    ),
+    PairPlant(
+        Plant("stale vote used after a freeze", DecidingVote, "expire", _absence_ignored),
+        "manual",
+        (mix.OPERATOR,),
+        "one deciding vote",
+    ),
+    PairPlant(
+        Plant("no terms skipped at a takeover", DecidingVote, "take_over", _no_terms_skipped),
+        "manual",
+        (mix.OPERATOR,),
+        "one winner per term",
+    ),
+)

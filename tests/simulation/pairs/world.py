@@ -1,0 +1,43 @@
+"""A simulated pair. After the ordinary rounds, it must survive the loss of its standby."""
+
+from tests.simulation.context import Violation
+from tests.simulation.pairs import checkers
+from tests.simulation.pairs.faults import PAIR_FAULTS
+from tests.simulation.pairs.machine import PairMachine
+from tests.simulation.world import World
+from watchdog.timing.instant import SECOND
+
+
+class PairWorld(World):
+    faults = PAIR_FAULTS
+    machine_class = PairMachine
+
+    def _watch_outcomes(self) -> None:
+        super()._watch_outcomes()
+        checkers.ClockBehindAtTakeover(self.stage, self.excuse)
+
+    def _watch_conduct(self) -> None:
+        super()._watch_conduct()
+        checkers.OneDecidingVote(self.stage)
+        checkers.ModeSavedBeforeSent(self.stage)
+
+    def heal(self) -> None:
+        while any(machine.is_kept_down for machine in self.machines):
+            self.advance(SECOND)
+        super().heal()
+
+    def run(self) -> None:
+        super().run()
+        if not self.mix.room:
+            self._expect_to_survive_standby()
+
+    def _expect_to_survive_standby(self) -> None:
+        self.advance(3 * self._sync_ns + 2 * self.slowest.promise_ns)
+        holder = self.holder
+        if holder is None or not all(machine.mode_in_effect for machine in self.machines):
+            return  # a penalty or a planned switchover from the last round is still running
+        next(machine for machine in self.machines if machine is not holder).lose_power()
+        lost = self.stage.notes["lease_lost"]
+        self.advance(3 * self.slowest.promise_ns)
+        if self.stage.notes["lease_lost"] > lost:
+            raise Violation("losing the standby costs nothing", f"{holder.name} lost its lease")
