@@ -16,6 +16,7 @@ from watchdog.shell.transport import identity
 from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.datagrams import Datagrams
 from watchdog.shell.transport.peers import Peers
+from watchdog.shell.transport.redundancy import RedundantLinks
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 from watchdog.shell.transport.router import MessageRouter
 from watchdog.shell.transport.secret import Secret
@@ -113,6 +114,8 @@ class TestNode:
         )
         self.datagrams = Datagrams(plan, authkey, self.core, self.refusals, self.paths, now_ns)
         self.routes = MessageRouter(self.peers, self.datagrams, self.paths, now_ns)
+        self.links = RedundantLinks(plan, self.peers, self.datagrams, self.paths, self.core, now_ns)
+        self.links.apply_plan(plan)
         self.core.say = self.routes.send
         self.peers.own_hello = lambda: hello(self.core.inc)
 
@@ -138,6 +141,7 @@ class TestNode:
             parts = [
                 tasks.create_task(self.peers.run()),
                 tasks.create_task(self.datagrams.run()),
+                tasks.create_task(self.links.run()),
             ]
             await asyncio.sleep(0)  # a task that has not started closes nothing
             try:

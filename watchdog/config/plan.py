@@ -169,6 +169,7 @@ def _members(config: Config) -> list[dict[str, Any]]:
             "priority": node.priority,
             "witness": node.role == "witness",
             "pgpool_port": node.pgpool_port,
+            "second_address": node.second_address,
         }
         for name, node in config.nodes.items()
     ]

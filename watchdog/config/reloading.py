@@ -3,7 +3,7 @@
 The new plan is the running plan plus the changes that can be applied live. Every other option keeps
 its value and is reported as needing a restart. The configuration digests that nodes compare cover
 the values in effect, not those in the file. A reload never changes the members, only their
-priorities.
+priorities and second addresses.
 
 After a package upgrade, the privileged process may still be version 0.2.0. That version rejects
 unknown keys in `postgresql`, `services`, `fence`, `http.agent`, and a check's `on_fail` and probes.
@@ -30,7 +30,7 @@ RESTART: Final = "restart the daemon on each node, standbys first"
 _LIVE_KEYS: Final = ("log_json", "on_conflict", "vips", "hooks", "lifecheck", "http")
 _LIVE_NODE_KEYS: Final = ("failback", "lifecheck", "hook_marks")
 _LIVE_TIMING: Final = ("failback_delay", "escalation_timeout")
-_LIVE_MEMBER_KEYS: Final = ("priority", "pgpool_port")
+_LIVE_MEMBER_KEYS: Final = ("priority", "pgpool_port", "second_address")
 
 
 class ReloadResult(NamedTuple):
@@ -115,13 +115,26 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     part["file_members"] = [row | {"port": plan["port"]} for row in wanted_part["file_members"]]
     in_file = {member["name"]: member for member in wanted_part["members"]}
     for member in part["members"]:
-        member |= {key: in_file.get(member["name"], member)[key] for key in _LIVE_MEMBER_KEYS}
+        row = in_file.get(member["name"], member)
+        member |= {key: row.get(key) for key in _LIVE_MEMBER_KEYS}
     restart = [_line(name, old.get(name), new.get(name)) for name in kept]
     changes = [_line(name, old.get(name), new.get(name)) for name in differing if name not in kept]
     result = ReloadResult(plan, changes, restart)
     _reload_plain_options(result, wanted["options"])
+    if f"nodes.{running['node']}.second_address" not in old:
+        _defer_second_addresses(result)
     changes.extend(services.effects(running, plan))
     return result
+
+
+def _defer_second_addresses(result: ReloadResult) -> None:
+    """Take the second addresses out of the plan of a daemon whose version does not have them."""
+    options, part = result.plan["source"]["options"], result.plan["node_process"]
+    for name in [name for name in options if _is_second_address(name)]:
+        if address := options.pop(name):
+            result.restart.append(_line(name, None, address))
+    for member in (*part["members"], *part["file_members"]):
+        member.pop("second_address", None)
 
 
 def _reload_plain_options(result: ReloadResult, wanted: Options) -> None:
@@ -139,6 +152,10 @@ def _reload_plain_options(result: ReloadResult, wanted: Options) -> None:
         if is_applied:
             options[name] = value
     result.plan["node_process"]["config_digests"] |= option_digests(options)
+
+
+def _is_second_address(name: str) -> bool:
+    return name.startswith("nodes.") and name.endswith(".second_address")
 
 
 def _is_live(name: str) -> bool:

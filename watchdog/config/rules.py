@@ -27,6 +27,7 @@ from watchdog.config.derived import (
     watchdog_ms,
 )
 from watchdog.config.errors import OptionProblem, Path
+from watchdog.config.links import link_warnings
 from watchdog.config.options import did_you_mean
 from watchdog.config.partial import PartialConfig
 from watchdog.config.schema import (
@@ -100,6 +101,7 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
     yield from _unused_watchdog(partial.cluster)
     yield from _wide_networks(partial.vip)
     yield from _address_families(partial.cluster, partial.nodes)
+    yield from link_warnings(partial.nodes, partial.check)
 
 
 def _address_families(
@@ -207,6 +209,7 @@ def _addresses(partial: PartialConfig) -> Iterator[OptionProblem]:
         if node.address in seen:
             yield _duplicate(path, node.address, seen[node.address])
         seen.setdefault(node.address, path)
+    yield from _second_addresses(partial.nodes, seen)
     yield from _vip_addresses(partial, seen)
     loopback = [n for n, node in partial.nodes.items() if _is_loopback(node.address)]
     if loopback and len(loopback) < len(partial.nodes):
@@ -216,6 +219,25 @@ def _addresses(partial: PartialConfig) -> Iterator[OptionProblem]:
             "the other nodes are on other machines and cannot connect to it",
             "write the address of its network interface",
         )
+
+
+def _second_addresses(
+    nodes: dict[str, NodeConfig], seen: dict[str, Path]
+) -> Iterator[OptionProblem]:
+    for name, node in nodes.items():
+        path, address = ("nodes", name, "second_address"), node.second_address
+        if address is None:
+            continue
+        if address in seen:
+            yield _duplicate(path, address, seen[address])
+        elif _is_loopback(address) and not _is_loopback(node.address):
+            yield OptionProblem(
+                path,
+                f"`{name}` has the loopback address {address} as its second address",
+                "the other nodes are on other machines and cannot connect to it",
+                "write the address of its second network interface",
+            )
+        seen.setdefault(address, path)
 
 
 def _vip_addresses(partial: PartialConfig, seen: dict[str, Path]) -> Iterator[OptionProblem]:

@@ -145,6 +145,8 @@ class NodeConfig(BaseModel):
 
     model_config = STRICT
     address: NodeAddress
+    # Not in the digest of [nodes], which must match that of a version without this option.
+    second_address: NodeAddress | None = Field(None, exclude=True)
     priority: Priority = 1
     role: Literal["member", "witness"] = "member"
     weight: Weight = 1

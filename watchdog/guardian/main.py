@@ -269,7 +269,8 @@ def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
 def _remove_former_vips(plan: Plan) -> bool:
     """Remove the VIPs that a dead guardian listed on disk. Return True if there was such a list."""
     former = stored_vips.read(plan.node.data_dir)
-    left = stored_vips.remove(former or (), {member.address for member in plan.node.members})
+    own = {one for member in plan.node.members for one in (member.address, member.second_address)}
+    left = stored_vips.remove(former or (), own)
     if left:  # nftables still blocks that VIP, and its address expires within seconds
         why = f"a VIP of the previous run cannot be removed: {left}; start the daemon again"
         raise GuardianStartError(why, EXIT_FAILURE)

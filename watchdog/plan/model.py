@@ -55,6 +55,8 @@ class MemberPlan:
     priority: int
     is_witness: Annotated[bool, PlanKey("witness")]
     pgpool_port: int = 9999
+    second_address: str = ""
+    """Only in the configuration file: it is not part of the stored member list."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -286,6 +288,20 @@ class NodePlan:
     @property
     def peers(self) -> tuple[MemberPlan, ...]:
         return tuple(member for member in self.members if member.name != self.name)
+
+    @property
+    def second_address(self) -> str:
+        return next((one.second_address for one in self.members if one.name == self.name), "")
+
+    @property
+    def second_links(self) -> dict[str, str]:
+        """The second address of each peer that this node can reach from its own second address."""
+        own = self.second_address
+        return {
+            peer.name: peer.second_address
+            for peer in self.peers
+            if own and peer.second_address and (":" in own) == (":" in peer.second_address)
+        }
 
     @property
     def has_runner(self) -> bool:

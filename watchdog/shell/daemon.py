@@ -70,6 +70,7 @@ from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.datagrams import Datagrams
 from watchdog.shell.transport.listener import ListenError
 from watchdog.shell.transport.peers import Peers
+from watchdog.shell.transport.redundancy import RedundantLinks
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 from watchdog.shell.transport.router import MessageRouter
 from watchdog.shell.transport.secret import Secret
@@ -149,6 +150,11 @@ class NodeDaemon:
             plan.node.address, self._inbox, vip_interfaces, listen=plan.node.listen
         )
         self._peers.local_address = lambda: self._uplink.local_address
+        self._links = RedundantLinks(
+            plan, self._peers, self._datagrams, self._paths, self._inbox, _boot_ns
+        )
+        self._links.local_problem = self._uplink.problem_of
+        self._uplink.on_link_restored = self._peers.wake
         self._rtt_monitor = RttMonitor(plan, self._peers.stats, log)
         self._hook_digests = HookDigests(hooks_of(plan), dict(plan.node.hook_marks), self._inbox)
         self._guard = GuardianLink(inputs.guard, self._inbox)
@@ -235,6 +241,7 @@ class NodeDaemon:
         )
         self._peers.own_hello = self._election.node.hello
         self._use_members(self._election.node.membership)
+        self._use_links()
         self._keys.apply()
         self._election.begin(self._executor, self._recorder, self._after_step)
 
@@ -267,6 +274,7 @@ class NodeDaemon:
                 ]
                 workers = [
                     tasks.create_task(self._datagrams.run(), name="datagrams"),
+                    tasks.create_task(self._links.run(), name="second links"),
                     tasks.create_task(self._keys.run(), name="keys"),
                     tasks.create_task(self._checks.run(), name="checks"),
                     tasks.create_task(self._uplink.run(), name="uplink"),
@@ -311,6 +319,7 @@ class NodeDaemon:
         self._control.apply_plan(plan)
         self._lifecheck.apply_plan(plan)
         self._inbox.put_local(reconfigured(plan))
+        self._use_links()
         self._uplink.change({vip.name: vip.interface for vip in plan.vips})
         self._hook_digests.change(hooks_of(plan), dict(plan.node.hook_marks))
 
@@ -325,6 +334,7 @@ class NodeDaemon:
             absent=frozenset(v.name for v in vips if uplink.lacks(v.interface, v.address)),
             links=self._peers.stats(),
             paths=self._paths.stats(),
+            redundant_links=self._links.status(),
             datagrams=self._datagrams.stats(),
             refusals=self._refusals.snapshot(),
             scheduling=scheduling_class(),
@@ -496,11 +506,16 @@ class NodeDaemon:
         peers, hello = plan.node.peers, self._election.node.hello
         for name in self._peers.use_members(peers, hello, is_outside=is_outside(plan, membership)):
             self._inbox.forget(name)
-        self._executor.rearm(self._exit_release())
+        self._use_links()
         self._control.apply_plan(plan)
         self._lifecheck.apply_plan(plan)
         self._history_handler.peers = tuple(peer.name for peer in peers)
         self._subscribers.use_members(plan.node.members)
+
+    def _use_links(self) -> None:
+        self._links.apply_plan(self._plan)
+        self._uplink.use_second_address(self._links.address)
+        self._executor.rearm(self._exit_release())
 
     def _rekey(self, authkeys: tuple[Secret, ...]) -> None:
         self._datagrams.rekey(authkeys)
@@ -510,7 +525,7 @@ class NodeDaemon:
         node, key = self._plan.node, self._key_store.ring.used
         nonce = secrets.token_bytes(seal.NONCE_SIZE)
         sealed = seal.seal_exit_release(key.secret, node.cluster_id, node.name, self._inc, nonce)
-        addresses = tuple((link.address, link.port) for link in self._peers.links())
+        addresses = tuple((at, link.port) for link in self._peers.links() for at in link.addresses)
         return packets.ArmExitRelease(sealed, addresses[: packets.WILL_ADDRESSES_MAX])
 
     def _epoch(self) -> int:

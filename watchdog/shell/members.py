@@ -52,4 +52,11 @@ def _member(entry: MemberEntry, configured: MemberPlan | None) -> MemberPlan:
     )
     if configured is None:
         return member
-    return replace(member, priority=configured.priority, pgpool_port=configured.pgpool_port)
+    # After `node replace`, the file may still describe the former machine.
+    second_address = configured.second_address if configured.address == entry.address else ""
+    return replace(
+        member,
+        priority=configured.priority,
+        pgpool_port=configured.pgpool_port,
+        second_address=second_address,
+    )

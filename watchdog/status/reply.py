@@ -172,6 +172,15 @@ class MaintenanceStatus(TypedDict):
     left_s: float | None
 
 
+class LinkStatus(TypedDict):
+    """One of two links to a peer. `connected` is true for the one with the TLS connection."""
+
+    address: str
+    up: bool
+    connected: bool
+    problem: str
+
+
 class NodeStatus(TypedDict):
     name: str
     id: int
@@ -189,6 +198,7 @@ class NodeStatus(TypedDict):
     rtt_ms: float | None
     udp: bool | None
     last_round: str | None
+    links: list[LinkStatus]
     checks: dict[str, CheckStatus]
     called_dead_by: list[str]
     vetoed: bool

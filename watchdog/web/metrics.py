@@ -201,6 +201,8 @@ def _peers(status: StatusReply) -> Iterator[Sample]:
             yield Sample("priority", (), row["priority"])
             continue
         yield Sample("peer_reachable", peer, row["reachable"])
+        for link in row["links"]:
+            yield Sample("peer_link_up", (*peer, link["address"]), link["up"])
         yield Sample("peer_rtt_seconds", peer, _scaled(row["rtt_ms"], 0.001))
         yield Sample("peer_last_heard_seconds", peer, row["last_heard_s"])
         yield Sample("peer_healthy", peer, row["healthy"])

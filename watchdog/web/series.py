@@ -87,6 +87,7 @@ SERIES: Final[dict[str, Series]] = {
     "refused_total": _counter("Refusals at the peer port, by kind.", "kind"),
     # Peers, as this node sees them.
     "peer_reachable": _gauge("1 if the peer is reachable.", "peer"),
+    "peer_link_up": _gauge("1 if this one of two links to the peer works.", "peer", "address"),
     "peer_rtt_seconds": _gauge("Round trip to the peer.", "peer"),
     "peer_last_heard_seconds": _gauge("Time since the last message from the peer.", "peer"),
     "peer_healthy": _gauge("0 while the peer reports that it is unhealthy.", "peer"),

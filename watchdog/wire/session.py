@@ -18,7 +18,9 @@ from watchdog.wire.errors import ProtocolError
 from watchdog.wire.seal import KEY_SIZE, TAG_SIZE, UNKNOWN, derive
 
 VERSION: Final = 0x81
-"""First byte of a session datagram. The only other type of datagram starts below 0x80."""
+"""First byte of an election datagram. An exit release starts below 0x80."""
+PROBE_VERSION: Final = 0x82
+"""First byte of a link probe, which has the keys of the session but its own numbers."""
 KEY_ID: Final = 0
 SESSION_TAG_SIZE: Final = 8
 NUMBER_MAX: Final = 2**64 - 1
@@ -27,6 +29,10 @@ _HEAD: Final = struct.Struct(f">BB{SESSION_TAG_SIZE}sQ")
 """Authenticated datagram header: version, key ID, session tag, datagram number."""
 _ACKNOWLEDGED: Final = struct.Struct(">Q")
 _NONCE: Final = struct.Struct(">4xQ")
+_PROBE_NONCE: Final = struct.Struct(">B3xQ")
+"""PROBE_VERSION and the number. Its first byte keeps it apart from every `_NONCE`."""
+_RECEIVED: Final = struct.Struct(">QQ")
+PROBE_SIZE: Final = _HEAD.size + _RECEIVED.size + TAG_SIZE
 
 OVERHEAD: Final = _HEAD.size + _ACKNOWLEDGED.size + TAG_SIZE
 SIZE_MAX: Final = 1200
@@ -46,6 +52,14 @@ class OpenedDatagram(NamedTuple):
 
     acknowledged: int
     payload: bytes
+
+
+class LinkProbe(NamedTuple):
+    """Tests one of two links. `received` has the receiver's newest round on each link, or 0."""
+
+    round: int
+    link: int
+    received: tuple[int, int]
 
 
 class DatagramSession:
@@ -82,6 +96,32 @@ class DatagramSession:
             ) from None
         (acknowledged,) = _ACKNOWLEDGED.unpack_from(plain)
         return OpenedDatagram(acknowledged, plain[_ACKNOWLEDGED.size :])
+
+    def seal_probe(self, probe: LinkProbe) -> bytes:
+        """Return `probe` as a datagram. Its round and link form the nonce: never reuse them."""
+        number = 2 * probe.round + probe.link
+        head = _HEAD.pack(PROBE_VERSION, self._key_id, self._sending_tag, number)
+        nonce = _PROBE_NONCE.pack(PROBE_VERSION, number)
+        return head + self._sealing.encrypt(nonce, _RECEIVED.pack(*probe.received), head)
+
+    def open_probe(self, datagram: bytes) -> LinkProbe:
+        """Decrypt a datagram that `probe_tag` accepts. Raises ProtocolError."""
+        head, sealed = datagram[: _HEAD.size], datagram[_HEAD.size :]
+        number = _HEAD.unpack(head)[-1]
+        try:
+            plain = self._opening.decrypt(_PROBE_NONCE.pack(PROBE_VERSION, number), sealed, head)
+        except InvalidTag:
+            raise ProtocolError(
+                UNKNOWN, "datagram encrypted with another key, or damaged"
+            ) from None
+        return LinkProbe(number // 2, number % 2, _RECEIVED.unpack(plain))
+
+
+def probe_tag(datagram: bytes) -> bytes | None:
+    """Return the session tag of a link probe, or None if `datagram` is not a link probe."""
+    if len(datagram) != PROBE_SIZE or datagram[0] != PROBE_VERSION:
+        return None
+    return bytes(_HEAD.unpack_from(datagram)[2])
 
 
 def is_round(datagram: bytes) -> bool:

@@ -290,6 +290,7 @@ def _footer(body: StatusReply) -> Iterator[str]:
         if row["reason"] and not _is_reason_shown(row, body):
             place = "" if row["reachable"] else "not reachable: "
             yield f"{row['name']}: {place}{_reason(row)}"
+    yield from _links(body)
     yield from service_lines.lines(body)
     if not services.waiting(body):
         yield from _hook(body)
@@ -329,6 +330,13 @@ def _footer(body: StatusReply) -> Iterator[str]:
         yield f"refused: {kind} x{refused['count']}, last from {refused['last_address']}"
     for text in body["warnings"]:
         yield f"warning: {text}"
+
+
+def _links(body: StatusReply) -> Iterator[str]:
+    for row in body["nodes"]:
+        if row["links"]:
+            states = (f"{one['address']} {'up' if one['up'] else 'DOWN'}" for one in row["links"])
+            yield f"links to {row['name']}: {', '.join(states)}"
 
 
 def _failover(body: StatusReply) -> Iterator[str]:

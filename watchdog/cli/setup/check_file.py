@@ -22,6 +22,7 @@ from watchdog.cli.setup.privileges import (
 from watchdog.config.budget import budget
 from watchdog.config.derived import final_weights, socket_path, timing_of
 from watchdog.config.errors import EXIT_INVALID, ConfigDiagnostic, ConfigError, OptionProblem
+from watchdog.config.links import ports_notice
 from watchdog.config.load import validate
 from watchdog.config.local.addresses import (
     find_node,
@@ -32,6 +33,7 @@ from watchdog.config.local.addresses import (
 )
 from watchdog.config.local.files import key_fingerprint
 from watchdog.config.local.interfaces import interface_problems
+from watchdog.config.local.second_address import second_address_problems
 from watchdog.config.plan import timing_ms
 from watchdog.config.schema import Config
 from watchdog.config.timing import outage_ms
@@ -107,6 +109,16 @@ def _interfaces(report: ConfigReport) -> None:
         report.warn(interface_problems(report.config, report.name, interface_addresses()))
 
 
+def _second_address(report: ConfigReport) -> None:
+    if report.name is None:
+        return
+    if notice := ports_notice(report.config, report.name):
+        report.notices.append(report.loaded.locate(notice))
+    if report.is_here:
+        node = report.config.nodes[report.name]
+        report.warn(second_address_problems(report.name, node, interface_addresses()))
+
+
 def _neighbours(report: ConfigReport) -> None:
     if report.is_here:
         file = Path(report.loaded.file).absolute()
@@ -138,7 +150,7 @@ def _measured(report: ConfigReport) -> None:
     )
 
 
-ADVISORS: Final = (_interfaces, _neighbours, _audit)
+ADVISORS: Final = (_interfaces, _second_address, _neighbours, _audit)
 """Functions that only add warnings. A reason to refuse a start belongs in `preflight`."""
 RELOAD_VALIDATORS: Final = (*VALIDATORS, *ADVISORS)
 """The functions that validate the configuration for a reload."""

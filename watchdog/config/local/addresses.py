@@ -129,7 +129,7 @@ def find_node(
     if wanted is not None:
         is_translated = wanted in nodes and is_behind_nat(nodes, machine, listen)
         return (wanted, None) if is_translated else _named(nodes, wanted, machine)
-    here = [name for name, node in nodes.items() if is_local(node.address, machine)]
+    here = [name for name, node in nodes.items() if _is_this_machine(node, machine)]
     if len(here) == 1:
         return here[0], None
     listed = ", ".join(f"{name} {node.address}" for name, node in nodes.items())
@@ -150,6 +150,11 @@ def find_node(
     )
 
 
+def _is_this_machine(node: NodeConfig, machine: frozenset[str]) -> bool:
+    """Either address is enough: some network managers remove one when its carrier is lost."""
+    return is_local(node.address, machine) or node.second_address in machine
+
+
 def _named(
     nodes: Mapping[str, NodeConfig], wanted: str, machine: frozenset[str]
 ) -> tuple[str | None, OptionProblem | None]:
@@ -157,7 +162,7 @@ def _named(
         hint = did_you_mean(wanted, nodes) or f"choose from: {', '.join(nodes)}"
         return None, OptionProblem(("nodes",), f"there is no node `{wanted}` (--node)", "", hint)
     address = nodes[wanted].address
-    if is_local(address, machine):
+    if _is_this_machine(nodes[wanted], machine):
         return wanted, None
     return wanted, OptionProblem(
         ("nodes", wanted, "address"),

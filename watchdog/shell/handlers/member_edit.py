@@ -134,6 +134,8 @@ def remarks(table: MemberTable) -> Iterator[str]:
 
 def _line(row: MemberEntry, known: MemberPlan | None) -> str:
     options = [f'address = "{row.address}"']
+    if known is not None and known.second_address and known.address == row.address:
+        options.append(f'second_address = "{known.second_address}"')
     if row.witness:
         options.append('role = "witness"')
     if row.weight != 1:
@@ -191,6 +193,9 @@ def _address(name: str, text: str, rows: Mapping[str, MemberEntry], plan: Plan) 
     short = address.compressed
     if any(vip.address == short for vip in plan.vips):
         raise EditError(f"{short} is a VIP, which moves: write the machine's own address")
+    for member in plan.node.members:
+        if member.second_address == short and member.name != name:
+            raise EditError(f"{short} is the second address of {member.name}: each needs its own")
     for row in rows.values():
         if row.address == short and row.name != name:
             raise EditError(f"{short} is the address of {row.name} already: each needs its own")

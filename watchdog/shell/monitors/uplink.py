@@ -1,7 +1,8 @@
 """Monitors the interface of the cluster network and the interfaces of the VIPs.
 
 The cluster network is usable if this node's address is on an interface with a carrier; a loopback
-address always is. A VIP needs an interface that exists, is up and has a carrier.
+address always is. With a second address, one of the two is enough. A VIP needs an interface that
+exists, is up and has a carrier.
 
 Behind 1:1 NAT no interface has the node's address, and the listen address takes its place; a
 wildcard stands for any address. A node that has had its own address once is not behind NAT, so the
@@ -78,6 +79,10 @@ class InterfaceWatch:
         self._socket: socket.socket | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._pause_s = _PAUSE_S
+        self._second_address = ""
+        self._usable: tuple[bool, ...] = (True,)
+        self.on_link_restored: Callable[[], None] = lambda: None
+        """Called when one of two links becomes usable again."""
         self.is_up = True
         self.why = "not checked yet"
 
@@ -98,6 +103,21 @@ class InterfaceWatch:
             self._has_vips.set()
         if self._interfaces.is_complete:
             self._evaluate_vips()
+
+    def use_second_address(self, address: str) -> None:
+        """Count the network as usable also while only `address` is; "" if there is none."""
+        if address != self._second_address:
+            self._second_address = address
+            if self._interfaces.is_complete:
+                self._evaluate_uplink()
+
+    def problem_of(self, address: str) -> str:
+        """Return why the local `address` is known to be unusable, or ""."""
+        parsed = ipaddress.ip_address(address)
+        if not self._interfaces.is_complete or parsed.is_loopback or parsed.is_unspecified:
+            return ""
+        is_up, why = self._interfaces.check_address(address)
+        return "" if is_up else why
 
     def _open(self) -> None:
         loop = asyncio.get_running_loop()
@@ -166,7 +186,17 @@ class InterfaceWatch:
         self._cancel_timer()
         self._pause_s = _PAUSE_S
         self._evaluate_vips()
-        is_up, self.why = self._check_uplink()
+        self._evaluate_uplink()
+
+    def _evaluate_uplink(self) -> None:
+        links = [self._check_uplink()]
+        if self._second_address:
+            links.append(self._interfaces.check_address(self._second_address))
+        before, self._usable = self._usable, tuple(is_up for is_up, _ in links)
+        if len(links) > 1 and sum(self._usable) > sum(before):
+            self.on_link_restored()
+        is_up = any(self._usable)
+        self.why = "; ".join(dict.fromkeys(why for is_usable, why in links if is_usable == is_up))
         if is_up != self.is_up:
             self.is_up = is_up
             self._inbox.put_local(UplinkChanged(is_up, self.why))

@@ -6,11 +6,12 @@ without a TCP connection, so a stalled or broken connection does not interrupt l
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final, TypedDict
 
 from watchdog.core.messages import GONE_NO, Message, Release
 from watchdog.plan.model import MemberPlan, Plan
+from watchdog.shell.transport.link_health import LinkHealth
 from watchdog.shell.transport.listener import canonical
 from watchdog.shell.transport.secret import Secret
 from watchdog.timing.instant import MS, SECOND
@@ -135,6 +136,8 @@ class DatagramPath:
     def __init__(self, member: MemberPlan, timing: Timing, sent: int = 0) -> None:
         self.name = member.name
         self.endpoint = (canonical(member.address), member.port)
+        self.second_endpoint: tuple[str, int] | None = None
+        self.health = LinkHealth(timing.reach_ns)
         self.inc: bytes | None = None
         self.heard_ns: int | None = None
         """When the last message from the peer arrived, even if the peer has restarted since."""
@@ -152,6 +155,7 @@ class DatagramPath:
         self._received += self.selector.received
         self._copies += self.selector.copies
         self.inc = inc
+        self.health = LinkHealth(self._timing.reach_ns)
         self.selector = TransportSelector(self._timing.reach_ns, self.selector.sent)
         self.losses = PacketLoss(self._timing.rtt_max_ns, self._timing.reach_ns)
 
@@ -200,6 +204,15 @@ class DatagramPaths:
         path = self._paths.pop(peer)
         self._sent_to_former = max(self._sent_to_former, path.selector.sent)
         self._forget(path)
+
+    def use_second_addresses(self, addresses: Mapping[str, str]) -> None:
+        """Send datagrams also to `addresses`, and over one link to the peers that have none."""
+        for name, path in self._paths.items():
+            endpoint = (addresses[name], path.endpoint[1]) if name in addresses else None
+            if endpoint != path.second_endpoint:
+                path.second_endpoint = endpoint
+                path.health = LinkHealth(self._timing.reach_ns)
+        self.addresses |= frozenset(addresses.values())
 
     def to(self, peer: str) -> DatagramPath:
         return self._paths[peer]

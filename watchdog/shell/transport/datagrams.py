@@ -5,12 +5,14 @@ must be neither a replay nor a duplicate. A lease release is sent by a peer's pr
 after its node process has died, and only needs to be authentic. Other datagrams are counted and
 never answered. The cheap checks (size, version, session, number) precede decryption. After too many
 invalid datagrams, reading pauses briefly.
+
+A peer with a second link gets the same datagram over both; its replay window drops the later one.
 """
 
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from watchdog.core.events import MessageReceived
@@ -18,6 +20,7 @@ from watchdog.core.messages import Message
 from watchdog.plan.model import Plan
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.transport.datagram_paths import DatagramPath, DatagramPaths
+from watchdog.shell.transport.link_health import FIRST_LINK, SECOND_LINK
 from watchdog.shell.transport.listener import bound_socket
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 from watchdog.shell.transport.secret import Secret
@@ -57,6 +60,11 @@ class Datagrams:
         self._paths = paths
         self._now_ns = now_ns
         self._socket: socket.socket | None = None
+        self._second_socket: socket.socket | None = None
+        self.is_second_covered = False
+        """Whether the first socket also serves the second address, as a wildcard does."""
+        self.on_probe: Callable[[str], None] = lambda _: None
+        """Called with the name of a peer after one of its link probes was recorded."""
         self._garbage = 0
         self._garbage_ns = 0
         self.wills = 0
@@ -72,13 +80,26 @@ class Datagrams:
             self.open()
         assert self._socket is not None
         loop = asyncio.get_running_loop()
-        loop.add_reader(self._socket, self._read)
+        loop.add_reader(self._socket, self._read, self._socket)
         try:
             await loop.create_future()  # everything happens in `_read`
         finally:
             loop.remove_reader(self._socket)
             self._socket.close()
             self._socket = None
+
+    @contextlib.contextmanager
+    def second_port(self, address: str) -> Iterator[None]:
+        """Also use the port at this node's second address. Raises ListenError."""
+        loop = asyncio.get_running_loop()
+        with bound_socket(address, self._plan.node.port, socket.SOCK_DGRAM) as sock:
+            self._second_socket = sock
+            loop.add_reader(sock, self._read, sock)
+            try:
+                yield
+            finally:
+                loop.remove_reader(sock)
+                self._second_socket = None
 
     def rekey(self, authkeys: tuple[Secret, ...]) -> None:
         self._authkeys = authkeys
@@ -98,28 +119,54 @@ class Datagrams:
         number, acknowledged = path.selector.next_datagram(now_ns)
         path.losses.sent(number, now_ns)
         datagram = path.session.seal(number, acknowledged, payload)
-        # The peer is answering, so its MAC address is valid. Without MSG_CONFIRM the kernel would
+        if path.second_endpoint is None or not path.health.is_supported:
+            is_answered = bool(path.selector.is_answered(now_ns))
+            is_sent = self._send_over(FIRST_LINK, path, datagram, is_answered=is_answered)
+        else:  # an answer may have used either link, so only probes confirm one
+            is_sent = self._send_over(FIRST_LINK, path, datagram, is_answered=False)
+            is_sent |= self._send_over(SECOND_LINK, path, datagram, is_answered=False)
+        self.unsent += not is_sent
+        return is_sent
+
+    def send_probes(self, path: DatagramPath, round_no: int) -> None:
+        """Probe the links to a peer that has two. `round_no` must increase from call to call."""
+        if path.session is None:
+            return
+        health, now_ns = path.health, self._now_ns()
+        received = health.received[FIRST_LINK], health.received[SECOND_LINK]
+        for link in (FIRST_LINK, SECOND_LINK) if health.is_supported else (SECOND_LINK,):
+            datagram = path.session.seal_probe(session.LinkProbe(round_no, link, received))
+            self._send_over(link, path, datagram, is_answered=health.works(link, now_ns))
+
+    def _send_over(
+        self, link: int, path: DatagramPath, datagram: bytes, *, is_answered: bool
+    ) -> bool:
+        sock, endpoint = self._socket, path.endpoint
+        if link == SECOND_LINK:
+            assert path.second_endpoint is not None
+            endpoint = path.second_endpoint
+            sock = self._second_socket or (sock if self.is_second_covered else None)
+        if sock is None:
+            return False
+        # If the peer is answering, its MAC address is valid. Without MSG_CONFIRM the kernel would
         # probe the address again, and drop datagrams if those probes are lost.
-        flags = socket.MSG_CONFIRM if path.selector.is_answered(now_ns) else 0
         try:
-            self._socket.sendto(datagram, flags, path.endpoint)
+            sock.sendto(datagram, socket.MSG_CONFIRM if is_answered else 0, endpoint)
         except OSError:  # buffer full, no route, address missing, or blocked by a firewall
-            self.unsent += 1
             return False
         return True
 
     # --- receiving
 
-    def _read(self) -> None:
-        assert self._socket is not None
+    def _read(self, sock: socket.socket) -> None:
         for _ in range(READ_BATCH):
             try:
-                data, sender = self._socket.recvfrom(session.SIZE_MAX + 1)
+                data, sender = sock.recvfrom(session.SIZE_MAX + 1)
             except OSError:
                 break
             self.receive(data, sender[0])
         if self._garbage > GARBAGE_MAX:
-            self._pause_reading(self._socket)
+            self._pause_reading(sock)
 
     def _pause_reading(self, sock: socket.socket) -> None:
         """Pause reading and let the kernel drop the flood; TCP carries the messages meanwhile."""
@@ -129,14 +176,31 @@ class Datagrams:
         loop.call_later(PAUSE_S, self._resume, sock)
 
     def _resume(self, sock: socket.socket) -> None:
-        if self._socket is sock:
-            asyncio.get_running_loop().add_reader(sock, self._read)
+        if sock in (self._socket, self._second_socket):
+            asyncio.get_running_loop().add_reader(sock, self._read, sock)
 
     def receive(self, datagram: bytes, address: str) -> None:
         if session.is_round(datagram):
             self._receive_round(datagram, address)
+        elif (tag := session.probe_tag(datagram)) is not None:
+            self._receive_probe(datagram, tag, address)
         else:
             self._receive_exit_release(datagram, address)
+
+    def _receive_probe(self, datagram: bytes, tag: bytes, address: str) -> None:
+        path = self._paths.by_tag(tag)
+        if path is None:
+            self._refuse(RefusalKind.UNKNOWN_ROUND, address, "from or to an unknown process", CHEAP)
+            return
+        try:
+            probe = path.sessions[tag].open_probe(datagram)
+        except ProtocolError as error:
+            self._refuse(RefusalKind.BAD_ROUND, address, error.what, SEALED)
+            return
+        if probe.round <= path.health.received[probe.link]:
+            self._spend(SEALED)
+        path.health.arrived(probe, self._now_ns())
+        self.on_probe(path.name)
 
     def _receive_round(self, datagram: bytes, address: str) -> None:
         try:
@@ -149,7 +213,10 @@ class Datagrams:
             self._refuse(RefusalKind.UNKNOWN_ROUND, address, "from or to an unknown process", CHEAP)
             return
         if not path.selector.is_new(number):
-            self._refuse(RefusalKind.REPLAYED_ROUND, address, f"number {number} again", CHEAP)
+            if path.second_endpoint is None and not path.health.is_supported:
+                self._refuse(RefusalKind.REPLAYED_ROUND, address, f"number {number} again", CHEAP)
+            else:  # the copy from the other link
+                self._spend(CHEAP)
             return
         try:
             opened = path.sessions[tag].open(datagram, number)
@@ -193,11 +260,14 @@ class Datagrams:
                 return seal.open_exit_release(key.reveal(), self._plan.node.cluster_id, datagram)
         return seal.open_exit_release(used.reveal(), self._plan.node.cluster_id, datagram)
 
-    def _refuse(self, kind: RefusalKind, address: str, detail: str, cost: int) -> None:
+    def _spend(self, cost: int) -> None:
         now_ns = self._now_ns()
         if now_ns - self._garbage_ns > GARBAGE_NS:
             self._garbage_ns, self._garbage = now_ns, 0
         self._garbage += cost
+
+    def _refuse(self, kind: RefusalKind, address: str, detail: str, cost: int) -> None:
+        self._spend(cost)
         # After a restart it is normal to get datagrams for the old process, or before the peer's
         # first status message.
         is_expected = kind is RefusalKind.UNKNOWN_ROUND and address in self._paths.addresses

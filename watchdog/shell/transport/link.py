@@ -21,6 +21,7 @@ from typing import Final, TypedDict
 
 from watchdog.shell.transport.connection import CloseReason, Connection
 from watchdog.shell.transport.duplicates import DuplicateEvidence
+from watchdog.shell.transport.resend import ResendBuffer
 from watchdog.timing.instant import MS, SECOND
 
 CROSSING_NS: Final = 3 * SECOND
@@ -127,7 +128,15 @@ class PeerLink:
     def __init__(self, name: str, address: str, port: int, us: str, backoff: Backoff) -> None:
         self.name = name
         self.address = address
+        self.second_address = ""
+        """The peer's address on the second link, or "" if there is none."""
+        self.is_second_preferred = False
+        """Set while the first link accepts connections, but no handshake succeeds there."""
         self.port = port
+        self.resend: ResendBuffer | None = None
+        """Exists from the first time that the peer has a second link."""
+        self.moved: Connection | None = None
+        """A connection that has replaced one over the other link, until `resend` is sent on it."""
         self.us = us
         self.backoff = backoff
         self.current: Connection | None = None
@@ -150,6 +159,15 @@ class PeerLink:
         self.wake = asyncio.Event()
         self._past_in = 0
         self._past_out = 0
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        return (self.address, self.second_address) if self.second_address else (self.address,)
+
+    @property
+    def in_use(self) -> int | None:
+        """The position in `addresses` of the link that carries the connection, if there is one."""
+        return None if self.current is None else int(self.current.address != self.address)
 
     def refresh(self) -> None:
         """Set the `idle` event if the peer has no connection, and clear the event otherwise."""
@@ -206,6 +224,7 @@ class PeerLink:
         if self.last_inc is not None and self.last_inc != inc:
             self.replaced.append(self.last_inc)
             self.duplicates.peer_restarted()
+            self.resend = self.resend and ResendBuffer()
         self.last_inc = inc
         self._was_answered, self._refused_ns = False, None
 

@@ -83,6 +83,12 @@ def family_of(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
+def covers(listen: str, address: str) -> bool:
+    """Return whether a socket that is bound to `listen` also receives what is sent to `address`."""
+    bound, wanted = ipaddress.ip_address(listen), ipaddress.ip_address(address)
+    return bound == wanted or (bound.is_unspecified and bound.version == wanted.version)
+
+
 def bound_socket(address: str, port: int, kind: socket.SocketKind) -> socket.socket:
     """Return a non-blocking socket bound to `address`, even if no interface has it yet."""
     sock = socket.socket(family_of(address), kind | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
@@ -90,6 +96,8 @@ def bound_socket(address: str, port: int, kind: socket.SocketKind) -> socket.soc
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(kind is socket.SOCK_STREAM))
         if sock.family is socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_FREEBIND, 1)
+            # Otherwise the wildcard would also occupy the port of a second address with IPv4.
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         else:
             sock.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
         sock.bind((address, port))

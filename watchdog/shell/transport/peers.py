@@ -3,18 +3,16 @@
 Both nodes dial and accept, and one connection is kept. The election core receives LinkOpened after
 the handshake, then the peer's messages, and finally one LinkClosed. The first frame in each
 direction is the node's status message (HELLO). A peer's certificate must name the member that is
-configured at the peer's address; a valid signature is not enough. If this node has stored a member
-list, it sends a rejected node one HELLO, which shows that node that it is not a member.
+configured at the peer's address or second address; a valid signature is not enough. If this node
+has stored a member list, it sends a rejected node one HELLO, which shows that it is not a member.
 """
 
 import asyncio
 import contextlib
-import errno
 import functools
 import random
-import socket
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, assert_never
 
@@ -33,7 +31,7 @@ from watchdog.core.messages import (
 )
 from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.transport import duplicates
+from watchdog.shell.transport import dialling, duplicates
 from watchdog.shell.transport.connection import (
     HANDSHAKE_TIMEOUT_S,
     CloseReason,
@@ -41,6 +39,7 @@ from watchdog.shell.transport.connection import (
     set_options,
 )
 from watchdog.shell.transport.datagram_paths import DatagramPaths
+from watchdog.shell.transport.dialling import CONNECT_TIMEOUT_S, DialError, Route
 from watchdog.shell.transport.identity import Identity
 from watchdog.shell.transport.link import (
     WORKED_NS,
@@ -50,15 +49,15 @@ from watchdog.shell.transport.link import (
     PeerLink,
     arbitrate,
 )
-from watchdog.shell.transport.listener import HandshakeLimiter, PeerListener, canonical, family_of
+from watchdog.shell.transport.listener import HandshakeLimiter, PeerListener, canonical
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
+from watchdog.shell.transport.resend import RESENT, ResendBuffer
 from watchdog.shell.transport.send_queue import slot_of
 from watchdog.timing.instant import MS, SECOND
 from watchdog.wire import codec
 from watchdog.wire.errors import ProtocolError
 from watchdog.wire.transports import Transport
 
-CONNECT_TIMEOUT_S: Final = 2.0
 USER_TIMEOUT_MIN_MS: Final = 1000
 DIAL_OFFSET_S: Final = 0.02
 """The node with the higher name delays its dial by this much, to avoid simultaneous connections."""
@@ -78,6 +77,7 @@ _OF_A_DAEMON: Final = {
 """Refusals that indicate another daemon rather than, for example, a port scan."""
 PROBE_S: Final = CONNECT_TIMEOUT_S + HANDSHAKE_TIMEOUT_S + 0.5
 PROBE_POLL_S: Final = 0.02
+MOVE_POLL_S: Final = 0.02
 
 OnKeys = Callable[[Connection, Hello | KeyState | KeyOffer | None], None]
 
@@ -126,14 +126,8 @@ class Peers:
         """Returns this node's status message, with which a replaced process is told so."""
         self.duplicate_seen = asyncio.Event()
         """Set when a process of this node or of a peer is refused because it was replaced."""
-        self._listener = PeerListener(
-            plan.node.listen,
-            plan.node.port,
-            self._admission,
-            refusals,
-            self._accepted,
-            self._user_timeout_ms,
-        )
+        self._second_address = ""
+        self._listener = self.listener_on(plan.node.listen)
 
     # -- for the daemon ------------------------------------------------------------------------
 
@@ -171,12 +165,46 @@ class Peers:
             if peer.name not in self._links:
                 self._links[peer.name] = self._link_to(peer)
                 self._paths.add(peer)
-        self._admission.reserve_for([link.address for link in self._links.values()])
+        self._reserve_handshakes()
         names = self.identity.members.union(endpoints)
         self.identity = replace(self.identity, members=names, names_others=True)
         self._hello, self._is_outside = hello, is_outside
         self._changed.set()
         return gone
+
+    def use_second_addresses(self, own: str, peers: Mapping[str, str]) -> None:
+        """Set the addresses of the second links, and close the connections over former ones."""
+        was, self._second_address = self._second_address, own
+        for link in self.links():
+            address = peers.get(link.name, "")
+            if address == link.second_address and (was == own or not address):
+                continue
+            link.second_address, link.resend = address, link.resend or ResendBuffer()
+            for connection in filter(None, (*link.pending, link.current)):
+                if connection.address != link.address:
+                    connection.close(CloseReason("the second address has changed"))
+            link.wake.set()
+        self._reserve_handshakes()
+
+    def listener_on(self, address: str) -> PeerListener:
+        port, timeout_ms = self._plan.node.port, self._user_timeout_ms
+        return PeerListener(
+            address, port, self._admission, self._refusals, self._accepted, timeout_ms
+        )
+
+    def route(self, link: PeerLink, index: int) -> Route:
+        source = self._second_address if index else self.local_address()
+        return Route(source, link.addresses[index], link.port)
+
+    async def move(self, link: PeerLink, index: int) -> bool:
+        """Replace the peer's connection by one over the link `index`. Return True on success."""
+        try:
+            connection = await self._dial(link, index)
+        except (DialError, OSError):
+            return False
+        while connection.inc is None and not connection.finished.done():  # noqa: ASYNC110
+            await asyncio.sleep(MOVE_POLL_S)  # the timeouts of the handshake limit this
+        return link.in_use == index
 
     def send(self, peer: str, message: Message, payload: bytes) -> None:
         """Send `message`, encoded as `payload`; drop and count it if `peer` is not connected."""
@@ -184,8 +212,13 @@ class Peers:
         if isinstance(message, Hello):
             for connection in (*link.pending, *((link.current,) if link.current else ())):
                 connection.send(payload, slot_of(message))
-                connection.has_sent_hello = True
-        elif link.current is not None and link.current.has_sent_hello:
+                if not connection.has_sent_hello:
+                    connection.has_sent_hello = True
+                    self._resend(link, connection)
+            return
+        if link.resend and isinstance(message, RESENT):
+            link.resend.sent(payload, self._now_ns())
+        if link.current is not None and link.current.has_sent_hello:
             link.current.send(payload, slot_of(message))
         else:
             link.dropped += 1
@@ -248,12 +281,12 @@ class Peers:
     def authenticated(self, connection: Connection, name: str) -> None:
         self._unauthenticated.discard(connection)
         link = self._links.get(name)
-        if self._hello is not None and (link is None or link.address != connection.address):
+        if self._hello is not None and (link is None or connection.address not in link.addresses):
             self._reject_non_member(connection, name, self._hello())
             return
         if not connection.is_dialled:
             self._admission.release(connection.address)
-        if link is None or link.address != connection.address:
+        if link is None or connection.address not in link.addresses:
             why = f"certificate: names {name}, which is not the node at {connection.address}"
             if link:
                 why += "; does a firewall rewrite source addresses there (SNAT, masquerade)?"
@@ -276,12 +309,15 @@ class Peers:
             if not isinstance(message, Hello):
                 what = f"the first message is {type(message).__name__}, not Hello"
                 raise ProtocolError(link.name, what)
+            self._check_machine(link, connection, message)
             self._first_hello(link, connection, message.inc)
         elif isinstance(message, Hello) and message.inc != connection.inc:
             raise ProtocolError(link.name, "its incarnation changed within a connection")
         if link.current is not connection or connection.inc is None:
             return
         if not self._paths.heard(self._paths.to(link.name), seq, message, Transport.TCP):
+            return
+        if link.resend and isinstance(message, RESENT) and not link.resend.accept(payload):
             return
         if isinstance(message, HistoryRequest | HistoryReply):
             self.on_history(link.name, message)
@@ -359,8 +395,8 @@ class Peers:
                 continue
             try:
                 connection = await self._dial(link)
-            except OSError as error:
-                link.error = self._dial_error(link, error)
+            except (DialError, OSError) as error:
+                link.error = str(error)
                 link.delay_ns = link.backoff.failed()
                 link.dial_ended(was_answered=False)
                 continue
@@ -369,6 +405,7 @@ class Peers:
             is_open = connection.has_heard or end.refusal is RefusalKind.HANDSHAKE_TIMEOUT
             has_worked = connection.inc and self._now_ns() - connection.up_ns >= WORKED_NS
             link.dial_ended(was_answered=is_open and not has_worked)
+            link.is_second_preferred = connection.inc is None and connection.address == link.address
             if connection.inc is None:
                 link.delay_ns = link.backoff.failed()
 
@@ -381,34 +418,22 @@ class Peers:
         except TimeoutError:
             return
 
-    async def _dial(self, link: PeerLink) -> Connection:
-        """Connect to the peer from our own address. Raises OSError (also TimeoutError)."""
-        loop = asyncio.get_running_loop()
-        kind = socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
-        sock = socket.socket(family_of(link.address), kind)
+    async def _dial(self, link: PeerLink, only: int | None = None) -> Connection:
+        """Connect to the peer over any link, or over the link `only`. Raises DialError, OSError."""
+        routes = [self.route(link, index) for index in range(len(link.addresses))]
+        if only is not None:
+            routes = [routes[only]]
+        elif link.is_second_preferred:
+            routes.reverse()
+        sock, route = await dialling.connect(routes)
         try:
-            sock.bind((self.local_address(), 0))
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                await loop.sock_connect(sock, (link.address, link.port))
             set_options(sock, self._user_timeout_ms)
-        except (OSError, asyncio.CancelledError):
+        except OSError:
             sock.close()
             raise
-        make = functools.partial(self._make, link.address, link.name)
-        _, connection = await loop.create_connection(make, sock=sock)
+        make = functools.partial(self._make, route.address, link.name)
+        _, connection = await asyncio.get_running_loop().create_connection(make, sock=sock)
         return connection
-
-    def _dial_error(self, link: PeerLink, error: OSError) -> str:
-        where = f"{link.address}:{link.port}"
-        match error:
-            case ConnectionRefusedError():
-                return f"connection refused by {where}"
-            case TimeoutError():
-                return f"timed out: no answer from {where}"
-            case _ if error.errno == errno.EADDRNOTAVAIL:
-                return f"our address {self.local_address()} is not on this machine"
-            case _:
-                return f"{(error.strerror or str(error)).lower()}: {where}"
 
     # -- internals -----------------------------------------------------------------------------
 
@@ -416,9 +441,27 @@ class Peers:
         address, us = canonical(peer.address), self._plan.node.name
         return PeerLink(peer.name, address, peer.port, us, Backoff(self._rng))
 
+    def _reserve_handshakes(self) -> None:
+        self._admission.reserve_for([one for link in self.links() for one in link.addresses])
+
+    @staticmethod
+    def _check_machine(link: PeerLink, connection: Connection, hello: Hello) -> None:
+        """Refuse a replaced machine that still has the second address of its successor."""
+        own = hello.address.partition(" ")[0]
+        if connection.address != link.address and own not in ("", link.address):
+            what = f"it has the address {own}, but the member of this name is at {link.address}"
+            raise ProtocolError(link.name, what)
+
+    def _resend(self, link: PeerLink, connection: Connection) -> None:
+        """Repeat what a failed link may have lost, once both nodes have greeted on the new one."""
+        if link.resend and connection is link.moved and connection.has_sent_hello:
+            link.moved = None
+            for payload in link.resend.since(self._now_ns() - 2 * self._user_timeout_ms * MS):
+                connection.send(payload)
+
     def _note_refused_caller(self, address: str, why: str) -> None:
         """Attribute a refused incoming connection to the only member at `address`, if any."""
-        links = [link for link in self.links() if link.address == address]
+        links = [link for link in self.links() if address in link.addresses]
         if len(links) == 1 and address != canonical(self._plan.node.address):
             links[0].refused_incoming(self._now_ns())
             if links[0].current is None:
@@ -459,7 +502,10 @@ class Peers:
             case ArbitrationResult.SWAP:
                 self._make_current(link, connection)
                 assert current is not None
-                current.close(CloseReason("crossed by another connection"))
+                if current.address == connection.address:
+                    current.close(CloseReason("crossed by another connection"))
+                else:
+                    self._moved(link, current, connection)
             case ArbitrationResult.NEW_PROCESS:
                 assert current is not None
                 current.close(CloseReason("the peer has restarted"))
@@ -473,6 +519,14 @@ class Peers:
                 connection.close(CloseReason(why, RefusalKind.OLD_PROCESS))
             case never:
                 assert_never(never)
+
+    def _moved(self, link: PeerLink, old: Connection, new: Connection) -> None:
+        # If the old link works in this direction, closing it now could reach the peer before the
+        # new connection is established there, and count as a disconnection.
+        link.forget(old, self._now_ns())
+        self._dismiss(old, has_slot=False)
+        link.moved = new
+        self._resend(link, new)
 
     def _reject_replaced(self, link: PeerLink, connection: Connection) -> None:
         """Refuse an earlier process of a peer, and tell it whether the newer one still runs."""

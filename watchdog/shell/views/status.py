@@ -22,6 +22,7 @@ from watchdog.status.reply import (
     ElectionStatus,
     HeartbeatStatus,
     KeyStatus,
+    LinkStatus,
     MaintenanceStatus,
     MoveStatus,
     NodeStatus,
@@ -58,6 +59,7 @@ class ProcessState:
     """The current Unix time in ms, from which the times of past events are computed."""
     paths: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     """The UDP statistics of each peer by name, such as datagram counts and loss rates."""
+    redundant_links: Mapping[str, list[LinkStatus]] = field(default_factory=dict)
     datagrams: Mapping[str, int] = field(default_factory=dict)
     absent: frozenset[str] = frozenset()
     """The names of the VIPs that are missing from their local interface."""
@@ -252,6 +254,7 @@ def _node(
         "rtt_ms": link.get("rtt_ms"),
         "udp": path.get("udp"),
         "last_round": path.get("last_round"),
+        "links": process.redundant_links.get(member.name, []),
         "checks": health_view.checks(process.health, process.now_s) if is_local else {},
         "called_dead_by": [
             m.name for m in plan.node.members if member.name in rows[m.name]["verdicts"]

@@ -26,6 +26,7 @@ from watchdog.core.messages import Beacon, Hello, HistoryRequest, StateRequest, 
 from watchdog.plan.model import parse_plan
 from watchdog.shell.transport import duplicates
 from watchdog.shell.transport.connection import CloseReason
+from watchdog.shell.transport.dialling import error_text
 from watchdog.shell.transport.duplicates import PeerOpinion
 from watchdog.shell.transport.peers import EARLIER
 from watchdog.shell.transport.refusals import RefusalKind
@@ -376,7 +377,7 @@ def test_a_failed_dial_is_reported_with_reason_and_address(code: int, words: str
     """`status` shows it beside the peer."""
     alpha = TestNode(plan_for("alpha", ("alpha", "beta"), 9000))
     link = alpha.peers._links["beta"]
-    assert alpha.peers._dial_error(link, OSError(code, os.strerror(code))) == words
+    assert error_text(alpha.peers.route(link, 0), OSError(code, os.strerror(code))) == words
 
 
 def test_an_incarnation_cannot_change_within_a_connection() -> None:
