@@ -59,6 +59,7 @@ from watchdog.shell.monitors.moves import MoveTracker
 from watchdog.shell.monitors.restart_files import RestartFileMonitor
 from watchdog.shell.monitors.rtt import RttMonitor
 from watchdog.shell.monitors.self_test import SelfTest
+from watchdog.shell.monitors.stranded import StrandedMonitor
 from watchdog.shell.monitors.uplink import InterfaceWatch
 from watchdog.shell.recorder import Recorder
 from watchdog.shell.settings import MembershipError, reconfigured, settings_for
@@ -155,6 +156,15 @@ class NodeDaemon:
         )
         self._links.local_problem = self._uplink.problem_of
         self._uplink.on_link_restored = self._peers.wake
+        self._stranded = StrandedMonitor(
+            self._links,
+            log,
+            _boot_ns,
+            plan=lambda: self._plan,
+            core=self._core_status,
+            is_handing_over=self._is_handing_over,
+            links_changed=self._use_links,
+        )
         self._rtt_monitor = RttMonitor(plan, self._peers.stats, log)
         self._hook_digests = HookDigests(hooks_of(plan), dict(plan.node.hook_marks), self._inbox)
         self._guard = GuardianLink(inputs.guard, self._inbox)
@@ -275,6 +285,7 @@ class NodeDaemon:
                 workers = [
                     tasks.create_task(self._datagrams.run(), name="datagrams"),
                     tasks.create_task(self._links.run(), name="second links"),
+                    tasks.create_task(self._stranded.run(), name="stranded"),
                     tasks.create_task(self._keys.run(), name="keys"),
                     tasks.create_task(self._checks.run(), name="checks"),
                     tasks.create_task(self._uplink.run(), name="uplink"),
@@ -367,6 +378,9 @@ class NodeDaemon:
     def _is_holder(self) -> bool:
         summary = self._summary()
         return summary.is_on and summary.is_ready
+
+    def _is_handing_over(self) -> bool:
+        return any(self._cluster_view(manager).preparation for manager in (KEEPER, RUNNER))
 
     def _cluster_view(self, manager: str) -> ClusterView:
         return self._election.node.cluster_view(manager)

@@ -8,7 +8,7 @@ nothing. Without a second link, nothing here runs.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from watchdog.core.events import AlarmReported
@@ -29,6 +29,10 @@ ALARM_DELAY_MIN_NS: Final = 2 * SECOND
 RETRY_S: Final = 1.0
 TRIAL_NS: Final = 10 * SECOND
 """Interval between TCP connections that test the idle link, because probes test only UDP."""
+SUSPENDED: Final = (
+    "the first link is down, and no node could take over through the second. To allow a "
+    "failover, this node does not use its second link until the first is back"
+)
 NO_PROBES: Final = "it answers no probe (UDP); does it have the same second addresses?"
 
 
@@ -52,6 +56,10 @@ class RedundantLinks:
         """This node's second address, or "" if no peer shares a second link with it."""
         self.local_problem: Callable[[str], str] = lambda _: ""
         """Returns why an address of this machine is unusable, such as a lost carrier, or ""."""
+        self.has_fault = asyncio.Event()
+        """Set while the alarm is raised."""
+        self.is_suspended = False
+        """While this is set, `apply_plan` acts as if there were no second addresses."""
         self._links: dict[PeerLink, str] = {}
         self._changed = asyncio.Event()
         self._workers: list[asyncio.Task[None]] = []
@@ -66,7 +74,7 @@ class RedundantLinks:
 
     def apply_plan(self, plan: Plan) -> None:
         """Use the second addresses of `plan`. Call it after `Peers` has the plan's members."""
-        seconds = plan.node.second_links
+        seconds = {} if self.is_suspended else plan.node.second_links
         address = plan.node.second_address if seconds else ""
         self._peers.use_second_addresses(address, seconds)
         self._paths.use_second_addresses(seconds)
@@ -97,6 +105,15 @@ class RedundantLinks:
             for link in self._links
         }
 
+    def only_over_second(self) -> list[str]:
+        """Return the peers that are reached over the second link alone."""
+        return [name for name, (one, two) in self.status().items() if two["up"] and not one["up"]]
+
+    def lacks_all(self, peers: Collection[str]) -> bool:
+        """Return whether some of `peers` are still members, and none of those is connected."""
+        links = [link for link in self._peers.links() if link.name in peers]
+        return bool(links) and not any(link.current for link in links)
+
     def _status(self, link: PeerLink, index: int) -> LinkStatus:
         problem = self._problem(link, index)
         if problem and problem != NOT_HEARD:
@@ -119,8 +136,10 @@ class RedundantLinks:
 
     def _update_alarm(self) -> None:
         text = self._alarm.update(self.status(), self._now_ns())
+        text = SUSPENDED if self.is_suspended else text
         if text != self._alarm_text:
             self._alarm_text = text
+            (self.has_fault.set if text else self.has_fault.clear)()
             self._inbox.put_local(AlarmReported(PEER_LINK_DOWN, text))
 
     async def _listen(self) -> None:

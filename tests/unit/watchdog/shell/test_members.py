@@ -1,5 +1,7 @@
 """The node process's plan contains the current members."""
 
+from dataclasses import replace
+
 from tests.unit.watchdog.shell import samples
 from watchdog.core.members.membership import MemberEntry, Membership
 from watchdog.plan.model import STORED_NOTICE
@@ -38,3 +40,11 @@ def test_a_removed_or_replaced_machine_keeps_its_own_row() -> None:
         plan = with_members(PLAN, listed)
         assert seats_of(plan.node.members) == (BETA, ALPHA)
         assert is_outside(plan, listed)
+
+
+def test_a_second_address_applies_only_to_the_machine_that_the_file_describes() -> None:
+    rows = tuple(replace(one, second_address=f"fd00::{one.priority}") for one in PLAN.node.members)
+    listed = Membership(0, 7, 3, (ALPHA, BETA, GAMMA._replace(address="10.0.0.23"), DELTA))
+    plan = with_members(samples.plan(members=rows), listed)
+    assert plan.node.second_links == {"beta": "fd00::2"}
+    assert seats_of(plan.node.members) == listed.seats

@@ -40,6 +40,7 @@ BODY: Final[dict[str, Any]] = {
             "last_heard_s": 0.1 * number if number else None,
             "config_differs": ["check"] if number else [],
             "rtt_ms": 0.5 * number if number else None,
+            "links": [{"address": "10.1.0.12", "up": True}] if number == 1 else [],
             "checks": {},
             "reason": "",
             "alarms": ["VIP_CONFLICT"] if number == 1 else [],

@@ -173,3 +173,10 @@ def test_a_service_has_its_fail_count_and_the_time_of_its_probe() -> None:
     assert found["service_up|app"] == found["service_state|app|running"] == 1
     assert (found["service_failures|app"], found["service_starts_total|app"]) == (1, 2)
     assert found["service_probe_seconds|app"] == pytest.approx(0.012)
+
+
+def test_each_of_two_links_has_a_metric() -> None:
+    body = status()
+    body["nodes"][1]["links"] = [{"address": "::a", "up": True}, {"address": "::b", "up": False}]
+    found = values(body)
+    assert (found["peer_link_up|::a|beta"], found["peer_link_up|::b|beta"]) == (1, 0)

@@ -13,8 +13,10 @@ from watchdog.wire.session import (
     PAYLOAD_SIZE_MAX,
     SIZE_MAX,
     DatagramSession,
+    LinkProbe,
     OpenedDatagram,
     is_round,
+    probe_tag,
     read_head,
 )
 from watchdog.wire.transports import TWO_WAYS
@@ -146,3 +148,22 @@ def test_the_datagram_encoding_is_frozen() -> None:
     cipher = ChaCha20Poly1305(material[:32])
     assert sealed() == head + cipher.encrypt(nonce, plain, head)
     assert sealed().hex() == FROZEN
+
+
+def test_a_probe_opens_only_unchanged_and_only_at_its_receiver() -> None:
+    probe = LinkProbe(7, 1, (3, 4))
+    datagram = ALPHA.seal_probe(probe)
+    assert (probe_tag(datagram), BETA.open_probe(datagram)) == (BETA.tag, probe)
+    assert probe_tag(datagram[:-1]) is probe_tag(sealed(payload=bytes(8))) is None
+    with pytest.raises(ProtocolError):
+        ALPHA.open_probe(datagram)
+    for place in range(len(datagram)):
+        with pytest.raises(ProtocolError):
+            BETA.open_probe(datagram[:place] + bytes([datagram[place] ^ 1]) + datagram[place + 1 :])
+
+
+def test_a_probe_and_a_round_with_the_same_number_have_different_nonces() -> None:
+    """With one nonce, equal plain texts would give equal cipher texts."""
+    probe, election = ALPHA.seal_probe(LinkProbe(7, 0, (0, 0))), sealed(14, 0, bytes(8))
+    assert probe[1:18] == election[1:18]
+    assert probe[18:34] != election[18:34]

@@ -1,6 +1,7 @@
 """The members that a command asks for, and the lines that give the same members in a file."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -169,3 +170,12 @@ def test_a_node_without_quorum_or_coordinator_refuses(facts: dict, words: str) -
     """The refusal is immediate, and applies to a dry run too."""
     with pytest.raises(EditError, match=words):
         removing("beta", **facts)
+
+
+def test_a_second_address_stays_in_the_lines_and_cannot_be_given_to_a_new_member() -> None:
+    alpha, *others = PLAN.node.members
+    plan = samples.plan(members=(replace(alpha, second_address="10.0.0.14"), *others))
+    table = table_of(seats_of(plan.node.members), plan)
+    assert 'second_address = "10.0.0.14"' in lines(table, plan)[0]
+    with pytest.raises(EditError, match="is the second address of alpha"):
+        edited(table, parse_verb({"verb": "change_members", **DELTA}), plan)

@@ -1,0 +1,59 @@
+"""When a coordinator that reaches a peer only over the second link ought to hand over."""
+
+import pytest
+
+from tests.unit.watchdog.shell import samples
+from watchdog.core.messages import MaintenanceEntry
+from watchdog.shell.monitors.stranded import has_replication, is_stranded
+
+
+def should_hand_over(core: dict, node: str, cut_off: list[str]) -> bool:
+    return is_stranded(core, node, cut_off, is_replicated=True)
+
+
+def vetoed() -> dict:
+    core = samples.core_status()
+    core["nodes"][0]["vetoed"] = True
+    return core
+
+
+def test_it_takes_a_veto_here_and_a_peer_behind_the_second_link() -> None:
+    assert should_hand_over(vetoed(), "alpha", ["beta"])
+    assert not should_hand_over(vetoed(), "alpha", [])
+    assert not should_hand_over(vetoed() | {"coordinator": "beta"}, "alpha", ["beta"])
+    assert not should_hand_over(samples.core_status(), "alpha", ["beta"])
+
+
+@pytest.mark.parametrize(
+    "peer", [{"vetoed": True}, {"drained": True}, {"reachable": False}, {"role": "witness"}]
+)
+def test_the_link_is_kept_if_the_peer_could_not_serve_either(peer: dict) -> None:
+    core = vetoed()
+    core["nodes"][1] |= peer
+    assert not should_hand_over(core, "alpha", ["beta"])
+
+
+def test_the_link_is_kept_during_a_pause() -> None:
+    pause = MaintenanceEntry("pause", None, 1, "alpha", 60_000, 0, "root", "")
+    assert not should_hand_over(vetoed() | {"planned_work": [pause]}, "alpha", ["beta"])
+
+
+def test_a_plain_vip_needs_no_replication() -> None:
+    assert not has_replication(samples.plan())
+    assert not is_stranded(vetoed(), "alpha", ["beta"], is_replicated=False)
+
+
+def test_a_failed_check_counts_like_a_veto() -> None:
+    core = samples.core_status()
+    core["nodes"][0]["healthy"] = False
+    assert should_hand_over(core, "alpha", ["beta"])
+
+
+@pytest.mark.parametrize(("unheard", "expected"), [((), True), (("beta",), False), (None, False)])
+def test_a_successor_that_only_the_linked_peer_hears_needs_a_failover(
+    unheard: tuple[str, ...] | None, *, expected: bool
+) -> None:
+    core = vetoed()
+    core["nodes"][1]["reachable"] = False
+    core["nodes"][2]["unreachable"] = unheard
+    assert is_stranded(core, "alpha", ["gamma"], is_replicated=False) is expected
