@@ -136,6 +136,20 @@ class Story:
         holders = tuple(name for name, node in nodes.items() if node._parts.deciding_vote.is_held)
         self.expect(holders == names, f"the deciding vote on {names}, not on {holders}")
 
+    def do_fence_device(self, how: str) -> None:
+        """`fence-device works|fails|reboots|hangs`: what every agent does from now on."""
+        for machine in self.world.machines.values():
+            machine.fence_device.behaviour = how
+
+    def do_replicated_data(self) -> None:
+        """`replicated-data`: the nodes manage PostgreSQL or a promotable service."""
+        for machine in self.world.machines.values():
+            machine.plan = replace(machine.plan, has_replicated_data=True)
+
+    def do_takeover_status(self, name: str) -> None:
+        """`takeover-status b`: print what its takeover is waiting for."""
+        self.world.say(name, f"waiting: {self.machine(name).node.status()['takeover_waiting']}")
+
     def do_vip(self) -> None:
         """`vip`: the nodes have a VIP, and probe it before they take it."""
         for machine in self.world.machines.values():

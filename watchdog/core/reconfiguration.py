@@ -42,6 +42,8 @@ def reconfigure(
             on_loss_release=event.on_loss_release,
             lifecheck_deadtime_ns=event.lifecheck_deadtime_ns,
             two_node=event.two_node,
+            fence_delay_ns=event.fence_delay_ns,
+            has_replicated_data=event.has_replicated_data,
         )
     )
     parts.roster.priorities |= priorities

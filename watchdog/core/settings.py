@@ -75,6 +75,9 @@ class Settings:
     """The members in the configuration file, if they can differ from `members`; otherwise ()."""
     two_node: str = ""
     """The configured mode of a two-node cluster: "manual", "fence" or "gateway"; "" if none."""
+    fence_delay_ns: int = 5 * SECOND
+    has_replicated_data: bool = False
+    """This node manages PostgreSQL or a promotable service."""
 
     def first_list(self) -> tuple[Membership, bytes]:
         """Return the member list as it was at startup, and its digest."""

@@ -11,7 +11,7 @@ from watchdog.core.members.roster import LostReason
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.resources import payload_of
 from watchdog.core.states import State
-from watchdog.resources.api import RUNNER, ClusterView, PeerView
+from watchdog.resources.api import RUNNER, ClusterView, PeerFence, PeerView
 from watchdog.status import legacy
 from watchdog.status.reasons import ELSEWHERE_CODES, NO_REASON, Reason, ReasonCode
 from watchdog.status.reply import AlarmStatus, ElectionStatus, MembershipStatus, MemberStatus
@@ -62,6 +62,8 @@ class CoreStatus(ElectionStatus):
     armed_epoch: int
     hook_runs_ms: int | None
     last_end: tuple[str, Reason] | None
+    takeover_waiting: str
+    """In a pair: what the takeover from a silent peer is waiting for; "" if none is needed."""
     membership: MembershipStatus
     votes: list[dict[str, int]]
     """The weights of the voters by name; during a change, followed by those of the next voters."""
@@ -105,7 +107,9 @@ def summary(parts: NodeComponents, now: Instant) -> StatusSummary:
     )
 
 
-def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterView:
+def cluster_view(
+    parts: NodeComponents, manager: str, now: Instant, peer_fence: PeerFence
+) -> ClusterView:
     """Return the cluster state that the resource manager `manager` needs for its decisions."""
     roster, leadership, settings = parts.roster, parts.leadership, parts.ctx.settings
     epoch = parts.active.epoch if parts.active else 0
@@ -113,6 +117,7 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
     is_runner = manager == RUNNER or (settings.has_services and not settings.has_two_managers)
     peers = roster.peers if is_runner else {}
     commands = parts.maintenance.services if is_runner else ()
+    vote = parts.deciding_vote
     return ClusterView(
         epoch=epoch,
         coordinator=parts.coordinator(),
@@ -147,6 +152,11 @@ def cluster_view(parts: NodeComponents, manager: str, now: Instant) -> ClusterVi
         coming=votes_of(roster.membership.seats) if roster.membership.before else (),
         eligible=parts.ctx.voter.is_sitting_out(now)
         or not parts.eligibility.ineligibility_reason(now, is_prepared=True),
+        two_node=vote.mode,
+        pair_peer=vote.mode and (roster.pair_peer or ""),
+        vote_source=vote.source.name.lower() if vote.source else "",
+        was_away=vote.was_away,
+        peer_fence=PeerFence() if settings.has_two_managers and not is_runner else peer_fence,
     )
 
 
@@ -193,7 +203,9 @@ def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
     return 0 if leadership.on_since_ns is None else (now.boot_ns - leadership.on_since_ns) // MS
 
 
-def report(parts: NodeComponents, uplink_why: str, now: Instant) -> CoreStatus:
+def report(
+    parts: NodeComponents, uplink_why: str, now: Instant, takeover_waiting: str = ""
+) -> CoreStatus:
     leadership, roster = parts.leadership, parts.roster
     have = roster.reachable_weight(now)
     lists = roster.membership.before, roster.membership.seats
@@ -222,6 +234,7 @@ def report(parts: NodeComponents, uplink_why: str, now: Instant) -> CoreStatus:
         "coordinator_ready": _is_ready(parts),
         "hook_runs_ms": _hook_runs_ms(parts, now),
         "last_end": parts.last_end,
+        "takeover_waiting": takeover_waiting,
         "called_dead": parts.sources.called_dead(),
         "unfit": unfit.text,
         "unfit_code": unfit.code,

@@ -305,7 +305,8 @@ class NodePlan:
 
     @property
     def has_runner(self) -> bool:
-        is_fencing = self.fence is not None and (self.is_witness or self.postgresql is not None)
+        needs_fence = self.is_witness or self.postgresql is not None or self.two_node == "fence"
+        is_fencing = self.fence is not None and needs_fence
         return bool(self.services) or is_fencing or self.had_runner
 
     @property

@@ -10,7 +10,7 @@ election's messages carry the payload, but only the managers parse it.
 """
 
 from collections.abc import Collection, Mapping
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Literal, NamedTuple, Protocol
 
 from watchdog.plan.model import Plan
 from watchdog.quorum import Weights
@@ -29,6 +29,17 @@ class PeerView(NamedTuple):
     node: str
     weight: int
     note: str
+
+
+class PeerFence(NamedTuple):
+    """The election's latest request to the fence device of the peer, in a two-node cluster."""
+
+    no: int = 0
+    action: Literal["", "off", "status"] = ""
+    """Empty once the request is answered or withdrawn."""
+
+
+PeerFenceOutcome = Literal["", "off", "on", "failed", "cancelled"]
 
 
 class ClusterView(NamedTuple):
@@ -84,6 +95,16 @@ class ClusterView(NamedTuple):
     whether it has all of them."""
     stopping: tuple[str, ...] = ()
     """The peers whose daemons are stopping. They still vote, but will not take over."""
+    two_node: str = ""
+    """The two-node mode that is in effect; "" if there is none."""
+    pair_peer: str = ""
+    """With such a mode: the other voter. Two quorums may then have no member in common."""
+    vote_source: str = ""
+    """The lower-case `VoteSource` of the deciding vote; "" if this node does not have it."""
+    was_away: bool = False
+    """This node was frozen or had no network, and its view of the peer may be from before that."""
+    peer_fence: PeerFence = PeerFence()
+    """Only for the manager of services."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""
@@ -104,6 +125,7 @@ class ClusterView(NamedTuple):
         values = {key: _frozen(message[key]) for key in cls._fields if key in message}
         rows = message["others"]
         values["others"] = tuple(PeerView(*(row[key] for key in PeerView._fields)) for row in rows)
+        values["peer_fence"] = PeerFence(*values.get("peer_fence", ()))
         return cls(**values)
 
 

@@ -102,6 +102,9 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
         on_loss_release=lifecheck.is_expected and lifecheck.on_loss == "release",
         lifecheck_deadtime_ns=lifecheck.deadtime_ms * MS,
         two_node="" if node.two_node == "off" else node.two_node,
+        fence_delay_ns=node.fence_delay_ms * MS,
+        has_replicated_data=node.postgresql is not None
+        or any(service.where == "promoted" for service in node.services),
     )
 
 
@@ -122,4 +125,6 @@ def reconfigured(plan: Plan) -> Reconfigured:
         has_services=settings.has_services,
         preparation_ns=settings.preparation_ns,
         two_node=settings.two_node,
+        fence_delay_ns=settings.fence_delay_ns,
+        has_replicated_data=settings.has_replicated_data,
     )

@@ -29,6 +29,7 @@ class ReasonCode(StrEnum):
     STOP = "stop"
     GUARDIAN_SILENT = "guardian_silent"
     STORAGE_BAD = "storage_bad"
+    FENCE_PENDING = "fence_pending"
     NO_QUORUM = "no_quorum"
     PROMISES_TOO_SHORT = "promises_too_short"
 

@@ -53,6 +53,8 @@ class Eligibility:
         self._rival_until_ns = 0
         self.has_uplink = True
         self.is_stopping = False
+        self.is_fencing_peer = False
+        """In a pair: a command to power the peer off may still take effect."""
 
     def report_health(self, *, healthy: bool, reason: str, now: Instant) -> None:
         if healthy and not self.is_healthy:
@@ -122,6 +124,9 @@ class Eligibility:
             return Reason(ReasonCode.GUARDIAN_SILENT, "its guardian does not answer")
         if ctx.store.is_bad(now):
             return Reason(ReasonCode.STORAGE_BAD, "storage is bad")
+        if self.is_fencing_peer:
+            text = "its command to power off the other node may still take effect"
+            return Reason(ReasonCode.FENCE_PENDING, text)
         if not ctx.roster.is_quorum_connected(now):
             return Reason(ReasonCode.NO_QUORUM, "hears no quorum")
         if not ctx.roster.is_covered(now):

@@ -44,6 +44,8 @@ class DecidingVote:
         """How this node got the deciding vote; None if it does not have it."""
         self.returned_ns: int | None = None
         """BOOTTIME of the end of the last absence in which this node may have been replaced."""
+        self.was_away = False
+        """Since that absence, no message of the peer is known to be recent."""
         self._present_at = now
         self._agreed_inc: bytes | None = None
         """The process of the peer that has reported the same mode as stored."""
@@ -84,6 +86,9 @@ class DecidingVote:
         if hello is not None:
             is_agreed = bool(mode) and hello.two_node == mode and hello.two_node_stored
             self._agreed_inc = hello.inc if is_agreed else None
+        if self.was_away and peer is not None:
+            heard_ns = ctx.roster.peers[peer].heard_ns or 0
+            self.was_away = self.has_just_returned(now._replace(boot_ns=heard_ns))
 
     # --- losing the vote (T2, T6)
 
@@ -101,7 +106,7 @@ class DecidingVote:
         if elapsed_hi(now, self._present_at) >= ABSENCE_MAX_NS:
             cause = "did not run" if has_uplink else "had no network"
             self.give_up(f"this node {cause} for {ABSENCE_MAX_NS // SECOND} s or longer")
-            self.returned_ns = now.boot_ns
+            self.returned_ns, self.was_away = now.boot_ns, True
         if has_uplink:
             self._present_at = now
 

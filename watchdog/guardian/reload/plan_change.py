@@ -90,7 +90,7 @@ class PlanChange:
             return f"hooks.user: there is no user {user}; create it, or name another one"
         if why := self._hook_problem():
             return why
-        is_first = self._new.node.services and not self._valid.node.has_runner
+        is_first = self._new.node.has_runner and not self._valid.node.has_runner
         if is_first and (why := service_groups.provide()):
             return why
         for vip in self._difference.fresh:

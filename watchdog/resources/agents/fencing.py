@@ -21,6 +21,7 @@ from watchdog.resources.agents.fence_targets import FenceTarget
 from watchdog.resources.agents.results import AgentResult, describe_exit
 
 FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
+STORAGE_AGENTS: Final = ("fence_scsi", "fence_mpath")
 CONTENT_MAX: Final = 4 << 20
 STATUS_OFF: Final = 2
 NOT_SECRET: Final = ("key", "auth")
@@ -52,6 +53,14 @@ class FenceAgent:
     @property
     def needs_unfencing(self) -> bool:
         return self.meta is not None and self.meta.needs_unfencing
+
+    @property
+    def power_error(self) -> str:
+        """Why a fenced node may keep running with its VIPs; "" if that is not known."""
+        name = Path(self.plan.argv[0]).name
+        if self.needs_unfencing or name in STORAGE_AGENTS:
+            return f'{name} does not power a node off, which two_node = "fence" requires'
+        return ""
 
     async def describe(self) -> str:
         """Read the metadata, if this is a standard agent. Return why it did not answer, or ""."""

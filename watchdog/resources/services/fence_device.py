@@ -14,17 +14,20 @@ from watchdog.resources.agents.fencing import FenceAgent
 from watchdog.resources.services.rules.fence_polls import FencePolls
 from watchdog.resources.services.rules.fencing import Fencing
 from watchdog.resources.services.rules.payload import ElectionState
+from watchdog.resources.services.rules.peer_fence import PeerFencing
 from watchdog.timing import clock
 
 UNUSABLE: Final = "FENCE_UNUSABLE"
+FAILED: Final = "FENCE_FAILED"
 DEGRADED: Final = "FENCE_DEGRADED"
 
 
 @dataclass(frozen=True, slots=True)
 class FenceJob:
-    verb: Literal["validate", "poll", "unfence", "fence"]
+    verb: Literal["validate", "poll", "unfence", "fence", "take_over"]
     node: str = ""
     epoch: int = 0
+    """For `take_over`: the number of the election's request."""
 
 
 class FenceDevice:
@@ -35,6 +38,7 @@ class FenceDevice:
     ) -> None:
         self._context, self._fencing, self._log = context, fencing, log
         self._election = ElectionState()
+        self.peer = PeerFencing()
         self._node = node
         self._reset()
         self.apply_plan(node)
@@ -65,7 +69,10 @@ class FenceDevice:
             x for name, x in self._errors.items() if name != me or self._agent.needs_unfencing
         ]
         errors += [failures.pop(self._election.coordinator or "", ""), self._unfence_failure]
+        if self._node.two_node == "fence":
+            errors.insert(0, self._agent.power_error)
         found = {
+            FAILED: self.peer.failure,
             UNUSABLE: next(filter(None, errors), ""),
             DEGRADED: next(iter(failures.values()), ""),
         }
@@ -75,7 +82,9 @@ class FenceDevice:
         """Return the job that should be running; the same object for as long as it should."""
         self._election, fencing, job = election, self._fencing, self._job
         self._polls.schedule(election, self._poll_targets(), now, is_idle=fencing.is_idle)
-        if pending := fencing.target or fencing.unfencing:
+        if request := self.peer.pending:
+            job = FenceJob("take_over", election.pair_peer, request.no)
+        elif pending := fencing.target or fencing.unfencing:
             name, epoch = pending[0].partition("@")[0], pending[1]
             job = FenceJob("fence" if fencing.target else "unfence", name, epoch)
         elif self._validate_ms is not None and now >= self._validate_ms:
@@ -109,6 +118,8 @@ class FenceDevice:
                     await self._unfence(job, agent)
                 case "fence":
                     await self._fence(job, agent)
+                case "take_over":
+                    await self._take_over(job, agent)
                 case _:
                     assert_never(job.verb)
         finally:
@@ -173,9 +184,44 @@ class FenceDevice:
 
     async def _fence(self, job: FenceJob, agent: FenceAgent) -> None:
         target = self._fencing.target
-        failure = await agent.describe() or await self._refusal(job.node, agent)
+        failure = await self._power_off(job, agent)
+        if target is not None and self._fencing.target is target:
+            self._fencing.ended(failure, clock.now_ms())
+
+    async def _take_over(self, job: FenceJob, agent: FenceAgent) -> None:
+        """Power off the silent peer of a two-node cluster, or only ask whether it is off."""
+        request = self.peer.pending
+        if request is None or request.no != job.epoch:
+            return
+        if request.action == "off":
+            failure = await self._power_off(job, agent)
+            failure, is_off = failure and f"{job.node} could not be fenced: {failure}", True
+        else:
+            failure, is_off = await self._query(job.node, agent)
+        if self.peer.pending is request:
+            self.peer.ended(failure, is_off=is_off)
+
+    async def _query(self, node: str, agent: FenceAgent) -> tuple[str, bool]:
+        """Return why the device cannot prove that `node` is off, or ""; and whether it is off."""
+        if failure := await agent.describe() or agent.power_error or agent.error_of(node):
+            return failure, False
+        if "status" not in agent.actions or node not in agent.targets:
+            return f"the fence agent cannot report whether {node} is off", False
+        result = await agent.poll(node)
+        if not result.ok:
+            return f"the fence device of {node} cannot be queried: {result.text}", False
+        is_off = result.state == "stopped"
+        return self._polls.doubt(node, needs_unfencing=False) if is_off else "", is_off
+
+    async def _power_off(self, job: FenceJob, agent: FenceAgent) -> str:
+        """Fence `job.node`. Return why that has failed or was refused, or ""."""
+        is_takeover = job.verb == "take_over"
+        failure = await agent.describe() or (agent.power_error if is_takeover else "")
+        failure = failure or await self._refusal(job.node, agent)
         if not failure:
             self._log.warning("fencing", target=job.node)
+            if is_takeover:
+                self.peer.agent_started(clock.now_ms() + agent.plan.timeout_ms)
             try:
                 result = await agent.fence(job.node)
             except asyncio.CancelledError:
@@ -186,8 +232,7 @@ class FenceDevice:
                 self._log.warning("fenced", target=job.node, took_ms=result.took_ms)
         if failure:
             self._log.error("fence_failed", target=job.node, why=failure)
-        if target is not None and self._fencing.target is target:
-            self._fencing.ended(failure, clock.now_ms())
+        return failure
 
     async def _refusal(self, node: str, agent: FenceAgent) -> str:
         """Return why a success of the agent would not prove that `node` is fenced; or ""."""

@@ -232,6 +232,7 @@ class ServiceRunner:
         election = self._election._replace(servers=self._addresses, configured=configured)
         if not self._groups.is_permitted(election.epoch):
             election = election._replace(epoch=0, has_vips=False)
+        self._planner.promotion.contact.delay_ms = self._node.fence_delay_ms
         self._planner.observe(election, clock.now_ms())
 
     def _step(self) -> None:
@@ -249,6 +250,7 @@ class ServiceRunner:
         for name, service in planner.services.items():
             self._sync_task(name, service.job, partial(self._run_job, service))
         if fence := self._fence:
+            fence.peer.observe(planner.election, planner.promotion.takeover_objection)
             self._sync_task(FENCE_KEY, fence.next_job(planner.election, planner.now), fence.run)
         if planner.wants_vips and self._vips_epoch != planner.election.epoch:
             self._vips_epoch = planner.election.epoch
@@ -360,6 +362,7 @@ class ServiceRunner:
             "is_steady": is_steady,
             "has_other_holder": planner.fencing.has_other_holder,
             "alarms": alarms,
+            "peer_fence": self._fence.peer.answer if self._fence else None,
             "commands": planner.commands.missing_from(planner.election.commands),
         }
         node.send_status(body)

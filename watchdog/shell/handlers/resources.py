@@ -2,18 +2,19 @@
 
 import asyncio
 from dataclasses import replace
-from typing import Final
+from typing import Final, cast, get_args
 
 from ipc.messages import NodeHealth
 from watchdog.core.events import (
     Event,
+    PeerFenceReported,
     PreparationReported,
     ResourceReported,
     ServiceCommandsReported,
     ServicesReported,
 )
 from watchdog.plan.model import NodePlan
-from watchdog.resources.api import KEEPER, RUNNER
+from watchdog.resources.api import KEEPER, RUNNER, PeerFenceOutcome
 from watchdog.shell.inbox import Inbox
 from watchdog.status import postgresql
 from watchdog.status.postgresql import NodeProblem
@@ -21,6 +22,7 @@ from watchdog.wire.maintenance import read_service_commands
 
 KEEPER_RESTART_S: Final = 5.0
 """Time allowed for the PostgreSQL manager to restart before it is reported as missing."""
+OUTCOMES: Final = get_args(PeerFenceOutcome)
 
 
 def events_of(manager: str, own: NodeHealth) -> list[Event]:
@@ -86,6 +88,10 @@ class ResourceRegistry:
             return
         if commands := read_service_commands(body.get("commands")):
             self._inbox.put_local(ServiceCommandsReported(commands))
+        match body.get("peer_fence"):
+            case [int(no), str(outcome), str(why), int(until_ms)] if no and outcome in OUTCOMES:
+                known = cast("PeerFenceOutcome", outcome)
+                self._inbox.put_local(PeerFenceReported(no, known, why, until_ms))
         started, alarms = body.get("started"), body.get("alarms")
         if isinstance(started, int) and isinstance(alarms, dict):
             services = body.get("services")

@@ -7,6 +7,12 @@ intersect, so the coordinator learns of every earlier holder from its quorum, ev
 A fence is cancelled as soon as its target is known to have stopped. The device may already have
 received the command, so the node can still lose its power or its disk, even as the next
 coordinator. That is as safe as any crash: it is then a holder again, and is fenced again.
+
+The quorums of a two-node cluster need not intersect, so the record of the peer may be outdated. In
+the modes `manual` and `fence` it is not needed: a node leads only after its peer has voted or
+released, which that does only when it has stopped everything, or was confirmed to be off. So such a
+coordinator never fences its peer, and the two nodes cannot fence each other. A takeover in the mode
+`gateway` proves nothing, so the peer then counts as a holder.
 """
 
 import hashlib
@@ -123,7 +129,9 @@ class Fencing:
 
     def is_settled(self, election: ElectionState) -> bool:
         """Return True if the coordinator is the only holder, so that no node is being fenced."""
-        return [_name_of(one) for one, _ in _unreleased(self.holders)] == [election.coordinator]
+        names = [_name_of(one) for one, _ in _unreleased(self.holders)]
+        is_vip_only = not names and election.two_node == "fence" and bool(election.coordinator)
+        return names == [election.coordinator] or is_vip_only
 
     def decide(
         self,
@@ -151,6 +159,8 @@ class Fencing:
             has_stopped = name == self._me and self.is_idle
             if has_stopped or holder.epoch == election.released:
                 self._merge(name, StorageHolder(holder.epoch, is_over=True))
+        if election.epoch and election.pair_peer:
+            self._infer_peer_record(election)
         unreleased = _unreleased(self.holders)
         if (self._failed and self._failed not in unreleased) or now >= self._banned_until_ms:
             self.banned = ""
@@ -168,6 +178,17 @@ class Fencing:
             self._cleared, self.target, self.failure = election.epoch, None, ""
             self._retry_ms, self._pause_ms, self._failures = 0, PAUSE_MIN_MS, 0
             self._missing_ms.clear()
+
+    def _infer_peer_record(self, election: ElectionState) -> None:
+        """Derive from the way in which this node of a pair was elected whether its peer is off."""
+        peer = election.pair_peer
+        if election.vote_source != "gateway":
+            for machine, epoch in _unreleased(self.holders):
+                is_peer = _name_of(machine) == peer and not self._is_replaced(machine, election)
+                if is_peer and epoch < election.epoch:
+                    self._merge(machine, StorageHolder(epoch, is_over=True))
+        elif election.epoch != self._cleared and peer in election.servers:
+            self._merge(f"{peer}@{election.servers[peer]}", StorageHolder(election.epoch - 1))
 
     def ended(self, failure: str, now: int) -> None:
         """Record the result of the fence agent. `failure` is "" on success."""
@@ -207,6 +228,8 @@ class Fencing:
             return ""
         if name == _name_of(self._me) or any(peer.name == name for peer in election.peers):
             return f"{name} is reachable, so it is not off; power it off first"
+        if name == election.pair_peer and not election.vote_source:
+            return f"this is a two-node cluster: run `quorumdog form --without {name}` instead"
         return f"no service is waiting for {name} to be fenced; see `quorumdog status`"
 
     def _merge(self, machine: str, holder: StorageHolder) -> None:
@@ -251,6 +274,8 @@ class Fencing:
     def _start_blocker(self, election: ElectionState, now: int, *, has_active: bool) -> str:
         payloads = {peer.name: peer.payload for peer in election.peers}
         agreed = {name for name, x in payloads.items() if x and x.stored == election.epoch}
+        if election.vote_source and election.pair_peer in self._silent:
+            agreed.add(election.pair_peer)  # a standby without a runner counts as an absent one
         if self.stored != election.epoch or not election.is_quorum(agreed):
             return "waiting until a quorum has stored that this node runs the services"
         self._informed = election.epoch

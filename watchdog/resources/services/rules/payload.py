@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.quorum import Weights
-from watchdog.resources.api import ClusterView
+from watchdog.resources.api import ClusterView, PeerFence
 from watchdog.resources.services.rules.attributes import AttributeValue, decode_attributes
 from watchdog.resources.services.rules.notifications import NotifyRow, decode_notify_rows
 
@@ -150,6 +150,12 @@ class ElectionState(NamedTuple):
     """The addresses of the members, without witnesses."""
     configured: Mapping[str, str] = {}
     """The same addresses according to the configuration file, which only root can write."""
+    two_node: str = ""
+    """This and the following fields are those of `ClusterView`."""
+    pair_peer: str = ""
+    vote_source: str = ""
+    was_away: bool = False
+    peer_fence: PeerFence = PeerFence()
 
     def is_quorum(self, names: Collection[str]) -> bool:
         """Return True if these peers and this node together form a quorum."""
@@ -183,6 +189,11 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
         is_blocked=view.blocked,
         is_off=view.off,
         commands=tuple(MaintenanceEntry(*row) for row in view.commands),
+        two_node=view.two_node,
+        pair_peer=view.pair_peer,
+        vote_source=view.vote_source,
+        was_away=view.was_away,
+        peer_fence=view.peer_fence,
     )
 
 

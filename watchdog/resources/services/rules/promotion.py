@@ -22,6 +22,7 @@ from watchdog.resources.services.rules.payload import (
     RunnerPeer,
     ServiceRow,
 )
+from watchdog.resources.services.rules.peer_contact import PeerContact
 from watchdog.resources.services.rules.state import ServiceState
 
 ABSENT_MS: Final = 30_000
@@ -43,6 +44,8 @@ class PromotionChoice:
         """The node on which the service is promoted or being promoted; "" if there is none."""
         self.age_ms = 0
         """For how long this node has had a quorum since `promoted` last changed."""
+        self.unseen = ""
+        """In a pair: the absent peer, if it may have data that this instance lacks."""
         self._me, self._name = me, service.plan.name
         self._since_ms = 0
         self._has_quorum = False
@@ -58,9 +61,18 @@ class PromotionChoice:
         """The scores result from a comparison of replication positions, as with MariaDB."""
 
     def update(
-        self, election: ElectionState, absent: Mapping[str, int], now: int, *, is_disabled: bool
+        self,
+        election: ElectionState,
+        absent: Mapping[str, int],
+        now: int,
+        *,
+        is_disabled: bool,
+        is_current: bool = True,
     ) -> None:
-        """Apply the peers' state. `absent` has how long each silent member was waited for."""
+        """Apply the peers' state. `absent` has how long each silent member was waited for.
+
+        `is_current` is False if the peer of a pair may have run alone for long.
+        """
         service, peers = self.service, self._peers(election)
         coordinator = election.coordinator or ""
         state = peers[coordinator].row.state if coordinator in peers else ""
@@ -68,6 +80,8 @@ class PromotionChoice:
         self.tracker.update(service, peers, leader, now, is_disabled=is_disabled)
         own = Instance(ServiceRow(service.status, score=service.score), self.tracker.rank)
         self.instances, self._absent = {self._me: own, **peers}, absent
+        is_behind = not is_current or own.rank.generation < own.rank.newest
+        self.unseen = election.pair_peer if is_behind and election.pair_peer in absent else ""
         promoted = coordinator if state in ("promoting", "promoted") else ""
         if service.epoch and service.status in ("unknown", "promoting", "promoted"):
             promoted = self._me
@@ -192,7 +206,7 @@ class PromotionChoice:
         if missing := self._missing:
             is_stale = rank.generation < rank.newest
             how = "has" if is_stale and len(missing) == 1 else "may have"
-            limit = "" if is_stale else f" up to {ABSENT_MS // 1000} s"
+            limit = "" if is_stale or self.unseen else f" up to {ABSENT_MS // 1000} s"
             nodes = ", ".join(missing)
             return f"waiting{limit} for {nodes}, which {how} newer data of {self._name}"
         is_scored = rank.has_scores and not rank.is_source
@@ -217,6 +231,8 @@ class PromotionChoice:
     def _missing(self) -> list[str]:
         """The unreachable nodes to wait for: indefinitely, if newer data is known to exist."""
         rank = self.tracker.rank
+        if self.unseen:
+            return [self.unseen]
         if not rank.newest or self._quality(self._me)[0]:
             return []
         is_stale = all(one.rank.generation < rank.newest for one in self.instances.values())
@@ -278,6 +294,7 @@ class PromotionPolicy:
         """Why another node should be the coordinator; "" if there is no reason."""
         self.waiting = ""
         """Why a coordinator on this node must neither promote nor take the VIPs; "" if it may."""
+        self.contact = PeerContact()
         self._me = me
         self._stored = dict(stored)
         self._wanted: list[PromotionChoice] = []
@@ -294,6 +311,12 @@ class PromotionPolicy:
     def is_starting(self) -> bool:
         """True until the local instances run. Redis accepts writes while its agent starts it."""
         return not all(choice.service.is_up for choice in self._wanted)
+
+    @property
+    def takeover_objection(self) -> str:
+        """Why this node of a pair could not promote even if its peer were off; "" if it could."""
+        stale = (x for x in self._wanted if x.unseen and not x.tracker.rank.is_forced)
+        return next((f"{x.unseen} may have newer data of {x.service.plan.name}" for x in stale), "")
 
     def has_promoted(self, epoch: int) -> bool:
         """Return True if a service was promoted here in `epoch`, even by an earlier runner."""
@@ -320,8 +343,13 @@ class PromotionPolicy:
         self._wanted = [x for x in self.choices.values() if x.service in wanted]
         if self.choices:
             self._count_absence(election, now)
+        is_promoted = any(choice.promoted == self._me for choice in self.choices.values())
+        self.contact.update(election, now, is_promoted=is_promoted)
         for choice in self.choices.values():
-            choice.update(election, self._absent, now, is_disabled=choice not in self._wanted)
+            is_disabled, is_current = choice not in self._wanted, self.contact.is_current
+            choice.update(
+                election, self._absent, now, is_disabled=is_disabled, is_current=is_current
+            )
         self.objection = self.ineligible = self.waiting = ""
         if self._wanted:
             self._judge(election)
