@@ -16,6 +16,8 @@ from watchdog.timing.instant import SECOND, Instant, elapsed_hi
 
 ABSENCE_MAX_NS: Final = 5 * SECOND
 """A node that has not run, or has had no network, for this long may have been replaced."""
+DRAIN_NS: Final = 1 * SECOND
+"""After an absence, a node has read all waiting messages once it has run this long unstalled."""
 TERM_STEP: Final = 1_000
 """How many terms the peer is assumed to have used alone, if the wall clock is behind."""
 
@@ -47,6 +49,7 @@ class DecidingVote:
         self.was_away = False
         """Since that absence, no message of the peer is known to be recent."""
         self._present_at = now
+        self._drained_ns = 0
         self._agreed_inc: bytes | None = None
         """The process of the peer that has reported the same mode as stored."""
         self.update(now)
@@ -103,7 +106,8 @@ class DecidingVote:
         if not self.mode:
             self._present_at = now
             return
-        if elapsed_hi(now, self._present_at) >= ABSENCE_MAX_NS:
+        absent_ns = elapsed_hi(now, self._present_at)
+        if absent_ns >= ABSENCE_MAX_NS:
             cause = "did not run" if has_uplink else "had no network"
             self.give_up(f"this node {cause} for {ABSENCE_MAX_NS // SECOND} s or longer")
             self.returned_ns, self.was_away = now.boot_ns, True
