@@ -41,6 +41,7 @@ class MemberOperation:
 
     def preview(self) -> None:
         planned = self._ask(dry_run=True)
+        self._warn_of_unknown_names()
         _print(*self._already_done())
         if old := ", ".join(planned["earlier_version"]):
             _print(f"the change would wait for the upgrade of {old}")
@@ -77,6 +78,7 @@ class MemberOperation:
             self._wait_for_votes(waits_for_start=waits_for_start)
         else:
             _print(*map(self._how_to_start, self._new))
+        self._warn_of_unknown_names()
 
     def _ask(self, *, dry_run: bool) -> Body:
         fields = {**self._fields, "dry_run": dry_run, "by": options.user()}
@@ -143,12 +145,24 @@ class MemberOperation:
             "(after a rotation, `quorumdog key save` comes first)"
         )
 
+    def _warn_of_unknown_names(self) -> None:
+        """Report names to remove that are not members.
+
+        The cluster keeps no list of former members, so a misspelled name looks like a repeated
+        removal. That must succeed, so this is only a warning.
+        """
+        members = [entry["name"] for entry in _membership(self._before)["seats"]]
+        for name in self._fields.get("remove", ()):
+            if name not in members:
+                text = (
+                    f"warning: no member is called {name}, so nothing was removed: it is already "
+                    f"removed, or the name is misspelled. The members are: {', '.join(members)}"
+                )
+                click.echo(printable(text), err=True)
+
     def _already_done(self) -> Iterator[str]:
         """Describe the parts of the request that were in effect before this command."""
         seats = {entry["name"]: entry for entry in _membership(self._before)["seats"]}
-        for name in self._fields.get("remove", ()):
-            if name not in seats:
-                yield f"{name} is not a member: it is already removed, or the name is misspelled"
         for name, address in self._fields.get("replace", {}).items():
             if name in seats and seats[name]["address"] == address and seats[name]["weight"]:
                 yield (

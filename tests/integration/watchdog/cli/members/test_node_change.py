@@ -121,6 +121,17 @@ def test_a_repeated_command_succeeds_and_changes_nothing(tmp_path: Path, words: 
     assert "[nodes]" in again.stdout
 
 
+@pytest.mark.parametrize("words", ["remove btea", "remove gamma", "remove btea --dry-run"])
+def test_after_a_change_an_unknown_name_is_a_warning_on_stderr(tmp_path: Path, words: str) -> None:
+    cluster = FakeCluster()
+    assert cluster.run(tmp_path, "remove gamma").stderr == ""
+    done = list(cluster.done)
+    again = cluster.run(tmp_path, words)
+    assert (again.exit_code, cluster.done) == (0, done)
+    assert f"no member is called {words.split()[1]}, so nothing was removed" in again.stderr
+    assert "The members are: alpha, beta" in again.stderr
+
+
 def test_an_interrupted_wait_can_be_repeated(tmp_path: Path) -> None:
     cluster, words = FakeCluster(), "add d=10.0.0.14 --wait --timeout 1ms"
     for _ in range(2):
