@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
+from harness import leftovers
 from harness.deadlines import daemon_logs
 from harness.hosts import NAMES, Hosts, create_hosts
 from harness.safety import Check, SafetyViolation, guarded
@@ -249,6 +250,10 @@ def open_cluster(hosts: Hosts, **options: Any) -> Iterator[SystemCluster]:
         cluster.stop_all()
         cluster.services.end()
         cluster.journal.close()
+    is_release = any((cluster.folder / name).exists() for name in ("venv", "release"))
+    for name, daemon in cluster.cluster.running.items():
+        if daemon.exit_code == 0 and not is_release:
+            leftovers.expect_no_cgroups(cluster.home(name) / "data")
 
 
 @contextmanager

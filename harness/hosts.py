@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from harness import leftovers
 from harness.lab import FaultLab
 from harness.release import use_release
 from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
@@ -76,7 +77,7 @@ def create_hosts(
     cgroups: bool = False,
     parent: str | None = None,
 ) -> Iterator[Hosts]:
-    """Create the hosts. On exit, kill every process on them and delete their files.
+    """Create the hosts. On exit, kill their processes, and delete their files and cgroups.
 
     `outsiders` get a namespace on the bridge but are not part of the cluster. With `cgroups`,
     processes see this machine's mounts, including /sys/fs/cgroup. `parent` holds the directories.
@@ -88,4 +89,7 @@ def create_hosts(
         with built(lab):
             yield Hosts(lab, tuple(names), folder, interrupt or Interrupt(()))
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        try:
+            leftovers.remove_cgroups(leftovers.tags_below(folder))
+        finally:
+            shutil.rmtree(folder, ignore_errors=True)

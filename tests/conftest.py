@@ -6,10 +6,12 @@ turned into a failure; without root a system test may skip, and says why.
 
 import gc
 import os
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 
 import pytest
 from hypothesis import settings
+
+from harness import leftovers
 
 settings.register_profile("conventions", deadline=None, derandomize=True, max_examples=100)
 settings.load_profile("conventions")
@@ -25,6 +27,17 @@ def pytest_runtest_makereport(
         report.outcome = "failed"
         report.longrepr = f"{item.nodeid}: skipped although the run is root's: {report.longrepr}"
     return report
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _no_leftovers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Fail the run if it leaves namespaces, or cgroups of daemons in its temporary directories."""
+    yield
+    if os.geteuid() == 0:
+        tags = leftovers.tags_below(tmp_path_factory.getbasetemp())
+        left = [*leftovers.own_namespaces(), *leftovers.cgroups_of(tags)]
+        leftovers.remove_cgroups(tags)
+        assert not left, f"the tests have left {left}"
 
 
 def pytest_collection_finish() -> None:

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 from watchdog.guardian import scheduling, systemd_notify
 from watchdog.guardian.backstops import hardware_watchdog, self_fence, sentinel
 from watchdog.guardian.history_process import HistoryProcess
+from watchdog.guardian.hooks import hook_group
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.machine import Machine, StartupState
@@ -140,9 +141,9 @@ def run(
         also=HistorySink(history.entries, "guardian").put,
     )
     try:
-        return _run(
-            plan, log, plan_fd, ChildCommands(tuple(node_command), helper_commands), history
-        )
+        with contextlib.ExitStack() as held:
+            commands = ChildCommands(tuple(node_command), helper_commands)
+            return _run(plan, log, plan_fd, commands, history, held=held)
     except (
         GuardianStartError,
         sentinel.SentinelError,
@@ -160,7 +161,13 @@ def run(
 
 
 def _run(
-    plan: Plan, log: GuardianLog, plan_fd: int, commands: ChildCommands, history: HistoryProcess
+    plan: Plan,
+    log: GuardianLog,
+    plan_fd: int,
+    commands: ChildCommands,
+    history: HistoryProcess,
+    *,
+    held: contextlib.ExitStack,
 ) -> int:
     os.chdir("/")
     os.umask(0o077)
@@ -170,6 +177,9 @@ def _run(
     if note:
         log.warning("privileges_kept", why=note)
     lock, run_lock = _lock_directories(plan)
+    held.callback(os.close, lock)
+    held.callback(os.close, run_lock)
+    held.callback(hook_group.remove_all, directories.group_tag_of(plan.node.data_dir))
     reserved = locks.reserve_vips(plan.held_vips)
     directories.take_over(plan.node, account)
     try:
@@ -230,8 +240,6 @@ def _run(
     code = _turn(guardian, Deadline(policy, record, clock.now()), prepared, log)
     for reservation in reserved:
         reservation.close()
-    os.close(run_lock)
-    os.close(lock)
     return code
 
 

@@ -4,7 +4,6 @@ The `guardian` namespace has v0 with 10.77.0.1. `outside` has v1 with 10.77.0.2;
 releases and can hold a conflicting VIP. Both namespaces are always deleted afterwards.
 """
 
-import hashlib
 import json
 import os
 import select
@@ -19,6 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from harness import leftovers
 from harness.deadlines import expect_in_time
 from tests.integration.plans import TIMING_MS, plan_json
 from watchdog.child.packets import (
@@ -175,7 +175,7 @@ class Bench:
     """A real guardian with its namespaces and files."""
 
     def __init__(self, folder: Path) -> None:
-        tag = f"gd{os.getpid() % 100000}x{id(self) % 1000}"
+        tag = f"gd{os.getpid()}x{id(self) % 1000}"
         self.inside, self.outside = f"{tag}i", f"{tag}o"
         self.folder = folder
         self.log = folder / "log"
@@ -218,13 +218,7 @@ class Bench:
             used.close()
         for name in (self.inside, self.outside):
             ip("netns", "del", name, check=False)
-        tag = hashlib.sha256(str((self.folder / "data").resolve()).encode()).hexdigest()[:12]
-        for left in _groups_of(tag):
-            (left / "cgroup.kill").write_text("1")
-            wait_for(
-                "no hooks", lambda at=left: "populated 0" in (at / "cgroup.events").read_text()
-            )
-            left.rmdir()
+        leftovers.remove_cgroups(leftovers.tags_below(self.folder))
 
     def plan(self, **changes: Any) -> dict[str, Any]:
         """Return a plan of one node; `changes` replace keys, also within tables."""
@@ -343,17 +337,6 @@ class Bench:
         assert self.process
         self.process.terminate()
         return self.process.wait(PATIENCE_S)
-
-
-def _groups_of(tag: str) -> list[Path]:
-    """cgroups that a guardian has left. Those of other tests may change meanwhile."""
-    whole = os.walk("/sys/fs/cgroup")  # unlike glob, it ignores directories that were just deleted
-    return [
-        Path(folder, name)
-        for folder, names, _ in whole
-        for name in names
-        if name.startswith("quorumdog-") and name.endswith(f"-{tag}")
-    ]
 
 
 @contextmanager

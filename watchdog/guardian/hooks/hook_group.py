@@ -7,14 +7,19 @@ the signal was sent.
 """
 
 import contextlib
+import errno
 import os
+import re
 import select
 from collections.abc import Callable
 from typing import Final
 
 from watchdog.guardian.programs import processes
+from watchdog.timing import clock
 
 KILLS_MAX: Final = 100
+REMOVALS_MAX: Final = 30
+REMOVAL_PAUSE_S: Final = 0.01
 
 Watch = Callable[[int, Callable[[], None], int], None]
 
@@ -37,6 +42,34 @@ def own_path(cgroup: str) -> str:
     return ""
 
 
+def _own_directory() -> str:
+    """Return the directory of this process's cgroup; "" if cgroup2 is not mounted."""
+    mount = find_mount(processes.read_text("/proc/self/mountinfo"))
+    return mount and os.path.join(mount, own_path(processes.read_text("/proc/self/cgroup")))
+
+
+def remove_all(tag: str) -> None:
+    """Remove the groups of the guardian with `tag`, briefly waiting for killed processes to exit.
+
+    A group that still has processes stays. The caller must hold the guardian's lock, or a successor
+    could lose the groups that it has just opened.
+    """
+    parent = _own_directory()
+    # The services' tree has the same kind of name, but its empty directories are state.
+    pattern = re.compile(rf"quorumdog-(?!services-).+-{re.escape(tag)}")
+    for _ in range(REMOVALS_MAX):
+        is_busy = False
+        with contextlib.suppress(OSError):
+            for name in filter(pattern.fullmatch, os.listdir(parent)):
+                try:
+                    os.rmdir(os.path.join(parent, name))
+                except OSError as error:
+                    is_busy |= error.errno == errno.EBUSY
+        if not is_busy:
+            return
+        clock.pause(REMOVAL_PAUSE_S)
+
+
 class HookGroup:
     """Processes that are killed together: a cgroup if possible, else the guardian's descendants.
 
@@ -48,9 +81,8 @@ class HookGroup:
         self.path = ""
         self._is_spared = is_spared
         self._events = -1
-        mount = find_mount(processes.read_text("/proc/self/mountinfo"))
-        parent = own_path(processes.read_text("/proc/self/cgroup"))
-        self._place = mount and os.path.join(mount, parent, name)
+        parent = _own_directory()
+        self._place = parent and os.path.join(parent, name)
         self._is_used = is_used
         if self._place:
             self._open(self._place, is_used)

@@ -20,7 +20,7 @@ import os
 from typing import Final
 
 from watchdog.guardian import scheduling
-from watchdog.guardian.hooks.hook_group import find_mount
+from watchdog.guardian.hooks.hook_group import REMOVAL_PAUSE_S, REMOVALS_MAX, find_mount
 from watchdog.guardian.programs import processes
 from watchdog.system import libc, procfs
 from watchdog.timing import clock
@@ -72,7 +72,7 @@ def _is_mountable() -> bool:
 
 
 class ServiceGroups:
-    """The cgroups of a node's services, below the top-level cgroup `name`. No method blocks."""
+    """The cgroups of a node's services, below the top-level cgroup `name`. Only `tidy` blocks."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -120,8 +120,16 @@ class ServiceGroups:
         return [os.path.basename(path)[1:] for path in _below(f"{self.root}/owed")]
 
     def tidy(self) -> None:
-        if not self.end() and not self.owed():
-            remove(self.root)
+        """Remove the tree when the guardian exits, briefly waiting for its last processes."""
+        for _ in range(REMOVALS_MAX):
+            is_left = self.end()
+            if self.owed():
+                return
+            if not is_left:
+                remove(self.root)
+            if not os.path.isdir(self.root):
+                return
+            clock.pause(REMOVAL_PAUSE_S)
 
     def _kill_linked(self, path: str) -> bool:
         if kill(path):

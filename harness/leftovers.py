@@ -1,0 +1,60 @@
+"""Finds and removes the cgroups and namespaces of this run. Other runs may share the machine.
+
+A daemon that is killed cannot remove its cgroups. Its successor reuses them, but a test deletes the
+data directory, so the test must remove them.
+"""
+
+import os
+import re
+from collections.abc import Collection
+from pathlib import Path
+
+from harness.deadlines import until
+from watchdog.cli.demo.lab import NETNS_FOLDER
+from watchdog.guardian.resources import service_groups
+from watchdog.guardian.storage import locks
+from watchdog.guardian.storage.directories import group_tag_of
+
+
+def tags_below(folder: Path) -> set[str]:
+    """Return the cgroup tags of the data directories in `folder`, up to three levels down."""
+    patterns = ("*/" * depth + locks.GUARDIAN_LOCK for depth in (1, 2, 3))
+    return {group_tag_of(str(file.parent)) for one in patterns for file in folder.glob(one)}
+
+
+def cgroups_of(tags: Collection[str]) -> list[str]:
+    # Unlike glob, os.walk ignores directories that other runs delete meanwhile.
+    return [
+        f"{parent}/{name}"
+        for parent, names, _ in (os.walk(service_groups.mount()) if tags else ())
+        for name in names
+        if name.startswith("quorumdog-") and name.rpartition("-")[2] in tags
+    ]
+
+
+def remove_cgroups(tags: Collection[str]) -> None:
+    """Kill the processes in the cgroups with these tags, and remove them. Fails if one stays."""
+
+    def are_gone() -> bool:
+        for path in cgroups_of(tags):
+            service_groups.kill(path)
+            service_groups.remove(path)
+        return not cgroups_of(tags)
+
+    until("the cgroups of the test are gone", are_gone, 30)
+
+
+def expect_no_cgroups(data_dir: Path) -> None:
+    """Check that a daemon that has stopped cleanly has removed its cgroups.
+
+    Those of services and restart actions are exempt, because their processes may outlive it.
+    """
+    if data_dir.is_dir() and not locks.is_running(str(data_dir)):
+        found = cgroups_of({group_tag_of(str(data_dir))})
+        left = [path for path in found if not re.search("/quorumdog-(services|restart)-", path)]
+        assert not left, f"a clean stop has left {left}"
+
+
+def own_namespaces() -> list[str]:
+    """Return the network namespaces of this process: their names have its pid and an `x`."""
+    return sorted(file.name for file in NETNS_FOLDER.glob(f"*[a-z]{os.getpid()}x*"))
