@@ -20,6 +20,7 @@ from watchdog.config.checks.schema import (
     ProbeConfig,
 )
 from watchdog.config.errors import OptionProblem, Path, dotted
+from watchdog.config.local.root_checks import root_warnings
 from watchdog.config.schema import Config
 from watchdog.guardian.hooks import hook_files
 from watchdog.guardian.programs import users
@@ -277,6 +278,7 @@ def program_problems(
             yield from _run_by_lifecheck(
                 (*probe.path, "command"), what, argv, account, only_fatal=only_fatal
             )
+            yield from () if only_fatal else root_warnings((*probe.path, "command"), what, argv)
 
 
 def _missing_files(probe: ProbeConfig) -> Iterator[OptionProblem]:

@@ -22,10 +22,10 @@ from watchdog.guardian.network.link import PacketSocket
 from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
 from watchdog.log.line import abridged
 from watchdog.plan.model import VipPlan
+from watchdog.system import capabilities
 
 _GONE: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
 _DUMPS_MAX: Final = 5
-_NEEDED: Final = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
 
 
 class VipDiff(NamedTuple):
@@ -391,10 +391,7 @@ class VipSet:
 
 
 def missing_capabilities() -> list[str]:
-    with open("/proc/self/status") as file:
-        line = next(line for line in file if line.startswith("CapEff:"))
-    held = int(line.split()[1], 16)
-    return [name for name, bit in _NEEDED.items() if not held >> bit & 1]
+    return capabilities.missing(capabilities.FOR_VIPS)
 
 
 def _keeps_secondaries(interface: int) -> bool:

@@ -18,6 +18,7 @@ from watchdog.child.packets import PACKET_SIZE_MAX
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes, spawning, users
 from watchdog.guardian.storage.sealed_memory import SealedPlan
+from watchdog.system import capabilities
 
 PYTHON: Final = (sys.executable, "-I", "-X", "no_debug_ranges")
 """The interpreter for long-lived processes. Column numbers for tracebacks would cost 0.5 MiB."""
@@ -180,6 +181,8 @@ def account_for(user: str) -> tuple[users.Account | None, str]:
         return None, f"there is no user {user}: the node process runs as root"
     if account.uid == 0:
         return None, ""
+    if missing := capabilities.missing(capabilities.FOR_SWITCHING_USERS):
+        return None, f"{', '.join(missing)} not granted: the node process runs as root"
     if not users.setpriv():
         return None, "setpriv (util-linux) is not installed: the node process runs as root"
     place = _unreadable(account)
