@@ -58,3 +58,9 @@ def expect_no_cgroups(data_dir: Path) -> None:
 def own_namespaces() -> list[str]:
     """Return the network namespaces of this process: their names have its pid and an `x`."""
     return sorted(file.name for file in NETNS_FOLDER.glob(f"*[a-z]{os.getpid()}x*"))
+
+
+def own_cgroups() -> list[str]:
+    """Return the cgroups that this process has made for its fixtures, named after its pid."""
+    mount, name = service_groups.mount(), f"quorumdog-test-{os.getpid()}"
+    return [str(p) for one in (name, f"{name}-*") if mount for p in Path(mount).glob(one)]

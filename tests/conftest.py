@@ -31,11 +31,11 @@ def pytest_runtest_makereport(
 
 @pytest.fixture(scope="session", autouse=True)
 def _no_leftovers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Fail the run if it leaves namespaces, or cgroups of daemons in its temporary directories."""
+    """Fail the run if it leaves namespaces, or cgroups of its fixtures or daemons."""
     yield
     if os.geteuid() == 0:
         tags = leftovers.tags_below(tmp_path_factory.getbasetemp())
-        left = [*leftovers.own_namespaces(), *leftovers.cgroups_of(tags)]
+        left = [*leftovers.own_namespaces(), *leftovers.own_cgroups(), *leftovers.cgroups_of(tags)]
         leftovers.remove_cgroups(tags)
         assert not left, f"the tests have left {left}"
 

@@ -48,7 +48,7 @@ def test_vip_removal_does_not_wait_for_the_server_to_exit(
     """Another node may already hold the VIPs, and killing a server can take seconds."""
     file, done = tmp_path / "quorumdog.conf", []
     file.write_text('[vip.web]\naddress = "192.0.2.1/24"\n[postgresql]\ndata = "/data"\n')
-    monkeypatch.setattr(clear_vips, "clear", lambda address, _: not done.append(address))
+    monkeypatch.setattr(clear_vips, "clear", lambda wanted: done.extend(wanted) or [])
     monkeypatch.setattr(clear_vips, "kill_resources", lambda _: done.append("server") or "")
     monkeypatch.setattr(clear_vips, "clear_gate", lambda _: done.append("gate") or "")
     assert clear_vips.main(str(file)) == 0
