@@ -267,6 +267,7 @@ def run_cluster(
     serves: bool = True,
     ask_every_ms: int = ASK_MS,
     cgroups: bool = False,
+    outsiders: tuple[str, ...] = (),
     interrupt: Interrupt | None = None,
     **options: Any,
 ) -> Iterator[SystemCluster]:
@@ -279,7 +280,7 @@ def run_cluster(
     addresses = (*(vip.partition("/")[0] for vip in vips), *watched)
     with ExitStack() as stack:
         hosts = stack.enter_context(
-            create_hosts(names_of(count), cgroups=cgroups, interrupt=interrupt)
+            create_hosts(names_of(count), outsiders=outsiders, cgroups=cgroups, interrupt=interrupt)
         )
         observer = stack.enter_context(ExitStack())  # it outlives the daemons
         made = stack.enter_context(

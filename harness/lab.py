@@ -19,6 +19,21 @@ table bridge quorumdog {
 }
 """
 
+_FIREWALL: Final = """
+table inet firewall {{
+    chain input {{
+        type filter hook input priority 0; policy accept;
+        ip saddr {at.address} drop
+        ip6 saddr {at.address6} drop
+    }}
+    chain output {{
+        type filter hook output priority 0; policy accept;
+        ip daddr {at.address} drop
+        ip6 daddr {at.address6} drop
+    }}
+}}
+"""
+
 
 def _port(name: str, *, second: bool) -> str:
     return f"s-{name}"[:15] if second else bridge_port(name)
@@ -76,6 +91,14 @@ class FaultLab(Lab):
         pair = f'{{ "{_port(source, second=second)}" . "{_port(target, second=second)}" }}'
         nft = ["nft", action, "element", "bridge", "quorumdog", "cut", pair]
         run(["ip", "netns", "exec", self.network, *nft])
+
+    def add_firewall(self, name: str, peer: str) -> None:
+        """Make a node drop all IP packets from and to `peer`'s own addresses. ARP still passes."""
+        rules = _FIREWALL.format(at=self.places[peer])
+        run(self.command(name, ["nft", "-f", "-"]), rules)
+
+    def remove_firewall(self, name: str) -> None:
+        run(self.command(name, ["nft", "delete", "table", "inet", "firewall"]))
 
     def set_carrier(self, name: str, *, up: bool, second: bool = False) -> None:
         """Switch the carrier of a node on or off, like a cable that is plugged in or out."""

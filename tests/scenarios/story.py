@@ -6,6 +6,7 @@ the manual. The cluster, with its constant delays, is in `tests/scenarios/world.
 """
 
 import re
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final
@@ -14,6 +15,7 @@ from tests.scenarios.gate import Gate
 from tests.scenarios.machine import Disk, Machine, Plan
 from tests.scenarios.world import World
 from tests.unit.watchdog.core.support import unchanged
+from watchdog.child.packets import ASK_ECHO, ASK_NEIGHBOUR
 from watchdog.config.timing import timing_for
 from watchdog.core import events as ev
 from watchdog.core.maintenance import FOREVER_MS
@@ -471,10 +473,39 @@ class Story:
         """`cut a b`: no message passes between these two. A third node may still reach both."""
         self.world.cut |= {(one, other), (other, one)}
 
+    def do_isolate(self, name: str) -> None:
+        """`isolate a`: it reaches neither a machine nor the gateway, but keeps its carrier."""
+        self.do_partition(name, "|", *(other for other in self.world.machines if other != name))
+        self.world.layer2.unplugged.add(name)
+
+    def do_split_layer2(self) -> None:
+        """`split-layer2`: two machines reach the gateway, but not each other. Both may hold."""
+        self.do_cut(*self._running())
+        self.world.layer2.is_split = self.world.may_overlap = True
+
+    def do_gateway(self, how: str) -> None:
+        """`gateway up|down|no-echo|no-arp`: which requests the gateway answers."""
+        kinds = {"up": {ASK_ECHO, ASK_NEIGHBOUR}, "no-echo": {ASK_NEIGHBOUR}, "no-arp": {ASK_ECHO}}
+        self.world.layer2.answered = set() if how == "down" else kinds[how]
+
+    def do_count_probes(self, duration: str) -> None:
+        """`count-probes 10s`: let this much time pass, and print how many requests were sent."""
+        self.world.layer2.sent.clear()
+        self.do_tick(duration)
+        for (name, kind), count in sorted(Counter(self.world.layer2.sent).items()):
+            self.world.say(name, f"has sent {count} {kind} requests")
+
+    def do_waits_for(self, name: str) -> None:
+        """`waits-for b`: print what its takeover test is waiting for."""
+        text = self.machine(name).node.status()["takeover_waiting"]
+        self.world.say(name, f"waits: {text or 'no test'}")
+
     def do_heal(self) -> None:
         """`heal`: all messages pass again."""
         self.world.cut.clear()
         self.world.dropped.clear()
+        self.world.layer2.unplugged.clear()
+        self.world.layer2.is_split = False
         self.world.reconnect()
 
     def do_deliver(self, edge: str, how: str, kind: str = "") -> None:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 
 from tests.scenarios.heap import Heap
+from tests.scenarios.layer2 import Layer2
 from tests.scenarios.machine import Machine
 from tests.scenarios.words import words
 from watchdog.core import effects as fx
@@ -47,6 +48,8 @@ class World:
         """(from, to, kind of message) that get lost. Kind "" means every kind."""
         self.strangers: list[str] = []
         """Machines outside of the cluster that answer for the VIP."""
+        self.layer2 = Layer2(self.machines, self.strangers)
+        self.may_overlap = False
         self.held: dict[tuple[str, str, str], list[Callable[[], None]]] = {}
         """(from, to, kind) that wait for `let_go`. They arrive even if their sender has ended."""
         self.links: dict[frozenset[str], Link] = {}
@@ -83,7 +86,8 @@ class World:
 
     def check(self) -> None:
         """Fail if two machines have the VIP."""
-        assert len(self.vip_holders()) <= 1, f"two nodes are on: {sorted(self.vip_holders())}"
+        holders = sorted(self.vip_holders())
+        assert len(holders) <= 1 or self.may_overlap, f"two nodes are on: {holders}"
 
     # --- processes and connections
 

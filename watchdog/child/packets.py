@@ -34,6 +34,10 @@ STILL_VOTING: Final = 1 << 62
 coordinator may need its vote. An older guardian treats the request as an ordinary check."""
 RESTARTING: Final = STILL_VOTING + 1
 """The request ID in the guardian's reply to that request, which it sends only during a restart."""
+ASK_NONE: Final = 0
+ASK_ECHO: Final = 1
+ASK_NEIGHBOUR: Final = 2
+"""How a ProbeGateway asks a gateway: not at all, by ICMP echo, or by ARP or NDP."""
 _INC_SIZE: Final = 16
 
 
@@ -96,6 +100,18 @@ class ProbeVip(NamedTuple):
 
     rid: int
     duration_ms: int
+
+
+class ProbeGateway(NamedTuple):
+    """Asks the guardian to send a request to a gateway, and to broadcast one for a VIP.
+
+    A `rank` other than 0 marks the latter as a contender's; it is omitted once the VIPs are up.
+    This packet is sent only with `two_node = "gateway"`, as an older guardian rejects it.
+    """
+
+    rid: int
+    method: int
+    rank: int
 
 
 class CheckReady(NamedTuple):
@@ -209,6 +225,26 @@ class VipClaims(NamedTuple):
     claims: tuple[bytes, ...]
 
 
+class GatewayAnswered(NamedTuple):
+    """A gateway has answered the ProbeGateway with ID `rid`."""
+
+    rid: int
+
+
+class VipAnswered(NamedTuple):
+    """A host, cache or proxy has answered for a VIP. Sent at most once per ProbeGateway."""
+
+    detail: str
+    has_vips: bool
+    """True if the VIPs were up on this node at that time."""
+
+
+class ContenderSeen(NamedTuple):
+    """The peer has broadcast a request for a VIP, marked with its `rank`."""
+
+    rank: int
+
+
 class ReadyChecked(NamedTuple):
     """The guardian's reply on whether this node could acquire the VIPs now, and if not, why."""
 
@@ -302,12 +338,14 @@ Command = Extend | Escalate | Deescalate
 """The commands that carry a sequence number `n`."""
 ConnectionBatch = TickleConnections | AbortConnections
 """Packets sent only if `reset_connections` is configured, as an older guardian rejects them."""
+ProbeAnswer = GatewayAnswered | VipAnswered | ContenderSeen
 ToGuardian = (
     NodeUp
     | OpenRound
     | Command
     | ArmExitRelease
     | ProbeVip
+    | ProbeGateway
     | CheckReady
     | Notify
     | Reannounce
@@ -325,6 +363,7 @@ ToNode = (
     | ReadyChecked
     | Warned
     | VipClaims
+    | ProbeAnswer
 )
 
 FromKeeper = ServerFound | ServerWanted | VipsWanted | PromotionWanted
@@ -345,6 +384,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (10, Reannounce, ""),
     (11, TickleConnections, "b"),
     (12, AbortConnections, "b"),
+    (13, ProbeGateway, "qqq"),
     (33, RestartWanted, "qt"),
     (65, Welcome, "q???"),
     (66, RoundOpened, "qq"),
@@ -357,6 +397,9 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (73, ReadyChecked, "q?r"),
     (74, Warned, "tr"),
     (75, VipClaims, "qc"),
+    (76, GatewayAnswered, "q"),
+    (77, VipAnswered, "r?"),
+    (78, ContenderSeen, "q"),
     (97, RestartEnded, "q?r"),
     (161, ServerFound, "qq??"),
     (162, ServerWanted, "qtt"),

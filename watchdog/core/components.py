@@ -34,6 +34,7 @@ from watchdog.timing.lag import LagAccumulator
 
 OFF_FAILED = "OFF_FAILED"
 PROMISE_REFUSED = "PROMISE_REFUSED"
+SPLIT_BRAIN = "SPLIT_BRAIN"
 
 
 class NodeComponents:
@@ -220,6 +221,12 @@ class NodeComponents:
         """Take the deciding vote from a silent peer, and probe the VIPs before adding them."""
         self.deciding_vote.take_over(source, now)
         self.probe.holder_fell_silent(now)
+
+    def yield_to_peer(self, peer: str, term: int, now: Instant) -> None:
+        """Resolve a split brain between two nodes that have both taken the deciding vote."""
+        self.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {term}: this node resigns")
+        self.deciding_vote.give_up(f"{peer} leads too")
+        self.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     def exit(self, code: int, why: str) -> None:
         if not self.has_exited:

@@ -12,6 +12,7 @@ from watchdog.child.packets import (
     Escalate,
     Extend,
     OpenRound,
+    ProbeGateway,
     ProbeVip,
     Reannounce,
 )
@@ -43,6 +44,7 @@ GROUP: Final[dict[type, int]] = {
     UseMembers: 3,
     SealExitRelease: 3,
     ProbeVip: 3,
+    ProbeGateway: 3,
     CheckReady: 3,
     Reannounce: 3,
     StateChanged: 4,

@@ -136,6 +136,21 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
         "another machine answers for a VIP of {node}",
         "remove the address from that machine",
     ),
+    FailoverCode.GATEWAY_SILENT: (
+        Impact.LEAD,
+        "{node} gets no answer from a gateway",
+        "check cluster.gateway and the network of the VIP on {node}",
+    ),
+    FailoverCode.TAKEOVER_BLOCKED: (
+        Impact.FAILOVER,
+        "no other node would take the VIPs from {node}",
+        'remove that answer, or add a witness instead of two_node = "gateway"',
+    ),
+    FailoverCode.VIP_UNSEEN: (
+        Impact.NONE,
+        "{node} could not tell a firewall from a dead coordinator",
+        'connect the nodes at layer 2, or add a witness instead of two_node = "gateway"',
+    ),
     FailoverCode.STARTING: (
         Impact.LEAD,
         "{node} has not checked its services yet",

@@ -34,6 +34,7 @@ from watchdog.guardian.network import tcp_reset
 from watchdog.guardian.network.arp import VipClaim
 from watchdog.guardian.network.changes import AddressMonitor
 from watchdog.guardian.network.gate import Gate, clear
+from watchdog.guardian.network.gateway_prober import GatewayProber
 from watchdog.guardian.network.prober import VipProber
 from watchdog.guardian.network.vip import VipSet
 from watchdog.guardian.programs.children import InheritedDescriptors, NodeProcess, keeper_account
@@ -119,6 +120,9 @@ class Machine:
         self.reloads = ReloadCoordinator(plan, loop, self._reaper, log, self._feeds, self)
         self._tickles = tcp_reset.TickleSender(self._settled_vips, loop.call_in)
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
+        self._gateways = GatewayProber(
+            plan, loop, log, feed, lambda: bool(self._deadline and self._deadline.has_vips)
+        )
         self._hardware = hardware_watchdog.HardwareWatchdog(
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
         )
@@ -287,6 +291,8 @@ class Machine:
             case act.ProbeVips(rid, duration_ms):
                 assert self._deadline, "Machine.begin was not called"
                 self._prober.start(rid, duration_ms, holds_vips=self._deadline.is_on)
+            case act.SendProbe(probe, has_vips):
+                self._gateways.send(probe, has_vips=has_vips)
             case act.SendExitRelease(exit_release):
                 self._exit_releases.send(exit_release)
             case act.StartNode():
@@ -377,6 +383,7 @@ class Machine:
         self._repeater.follow(plan.hooks.escalation)
         self._protected.follow(plan)
         self._services.follow(plan)
+        self._gateways.follow(plan)
         if self.needs_subreaper:
             libc.become_subreaper()
         self._warn_if("vip_interface", self._vips.open_links())
@@ -500,6 +507,7 @@ class Machine:
 
     def _on_claim(self, detail: str, claim: VipClaim) -> None:
         self._prober.on_claim(detail, claim)
+        self._gateways.on_claim(claim)
         self._feed(act.VipClaimed(detail))
 
     def _warn_if(self, event: str, why: str) -> None:

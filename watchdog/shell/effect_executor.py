@@ -57,6 +57,7 @@ class EffectExecutor:
                 | packets.Extend()
                 | packets.Escalate()
                 | packets.ProbeVip()
+                | packets.ProbeGateway()
                 | packets.CheckReady()
                 | packets.Reannounce()
             ):

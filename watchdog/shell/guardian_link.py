@@ -18,7 +18,7 @@ from watchdog.shell.inbox import Inbox
 
 QUEUE_MAX: Final = 64
 RECEIVE_BURST: Final = 64
-_RENEWALS: Final = (packets.Extend, packets.OpenRound)
+_RENEWALS: Final = (packets.Extend, packets.OpenRound, packets.ProbeGateway)
 
 
 class GuardianLink:

@@ -45,6 +45,9 @@ class FailoverCode(StrEnum):
     STARTING = "starting"
     ARP_CACHE = "arp_cache"
     VIP_CONFLICT = "vip_conflict"
+    GATEWAY_SILENT = "gateway_silent"
+    TAKEOVER_BLOCKED = "takeover_blocked"
+    VIP_UNSEEN = "vip_unseen"
 
     # Derived from the state of the cluster.
     UNREACHABLE = "unreachable"
@@ -76,6 +79,9 @@ ALARM_CODES: Final = {
     "SERVICE_FAILED": FailoverCode.SERVICE_FAILED,
     "HOOK_FAILED": FailoverCode.HOOK_FAILED,
     "VIP_CONFLICT": FailoverCode.VIP_CONFLICT,
+    "GATEWAY_SILENT": FailoverCode.GATEWAY_SILENT,
+    "TAKEOVER_BLOCKED": FailoverCode.TAKEOVER_BLOCKED,
+    "VIP_UNSEEN": FailoverCode.VIP_UNSEEN,
     "CONFIG_FILE_INVALID": FailoverCode.CONFIG_FILE_INVALID,
     "KEY_FILE_OUTDATED": FailoverCode.KEY_FILE_OUTDATED,
 }

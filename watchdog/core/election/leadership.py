@@ -98,7 +98,8 @@ class Leadership:
     def _round_due_ns(self) -> int:
         """Return the BOOTTIME of the next heartbeat; sooner if no quorum answered the last one."""
         timing = self._ctx.timing
-        gap_ns = timing.beacon_ns if self.lease.is_granted else timing.repeat_ns
+        is_repeated = not self.lease.is_granted and self.lease.expects_grant
+        gap_ns = timing.repeat_ns if is_repeated else timing.beacon_ns
         return self._beacon_ns + gap_ns
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> None:

@@ -29,7 +29,9 @@ class Lease:
         self._last_round = 0
         self._opening: int | None = None
         self._sent: OrderedDict[int, Instant] = OrderedDict()
-        self._newest: LeaseRound | None = None
+        self.newest: LeaseRound | None = None
+        self._confirmed: LeaseRound | None = None
+        """The newest heartbeat after which a probe was sent that a gateway has answered."""
         self._grants: dict[str, LeaseRound] = {}
         self._stored: dict[str, bytes | None] = {}
         """The digest of the member list on each voter's disk, from its latest acknowledgement."""
@@ -51,7 +53,7 @@ class Lease:
         self._sent[round_no] = now
         if len(self._sent) > ROUNDS_MAX:
             self._sent.popitem(last=False)
-        self._newest = LeaseRound(round_no, now)
+        self.newest = LeaseRound(round_no, now)
         self._ctx.voter.give(self.tenure, round_no, now)
         return True
 
@@ -72,6 +74,11 @@ class Lease:
             self._stored[voter] = grant.stored
             self.refusals.pop(voter, None)
         return True
+
+    def confirm(self, lease_round: LeaseRound) -> None:
+        """Record that a gateway has answered a probe that was sent after `lease_round`."""
+        if self._sent.get(lease_round.round) == lease_round.s:
+            self._confirmed = lease_round
 
     def granted_within(self, voter: str, ns: int, now: Instant) -> bool:
         """Return True if `voter` acknowledged a lease renewal that was sent less than `ns` ago."""
@@ -107,8 +114,8 @@ class Lease:
         Return True if this extends the lease.
         """
         rounds = list(self._grants.items())
-        if self._newest is not None:
-            rounds += [(me, self._newest) for me in self.with_own(())]
+        if (own := self._own_round()) is not None:
+            rounds += [(me, own) for me in self.with_own(())]
         rounds.sort(key=lambda entry: entry[1].round, reverse=True)
         voters = []
         for voter, lease_round in rounds:
@@ -116,6 +123,13 @@ class Lease:
             if self._ctx.roster.weights.has_quorum(voters):
                 return self._move_to(lease_round)
         return False
+
+    def _own_round(self) -> LeaseRound | None:
+        roster = self._ctx.roster
+        if not roster.needs_gateway:
+            return self.newest
+        answered = filter(None, [self._confirmed, self._grants.get(roster.pair_peer or "")])
+        return max(answered, key=lambda one: one.round, default=None)
 
     def _move_to(self, lease_round: LeaseRound) -> bool:
         if self.start is not None and lease_round.round <= self.start.round:
@@ -131,9 +145,17 @@ class Lease:
 
     @property
     def is_granted(self) -> bool:
-        if self._newest is None or self.start is None:
+        if self.newest is None or self.start is None:
             return False
-        return self.start.round >= self._newest.round
+        return self.start.round >= self.newest.round
+
+    @property
+    def expects_grant(self) -> bool:
+        """False if the lease rests on a gateway, so that repeating a heartbeat would be useless."""
+        roster = self._ctx.roster
+        if not roster.needs_gateway or self.newest is None:
+            return True
+        return self.granted_within(roster.pair_peer or "", self._ctx.timing.soft_ns, self.newest.s)
 
     @property
     def is_opening(self) -> bool:
@@ -149,21 +171,27 @@ class Lease:
         """
         voters = [f"{name}: {self._grants_of(name, now)}" for name in self._ctx.roster.peers]
         more = [f"{len(voters) - VOTERS_NAMED_MAX} more"] if len(voters) > VOTERS_NAMED_MAX else []
+        if self._ctx.roster.needs_gateway:
+            more.append(f"gateway: confirmed {_which(self._confirmed, now)}")
         return "; ".join([self._last_sent(now), *voters[:VOTERS_NAMED_MAX], *more])
 
     def _last_sent(self, now: Instant) -> str:
-        sent = "no round sent" if self._newest is None else f"last round {_ago(self._newest, now)}"
+        sent = "no round sent" if self.newest is None else f"last round {_ago(self.newest, now)}"
         waits_ms = self._ctx.guardian.unanswered_ns(now) // MS
         return f"{sent}, the guardian silent for {waits_ms} ms" if waits_ms else sent
 
     def _grants_of(self, voter: str, now: Instant) -> str:
         granted = self._grants.get(voter)
-        text = "granted none" if granted is None else f"granted one of {_ago(granted, now)}"
+        text = f"granted {_which(granted, now)}"
         refusal = self.refusals.get(voter)
         if refusal is not None:
             return f"{text}, refuses ({refusal})"
         lost = self._ctx.roster.lost_reason(voter, now)
         return text if lost is None else f"{text}, {lost.value}"
+
+
+def _which(sent: LeaseRound | None, now: Instant) -> str:
+    return "none" if sent is None else f"one of {_ago(sent, now)}"
 
 
 def _ago(sent: LeaseRound, now: Instant) -> str:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Final, assert_never
 
 from watchdog.child.packets import Reannounce
-from watchdog.core.components import PROMISE_REFUSED, NodeComponents
+from watchdog.core.components import PROMISE_REFUSED, SPLIT_BRAIN, NodeComponents
 from watchdog.core.effects import CloseLink
 from watchdog.core.election.handover import TransferOffer
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
@@ -51,7 +51,6 @@ from watchdog.core.states import State
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import Instant
 
-SPLIT_BRAIN = "SPLIT_BRAIN"
 _WITH_TERM: Final = (Beacon, Vote, Nack, PreVoteReply)
 PLAUSIBLE_MAX: Final = 2**63
 """A higher term or sequence number indicates a faulty peer, and could overflow 64 bits."""
@@ -302,18 +301,12 @@ class PeerHandler:
     def _rival_nacked(self, peer: str, nack: Nack, now: Instant) -> None:
         """Resign because a second leader has rejected a heartbeat, and notify that leader once."""
         if self._parts.deciding_vote.mode:
-            self._yield_to_peer(peer, nack.term, now)
+            self._parts.yield_to_peer(peer, nack.term, now)
             return
         self._ctx.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {nack.term}: both resign")
         if nack.reason != SPLIT_BRAIN:
             answer = Nack(nack.term + 1, leading=True, reason=SPLIT_BRAIN)
             self._ctx.send(peer, answer, now)
-        self._parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
-
-    def _yield_to_peer(self, peer: str, term: int, now: Instant) -> None:
-        """Resolve a split brain between two nodes that have both taken the deciding vote."""
-        self._ctx.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {term}: this node resigns")
-        self._parts.deciding_vote.give_up(f"{peer} leads too")
         self._parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     def _hand_to_covered(self, now: Instant) -> None:
@@ -335,13 +328,15 @@ class PeerHandler:
         """
         parts, leadership, store = self._parts, self._parts.leadership, self._ctx.store
         assert leadership is not None
-        if beacon.digest != self._ctx.roster.digest:
+        # Each leader stamps a stored member list with its own term, so those of a pair differ.
+        is_pair = bool(parts.deciding_vote.mode) and peer == self._ctx.roster.pair_peer
+        if beacon.digest != self._ctx.roster.digest and not is_pair:
             self._ctx.send(peer, Nack(leadership.term, leading=True, reason="members"), now)
         elif beacon.term < leadership.term:
             self._ctx.send(peer, Nack(leadership.term, leading=True, reason="term"), now)
         elif parts.deciding_vote.mode:
             if parts.active and (beacon.term > leadership.term or peer < self._ctx.me):
-                self._yield_to_peer(peer, beacon.term, now)
+                parts.yield_to_peer(peer, beacon.term, now)
         elif leadership.phase is not LeadershipPhase.RESIGNING:
             text = f"{peer} leads term {beacon.term} while this node leads {leadership.term}"
             self._ctx.out.alarm(SPLIT_BRAIN, f"{text}: both resign")
@@ -359,7 +354,8 @@ class PeerHandler:
         parts.resources.release_received(release.tenure)
         parts.deciding_vote.release_received(release, now)
         is_split = release.reason_code == ReasonCode.SPLIT_BRAIN.value and release.was_on
-        if is_split and parts.deciding_vote.mode and parts.guardian.is_on:
+        is_first = not self._ctx.voter.is_released(release.tenure)
+        if is_split and is_first and parts.deciding_vote.mode and parts.guardian.is_on:
             text = f"{release.tenure.node} held the VIPs at the same time, and has released them"
             parts.out.alarm(SPLIT_BRAIN, text)
             parts.out.put(Reannounce())

@@ -51,6 +51,9 @@ class MemberLists:
             if self._was_missed(theirs) and self._vote_removal.allows(theirs, now):
                 self.use(theirs, now)
         elif theirs > ours and self._vote_removal.allows(theirs, now):
+            active, is_rival = parts.active, hello.leader == peer and parts.deciding_vote.is_held
+            if is_rival and active is not None and hello.term > active.term:
+                parts.yield_to_peer(peer, hello.term, now)
             self._follow(theirs, now)
 
     def _was_missed(self, theirs: Membership) -> bool:

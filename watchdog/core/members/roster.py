@@ -102,6 +102,8 @@ class Roster:
         self.me = next(m for m in settings.members if m.name == settings.name)
         self.peers: dict[str, PeerState] = {}
         self._tie_breaker: str | None = None
+        self.needs_gateway = False
+        """This node has the deciding vote, which renews a lease only with a gateway's answer."""
         self.membership, self.digest = settings.first_list()
         self._apply_membership()
 
@@ -139,9 +141,10 @@ class Roster:
         self.is_changing = bool(membership.before) or any(s.joining for s in membership.seats)
         self._weighed_until_ns = 0
 
-    def set_tie_breaker(self, *, is_me: bool) -> None:
+    def set_tie_breaker(self, *, is_me: bool, needs_gateway: bool = False) -> None:
         """Count this node as the tie-breaker while it has the deciding vote of a pair."""
         self._tie_breaker = self.me.name if is_me else None
+        self.needs_gateway = needs_gateway
         self.weights = self.membership.weights(self._tie_breaker)
         self._weighed_until_ns = 0
 

@@ -50,6 +50,7 @@ class DecidingVote:
         """Since that absence, no message of the peer is known to be recent."""
         self._present_at = now
         self._drained_ns = 0
+        self._distrust_until_ns = 0
         self._agreed_inc: bytes | None = None
         """The process of the peer that has reported the same mode as stored."""
         self.update(now)
@@ -118,6 +119,10 @@ class DecidingVote:
         """Return True if a message may have waited in a socket while this node was absent."""
         return self.returned_ns is not None and now.boot_ns < self.returned_ns + ABSENCE_MAX_NS
 
+    def distrust_releases(self, until_ns: int) -> None:
+        """Take no vote from a RELEASE before `until_ns`, as its sender may have taken it back."""
+        self._distrust_until_ns = max(self._distrust_until_ns, until_ns)
+
     def next_ns(self, now: Instant) -> int | None:
         """Return the BOOTTIME of the next step, so that a slow timing is not taken for a freeze."""
         return now.boot_ns + ABSENCE_MAX_NS // 2 if self.mode else None
@@ -136,7 +141,10 @@ class DecidingVote:
             return
         if self.is_held or self.has_just_returned(now) or ctx.voter.is_released(tenure):
             return
-        if tenure.inc != ctx.roster.current_inc(tenure.node):
+        if (
+            tenure.inc != ctx.roster.current_inc(tenure.node)
+            or now.boot_ns < self._distrust_until_ns
+        ):
             return
         if tenure.no == GONE_NO:
             self.take_over(VoteSource.PEER_EXIT, now)
@@ -154,5 +162,8 @@ class DecidingVote:
     def _take(self, source: VoteSource) -> None:
         if self.source is None:
             self.source = source
-            self._ctx.roster.set_tie_breaker(is_me=True)
+            # Without this exception, a node whose file has no gateway any more could never lead.
+            is_exempt = source is VoteSource.OPERATOR and not self.is_mode("gateway")
+            needs_gateway = self.mode == "gateway" and not is_exempt
+            self._ctx.roster.set_tie_breaker(is_me=True, needs_gateway=needs_gateway)
             self._ctx.out.log("deciding_vote", held=True, why=source.value)

@@ -20,6 +20,7 @@ ARP_REQUEST: Final = 1
 ARP_REPLY: Final = 2
 ND_SOLICITATION: Final = 135
 ND_ADVERTISEMENT: Final = 136
+ND_NONCE: Final = 14
 ND_ROUTER: Final = 0x8000_0000
 ND_OVERRIDE: Final = 0x2000_0000
 ALL_NODES: Final = bytes.fromhex("ff020000000000000000000000000001")
@@ -65,10 +66,21 @@ def announcements(mac: bytes, packed: bytes, *, is_router: bool = False) -> list
 
 def probe(mac: bytes, packed: bytes) -> bytes:
     """Build a frame that asks which host has address `packed`, without claiming it."""
+    return request(mac, bytes(len(packed)), packed)
+
+
+def request(mac: bytes, sender: bytes, packed: bytes, mark: bytes = NOBODY) -> bytes:
+    """Build a request for address `packed` from the IP address `sender`, which may be all zeros.
+
+    Receivers ignore the six bytes of `mark`: the target hardware address, or a nonce (RFC 7527).
+    """
     if len(packed) == 4:
-        return _arp(ARP_REQUEST, mac, b"\0" * 4, NOBODY, packed)
+        return _arp(ARP_REQUEST, mac, sender, mark, packed)
+    body = struct.pack(">I16s", 0, packed)
+    body += struct.pack(">BB6s", ND_NONCE, 1, mark) if any(mark) else b""
+    body += struct.pack(">BB6s", 1, 1, mac) if any(sender) else b""
     group = bytes.fromhex("ff0200000000000000000001ff") + packed[-3:]
-    return _neighbour(mac, b"\0" * 16, group, ND_SOLICITATION, struct.pack(">I16s", 0, packed))
+    return _neighbour(mac, sender, group, ND_SOLICITATION, body)
 
 
 def parse_claim(frame: bytes) -> VipClaim | None:

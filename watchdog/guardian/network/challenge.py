@@ -103,14 +103,18 @@ def neighbour_request(source: ChallengeSource, mac: bytes, packed: bytes) -> byt
 
 def ip_requests(source: ChallengeSource, claim: VipClaim, number: int, port: int) -> list[bytes]:
     """Build two pings with sequence `number`, one with a hop limit of 1, and a SYN to `port`."""
-    family = _V4 if len(claim.packed) == 4 else _V6
-    ping = struct.pack(">B3xHH", family.echo_request, source.port, number)
     syn = struct.pack(">HH8xHH4x", source.port, port, _SYN, 1024)
     return [
-        _ip_frame(source, claim, family.icmp, ping, hops=_HOPS),
-        _ip_frame(source, claim, family.icmp, ping, hops=1),
+        echo_request(source, claim, number),
+        echo_request(source, claim, number, hops=1),
         _ip_frame(source, claim, _TCP, syn, hops=_HOPS),
     ]
+
+
+def echo_request(source: ChallengeSource, to: VipClaim, number: int, hops: int = _HOPS) -> bytes:
+    family = _V4 if len(to.packed) == 4 else _V6
+    ping = struct.pack(">B3xHH", family.echo_request, source.port, number)
+    return _ip_frame(source, to, family.icmp, ping, hops=hops)
 
 
 def _ip_frame(

@@ -51,6 +51,21 @@ def find_holders(suspects: Sequence[Suspect], port: int | None) -> list[Suspect]
     return [suspect for suspect, found in zip(suspects, evidence, strict=True) if found.is_holder]
 
 
+def source_for(interface: str, packed: bytes, port: int, *, is_routed: bool) -> ChallengeSource:
+    """Return the source addresses that the kernel would use to reach `packed`. Raises OSError.
+
+    Unless `is_routed`, or without a route, the IP address is 0.0.0.0 or the link-local one.
+    """
+    family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
+    with socket.socket(family, socket.SOCK_DGRAM) as udp:
+        udp.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, interface.encode())
+        is_routed = is_routed and not udp.connect_ex((socket.inet_ntop(family, packed), 9))
+        if not is_routed and family == socket.AF_INET6:
+            udp.connect(("ff02::1", 9))  # selects the link-local address
+        address = socket.inet_pton(family, udp.getsockname()[0].partition("%")[0])
+        return ChallengeSource(hardware_address(udp, interface), address, port)
+
+
 class _Examination:
     def __init__(
         self, packet: socket.socket, suspects: Sequence[Suspect], port: int | None
@@ -76,7 +91,10 @@ class _Examination:
 
     def run(self) -> list[HolderEvidence]:
         """Query an unused MAC address, then the tested ones; only timing tells replies apart."""
-        sources = [self._source(suspect) for suspect in self._suspects]
+        sources = [
+            source_for(interface, claim.packed, self._own_port, is_routed=bool(self._port))
+            for interface, claim in self._suspects
+        ]
         decoy = b"\x02" + os.urandom(5)
         self._socket.setblocking(False)
         enlarge_buffers(self._socket)
@@ -97,21 +115,6 @@ class _Examination:
                 self._receive(0)  # the replies for many VIPs would overflow the socket
             self._receive(end_s)
         return self._evidence
-
-    def _source(self, suspect: Suspect) -> ChallengeSource:
-        """Return the source addresses that the kernel would use to reach the VIP under test."""
-        packed = suspect.claim.packed
-        family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
-        with socket.socket(family, socket.SOCK_DGRAM) as udp:
-            udp.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, suspect.interface.encode())
-            is_routed = bool(self._port) and not udp.connect_ex(
-                (socket.inet_ntop(family, packed), 9)
-            )
-            if not is_routed and family == socket.AF_INET6:
-                udp.connect(("ff02::1", 9))  # selects the link-local address
-            address = socket.inet_pton(family, udp.getsockname()[0].partition("%")[0])
-            mac = hardware_address(udp, suspect.interface)
-        return ChallengeSource(mac, address, self._own_port)
 
     def _receive(self, end_s: float) -> None:
         while self._poll.poll(max(0.0, end_s - clock.boot_s()) * 1000):

@@ -10,7 +10,14 @@ An input is a fact, named in the past tense. An action is a command, named in th
 from enum import Enum
 from typing import NamedTuple
 
-from watchdog.child.packets import ArmExitRelease, Notify, ToGuardian, ToNode
+from watchdog.child.packets import (
+    ArmExitRelease,
+    Notify,
+    ProbeAnswer,
+    ProbeGateway,
+    ToGuardian,
+    ToNode,
+)
 from watchdog.guardian.rules.policy import Policy
 from watchdog.timing.instant import Instant
 
@@ -172,6 +179,12 @@ class VipsProbed(NamedTuple):
     claims: tuple[bytes, ...] = ()
 
 
+class ProbeAnswered(NamedTuple):
+    """A result of SendProbe, for the node process."""
+
+    answer: ProbeAnswer
+
+
 class TicketOpened(NamedTuple):
     """The result of adding the nftables entry that permits a lease renewal, in request order."""
 
@@ -302,6 +315,7 @@ Input = (
     | ServicesKilled
     | HooksChecked
     | VipsProbed
+    | ProbeAnswered
     | TicketOpened
     | GateArmed
     | GateChecked
@@ -461,6 +475,13 @@ class ProbeVips(NamedTuple):
     duration_ms: int
 
 
+class SendProbe(NamedTuple):
+    """Send the requests of `gateway` mode. `has_vips` is True if the VIPs are up on this node."""
+
+    probe: ProbeGateway
+    has_vips: bool
+
+
 class RunNotify(NamedTuple):
     """Run the state_change hook in the background, if one is configured."""
 
@@ -564,6 +585,7 @@ Action = (
     | KillServices
     | CheckHooks
     | ProbeVips
+    | SendProbe
     | RunNotify
     | SendExitRelease
     | StartNode

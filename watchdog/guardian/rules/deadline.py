@@ -25,6 +25,7 @@ from watchdog.child.packets import (
     Notify,
     OpenRound,
     ProbeFinished,
+    ProbeGateway,
     ProbeVip,
     ReadyChecked,
     Reannounce,
@@ -92,6 +93,10 @@ class Deadline:
     def is_on(self) -> bool:
         """True if a VIP, a hook or a service may be active on this node."""
         return self.phase not in (ClaimPhase.OFF, *WAITING)
+
+    @property
+    def has_vips(self) -> bool:
+        return self.phase is ClaimPhase.ON
 
     @property
     def is_settled(self) -> bool:
@@ -180,6 +185,8 @@ class Deadline:
                 if claims and ("probe", rid) in self._asked and len(claims) <= CLAIMS_MAX:
                     self._send(VipClaims(rid, claims))
                 self._answer("probe", rid, ProbeFinished(rid, answered, detail))
+            case act.ProbeAnswered(answer):
+                self._send(answer)
             case act.VipClaimed(detail):
                 self._claims.on_vip_claimed(detail)
             case act.CacheTested(vip):
@@ -320,6 +327,8 @@ class Deadline:
                 self._claims.reannounce()
             case ProbeVip(rid, duration_ms):
                 self._on_probe(rid, duration_ms)
+            case ProbeGateway():
+                self._out.append(act.SendProbe(packet, self.has_vips))
             case CheckReady(rid) if rid == STILL_VOTING:
                 self._supervisor.on_still_voting(self._now)
                 if self._supervisor.is_restart:

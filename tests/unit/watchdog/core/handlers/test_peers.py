@@ -26,7 +26,8 @@ from tests.unit.watchdog.core.support import (
 from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
-from watchdog.core.handlers.peers import PLAUSIBLE_MAX, SPLIT_BRAIN
+from watchdog.core.components import SPLIT_BRAIN
+from watchdog.core.handlers.peers import PLAUSIBLE_MAX
 from watchdog.core.messages import (
     GONE_NO,
     Grant,
