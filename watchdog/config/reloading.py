@@ -147,7 +147,8 @@ def _reload_plain_options(result: ReloadResult, wanted: Options) -> None:
         if digest_of(old) == digest_of(value):
             continue
         is_service = name.startswith("service.") and services.is_supported(result.plan)
-        is_applied = name in options and (is_service or _is_live(name))
+        lacks_agent = (name, value) == ("cluster.two_node", "fence") and not result.plan["fence"]
+        is_applied = name in options and (is_service or _is_live(name)) and not lacks_agent
         (result.changes if is_applied else result.restart).append(_line(name, old, value))
         if is_applied:
             options[name] = value

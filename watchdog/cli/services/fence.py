@@ -24,7 +24,7 @@ from watchdog.cli.common.local import (
 )
 from watchdog.config.errors import ConfigError
 from watchdog.config.local.addresses import find_node, machine_addresses
-from watchdog.config.services.fence import fence_agent
+from watchdog.config.services.fence import fence_agent, omits_own_device
 from watchdog.config.services.local import fence_problems
 from watchdog.resources.agents.fencing import FenceAgent
 from watchdog.status.parse import normalize
@@ -72,6 +72,8 @@ def test(name: str | None, *, as_json: bool, **where: Unpack[DaemonOptions]) -> 
         fail(REFUSED_CODE, printable(f"{name} {what}"), f"name one of: {', '.join(servers)}")
     if problems := list(fence_problems(config)):
         refuse(ConfigError(map(loaded.locate, problems)))
+    if here is not None and omits_own_device(config, here):
+        servers.remove(here)
     alive = _reachable(find(**where))
     agent = fence_agent(config, here or "")
     results = asyncio.run(_test_all(agent, [name] if name else servers, here, alive))

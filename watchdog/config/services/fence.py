@@ -32,6 +32,12 @@ def fence_agent(config: Config, node: str) -> FenceAgent:
     return FenceAgent(decode(FencePlan, part, {}), AgentContext(node, addresses, ""))
 
 
+def omits_own_device(config: Config, node: str | None) -> bool:
+    """Return True if this is the file of one node of a pair, with only its peer's parameters."""
+    tables = (config.cluster.fence_params or {}).keys() - {""}
+    return len(config.nodes) == 2 and len(tables) == 1 and tables == config.nodes.keys() - {node}
+
+
 def fence_warnings(config: Config, node: str | None, *, is_quick: bool) -> Iterator[OptionProblem]:
     """Validate the parameters for each node. `is_quick` skips the agent's `validate-all`."""
     is_witness = node is not None and config.nodes[node].role == "witness"
@@ -41,6 +47,8 @@ def fence_warnings(config: Config, node: str | None, *, is_quick: bool) -> Itera
     path = ("cluster", "fence_params" if config.cluster.fence_params else "fence")
     if error := asyncio.run(agent.describe()):
         yield OptionProblem(path, error, "", f"see what `{agent.plan.argv[0]} -o metadata` prints")
+    if omits_own_device(config, node) and not agent.needs_unfencing:
+        agent.targets.pop(node or "", None)
     errors = {
         agent.error_of(name) if is_quick else asyncio.run(agent.validate(name)): name
         for name in agent.targets

@@ -23,10 +23,11 @@ from watchdog.guardian.hooks import hook_files
 from watchdog.guardian.resources import service_groups
 from watchdog.masking import is_secret
 from watchdog.plan.codec import encode
+from watchdog.plan.model import NodePlan
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import calls, metadata, pid_files, results, running, unit_timeouts
 from watchdog.resources.agents.agent import SYSTEMD, unit_of
-from watchdog.resources.agents.fencing import FENCE_AGENTS
+from watchdog.resources.agents.fencing import FENCE_AGENTS, STORAGE_AGENTS
 from watchdog.resources.agents.metadata import AgentMetadata
 from watchdog.system import executables
 
@@ -308,6 +309,10 @@ def _unit_problems(name: str, unit: str) -> Iterator[OptionProblem]:
         yield OptionProblem(path, what, "", f"correct the name, or see `systemctl status {unit}`")
 
 
+def _two_node_mode(config: Config) -> object:
+    return plain_values(NodePlan, config.cluster)["two_node"]
+
+
 def fence_problems(config: Config) -> Iterator[OptionProblem]:
     path, tables = ("cluster", "fence"), config.cluster.fence_params or {}
     if config.cluster.fence is None:
@@ -315,6 +320,13 @@ def fence_problems(config: Config) -> Iterator[OptionProblem]:
     file, *arguments = config.cluster.fence
     if problem := _file_problem(path, "the fence agent", file):
         yield problem
+    elif FilePath(file).name in STORAGE_AGENTS and _two_node_mode(config) == "fence":
+        yield OptionProblem(
+            path,
+            f'two_node = "fence" needs an agent that cuts the power, but {file} only blocks disks',
+            "a fenced node would keep running, and hold the VIPs",
+            'use an agent such as fence_ipmilan, or write two_node = "manual", or add a witness',
+        )
     elif file.startswith(FENCE_AGENTS) and arguments and tables:
         what = f"{file} has arguments, so it would ignore `fence_params`"
         yield OptionProblem(path, what, "", "move the arguments into `fence_params`")

@@ -3,7 +3,8 @@
 Only a node whose latest promise was to its peer may power it off. A node that campaigns or leads
 has promised itself, and a new process has promised nothing. So at most one node may fence, and a
 fenced node does not retaliate when it boots. Any other node can only ask the device whether its
-peer is already off (docs/election.md, "Takeover tests").
+peer is already off (docs/election.md, "Takeover tests"). A peer that reports that it cannot
+stop its workloads counts as silent, because it can neither vote nor give up the deciding vote.
 
 The service runner calls the agent. It finds the request in its cluster view, and answers it with a
 `PeerFenceReported`. A power-off cannot be recalled, so this node is ineligible while one may act.
@@ -11,7 +12,7 @@ The service runner calls the agent. It finds the request in its cluster view, an
 
 from typing import Final
 
-from watchdog.core.components import NodeComponents
+from watchdog.core.components import OFF_FAILED, NodeComponents
 from watchdog.core.events import PeerFenceReported
 from watchdog.core.health.vip_probe import LONG_PROBE_NS
 from watchdog.core.two_node.deciding_vote import VoteSource
@@ -24,6 +25,8 @@ GAP_NS: Final = 1 * SECOND
 POLL_NS: Final = GAP_NS // 4
 PROBE_AGE_MAX_NS: Final = 3 * LONG_PROBE_NS
 """The VIP probe on which a request relies began at most this long before it."""
+STUCK_NS: Final = 10 * SECOND
+"""The shortest delay for a reachable peer, whose stop may only be slow."""
 PAUSE_MIN_NS: Final = 1 * SECOND
 PAUSE_MAX_NS: Final = 30 * SECOND
 CONFIRMED_OFF: Final = (VoteSource.FENCE, VoteSource.OPERATOR)
@@ -40,6 +43,7 @@ class FenceTakeover:
         """The latest promise was to the peer, and this node has not been absent since."""
         self._silent_ns: int | None = None
         """BOOTTIME since which this node has been listening, without a sign of its peer."""
+        self._is_peer_stuck = False
         self._vip_holder = ""
         self._failure = ""
         self._retry_ns = 0
@@ -54,7 +58,8 @@ class FenceTakeover:
 
     def peer_heard(self, peer: str) -> None:
         """Cancel the takeover. Call this for every message, before it is handled."""
-        if self._silent_ns is not None and peer == self._parts.roster.pair_peer:
+        is_counting = self._silent_ns is not None and not self._is_peer_stuck
+        if is_counting and peer == self._parts.roster.pair_peer:
             self._reset()
 
     def uplink_changed(self) -> None:
@@ -101,6 +106,7 @@ class FenceTakeover:
             self._may_fence = False
         elif promise is not None:
             self._may_fence = not vote.has_just_returned(promise.since)
+        self._is_peer_stuck = peer is not None and self._may_fence and self._is_stuck(peer, now)
         if peer is not None and vote.is_mode("fence") and self._is_silent(peer, now):
             self.waiting = self._advance(peer, now)
         elif self.waiting:
@@ -123,7 +129,13 @@ class FenceTakeover:
         parts, state = self._parts, self._parts.roster.peers[peer]
         if parts.deciding_vote.is_held or parts.voter.promise or parts.leadership:
             return False
-        return not (parts.roster.is_reachable(peer, now) or (state.is_linked and state.refused))
+        is_heard = parts.roster.is_reachable(peer, now) or (state.is_linked and state.refused)
+        return self._is_peer_stuck or not is_heard
+
+    def _is_stuck(self, peer: str, now: Instant) -> bool:
+        roster = self._parts.roster
+        hello = roster.peers[peer].hello
+        return hello is not None and OFF_FAILED in hello.alarms and roster.is_reachable(peer, now)
 
     def _advance(self, peer: str, now: Instant) -> str:
         """Take the next step towards the takeover. Return what it is waiting for."""
@@ -138,13 +150,14 @@ class FenceTakeover:
         if not self.request.action and self._is_due(self._silent_ns, now):
             self._ask(now)
         if self._vip_holder:
-            return f"{peer} is silent, but the VIP still answers ({self._vip_holder})"
+            return f"{peer} is not fenced, because the VIP still answers ({self._vip_holder})"
         if self.request.action == "off":
             return f"powering {peer} off" + (self._failure and f" again ({self._failure})")
         if not self._may_fence:
             why = self._failure or "waiting until the fence device reports it as off"
             return f"this node may not fence {peer}, which it has not been following: {why}"
-        return self._failure or f"{peer} will be powered off unless it returns within `fence_delay`"
+        how = "stops its workloads" if self._is_peer_stuck else "returns within `fence_delay`"
+        return self._failure or f"{peer} will be powered off unless it {how}"
 
     def _network_fault(self) -> str:
         """Return why the silence of the peer and of the VIPs may be due to this node; or ""."""
@@ -167,7 +180,8 @@ class FenceTakeover:
         return ""
 
     def _due_ns(self, silent_ns: int) -> int:
-        return max(silent_ns + self._parts.ctx.settings.fence_delay_ns, self._retry_ns)
+        delay_ns = max(self._parts.ctx.settings.fence_delay_ns, STUCK_NS * self._is_peer_stuck)
+        return max(silent_ns + delay_ns, self._retry_ns)
 
     def _is_due(self, silent_ns: int, now: Instant) -> bool:
         """Return True if the delay has passed, and a probe at its end has found no VIP."""

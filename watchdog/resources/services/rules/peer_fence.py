@@ -14,7 +14,7 @@ class PeerFencing:
         self.pending: PeerFence | None = None
         """The request for which the agent must run."""
         self.failure = ""
-        """Why the latest power-off has failed, for as long as the peer is still missing."""
+        """Why the latest power-off has failed, until there is a coordinator."""
         self._no = 0
         self._outcome: PeerFenceOutcome = ""
         self._why = ""
@@ -29,7 +29,7 @@ class PeerFencing:
     def observe(self, election: ElectionState, objection: str) -> None:
         """Accept or cancel a request. `objection` is why this node's data forbids a takeover."""
         request = election.peer_fence
-        if election.peers or election.vote_source:
+        if election.coordinator or election.vote_source or not election.pair_peer:
             self.failure = ""
         if self.pending not in (None, request):
             self._killed_until_ms = max(self._killed_until_ms, self._running_until_ms)
