@@ -112,12 +112,15 @@ class DecidingVote:
             cause = "did not run" if has_uplink else "had no network"
             self.give_up(f"this node {cause} for {ABSENCE_MAX_NS // SECOND} s or longer")
             self.returned_ns, self.was_away = now.boot_ns, True
+        is_stalled_again = self.has_just_returned(self._present_at) and absent_ns >= DRAIN_NS // 2
+        if absent_ns >= ABSENCE_MAX_NS or is_stalled_again:
+            self._drained_ns = now.boot_ns + DRAIN_NS
         if has_uplink:
             self._present_at = now
 
     def has_just_returned(self, now: Instant) -> bool:
         """Return True if a message may have waited in a socket while this node was absent."""
-        return self.returned_ns is not None and now.boot_ns < self.returned_ns + ABSENCE_MAX_NS
+        return now.boot_ns < self._drained_ns
 
     def distrust_releases(self, until_ns: int) -> None:
         """Take no vote from a RELEASE before `until_ns`, as its sender may have taken it back."""
@@ -125,7 +128,9 @@ class DecidingVote:
 
     def next_ns(self, now: Instant) -> int | None:
         """Return the BOOTTIME of the next step, so that a slow timing is not taken for a freeze."""
-        return now.boot_ns + ABSENCE_MAX_NS // 2 if self.mode else None
+        if not self.mode:
+            return None
+        return now.boot_ns + (DRAIN_NS // 5 if self.has_just_returned(now) else ABSENCE_MAX_NS // 2)
 
     # --- getting the vote (T3 to T5, T7)
 
