@@ -69,7 +69,7 @@ class FenceDevice:
             x for name, x in self._errors.items() if name != me or self._agent.needs_unfencing
         ]
         errors += [failures.pop(self._election.coordinator or "", ""), self._unfence_failure]
-        if self._node.two_node == "fence":
+        if self._election.two_node == "fence":
             errors.insert(0, self._agent.power_error)
         found = {
             FAILED: self.peer.failure,

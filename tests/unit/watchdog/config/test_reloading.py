@@ -104,3 +104,10 @@ def test_a_fence_changes_by_a_reload_but_is_added_by_a_restart(tmp_path: Path) -
     assert found.plan["fence"]["params"]["beta"] == {"password": "new"}
     assert (found.changes, found.restart) == (["cluster.fence_params: added"], [])
     assert "cluster.fence: added" in after(tmp_path, text).restart
+
+
+def test_the_fence_mode_of_a_pair_waits_for_the_restart_that_adds_its_agent(tmp_path: Path) -> None:
+    text = cluster('fence = "/f"\ntwo_node = "fence"')
+    assert after(tmp_path, text).plan["options"]["cluster.two_node"] == "off"
+    found = after(tmp_path, text, started(tmp_path, cluster('fence = "/f"')))
+    assert (found.plan["options"]["cluster.two_node"], found.restart) == ("fence", [])

@@ -107,3 +107,22 @@ def test_a_password_that_every_user_can_read_is_a_warning(
     file = with_fence(tmp_path, command, params)
     Path(file.file).chmod(mode)
     assert (password_warning(file.config, file.file) is not None) == is_warned
+
+
+def pair(folder, agent, params):
+    lines = f'two_node = "fence"\nfence = "/usr/sbin/{agent}"\nfence_params = {{ {params} }}\n'
+    text = "".join(line for line in GOOD.splitlines(keepends=True) if "gamma" not in line)
+    return loaded(folder, text.replace("[nodes]", f"{lines}[nodes]")).config
+
+
+def test_the_fence_mode_of_a_pair_refuses_an_agent_that_only_blocks_disks(tmp_path):
+    config = pair(tmp_path, "fence_scsi", tables("key = 1", "key = 2"))
+    (problem,) = service_problems(config, "alpha")
+    assert "needs an agent that cuts the power" in problem.what
+
+
+def test_the_file_of_a_node_in_a_pair_needs_only_the_device_of_its_peer(tmp_path):
+    config = pair(tmp_path, "fence_ipmilan", 'beta = { ip = "127.0.0.2" }')
+    assert not list(fence_warnings(config, "alpha", is_quick=True))
+    found = [one.what for one in fence_warnings(config, "beta", is_quick=True)]
+    assert found == needs("ip", "alpha")

@@ -12,6 +12,7 @@ from watchdog.plan.services import FencePlan
 from watchdog.quorum import Weights
 from watchdog.resources.agents import fencing as agents
 from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.api import PeerFence
 from watchdog.resources.services.fence_device import FenceDevice
 from watchdog.resources.services.rules.fencing import Fencing
 from watchdog.resources.services.rules.payload import ElectionState, RunnerPeer, StorageHolder
@@ -66,6 +67,15 @@ class Standby:
             if job := self.device.next_job(election, self.now):
                 asyncio.run(self.device.run(job))
 
+    def take_over(self, action):
+        """Run a request of the election in a pair. Return its outcome and the reason."""
+        self.now += 1
+        request = PeerFence(self.now, action)
+        election = ElectionState(me="b", two_node="fence", pair_peer="a", peer_fence=request)
+        self.device.peer.observe(election, "")
+        asyncio.run(self.device.run(self.device.next_job(election, self.now)))
+        return self.device.peer.answer[1:3]
+
 
 @pytest.mark.parametrize("target", ["$nodename", "$QUORUMDOG_FENCE_NODE"])
 def test_an_own_agent_need_not_declare_that_it_selects_the_node_by_name(target, tmp_path):
@@ -100,3 +110,24 @@ def test_a_standby_does_not_reserve_an_added_disk_on_which_the_coordinator_has_n
     standby.run_jobs()
     assert (tmp_path / "new.2").exists()
     assert standby.device.alarms == {}
+
+
+def test_a_takeover_is_refused_with_an_agent_that_only_blocks_disks(tmp_path):
+    put_script(tmp_path / "agent", READ_INPUT + RESERVATIONS)
+    standby = Standby(tmp_path / "agent", {"a": {"key": "1"}, "b": {"key": "2"}})
+    for action in ("status", "off"):
+        outcome, why = standby.take_over(action)
+        assert (outcome, "does not power a node off" in why) == ("failed", True)
+    assert standby.device.alarms.keys() == {"FENCE_FAILED", "FENCE_UNUSABLE"}
+
+
+def test_a_program_without_a_status_action_is_not_run_to_ask_whether_the_peer_is_off(tmp_path):
+    put_script(tmp_path / "agent", READ_INPUT + "touch fenced")
+    standby = Standby(tmp_path / "agent", {})
+    assert standby.take_over("status") == (
+        "failed",
+        "the fence agent cannot report whether a is off",
+    )
+    assert not (tmp_path / "fenced").exists()
+    assert standby.take_over("off") == ("off", "")
+    assert (tmp_path / "fenced").exists()

@@ -182,7 +182,11 @@ class Cluster:
             peers=peers, voters=voters, me=name, is_off=name not in self.stuck
         )
         if name != election.coordinator:
-            election = election._replace(epoch=0, has_vips=False, is_leaving=False)
+            election = election._replace(epoch=0, has_vips=False, is_leaving=False, vote_source="")
+        if election.two_node:
+            peer = "b" if name == "a" else "a"
+            needed = [name] if election.vote_source and not peers else [name, peer]
+            election = election._replace(pair_peer=peer, voters=Weights(dict.fromkeys(needed, 1)))
         planner.observe(self._replicate(name, election), self.now)
         for instance in planner.services.values():
             self._run_job(name, instance)

@@ -1,0 +1,138 @@
+"""Holders, data ranks and the peer's fence device in a pair, whose quorums need not intersect."""
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.cluster import ADDRESSES, Cluster, service
+from watchdog.resources.api import PeerFence
+from watchdog.resources.services.rules.payload import ElectionState
+from watchdog.resources.services.rules.peer_contact import UNSEEN_MAX_MS
+from watchdog.resources.services.rules.peer_fence import PeerFencing
+from watchdog.resources.services.rules.promotion import ABSENT_MS
+
+DB = service("db", where="promoted", notify_timeout_ms=90_000, restarts=100)
+
+
+def pair(*services, mode="fence"):
+    """Return a pair in which `a` has started everything."""
+    cluster = Cluster(*services, has_fence=True)
+    servers = {name: ADDRESSES[name] for name in "ab"}
+    cluster.away = {"c"}
+    cluster.election = cluster.election._replace(
+        two_node=mode, vote_source="grant", servers=servers, configured=servers
+    )
+    cluster.settle()
+    assert cluster.nodes["a"].started == 1
+    return cluster
+
+
+def lose_a(cluster):
+    for one in cluster.services:
+        cluster.crash("a", one.name)
+    cluster.away = {"a", "c"}
+    cluster.election = cluster.election._replace(coordinator=None)
+
+
+def take_over(cluster, source):
+    cluster.elect("b")
+    cluster.election = cluster.election._replace(vote_source=source)
+    return cluster.settle()
+
+
+@pytest.mark.parametrize("source", ["grant", "handover", "peer_exit", "operator", "fence"])
+def test_a_coordinator_does_not_fence_the_peer_whose_vote_it_has(source):
+    cluster = pair()
+    lose_a(cluster)
+    assert take_over(cluster, source) == ["b start data", "b start app"]
+
+
+def test_after_a_gateway_takeover_the_peer_is_a_holder_even_if_its_record_is_released():
+    cluster = pair(mode="gateway")
+    cluster.elect("b")
+    cluster.settle()
+    cluster.away = {"b", "c"}
+    cluster.real.clear()
+    cluster.elect("a")
+    cluster.settle()
+    lose_a(cluster)
+    assert "b start data" not in take_over(cluster, "gateway")
+    assert cluster.nodes["b"].fencing.target[0] == "a@::1"
+
+
+def test_a_standby_without_a_runner_delays_the_start_only_for_a_while():
+    cluster = pair()
+    cluster.silent = {"b"}
+    cluster.elect("a")
+    assert "a start data" not in cluster.settle()
+    assert cluster.settle(10_000) == ["a start data", "a start app"]
+
+
+def test_a_complete_replica_is_promoted_after_a_prompt_takeover():
+    cluster = pair(DB)
+    lose_a(cluster)
+    cluster.settle(UNSEEN_MAX_MS // 2)
+    assert not cluster.nodes["b"].promotion.takeover_objection
+    assert take_over(cluster, "fence") == ["b promote db"]
+
+
+def test_a_lone_coordinator_promotes_its_restarted_instance_again():
+    cluster = pair(DB)
+    cluster.away = {"b", "c"}
+    for _ in range(4):
+        cluster.settle(UNSEEN_MAX_MS // 2)
+    cluster.crash("a", "db")
+    assert cluster.settle() == ["a stop db", "a start db", "a promote db"]
+
+
+@pytest.mark.parametrize("fault", ["partition", "freeze", "reboot", "just returned"])
+def test_a_replica_that_may_have_missed_writes_waits_for_the_operator_and_does_not_fence(fault):
+    cluster = pair(DB)
+    if fault == "just returned":
+        cluster.away = {"b", "c"}
+        cluster.settle()
+        cluster.away, cluster.hanging = {"c"}, {"b follow db"}
+        cluster.settle(2000)
+        cluster.hanging = set()
+    lose_a(cluster)
+    if fault == "reboot":
+        cluster.reboot("b")
+    cluster.election = cluster.election._replace(was_away=fault == "freeze")
+    cluster.settle(UNSEEN_MAX_MS + 1 if fault == "partition" else 0)
+    assert cluster.nodes["b"].promotion.takeover_objection == "a may have newer data of db"
+    done = take_over(cluster, "peer_exit") + cluster.settle(2 * ABSENT_MS)
+    assert ("b promote db" in done, cluster.nodes["b"].wants_vips) == (False, False)
+    assert "quorumdog service promote db" in cluster.nodes["b"].waiting
+    assert cluster.order("b", "promote", "db")[0]
+    assert cluster.settle() == ["b promote db"]
+
+
+def test_a_command_that_the_absent_peer_misses_says_so():
+    cluster = pair()
+    assert "unreachable" not in cluster.order("a", "stop", "app")[1]
+    cluster.away = {"b", "c"}
+    cluster.settle()
+    assert "b is unreachable" in cluster.order("a", "start", "app")[1]
+
+
+def asked(no, action=""):
+    return ElectionState(pair_peer="a", peer_fence=PeerFence(no, action))
+
+
+def test_a_killed_agent_stays_busy_even_if_a_later_one_returns():
+    fencing = PeerFencing()
+    fencing.observe(asked(1, "off"), "")
+    fencing.agent_started(500)
+    fencing.observe(asked(1), "")
+    assert fencing.answer == (1, "cancelled", "", 500)
+    fencing.observe(asked(2, "off"), "")
+    fencing.agent_started(900)
+    fencing.ended("no answer", is_off=False)
+    fencing.observe(asked(2, "off"), "")
+    assert (fencing.answer, fencing.pending) == ((2, "failed", "no answer", 500), None)
+
+
+def test_a_request_is_answered_without_the_agent_if_it_is_withdrawn_or_the_data_is_stale():
+    fencing = PeerFencing()
+    fencing.observe(asked(1), "")
+    assert (fencing.answer[:2], fencing.pending) == ((1, "cancelled"), None)
+    fencing.observe(asked(2, "off"), "a may have newer data of db")
+    assert (fencing.answer[:2], fencing.pending) == ((2, "failed"), None)
