@@ -105,6 +105,8 @@ class ChangeMembers:
     """The new tie-breaker node. None keeps the current one while it remains a member."""
     dry_run: bool = False
     by: str = ""
+    no_tie_breaker: bool = False
+    """Remove the tie-breaker, so that all votes have their configured weight."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -72,7 +72,16 @@ FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "key_retire": ("force",),
     "key_saved": ("fingerprint",),
     "reload": ("dry_run", "node", "file"),
-    "change_members": ("add", "remove", "replace", "witness", "tie_breaker", "dry_run", "by"),
+    "change_members": (
+        "add",
+        "remove",
+        "replace",
+        "witness",
+        "tie_breaker",
+        "no_tie_breaker",
+        "dry_run",
+        "by",
+    ),
     "switchover": ("to", "reason", "dry_run"),
     "plan_switchover": ("to", "in_ms", "cancel", "reason", "by"),
     "drain": ("node", "for_ms", "forever", "off", "reason", "by"),
@@ -310,8 +319,12 @@ def _change_members(body: Mapping[str, object]) -> ChangeMembers:
         tie_breaker=_text(body, "tie_breaker"),
         dry_run=_flag(body, "dry_run"),
         by=_text(body, "by") or "",
+        no_tie_breaker=_flag(body, "no_tie_breaker"),
     )
-    if not (change.add or change.remove or change.replace or change.tie_breaker):
+    if change.tie_breaker and change.no_tie_breaker:
+        raise BadRequestError("tie_breaker and no_tie_breaker cannot be combined")
+    changes_votes = change.tie_breaker or change.no_tie_breaker
+    if not (change.add or change.remove or change.replace or changes_votes):
         raise BadRequestError("change_members needs add, remove, replace or tie_breaker")
     return change
 

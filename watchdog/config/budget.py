@@ -9,25 +9,28 @@ from watchdog.config.checks.schema import CheckConfig, LogGrowthOptions, ProbeCo
 from watchdog.config.derived import counts_gate, timing_of
 from watchdog.config.schema import ClusterConfig, Config, plain_values
 from watchdog.config.timing import in_ms, outage_ms
+from watchdog.config.two_node import active_mode
+from watchdog.core.two_node.deciding_vote import ABSENCE_MAX_NS
 from watchdog.plan.model import NodePlan
 from watchdog.timing.duration import format_ms
+from watchdog.timing.instant import MS
 
 
 def budget(config: Config) -> list[str]:
     timing = timing_of(config.cluster, config.hooks, config.timing)
     ms = in_ms(timing)
-    best, median, worst = (f"{(value + 5) // 10 / 100:.2f} s" for value in outage_ms(timing))
     tolerated = (ms["soft"] - ms["beacon"] - ms["rtt_max"]) / 1000
     kind = "own" if config.timing.model_fields_set else config.cluster.timing
-    death = f"the VIP is back after {best} at best, {median} typically, {worst} at worst"
     silence = f"{tolerated:.2f} s without replies from a quorum cause no failover"
     off = f"{ms['hard'] / 1000:.2f} s after the last lease renewal (hard)"
     promise = f"no other node is elected for {ms['promise'] / 1000:.2f} s"
     lines = [
-        f"silent death of the coordinator: {death}",
+        f"silent death of the coordinator: {_silent_death(config, ms['promise'])}",
         f"tolerated silence: {silence} (soft {ms['soft']} ms, beacons every {ms['beacon']} ms)",
         f"VIP release deadline: {off}; {promise}",
     ]
+    if active_mode(config.cluster, config.nodes):
+        lines.insert(1, "loss of the standby: no outage, because the coordinator continues alone")
     if config.hooks.de_escalation is not None:
         share = ms["deesc"] * 100 // outage_ms(timing)[2]
         lines.append(
@@ -41,6 +44,29 @@ def budget(config: Config) -> list[str]:
         lines.append(_fencing(config))
     lines += [_check(name, check) for name, check in config.check.items()]
     return [f"timing {kind}, scheduling {config.cluster.scheduling}", *lines]
+
+
+def failover_ms(config: Config) -> tuple[int, int, int] | None:
+    """Return the best, median and worst outage without fencing; None if it needs an operator."""
+    mode = active_mode(config.cluster, config.nodes)
+    if mode == "manual":
+        return None
+    timing = timing_of(config.cluster, config.hooks, config.timing)
+    ms = in_ms(timing)
+    # The gateway test begins when a beacon is overdue by half an interval, and ends with an answer.
+    test_ms = 3 * ms["beacon"] // 2 + ms["rtt_max"] if mode == "gateway" else 0
+    best, median, worst = (value + test_ms for value in outage_ms(timing))
+    return best, median, worst
+
+
+def _silent_death(config: Config, promise_ms: int) -> str:
+    times = failover_ms(config)
+    if times is None:
+        seconds = (ABSENCE_MAX_NS // MS + promise_ms) / 1000
+        return f"the standby waits for `quorumdog form --without NODE`, which takes {seconds:.0f} s"
+    best, median, worst = (f"{(value + 5) // 10 / 100:.2f} s" for value in times)
+    fencing = ", plus the fencing" if active_mode(config.cluster, config.nodes) == "fence" else ""
+    return f"the VIP is back after {best} at best, {median} typically, {worst} at worst{fencing}"
 
 
 def _fencing(config: Config) -> str:

@@ -122,9 +122,10 @@ KEY_HINTS: Final = {
     "wd_escalation_command": "it is `escalation` in [hooks]",
     "wd_de_escalation_command": "it is `de_escalation` in [hooks]",
     **dict.fromkeys(
-        ("quorum", "expected_votes", "two_node"),
+        ("quorum", "expected_votes"),
         "remove it: more than half of the weight in [nodes] is the quorum, see `tie_breaker`",
     ),
+    "wait_for_all": "remove it: a node that starts always waits for a quorum, see `two_node`",
     **dict.fromkeys(("preempt", "nopreempt"), "it is `failback` in [cluster]"),
     **dict.fromkeys(
         ("log_file", "logfile"), "remove it: the log goes to stderr, so to the journal"

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from watchdog.config import vip_limits
+from watchdog.config import two_node, vip_limits
 from watchdog.config.checks.rules import (
     check_errors,
     check_warnings,
@@ -68,6 +68,7 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
     if partial.cluster is not None:
         yield from _directories(partial.cluster)
         yield from _watchdog(partial.cluster)
+        yield from two_node.errors(partial)
         yield from port_errors(partial.cluster, partial.http)
         if partial.nodes_are_valid:
             yield from _tie_breaker(partial.cluster, partial.nodes)
@@ -83,6 +84,7 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
     assert partial.cluster is not None
     assert partial.hooks is not None
     yield from _quorum(partial.cluster, partial.nodes)
+    yield from two_node.warnings(partial.cluster)
     yield from check_warnings(partial.check, partial.hooks, partial.nodes)
     yield from http_warnings(partial.http)
     if partial.lifecheck is not None:
@@ -145,6 +147,8 @@ def notices(partial: PartialConfig) -> Iterator[OptionProblem]:
             "set `watchdog_device` to use a hardware watchdog",
         )
     yield from _short_timing(partial)
+    if cluster is not None:
+        yield from two_node.notices(cluster, partial.nodes)
 
 
 def _short_timing(partial: PartialConfig) -> Iterator[OptionProblem]:
@@ -418,8 +422,10 @@ def _quorum(cluster: ClusterConfig, nodes: dict[str, NodeConfig]) -> Iterator[Op
     if len(nodes) == 1:
         yield OptionProblem(("nodes",), "there is only one node", "nothing can take over from it")
         return
+    if two_node.active_mode(cluster, nodes):
+        return
     if len(nodes) == 2:
-        yield _two_nodes(cluster, nodes, rule)
+        yield _two_nodes(cluster, rule)
     elif total % 2 == 0:
         yield OptionProblem(
             ("nodes",),
@@ -442,18 +448,18 @@ def _quorum(cluster: ClusterConfig, nodes: dict[str, NodeConfig]) -> Iterator[Op
         )
 
 
-def _two_nodes(cluster: ClusterConfig, nodes: dict[str, NodeConfig], rule: str) -> OptionProblem:
-    hint = 'add a third node; role = "witness" makes one that votes and never holds the VIP'
+def _two_nodes(cluster: ClusterConfig, rule: str) -> OptionProblem:
+    hint = 'add a third node; role = "witness" makes one that votes and never holds the VIP. Or '
     if cluster.tie_breaker is None:
         return OptionProblem(
             ("nodes",),
             "two nodes without a witness: when either one dies, no node holds the VIP",
             rule,
-            hint + f'; tie_breaker = "{next(iter(nodes))}" at least lets that node continue alone',
+            hint + two_node.CHOICE,
         )
     return OptionProblem(
         ("nodes",),
         f"two nodes without a witness: there is no failover from {cluster.tie_breaker}",
         f"{rule}, and {cluster.tie_breaker} alone has it; the other node alone never does",
-        hint,
+        f"{hint}remove tie_breaker and {two_node.CHOICE}",
     )

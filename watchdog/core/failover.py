@@ -4,6 +4,7 @@ A member is a candidate if nothing keeps it from leading, and if it and the vote
 are a quorum without the coordinator. The inputs are what every member sends to all others, so all
 nodes reach the same verdict. A peer older than 0.3.0 sends no findings and is judged by its state,
 its eligibility and the names of its alarms. The verdict is only reported: no election uses it.
+In a two-node mode, the standby counts as having the deciding vote, which a takeover gives it.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -220,9 +221,10 @@ def assess(core: CoreStatus, workloads: Workloads) -> FailoverStatus:
 
     Unless the state is `ready`, the first problem is the main cause.
     """
-    leader, weights = core["coordinator"], _weights(core)
+    leader, mode = core["coordinator"], core["two_node"]["mode"] if core["two_node"] else "off"
     rows = _in_member_order(core)
     survivors = [row for row in rows if row["name"] != leader]
+    weights = _weights(core, None if mode == "off" or not survivors else survivors[0]["name"])
     is_paused = any(entry.kind == PAUSE for entry in core["planned_work"])
     found = [*_obstacles(rows, leader, workloads)]
     drained = [row["name"] for row in survivors if row["drained"]]
@@ -234,7 +236,7 @@ def assess(core: CoreStatus, workloads: Workloads) -> FailoverStatus:
     if leader is None or not has_quorum:
         why = "no node is the coordinator" if has_quorum else "this node has no quorum"
         return _verdict(FailoverState.UNKNOWN, [_general(FailoverCode.NO_COORDINATOR, why), *shown])
-    if limit := _configured_limit(survivors, leader, weights):
+    if limit := _configured_limit(core, survivors, leader, weights):
         return _verdict(FailoverState.UNAVAILABLE, [limit, *shown])
 
     def candidates(*waived: str) -> list[str]:
@@ -243,7 +245,12 @@ def assess(core: CoreStatus, workloads: Workloads) -> FailoverStatus:
             return _candidates(survivors, weights, remaining, workloads, restored=drained)
         return _candidates(survivors, weights, [*remaining, *unlisted], workloads)
 
-    if names := candidates():
+    if (names := candidates()) and mode == "manual":
+        text = f"{names[0]} takes over by itself, unless {leader} fails silently"
+        remedy = f"if {leader} is off: `quorumdog form --without {leader}` on {names[0]}"
+        manual = Obstacle(None, FailoverCode.OPERATOR_NEEDED, Impact.NONE, text, remedy)
+        return _verdict(FailoverState.MANUAL, [manual, *shown], names)
+    if names:
         return _verdict(FailoverState.READY, shown, names)
     if names := candidates(FailoverCode.EXTERNAL):
         text = f"the VIPs move only after their service has moved to {' or '.join(names)}"
@@ -283,7 +290,7 @@ def voting_quorum(core: CoreStatus) -> QuorumStatus:
     ]
     if len(voters) == len(reached) or all(row["state"] == State.LOADING.value for row in reached):
         return core["quorum"]
-    weights = _weights(core)
+    weights = _weights(core, core["two_node"]["deciding_vote"] if core["two_node"] else None)
     has_quorum = core["coordinator"] is not None or weights.has_quorum(voters)
     return {
         "have": weights.sum(voters),
@@ -292,9 +299,11 @@ def voting_quorum(core: CoreStatus) -> QuorumStatus:
     }
 
 
-def _weights(core: CoreStatus) -> Weights:
+def _weights(core: CoreStatus, deciding: str | None) -> Weights:
+    """Return the votes, with the deciding vote of a pair on the node `deciding`."""
     current, *coming = core["votes"]
-    return Weights(current, Weights(coming[0]) if coming else None)
+    following = Weights(coming[0], tie_breaker=deciding) if coming else None
+    return Weights(current, following, tie_breaker=deciding)
 
 
 def _in_member_order(core: CoreStatus) -> list[CoreNodeStatus]:
@@ -308,7 +317,7 @@ def _in_member_order(core: CoreStatus) -> list[CoreNodeStatus]:
 
 
 def _configured_limit(
-    survivors: Sequence[CoreNodeStatus], leader: str, weights: Weights
+    core: CoreStatus, survivors: Sequence[CoreNodeStatus], leader: str, weights: Weights
 ) -> Obstacle | None:
     """Return why no failover is possible even if all other members are healthy, if that is so."""
     if all(row["role"] == "witness" for row in survivors):
@@ -316,7 +325,11 @@ def _configured_limit(
         return _general(FailoverCode.NO_OTHER_MEMBER, text, "add one with `quorumdog node add`")
     if not weights.has_quorum([row["name"] for row in survivors]):
         text = f"the other members have no quorum without {leader}"
-        return _general(FailoverCode.NO_QUORUM, text, "add a witness with `quorumdog node add`")
+        remedy = "add a witness with `quorumdog node add`"
+        if len(survivors) == 1:
+            verb = "put two_node into effect" if core["two_node"] else "set two_node"
+            remedy += f", or {verb} (docs/two-node.md)"
+        return _general(FailoverCode.NO_QUORUM, text, remedy)
     return None
 
 

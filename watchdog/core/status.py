@@ -11,6 +11,7 @@ from watchdog.core.members.roster import LostReason
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.resources import payload_of
 from watchdog.core.states import State
+from watchdog.core.two_node.report import two_node_status
 from watchdog.resources.api import RUNNER, ClusterView, PeerFence, PeerView
 from watchdog.status import legacy
 from watchdog.status.reasons import ELSEWHERE_CODES, NO_REASON, Reason, ReasonCode
@@ -230,6 +231,7 @@ def report(
         "escalated": parts.guardian.is_on,
         "gate": "nft" if parts.guardian.has_gate else "none",
         "watchdog": _watchdog(parts),
+        "two_node": two_node_status(parts, takeover_waiting, now),
         "armed_epoch": _armed_epoch(parts),
         "coordinator_ready": _is_ready(parts),
         "hook_runs_ms": _hook_runs_ms(parts, now),

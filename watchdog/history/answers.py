@@ -38,9 +38,8 @@ def _current(value: object) -> CurrentState | None:
         case {"at_ms": int(at_ms), "votes": int(votes), "quorum": int(quorum), **rest}:
             unfit, lost = (_reasons(rest.get(key)) for key in ("ineligible", "unreachable"))
             leader = str(rest.get("coordinator") or "")
-            return CurrentState(
-                at_ms, leader, votes, quorum, unfit, lost, _alarms(rest.get("alarms"))
-            )
+            alarms, waiting = _alarms(rest.get("alarms")), str(rest.get("waiting") or "")
+            return CurrentState(at_ms, leader, votes, quorum, unfit, lost, alarms, waiting)
     return None
 
 

@@ -245,7 +245,7 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
         result.text,
         _then(context),
         away_ms,
-        _allowed_ms(histories),
+        0 if _is_pair(context) else _allowed_ms(histories),
         _besides(context, result),
         _unknown(context, result),
         result.hint,
@@ -320,6 +320,9 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
         )
     if reason.code is ReasonCode.LEASE_LOST and (stopped := _stopped_voters(context)):
         return stopped
+    if reason.code is ReasonCode.SPLIT_BRAIN and _is_pair(context):
+        text = f"split brain: {former} kept the VIPs after a takeover, until the nodes met again"
+        return _Cause(text, "the network between the nodes, and what both did meanwhile")
     why = REASONS.get(reason.code)
     if why is None:
         return _Cause(f"{former} stepped down: {reason.text}", f"the log of {former}")
@@ -530,6 +533,8 @@ def _then(context: _MoveContext) -> tuple[str, ...]:
     if not move.winner:
         return (*texts, "no node has taken over")
     won = next((e for e in _winner_entries(context) if e.event == "elected"), None)
+    if won and not won.text("votes") and (why := _deciding_vote_source(context, won)):
+        texts.append(f"{move.winner} got the deciding vote, because {why}")
     votes = won.text("votes").replace(",", " and ") if won else ""
     texts.append(f"{move.winner} was elected{f' with the votes of {votes}' if votes else ''}")
     steps = sorted(_takeover_steps(context), key=lambda step: step[0])
@@ -547,6 +552,20 @@ def _then(context: _MoveContext) -> tuple[str, ...]:
             f"its escalation hook ended after {_seconds(hook.integer('ms'))}: {hook.text('why')}"
         )
     return (*texts, *_services(context))
+
+
+def _deciding_vote_source(context: _MoveContext, won: HistoryEntry) -> str:
+    """Return how the winner got the deciding vote with which it was elected; "" if it had none."""
+    changes = [e for e in context.winner.entries if e.event == "deciding_vote" and e.no < won.no]
+    return changes[-1].text("why") if changes and changes[-1].text("held").lower() == "true" else ""
+
+
+def _is_pair(context: _MoveContext) -> bool:
+    """Return whether a two-node mode was in effect, in which a takeover has no fixed time limit."""
+    history = context.winner if context.winner.entries else context.histories[0]
+    earlier = (e for e in reversed(history.entries) if history.at_ms(e) <= context.move.at_ms)
+    last = next((e for e in earlier if e.event in ("two_node_mode", "deciding_vote")), None)
+    return last is not None and last.text("mode") != "off"
 
 
 def _failure(context: _MoveContext, term: int, name: str) -> Reason:
@@ -749,6 +768,8 @@ def obstacles(local: NodeHistory) -> tuple[str, ...]:
     if state.votes < state.quorum:
         votes = f"{state.votes} of the {state.quorum} votes that it needs"
         texts.insert(0, f"{local.name} has no quorum: it reaches {votes}")
+    if state.waiting:
+        texts.append(f"{local.name} waits: {state.waiting}")
     implied = (ReasonCode.WITNESS, ReasonCode.NO_QUORUM) if texts else (ReasonCode.WITNESS,)
     texts += [
         f"{name} cannot take over: {reason.text}"

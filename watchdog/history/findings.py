@@ -113,6 +113,8 @@ def _command(entry: HistoryEntry) -> str:
     target, reason = entry.text("to"), entry.text("reason")
     if entry.text("command") == "change_members":
         return f"{reason} changed the members with `quorumdog node`"
+    if entry.text("command") == "leave_out":
+        return f"user {entry.integer('uid')} ran `quorumdog form --without {target}`"
     to = f" to {target}" if target else ""
     why = f', with the reason "{reason}"' if reason not in ("", "operator") else ""
     return f"user {entry.integer('uid')} ran the command {entry.text('command')}{to}{why}"

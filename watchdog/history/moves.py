@@ -38,6 +38,8 @@ class CurrentState(NamedTuple):
     unreachable: tuple[tuple[str, Reason], ...] = ()
     alarms: tuple[tuple[str, str], ...] = ()
     """The (node, name) of each active alarm on a reachable member."""
+    waiting: str = ""
+    """Why this node of a pair does not take over from its absent peer, and the remedy."""
 
 
 class NodeHistory(NamedTuple):

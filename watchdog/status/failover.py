@@ -13,6 +13,8 @@ from watchdog.status.reply import FailoverProblem, FailoverStatus, StatusReply
 class FailoverState(StrEnum):
     READY = "ready"
     """If the coordinator died now, one of the candidates would take over."""
+    MANUAL = "manual"
+    """The standby of a pair is ready, but needs the operator if the coordinator dies silently."""
     NOT_READY = "not_ready"
     MAINTENANCE = "maintenance"
     """Only a drain or a pause prevents a failover."""
@@ -62,6 +64,7 @@ class FailoverCode(StrEnum):
     NO_OTHER_MEMBER = "no_other_member"
     NO_QUORUM = "no_quorum"
     EXTERNAL = "external"
+    OPERATOR_NEEDED = "operator_needed"
 
 
 POSTGRESQL_PREFIX: Final = "postgresql_"
@@ -103,6 +106,14 @@ def main_problem(failover: FailoverStatus) -> FailoverProblem | None:
     """Return the problem that explains why no failover is possible; None if one is."""
     is_ready = failover["state"] == FailoverState.READY
     return None if is_ready else next(iter(failover["problems"]), None)
+
+
+def single_point_of_failure(body: StatusReply) -> FailoverProblem | None:
+    """Return the problem if the votes are so arranged that the coordinator cannot be replaced."""
+    failover = body["failover"]
+    is_unavailable = failover is not None and failover["state"] == FailoverState.UNAVAILABLE
+    main = main_problem(failover) if failover and is_unavailable else None
+    return main if main and main["code"] == FailoverCode.NO_QUORUM else None
 
 
 def degradations(body: StatusReply) -> list[FailoverProblem]:

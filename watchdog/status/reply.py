@@ -277,6 +277,19 @@ class FailoverStatus(TypedDict):
     problems: list[FailoverProblem]
 
 
+class TwoNodeStatus(TypedDict):
+    """The two-node `mode` in effect, and the `reason` if that is not the `configured` one."""
+
+    configured: str
+    mode: str
+    reason: str
+    peer: str | None
+    deciding_vote: str | None
+    waiting: str
+    """Why this node does not take over from its absent peer; "" unless it is waiting."""
+    takeover_command: str | None
+
+
 class ElectionStatus(TypedDict):
     """The status fields that the election core computes and the reply includes unchanged."""
 
@@ -299,6 +312,7 @@ class ElectionStatus(TypedDict):
     called_dead: dict[str, dict[str, str]]
     gate: str
     watchdog: str
+    two_node: TwoNodeStatus | None
 
 
 class StatusReply(ElectionStatus):

@@ -106,6 +106,10 @@ def _node(status: StatusReply, age_s: float) -> Iterator[Sample]:
     yield Sample("quorum_ok", (), status["quorum"]["ok"])
     yield Sample("quorum_have_weight", (), status["quorum"]["have"])
     yield Sample("quorum_need_weight", (), status["quorum"]["need"])
+    if pair := status["two_node"]:
+        yield Sample("two_node_info", (pair["configured"], pair["mode"]), 1)
+        yield Sample("deciding_vote", (), pair["deciding_vote"] == status["local"])
+        yield Sample("two_node_waiting", (), bool(pair["waiting"]))
     yield Sample("healthy", (), local_node(status)["healthy"])
     yield Sample("fit", (), not status["unfit"])
     yield Sample("uplink_ok", (), not status["uplink"])

@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from watchdog.history.causes import Explanation
-from watchdog.status import failover, legacy, postgresql, services
+from watchdog.status import failover, legacy, postgresql, services, two_node
 from watchdog.status.health import (
     SETTLED,
     coded_warnings,
@@ -128,6 +128,8 @@ class Overview:
     failover: str
     """The failover readiness in one line; "" if the node does not report it."""
     quorum: str
+    two_node: str
+    """The two-node mode and who has the deciding vote; "" if no mode is configured."""
     loss_bytes: float | None
     """The WAL that a PostgreSQL failover would lose now; None if unknown or not applicable."""
     problems: tuple[ProblemRow, ...]
@@ -173,6 +175,7 @@ def overview(
         successors=_successors(base) if base else (),
         failover=failover.headline(base["failover"]) if base and base["failover"] else "",
         quorum=_quorum(base) if base else "",
+        two_node=two_node.summary(base) if base else "",
         loss_bytes=_loss_bytes(views),
         problems=tuple(sorted(dict.fromkeys(problems), key=lambda one: -one.level)),
         maintenance=tuple(_maintenance(base)) if base else (),
@@ -227,7 +230,7 @@ def _failover_problems(base: StatusReply) -> Iterator[ProblemRow]:
             yield ProblemRow(Severity.CARE, f"Failover is not ready: {one['text']}", one["remedy"])
         elif one in degrading:
             yield ProblemRow(Severity.CARE, one["text"], one["remedy"])
-        elif one["code"] in failover.WITHOUT_ALARM:
+        elif one["code"] in failover.WITHOUT_ALARM or one is failover.single_point_of_failure(base):
             yield ProblemRow(Severity.NOTE, one["text"], one["remedy"])
 
 
@@ -248,9 +251,9 @@ def _leadership(base: StatusReply, nodes: Sequence[NodeStatus]) -> Iterator[Prob
         quorum = base["quorum"]
         votes = f"It counts {count(quorum['have'], 'vote')}, and needs {quorum['need']}."
         why = f"{votes} It cannot be the coordinator, and does not know whether another node is."
-        yield ProblemRow(
-            Severity.FAULT, f"{base['local']} has no quorum", f"{why} Check the other nodes."
-        )
+        advice = "; ".join(two_node.takeover_advice(base))
+        advice = f"It is {advice}" if advice else "Check the other nodes."
+        yield ProblemRow(Severity.FAULT, f"{base['local']} has no quorum", f"{why} {advice}")
     elif leader is None:
         reached = [row for row in nodes if row["reachable"] and row["role"] != WITNESS]
         known = "; ".join(f"{row['name']}: {_reason(row)}" for row in reached if row["reason"])

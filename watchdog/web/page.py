@@ -204,6 +204,7 @@ def _facts(view: Overview) -> Markup | None:
         *([("Failover", view.failover)] if view.failover else []),
         ("Could take over", _listed(view.successors) or "no node"),
         ("Quorum", view.quorum),
+        *([("Two-node mode", view.two_node)] if view.two_node else []),
     ]
     if view.loss_bytes is not None:
         loss = f"{max(1, view.loss_bytes / 1000):,.0f} kB" if view.loss_bytes else "nothing"

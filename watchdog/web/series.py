@@ -46,6 +46,11 @@ SERIES: Final[dict[str, Series]] = {
     "quorum_ok": _gauge("1 if this node can reach a quorum."),
     "quorum_have_weight": _gauge("Weight of the reachable members that can vote."),
     "quorum_need_weight": _gauge("Vote weight required for a quorum."),
+    "two_node_info": _gauge(
+        "The configured two-node mode and the one in effect.", "configured", "mode"
+    ),
+    "deciding_vote": _gauge("1 if this node of a pair has the deciding vote."),
+    "two_node_waiting": _gauge("1 while this node of a pair cannot lead without its absent peer."),
     "failover_state": _gauge("1 for the current failover readiness, 0 for the others.", "state"),
     "failover_ready": _gauge("1 if another node would take over if the coordinator died now."),
     "failover_candidates": _gauge("Number of nodes that could take over."),

@@ -82,6 +82,9 @@ def _quorum_warnings(status: StatusReply, name: str) -> Iterator[str]:
     votes = {seat["name"]: seat["weight"] for seat in seats if not seat["joining"]}
     if name not in reachable or not votes.get(name):
         return
+    pair = status["two_node"]
+    if pair and pair["deciding_vote"] and {status["local"], pair["peer"]} <= reachable:
+        return  # the deciding vote stays with the node that keeps running
     spare = status["quorum"]["have"] - status["quorum"]["need"]
     drained = {row["name"] for row in status["nodes"] if row["drained"]} & reachable | {name}
     if votes[name] > spare:

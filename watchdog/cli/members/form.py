@@ -18,10 +18,11 @@ from watchdog.cli.common.local import (
     find,
     printable,
 )
+from watchdog.status import two_node
 
 REFUSED: Final = 1
 TIMEOUT_S: Final = 35
-WITHOUT_HELP: Final = "Revoke the votes of these permanently lost nodes, such as b,c."
+WITHOUT_HELP: Final = "Continue without these lost nodes, such as b,c."
 YES_HELP: Final = "Confirm that the lost nodes are off and stay off until they can reach this node."
 CONDITIONS: Final = """\
 The cluster will continue without {names} and revoke their votes. quorumdog cannot verify the
@@ -31,6 +32,14 @@ following, so you must:
      held twice.
   2. They stay off until they can reach a surviving node, from which they adopt the new member
      list. If they start in isolation, they could elect a second coordinator.
+"""
+PAIR_CONDITIONS: Final = """\
+This node will take over from {names}. quorumdog cannot verify the following, so you must:
+
+  {names} is powered off or fully disconnected, and stays so until this command returns (about 6 s
+  with the default timing). If it still holds the VIP, it will be held twice.
+
+{names} keeps its vote. When it is back, it rejoins as the standby by itself.
 """
 
 
@@ -46,6 +55,9 @@ def command(*, without: str | None, yes: bool, **where: Unpack[DaemonOptions]) -
     If the quorum is permanently lost, run it with `--without b,c` on one surviving node to revoke
     the votes of b and c. That is refused while one of them answers, even with another key, cluster
     name or version. docs/operations.md describes this recovery and how to restore the nodes.
+
+    In a pair with `two_node`, `--without PEER` takes over from a peer that is off or frozen. The
+    peer keeps its vote, and rejoins by itself.
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
@@ -66,7 +78,12 @@ command.params += DAEMON_PARAMS
 def _leave_out(daemon: DaemonSocket, names: list[str], *, is_confirmed: bool) -> dict[str, object]:
     listed = ", ".join(names)
     if not is_confirmed:
-        click.echo(CONDITIONS.format(names=listed))
+        status = daemon.status()
+        peer = status["two_node"]["peer"] if status["two_node"] else None
+        is_pair = bool(two_node.mode_in_effect(status))
+        if is_pair and names != [peer]:
+            fail(REFUSED, f"the other node is called {peer}", f"write --without {peer}")
+        click.echo((PAIR_CONDITIONS if is_pair else CONDITIONS).format(names=listed))
         if not sys.stdin.isatty():
             fail(
                 REFUSED,

@@ -83,10 +83,13 @@ def replace(*, machines: tuple[str, ...], **options: Any) -> None:  # noqa: ANN4
 
 
 @command.command("tie-breaker", params=[*OPTIONS], epilog=EXIT_CODES)
-@click.argument("tie_breaker", metavar="NAME")
-def choose_tie_breaker(**options: Any) -> None:  # noqa: ANN401
+@click.argument("tie_breaker", metavar="[NAME]", required=False)
+@click.option("--off", is_flag=True, help="Remove the tie-breaker, as `two_node` requires.")
+def choose_tie_breaker(*, off: bool, **options: Any) -> None:  # noqa: ANN401
     """Make this node the tie-breaker, whose vote decides an even split."""
-    _execute({}, **options)
+    if off == (options["tie_breaker"] is not None):
+        raise click.UsageError("specify either the NAME of a node or --off")
+    _execute({"no_tie_breaker": True} if off else {}, **options)
 
 
 def _execute(

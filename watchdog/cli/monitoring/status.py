@@ -21,7 +21,7 @@ from watchdog.cli.common.table import columns, cut, fitted
 from watchdog.cli.maintenance import options
 from watchdog.cli.services import service_lines
 from watchdog.log.line import LISTED_MAX
-from watchdog.status import failover, postgresql, services
+from watchdog.status import failover, postgresql, services, two_node
 from watchdog.status.failover import FailoverCode
 from watchdog.status.health import (
     SETTLED,
@@ -121,7 +121,10 @@ def _screen(body: StatusReply) -> str:
 
 def verdict(body: StatusReply, width: int = WIDTH) -> list[str]:
     """Return one summary line for each problem in the status, or `all is well`."""
-    found = [f"! {problem}" for problem in problems(body)] or ["all is well"]
+    found = [f"! {problem}" for problem in problems(body)]
+    if not found and failover.single_point_of_failure(body):
+        found = [f"all nodes are healthy, but none can take over if {body['coordinator']} fails"]
+    found = found or ["all is well"]
     return [cut(printable(line), width) for line in found]
 
 
@@ -196,6 +199,7 @@ def render(body: StatusReply, width: int = WIDTH, *, is_piped: bool = False) -> 
     lines += [cut(line, width) for line in (*nodes, *_check_table(body, width))]
     lines += [cut(line, width) for line in service_lines.table(body, width)]
     unwrapped = [*_failover(body)] if is_piped else []
+    unwrapped += two_node.takeover_advice(body)[1:]  # the command is meant to be copied
     for text in _footer(body):
         if text in unwrapped:
             lines.append(text)
@@ -304,11 +308,16 @@ def _footer(body: StatusReply) -> Iterator[str]:
     lease_text = f"; lease left {lease} ms" if lease else ""
     votes = f"{quorum['have']} present, {quorum['need']} needed"
     yield f"quorum{lost}: {votes}{lease_text}; {_host_summary(body)}"
+    if body["two_node"]:
+        yield f"two-node mode: {two_node.summary(body)}"
     if body["memory"] != "intact":
         yield f"memory: {MEMORY.get(body['memory'], body['memory'])}"
     if body["waiting_for"]:
         missing = ", ".join(body["waiting_for"])
         yield f"waiting for: {missing}{_recovery_hint(body)}"
+        yield from _first_start_of_pair(body)
+    elif not _answering(body) and (advice := two_node.takeover_advice(body)):
+        yield from advice
     elif not quorum["ok"] and not body["uplink"]:
         yield from _quorum_advice(body)
     yield from _failover(body)
@@ -347,7 +356,7 @@ def _failover(body: StatusReply) -> Iterator[str]:
     yield f"failover: {failover.headline(readiness)}"
     main = failover.main_problem(readiness)
     if main and main["remedy"]:
-        yield f"remedy: {main['remedy']}"
+        yield f"{'remedy: ' if main['blocking'] else ''}{main['remedy']}"
     for one in readiness["problems"]:
         is_shown = one["code"] in SHOWN_ABOVE or one["code"].startswith(failover.POSTGRESQL_PREFIX)
         if one is not main and not is_shown:
@@ -510,6 +519,19 @@ def _recovery_hint(body: StatusReply) -> str:
     if body["memory"] == "amnesiac":
         return ""
     return "; while none of them has accepted the change, restore the old file to cancel it"
+
+
+def _first_start_of_pair(body: StatusReply) -> Iterator[str]:
+    """Explain why a node of a pair without stored state cannot lead before it meets its peer."""
+    peer = body["two_node"]["peer"] if body["two_node"] else None
+    row = next((row for row in body["nodes"] if row["name"] == peer), None)
+    if row is None or row["reachable"] or body["memory"] != "amnesiac" or _answering(body):
+        return
+    yield f"a new node of a pair must meet its peer once: start quorumdog on {peer}"
+    yield (
+        f"if {peer} is off and will be for a while, run `quorumdog form --without {peer}`, and "
+        f"once it runs, `quorumdog node replace {peer}={row['address']}`"
+    )
 
 
 def membership_lines(body: StatusReply) -> Iterator[str]:

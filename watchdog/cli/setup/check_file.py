@@ -19,8 +19,8 @@ from watchdog.cli.setup.preflight import VALIDATORS, ConfigReport, is_key_hidden
 from watchdog.cli.setup.privileges import (
     scheduling_refusal,
 )
-from watchdog.config.budget import budget
-from watchdog.config.derived import final_weights, socket_path, timing_of
+from watchdog.config.budget import budget, failover_ms
+from watchdog.config.derived import final_weights, socket_path
 from watchdog.config.errors import EXIT_INVALID, ConfigDiagnostic, ConfigError, OptionProblem
 from watchdog.config.links import ports_notice
 from watchdog.config.load import validate
@@ -34,9 +34,10 @@ from watchdog.config.local.addresses import (
 from watchdog.config.local.files import key_fingerprint
 from watchdog.config.local.interfaces import interface_problems
 from watchdog.config.local.second_address import second_address_problems
+from watchdog.config.local.two_node import gateway_problems
 from watchdog.config.plan import timing_ms
 from watchdog.config.schema import Config
-from watchdog.config.timing import outage_ms
+from watchdog.config.two_node import active_mode
 from watchdog.status import postgresql
 from watchdog.status.health import coded_warnings
 from watchdog.status.parse import normalize
@@ -101,12 +102,15 @@ def _summarize(report: ConfigReport) -> ClusterSummary:
         quorum_weight=total // 2 + 1,
         total_weight=total,
         key_fingerprint=None if is_key_hidden(config) else key_fingerprint(config, os.environ),
+        two_node=active_mode(config.cluster, config.nodes) or None,
     )
 
 
 def _interfaces(report: ConfigReport) -> None:
     if report.may_lead_here and report.name is not None:
-        report.warn(interface_problems(report.config, report.name, interface_addresses()))
+        held = interface_addresses()
+        report.warn(interface_problems(report.config, report.name, held))
+        report.warn(gateway_problems(report.config, report.name, held))
 
 
 def _second_address(report: ConfigReport) -> None:
@@ -162,5 +166,5 @@ def _time_budget(config: Config) -> TimeBudget:
     refusal = scheduling_refusal(kind)
     verdict = "this process may use it" if refusal is None else f"not permitted here ({refusal})"
     lines.append(f'scheduling class: "{kind}"; {verdict}')
-    best, median, worst = outage_ms(timing_of(config.cluster, config.hooks, config.timing))
+    best, median, worst = failover_ms(config) or (None, None, None)
     return TimeBudget(head, lines, best, median, worst)

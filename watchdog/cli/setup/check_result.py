@@ -22,17 +22,22 @@ class ClusterSummary:
     total_weight: int
     key_fingerprint: str | None
     """None if this user may not read the key."""
+    two_node: str | None = None
+    """The two-node mode, unless it is off or dormant."""
 
 
 @dataclass(frozen=True, slots=True)
 class TimeBudget:
-    """The outage after a silent death of the coordinator, without fencing, and its explanation."""
+    """The outage after a silent death of the coordinator, without fencing, and its explanation.
+
+    The times are None if the takeover needs an operator.
+    """
 
     settings: str
     explanation: Sequence[str]
-    failover_best_ms: int
-    failover_typical_ms: int
-    failover_worst_ms: int
+    failover_best_ms: int | None
+    failover_typical_ms: int | None
+    failover_worst_ms: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +70,8 @@ def _lines(result: CheckResult) -> Iterator[str]:
         return
     nodes = _count(len(cluster.nodes), "node")
     quorum = f"quorum {cluster.quorum_weight} of {cluster.total_weight}"
+    if cluster.two_node:
+        quorum = f"two_node {cluster.two_node}"
     here = f"this is {cluster.local_node}" if cluster.local_node else "local node unknown"
     yield f"{result.file}: ok ({nodes}, {quorum}, {here})"
     if cluster.key_fingerprint is not None:

@@ -12,9 +12,9 @@ import os
 import shlex
 import socket
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, TypedDict, Unpack
 
 import click
 
@@ -28,6 +28,7 @@ from watchdog.cli.setup.unit import start_commands
 from watchdog.config.errors import ConfigDiagnostic, ConfigError
 from watchdog.config.load import LoadedConfig, validate
 from watchdog.config.local.addresses import interface_addresses, is_local, machine_addresses
+from watchdog.config.local.interfaces import gateways
 from watchdog.config.timing import PROFILES
 from watchdog.config.values import is_name
 from watchdog.system import file_errors
@@ -43,6 +44,21 @@ CHECK: Final = ("#[check.postgres]", '#process = "/usr/lib/postgresql/15/bin/pos
 HTTP: Final = "#[http]                                  # health pages for load balancers"
 NODES_FORM: Final = "NAME=ADDRESS,..."
 VIP_FORM: Final = "ADDRESS/PREFIX@INTERFACE"
+TWO_NODE_CHOICE: Final = """\
+Two nodes cannot tell a dead peer from a broken network. The best remedy is a small third machine
+that only votes (--witness). Without one, choose what the standby does when the coordinator falls
+silent. With each choice, either node can be rebooted without an outage:
+  --two-node manual    it waits for your command; never two holders
+  --two-node fence     it powers its peer off, then takes over; needs a fence device
+  --two-node gateway   it takes over if the router answers and the VIP does not; two holders are
+                       possible, so this is for stateless services only
+To choose, replace the tie_breaker line in the file by two_node = "MODE" before the first start."""
+
+
+class TwoNodeOptions(TypedDict):
+    two_node: str | None
+    routers: tuple[str, ...]
+    fence: str | None
 
 
 @click.command(cls=RepeatedOptionsCommand)
@@ -66,6 +82,28 @@ VIP_FORM: Final = "ADDRESS/PREFIX@INTERFACE"
     multiple=True,
     metavar="NAME",
     help="The node that votes but never holds the VIP.",
+)
+@click.option(
+    "--two-node",
+    multiple=True,
+    callback=once,
+    type=click.Choice(["manual", "fence", "gateway"]),
+    help="For two nodes: what the standby does when the coordinator falls silent. It waits for "
+    "you, powers its peer off, or takes over if the gateway answers (stateless services only).",
+)
+@click.option(
+    "--gateway",
+    "routers",
+    multiple=True,
+    metavar="ADDRESS",
+    help="The router of the VIP's network, for --two-node gateway; repeatable.",
+)
+@click.option(
+    "--fence",
+    multiple=True,
+    callback=once,
+    metavar="PATH",
+    help="The fence agent, for --two-node fence. Add its `fence_params` to the file afterwards.",
 )
 @click.option(
     "--watch",
@@ -101,6 +139,7 @@ def command(
     name: str | None,
     timing: str,
     directory: str | None,
+    **pair: Unpack[TwoNodeOptions],
 ) -> None:
     """Write the configuration and the key of a new cluster, and print the next steps.
 
@@ -113,6 +152,7 @@ def command(
     members = _members(_split(nodes))
     roles = _witnesses(_split(witnesses), members)
     floating = _vips(_split(vips))
+    two_node = _two_node_lines(pair, members)
     target = _directory(directory, name)
     file, key = target / clusters.FILE_NAME, target / KEY_NAME
     for existing in (file, key):
@@ -122,15 +162,17 @@ def command(
     resources = clusters.free_resources(name or NAME, target, others)
     _refuse_taken(floating, resources)
     check = CHECK if watch is None else _check(watch)
-    text = render(
-        name or NAME, key, timing, best_scheduling(), members, roles, floating, resources, check
-    )
+    text = render(name or NAME, key, timing, members, roles, floating, resources, check, two_node)
     loaded = _validated_text(text)
     _refuse_unwritable(target)
     _write(file, key, text)
     click.echo(f"wrote {file} and {key}")
     warn(ConfigDiagnostic(str(file), w.what, w.why, w.hint) for w in loaded.warnings)
     note(ConfigDiagnostic(str(file), n.what, n.why, n.hint) for n in loaded.notices)
+    if len(members) == 2 and not (two_node or roles):
+        click.echo(TWO_NODE_CHOICE)
+    if pair["fence"]:
+        click.echo(f"complete `fence_params` in {file} before you copy it")
     _print_resources(resources)
     _print_next_steps(members, file, key)
 
@@ -139,12 +181,12 @@ def render(
     name: str,
     key: Path,
     timing: str,
-    scheduling: str,
     members: dict[str, str],
     witnesses: Iterable[str],
     vips: Iterable[tuple[str, str]],
     resources: clusters.ClusterDefaults,
     check: Iterable[str],
+    two_node: Sequence[str] = (),
 ) -> str:
     """Return the text of the configuration; the first node gets the highest priority."""
     lines = [
@@ -153,7 +195,7 @@ def render(
         f'name = "{name}"',
         f'authkey_file = "{key}"',
         f'timing = "{timing}"',
-        f'scheduling = "{scheduling}"',
+        f'scheduling = "{best_scheduling()}"',
     ]
     own = clusters.ClusterDefaults()
     for option in ("port", "data_dir", "run_dir"):
@@ -162,7 +204,8 @@ def render(
             lines.append(f"{option} = {value}" if option == "port" else f'{option} = "{value}"')
     if timing == "watchdog":
         lines.append('watchdog_device = "/dev/watchdog"  # resets a stalled coordinator')
-    if len(members) % 2 == 0:
+    lines += two_node
+    if len(members) % 2 == 0 and not two_node:
         best = next((member for member in members if member not in witnesses), "")
         if best:
             why = "even number of nodes: this node's vote breaks a tie"
@@ -176,6 +219,34 @@ def render(
         lines.append(f'interface = "{interface}"')
     lines += ["", CHECK_HINT, *check, "", HTTP, f'#listen = "0.0.0.0:{resources.http_port}"']
     return "\n".join(lines) + "\n"
+
+
+def _two_node_lines(options: TwoNodeOptions, members: dict[str, str]) -> list[str]:
+    """Return the lines of [cluster] for `--two-node` and the options that belong to it."""
+    mode, routers, fence = options["two_node"], _split(options["routers"]), options["fence"]
+    for option, value in (("gateway", routers), ("fence", fence)):
+        if value and mode != option:
+            raise click.UsageError(f"--{option} needs --two-node {option}")
+    if mode is None:
+        return []
+    if len(members) != 2:
+        raise click.UsageError(
+            f"--two-node needs exactly two nodes, but --nodes has {len(members)}"
+        )
+    lines = [f'two_node = "{mode}"']
+    if mode == "gateway":
+        if not routers:
+            known = min(gateways(is_default=True), key=lambda one: (":" in one, one), default="")
+            hint = f"; the default route here suggests --gateway {known}" if known else ""
+            raise click.UsageError(f"--two-node gateway needs --gateway ADDRESS{hint}")
+        lines.append(f"gateway = {json.dumps(routers)}")
+    if mode == "fence":
+        if not fence:
+            example = "such as --fence /usr/sbin/fence_ipmilan"
+            raise click.UsageError(f"--two-node fence needs the fence agent, {example}")
+        lines += [f"fence = {json.dumps([fence])}", '#fence_params.username = "admin"']
+        lines += [f'#fence_params.{_key(name)} = {{ ip = "ADDRESS" }}' for name in members]
+    return lines
 
 
 def _check(command: str) -> tuple[str, ...]:

@@ -39,6 +39,7 @@ from watchdog.config.local.membership import (
     reconcile,
     version_of,
 )
+from watchdog.config.local.two_node import mode_errors
 from watchdog.config.plan import resolve
 from watchdog.config.postgresql import postgresql_warnings
 from watchdog.config.reloading import options_of
@@ -187,6 +188,11 @@ def _programs(report: ConfigReport) -> None:
     is_quick = report.is_start or report.is_reload
     report.warn(fence_warnings(report.config, report.name, is_quick=is_quick))
     report.warn([password_warning(report.config, report.loaded.file)])
+
+
+def _two_node(report: ConfigReport) -> None:
+    if report.may_lead_here and report.name is not None:
+        report.refuse(mode_errors(report.config, report.name))
 
 
 def _resets(report: ConfigReport) -> None:
@@ -346,6 +352,7 @@ VALIDATORS: Final[tuple[Callable[[ConfigReport], None], ...]] = (
     _certificates,
     _privileges,
     _programs,
+    _two_node,
     _resets,
     _directories,
     _socket_group,

@@ -30,6 +30,13 @@ YES: Final = frozenset({"true", "yes", "on", "1", "enabled"})
 NO: Final = frozenset({"false", "no", "off", "0", "disabled", "none"})
 HIDDEN: Final = ("authkey_file", "send", "params", "fence_params")
 """Options whose values never appear in hints, because they may contain a secret."""
+NOT_FLAGS: Final[dict[Path, str]] = {
+    ("cluster", "two_node"): (
+        'choose what the standby does when the coordinator falls silent: "manual", "fence" (as '
+        'with two_node: 1 and STONITH in corosync) or "gateway"; see docs/two-node.md'
+    ),
+}
+"""Hints for options that other programs switch on with `true` or `1`, but that need a choice."""
 EXAMPLE: Final = "write for example"
 EXAMPLES: Final[dict[str, tuple[object, ...]]] = {
     "name": ("alpha",),
@@ -48,6 +55,7 @@ EXAMPLES: Final[dict[str, tuple[object, ...]]] = {
     "unit": ("postgresql.service",),
     "string or array": ("/usr/bin/postgres -D",),
     "address or array": ("10.0.0.1",),
+    "list of addresses": (["10.0.0.1"],),
     "number": (8.0,),
     "percentage": ("90%", "80%"),
     "duration": ("10s", "200ms"),
@@ -86,6 +94,8 @@ def _with_suggestion(
         is_other = guess != value or type(guess) is not type(value)  # 3 differs from 3.0
         return is_other and _is_accepted(model, raw, key, guess)
 
+    if option.path in NOT_FLAGS and str(value).lower() in YES:
+        return replace(problem, hint=NOT_FLAGS[option.path])
     if key not in HIDDEN:
         if both := list(filter(fits, _with_units(option.kind, value))):
             return replace(problem, hint=f"write {' or '.join(map(written, both))}")

@@ -45,15 +45,16 @@ def interface_problems(
             yield _router(vip, wanted.ip.compressed)
 
 
-def gateways() -> set[str]:
-    """Return the gateways in the routes of this machine; empty if the kernel does not show them."""
+def gateways(*, is_default: bool = False) -> set[str]:
+    """Return the gateways of this machine's routes, or only those of its default routes."""
     found: set[str] = set()
-    for file, column in (("route", 2), ("ipv6_route", 4)):
+    for file, column, mask in (("route", 2, 7), ("ipv6_route", 4, 1)):
         try:
             lines = (ROUTES / file).read_text(encoding="ascii").splitlines()
         except OSError:
             continue
-        words = [line.split()[column] for line in lines if len(line.split()) > column]
+        rows = [row for row in map(str.split, lines) if len(row) > max(column, mask)]
+        words = [row[column] for row in rows if not (is_default and row[mask].strip("0"))]
         for word in words:
             with contextlib.suppress(ValueError):  # the heading of the table
                 packed = bytes.fromhex(word)

@@ -55,6 +55,7 @@ from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.member_edit import EditError, prepare
 from watchdog.shell.handlers.subscribers import Subscribers
 from watchdog.shell.inbox import Inbox
+from watchdog.shell.transport.connection import HANDSHAKE_TIMED_OUT
 from watchdog.shell.views import pgpool
 from watchdog.timing import clock
 from watchdog.wire.fields import BY_SIZE_MAX
@@ -246,7 +247,11 @@ class ControlHandler:
 
     async def _leave_out(self, client: Client, nodes: tuple[str, ...]) -> Reply:
         # The core refuses for connected nodes, but knows nothing of failed handshakes.
-        if running := await self._answering(nodes):
+        running = await self._answering(nodes)
+        if (pair := self._core()["two_node"]) and pair["mode"] != "off":
+            # The takeover outlasts the deciding vote of a frozen peer, whose kernel still connects.
+            running = {name: why for name, why in running.items() if HANDSHAKE_TIMED_OUT not in why}
+        if running:
             listed = "; ".join(f"{name} ({why})" for name, why in sorted(running.items()))
             return bad(
                 f"these nodes answer, and so are not down: {listed}. Correct that cause so that "

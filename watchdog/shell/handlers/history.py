@@ -201,10 +201,18 @@ def _current(core: CoreStatus) -> dict[str, object]:
         "coordinator": core["coordinator"],
         "votes": core["quorum"]["have"],
         "quorum": core["quorum"]["need"],
+        "waiting": _waiting(core),
         "ineligible": reasons(is_reachable=True),
         "unreachable": reasons(is_reachable=False),
         "alarms": {row["name"]: row["alarms"] for row in core["nodes"] if row["reachable"]},
     }
+
+
+def _waiting(core: CoreStatus) -> str:
+    pair = core["two_node"]
+    if pair is None or not pair["waiting"]:
+        return ""
+    return f"{pair['waiting']}; if {pair['peer']} is off, run `{pair['takeover_command']}`"
 
 
 def _settle(future: asyncio.Future[Found], page: HistoryPage | str) -> None:

@@ -95,7 +95,8 @@ def edited(table: MemberTable, change: ChangeMembers, plan: Plan) -> MemberTable
         raise EditError(
             "the last member cannot be removed; to shut the cluster down, stop its service"
         )
-    tie_breaker = table.tie_breaker if table.tie_breaker in rows else None
+    is_kept = table.tie_breaker in rows and not change.no_tie_breaker
+    tie_breaker = table.tie_breaker if is_kept else None
     if change.tie_breaker is not None:
         _require_member(change.tie_breaker, rows)
         tie_breaker = change.tie_breaker
@@ -111,7 +112,7 @@ def lines(table: MemberTable, plan: Plan) -> list[str]:
     return [_line(row, known.get(name)) for name, row in table.rows.items()]
 
 
-def remarks(table: MemberTable) -> Iterator[str]:
+def remarks(table: MemberTable, two_node: str = "off") -> Iterator[str]:
     voters = [entry for entry in table.seats if entry.weight]
     total = sum(entry.weight for entry in voters)
     leading = [entry.name for entry in voters if not entry.witness]
@@ -120,7 +121,13 @@ def remarks(table: MemberTable) -> Iterator[str]:
     if len(leading) == 1:
         yield f"only {leading[0]} can lead, so no node can take over from it"
     if len(voters) == 2 and voters[0].weight == voters[1].weight:
-        yield f"2 voters are an even number: if either one fails, no node holds the VIP. {tie}"
+        if two_node == "off" or len(leading) == 1:
+            pair = f"{witness}, or set two_node (docs/two-node.md)"
+            yield f"2 voters are an even number: if either one fails, no node holds the VIP. {pair}"
+        elif two_node == "manual":
+            yield 'with two_node = "manual", a silent failure of the coordinator needs an operator'
+        else:
+            yield f'two_node = "{two_node}" decides every takeover now: see `quorumdog check`'
     elif len(voters) == 2:
         heavy = max(voters, key=lambda entry: entry.weight).name
         yield f"2 voters are an even number: if {heavy} fails, no node holds the VIP. {witness}"
@@ -239,7 +246,7 @@ def prepare(verb: ChangeMembers, plan: Plan, core: CoreStatus) -> PreparedChange
         "lines": lines(table, plan),
         "tie_breaker": table.tie_breaker,
         "tie_breaker_before": before.tie_breaker,
-        "remarks": list(remarks(table)),
+        "remarks": list(remarks(table, plan.node.two_node)),
         "successor": _successor(table.seats, core) if is_new else None,
         "earlier_version": membership["earlier_version"] if is_new else [],
         "unchanged": not is_new,

@@ -101,6 +101,7 @@ def quorum_status(core: CoreStatus) -> int:
     """Return pgpool's quorum status: 1 with a coordinator, -2 without one, -1 without a quorum.
 
     pgpool's 0 (exactly half) is never returned, because half of the vote weight is not a quorum.
+    The node of a pair that has the deciding vote is a quorum alone, and so reports 1.
     """
     if not core["quorum"]["ok"]:
         return -1

@@ -90,7 +90,7 @@ w = { address = "10.0.0.9", role = "witness" }
 x = { address = "10.0.0.8", role = "witness" }"""
 DISAPPOINTING = [
     (nodes(1), ["there is only one node", "nothing can take over"]),
-    (nodes(2), ["when either one dies, no node holds the VIP", "2 of 2", 'tie_breaker = "n0"']),
+    (nodes(2), ["when either one dies, no node holds the VIP", "2 of 2", "set two_node"]),
     (nodes(2, cluster='tie_breaker = "n1"'), ["no failover from n1", "3 of 5, and n1 alone"]),
     (nodes(4), ["is even (4) and there is no tie_breaker", "3 of 4"]),
     (

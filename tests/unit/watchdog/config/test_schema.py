@@ -109,6 +109,7 @@ WRONG_BY_KIND = {
     "parameters": ["5", '"a=1"', "{ a = [1] }", '{ "a b" = 1 }', '{ a = "\\u0000" }'],
     "table": ["5", '"db1"', "[]", "{ a = 1 }", '{ a = "db 1" }', '{ a = "db1,db2" }'],
     "boolean": ["1", '"true"', "[]"],
+    "list of addresses": ["5", '""', '"router"', '["10.0.0.1", 5]', '["10.0.0.1/24"]'],
     "array of names": ["5", '"data"', "[5]", '["Upper"]'],
     "array of levels": [
         "5", "[]", "[-1]", "[true]", "[0, 0]", "[{ depth = 1 }]", '[{ level = 1, every = "0s" }]',

@@ -15,6 +15,7 @@ from watchdog.status.postgresql import ConfirmingMembers, NodeProblem
 THREE = "nodes 3"
 WITNESSED = "nodes 3; witness c"
 FIVE = "nodes 5"
+PAIR = "nodes 2; two-node manual"
 NO_WORKLOADS = Workloads()
 
 
@@ -97,6 +98,9 @@ NO_QUORUM = "unavailable: the other members have no quorum without a"
         (WITNESSED, "service a; crash c", "NOT READY: c is not reachable"),
         ("nodes 1", "", "unavailable: a is the only member that can be coordinator"),
         ("nodes 2", "", NO_QUORUM),
+        (PAIR, "crash b", "NOT READY: b is not reachable"),
+        (PAIR, "verdict b b dead", "NOT READY: b is not eligible: "),
+        (PAIR, "drain b 100s", "maintenance: b is drained"),
         ("nodes 2; tie-breaker a", "", NO_QUORUM),
         ("nodes 2; tie-breaker b; priority a 9", "", "ready (b)"),
     ],
@@ -107,6 +111,17 @@ def test_the_verdict_predicts_the_failover(shape, fault, line) -> None:
     verdict = cluster.verdict()
     assert headline(verdict).startswith(line)
     assert cluster.successor() in (verdict["candidates"] or [None])
+
+
+def test_the_standby_of_a_manual_pair_takes_over_by_the_command_that_it_prints() -> None:
+    cluster = SelfTestedCluster(PAIR)
+    assert cluster.line() == "manual: b takes over by itself, unless a fails silently"
+    assert [cluster.status(name)["two_node"]["deciding_vote"] for name in "ab"] == ["a", "a"]
+    assert cluster.status("b")["two_node"]["takeover_command"] is None
+    assert cluster.successor() is None
+    assert cluster.status("b")["two_node"]["takeover_command"] == "quorumdog form --without a"
+    cluster.do("leave-out b a; tick 8s; expect-one-coordinator b")
+    assert not cluster.status("b")["two_node"]["waiting"]
 
 
 @pytest.mark.parametrize("code", ["disk_failing", "disk_hung"])

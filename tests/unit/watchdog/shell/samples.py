@@ -91,5 +91,6 @@ def core_status() -> dict[str, Any]:
         "escalated": True,
         "gate": "nft",
         "watchdog": "off",
+        "two_node": None,
         "armed_epoch": 7,
     }

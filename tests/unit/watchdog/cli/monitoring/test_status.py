@@ -666,3 +666,10 @@ def test_a_pipe_gets_the_failover_verdict_in_one_line() -> None:
     line = f"failover: NOT READY: beta cannot take over: {why}"
     assert line in render(said, is_piped=True).splitlines()
     assert max(map(len, render(said).splitlines())) <= WIDTH
+
+
+def test_a_coordinator_that_cannot_be_replaced_is_healthy_but_not_all_is_well() -> None:
+    reply = body(votes=[{"alpha": 3, "beta": 2}])
+    assert exit_code(reply) == 0
+    assert verdict(reply) == ["all nodes are healthy, but none can take over if alpha fails"]
+    assert "or set two_node" in render(reply)

@@ -25,6 +25,7 @@ def test_a_valid_file_has_the_figures_of_the_text(tmp_path):
     assert body["cluster"] == {
         "name": "c",
         "nodes": ["a", "b", "w"],
+        "two_node": None,
         "local_node": "a",
         "quorum_weight": 2,
         "total_weight": 3,

@@ -245,3 +245,45 @@ def test_a_user_without_privileges_gets_the_command_for_root(tmp_path: Path) -> 
     assert "is not writable; nothing was changed" in output
     assert "sudo " in output or "as root: " in output
     assert not (tmp_path / "new").exists()
+
+
+PAIR = ("--nodes", "a=10.0.0.11,b=10.0.0.12", "--vip", "10.0.0.100/24@eth0")
+
+
+def test_init_of_two_nodes_explains_the_modes(tmp_path: Path) -> None:
+    _, output = init(tmp_path, *PAIR)
+    assert all(f"--two-node {mode}" in output for mode in ("manual", "fence", "gateway"))
+
+
+@pytest.mark.parametrize(
+    ("words", "written"),
+    [
+        ("manual", {}),
+        ("gateway --gateway 10.0.0.1,10.0.0.2", {"gateway": ["10.0.0.1", "10.0.0.2"]}),
+        ("fence --fence /usr/sbin/fence_ipmilan", {"fence": ["/usr/sbin/fence_ipmilan"]}),
+    ],
+)
+def test_init_writes_a_two_node_mode_instead_of_a_tie_breaker(words, written, tmp_path) -> None:
+    code, output = init(tmp_path, *PAIR, "--two-node", *words.split())
+    cluster = tomllib.loads((tmp_path / "quorumdog.conf").read_text())["cluster"]
+    assert code == 0
+    assert "warning" not in output
+    assert cluster.items() >= {"two_node": words.split()[0], **written}.items()
+    assert "tie_breaker" not in cluster
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        ("--two-node gateway", "needs --gateway ADDRESS"),
+        ("--two-node fence", "needs the fence agent"),
+        ("--gateway 10.0.0.1", "--gateway needs --two-node gateway"),
+        ("--two-node gateway --gateway 10.0.0.12", "is an address of `b`"),
+        ("--two-node manual --nodes c=10.0.0.13", "needs exactly two nodes"),
+    ],
+)
+def test_init_refuses_an_incomplete_two_node_mode(words, error, tmp_path: Path) -> None:
+    code, output = init(tmp_path, *PAIR, *words.split())
+    assert code == 2
+    assert error in output
+    assert not list(tmp_path.iterdir())

@@ -47,6 +47,7 @@ def after(fields: dict[str, Any], weights: tuple[int, ...] = (1, 1, 1)) -> Membe
         ((2, 2, 1), DELTA, (2, 2, 1, 1)),
         ((1, 1, 1), {"remove": ["gamma"], "tie_breaker": "beta"}, (2, 3)),
         ((3, 2), {"tie_breaker": "beta"}, (2, 3)),
+        ((3, 2), {"no_tie_breaker": True}, (1, 1)),
         ((2, 2, 3), {"replace": {"gamma": "10.0.0.24"}}, (2, 2, 3)),
         ((1, 0, 1), {"replace": {"beta": "10.0.0.12"}}, (1, 1, 1)),
     ],
@@ -122,7 +123,7 @@ def test_bad_input_is_refused_with_its_reason(fields: dict[str, Any], words: str
     [
         (DELTA, "4 voters are an even number: if half"),
         ({**DELTA, "tie_breaker": "beta"}, "only the one with beta"),
-        ({"remove": ["gamma"]}, "quorumdog node tie-breaker alpha"),
+        ({"remove": ["gamma"]}, "or set two_node"),
         ({"remove": ["gamma"], "tie_breaker": "beta"}, "if beta fails"),
         ({"remove": ["beta", "gamma"]}, "only alpha can lead"),
     ],
