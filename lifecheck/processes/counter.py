@@ -67,8 +67,13 @@ class ProcessCounter:
         Return (indexes of the patterns whose counts changed, is_complete). `is_complete` is False
         if there were too many new processes to examine.
         """
-        suspects = [*self.matcher.refresh(), *self._newcomers.again(now_ms, at_most)]
-        born = self._newcomers.since(procfs.newest())
+        changed = self.matcher.refresh()
+        born: Iterable[int] | None = ()
+        if self.matcher.has_only_lists:
+            suspects = [*changed.union(self.matcher.all_named() - self.table.by_pid.keys())]
+        else:
+            suspects = [*changed, *self._newcomers.again(now_ms, at_most)]
+            born = self._newcomers.since(procfs.newest())
         touched: set[int] = set()
         for pid in suspects:
             if pid in self.table.by_pid or procfs.exists(pid):

@@ -83,6 +83,10 @@ class Matcher:
         }
         self.has_lists = bool(self._listed)
         """True if some rule takes its pids from a pidfile or a systemd unit."""
+        self.has_only_lists = len(self._listed) == len(self._rules) and not any(
+            rule.prefixes or rule.exe for rule in self._rules
+        )
+        """True if pidfiles and units alone decide what matches, so no search is needed."""
         self._cgroup_dirs: dict[int, str] = {}
         self._searched_ms: dict[int, int] = {}
         self._errors: dict[int, str] = {}
@@ -93,6 +97,9 @@ class Matcher:
     def named(self, index: int) -> frozenset[int]:
         """Return the pids last read from the pidfile and systemd unit of process probe `index`."""
         return self._listed.get(index, EMPTY)
+
+    def all_named(self) -> frozenset[int]:
+        return EMPTY.union(*self._listed.values())
 
     def refresh(self) -> set[int]:
         """Reread pidfiles and cgroups; return the pids that were added or removed."""

@@ -171,6 +171,8 @@ class ProcessWatch:
         self._lost_ms = clock.now_ms()
         self._report_or_search(targets)
         self._poll_fast()
+        if self._counter.short():
+            self._sources.widen()
 
     def _report_or_search(self, targets: Iterable[int]) -> None:
         """Report changed process counts; if too few remain, first search for replacements."""
@@ -224,6 +226,15 @@ class ProcessWatch:
                 self._must_hurry.clear()
                 continue  # start again with a short pause
             self._report_or_search(self._poll())
+            self._select_events()
+
+    def _select_events(self) -> None:
+        counter = self._counter
+        if counter.short():
+            self._sources.widen()
+        else:
+            is_searching = not counter.matcher.has_only_lists
+            self._sources.narrow(counter.table.by_pid, needs_other_processes=is_searching)
 
     def _pause_s(self) -> float:
         if self._step < len(FAST_POLL_S):
@@ -248,7 +259,10 @@ class ProcessWatch:
         counter, measure = self._counter, self._sources.measure
         counter.matcher.begin_scan()
         counter.matcher.refresh()
-        pids = await self._off_loop(procfs.pids)
+        if counter.matcher.has_only_lists:
+            pids = [*counter.matcher.all_named().union(counter.table.by_pid)]
+        else:
+            pids = await self._off_loop(procfs.pids)
         for start in range(0, len(pids), SLICE):
             part = pids[start : start + SLICE]
             result: ScanResult = await self._off_loop(

@@ -22,6 +22,8 @@ UNANSWERED_MAX: Final = 64
 UNSENT_SIZE_MAX: Final = 256 * 1024
 BACK_OFF_MIN_S: Final = 0.05
 BACK_OFF_MAX_S: Final = 2.0
+READ_SIZE: Final = 16 * 1024
+"""Without its own buffer, asyncio would map and unmap 256 KiB for every reply."""
 KEY_SIZE_MAX: Final = 4096
 
 
@@ -38,7 +40,7 @@ class NodeLinkListener(Protocol):
         """Handle a message or request pushed by the node process."""
 
 
-class NodeLink(asyncio.Protocol):
+class NodeLink(asyncio.BufferedProtocol):
     def __init__(
         self,
         path: str,
@@ -60,6 +62,7 @@ class NodeLink(asyncio.Protocol):
         self._woken = asyncio.Event()
         self._answered_or_closed = asyncio.Event()
         self._frames = FrameReader(REPLY_SIZE_MAX)
+        self._buffer = memoryview(bytearray(READ_SIZE))
         self._unanswered: deque[str] = deque()
         self._close_reason = ""
         self._last_reason = ""
@@ -85,9 +88,13 @@ class NodeLink(asyncio.Protocol):
             return False
         return self._request(NATIVE, body)
 
-    def data_received(self, data: bytes) -> None:
+    def get_buffer(self, sizehint: int) -> memoryview:
+        del sizehint
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
         try:
-            frame = self._frames.feed(data)
+            frame = self._frames.feed(bytes(self._buffer[:nbytes]))
             while frame is not None:
                 self._handle_frame(frame)
                 frame = self._frames.feed()

@@ -6,8 +6,9 @@ import struct
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from watchdog.system import netlink
+from watchdog.system import netlink, procfs
 
+SNMP_SIZE: Final = 16384
 NETLINK_SOCK_DIAG: Final = 4
 SOCK_DIAG_BY_FAMILY: Final = 20
 SOCK_DESTROY: Final = 21
@@ -72,10 +73,10 @@ def open_connections(addresses: Collection[bytes]) -> Iterator[TcpEndpoints]:
 def accepted_count() -> int | None:
     """Return how many TCP connections the kernel has accepted, or None if it does not report it."""
     try:
-        with open("/proc/thread-self/net/snmp", "rb") as file:
-            names, values = (line.split() for line in file if line.startswith(b"Tcp:"))
+        rows = procfs.read("/proc/thread-self/net/snmp", SNMP_SIZE).split(b"\nTcp:")
+        names, values = (row.partition(b"\n")[0].split() for row in rows[1:])
         return int(values[names.index(b"PassiveOpens")])
-    except (OSError, ValueError, IndexError):
+    except (ValueError, IndexError):
         return None
 
 

@@ -11,6 +11,7 @@ import ctypes
 import errno
 import socket
 import struct
+from collections.abc import Collection
 from typing import Final
 
 EXEC: Final = 0x2
@@ -34,6 +35,8 @@ _TO_X: Final = 0x07
 _RETURN: Final = 0x06
 _IGNORE: Final = struct.pack("=IHHII IIIIHH I", 40, 3, 0, 0, 0, 1, 1, 0, 0, 4, 0, 2)
 """The message that unsubscribes (PROC_CN_MCAST_IGNORE). Before Linux 6.6 only root may send it."""
+FILTERED_MAX: Final = 64
+"""Maximum number of pids in the filter, whose jumps span at most 255 instructions."""
 EVENTS_MAX: Final = 512
 """Maximum number of events read per call; the rest stay queued."""
 
@@ -49,12 +52,20 @@ class Connector:
         except OSError:
             self._socket.close()
             raise
+        self._only: frozenset[int] = frozenset()
         self.lost = 0
         self.failures: list[tuple[int, int]] = []
         """The pid and non-zero wait(2) status of each exit that the last `drain` has read."""
 
     def fileno(self) -> int:
         return self._socket.fileno()
+
+    def restrict(self, pids: frozenset[int]) -> None:
+        """Pass only the events of `pids`; all events if there are none or many. Raises OSError."""
+        only = pids if len(pids) <= FILTERED_MAX else frozenset()
+        if only != self._only:
+            _attach(self._socket, [*_only(only), *program()])
+            self._only = only
 
     def drain(self) -> tuple[set[int], set[int], bool]:
         """Read queued events; return (pids that exec'd or renamed, pids dumping core, overflow)."""
@@ -110,6 +121,14 @@ def program() -> list[tuple[int, int, int, int]]:
         (_RETURN, 0, 0, 0),
         (_RETURN, 0, 0, 0xFFFF),
     ]
+
+
+def _only(pids: Collection[int]) -> list[tuple[int, int, int, int]]:
+    """Return BPF instructions that drop the events of all other processes, or none."""
+    if not pids:
+        return []
+    jumps = [(_JUMP_IF_EQUAL, len(pids) - n, 0, socket.htonl(pid)) for n, pid in enumerate(pids)]
+    return [(_LOAD_WORD, 0, 0, _EVENT_AT + 20), *jumps, (_RETURN, 0, 0, 0)]
 
 
 def _attach(sock: socket.socket, steps: list[tuple[int, int, int, int]]) -> None:

@@ -21,7 +21,7 @@ POLLED_MAX: Final = 256
 
 class ExitingPoll:
     def __init__(self, sizes: Callable[[int], int] | None = None) -> None:
-        self._size = sizes or _rss
+        self._size = sizes or rss
         self._big: dict[int, None] = {}
 
     @property
@@ -43,6 +43,6 @@ class ExitingPoll:
                 yield pid
 
 
-def _rss(pid: int) -> int:
+def rss(pid: int) -> int:
     found = procfs.stat(pid)
     return 0 if found is None else found.rss

@@ -7,7 +7,8 @@ wakes the event loop too often is paused for 5 ms, so that a burst of events cos
 import asyncio
 import functools
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
+from typing import Final
 
 from lifecheck.processes.accelerators import (
     EXIT_TRACEPOINT,
@@ -17,9 +18,13 @@ from lifecheck.processes.accelerators import (
     Accelerators,
 )
 from lifecheck.processes.accelerators.connector import Connector
-from lifecheck.processes.accelerators.exiting import EVERY_S, QUIET_S, ExitingPoll
+from lifecheck.processes.accelerators.exiting import EVERY_S, QUIET_S, ExitingPoll, rss
 from lifecheck.processes.accelerators.tracepoint import PerfRingBuffer
 from watchdog.system import procfs
+
+SMALL: Final = 16 << 20
+"""Below this resident size, a pidfd reports an exit about 1 ms after the tracepoint at most."""
+MEASURED_MAX: Final = 16
 
 
 class AcceleratorSet:
@@ -40,6 +45,7 @@ class AcceleratorSet:
         self._connector: Connector | None = None
         self._rings: list[PerfRingBuffer] = []
         self._exiting: ExitingPoll | None = None
+        self._follows_exits = False
         self._woken_s: dict[int, float] = {}
         self._paused: dict[int, asyncio.TimerHandle] = {}
 
@@ -92,8 +98,40 @@ class AcceleratorSet:
     def listen(self) -> None:
         if self._connector is not None:
             self._listen(self._connector.fileno(), self._drain_connector)
+        self._follow_exits(is_wanted=True)
+
+    def narrow(self, pids: Collection[int], *, needs_other_processes: bool) -> None:
+        """Ignore the events that cannot matter while all of `pids` run.
+
+        Otherwise every exec and exit on the machine would wake this process.
+        """
+        self._restrict(frozenset(() if needs_other_processes else pids))
+        if self._rings:
+            is_wanted = len(pids) > MEASURED_MAX or any(rss(pid) >= SMALL for pid in pids)
+            self._follow_exits(is_wanted=is_wanted)
+
+    def widen(self) -> None:
+        self._restrict(frozenset())
+        self._follow_exits(is_wanted=True)
+
+    def _restrict(self, pids: frozenset[int]) -> None:
+        try:
+            if self._connector is not None:
+                self._connector.restrict(pids)
+        except OSError as error:
+            self._connector_failed(error)
+
+    def _follow_exits(self, *, is_wanted: bool) -> None:
+        if is_wanted == self._follows_exits:
+            return
+        self._follows_exits = is_wanted
         for ring in self._rings:
-            self._listen(ring.fd, functools.partial(self._drain_ring, ring))
+            if is_wanted:
+                self._listen(ring.fd, functools.partial(self._drain_ring, ring))
+                # A full ring would drop new events without a wake-up.
+                self._loop.call_soon(self._drain_ring, ring)
+            else:
+                self._unlisten(ring.fd)
 
     def _listen(self, fd: int, drain: Callable[[], None]) -> None:
         self._loop.add_reader(fd, self._ready, fd, drain)
@@ -112,7 +150,8 @@ class AcceleratorSet:
         drain()  # events queued during the pause may not wake the reader
 
     def _drain_ring(self, ring: PerfRingBuffer) -> None:
-        self._begun(ring.drain())
+        if ring in self._rings:
+            self._begun(ring.drain())
 
     def _drain_connector(self) -> None:
         connector = self._connector
@@ -121,9 +160,7 @@ class AcceleratorSet:
         try:
             changed, dumping, is_lost = connector.drain()
         except OSError as error:
-            self._close_connector()
-            self.accelerators.refuse(PROCESS_CONNECTOR, str(error))
-            self._lost()
+            self._connector_failed(error)
             return
         if dumping:
             self._begun(dumping)
@@ -133,6 +170,11 @@ class AcceleratorSet:
             self._failed(pid, status)
         if is_lost:
             self._lost()
+
+    def _connector_failed(self, error: OSError) -> None:
+        self._close_connector()
+        self.accelerators.refuse(PROCESS_CONNECTOR, str(error))
+        self._lost()
 
     async def poll(self) -> None:
         while self._exiting is not None:

@@ -106,3 +106,28 @@ def test_a_process_is_not_reported_as_exiting_before_it_exits() -> None:
         assert not procfs.is_exiting(child.pid)
 
     asyncio.run(story())
+
+
+@pytest.mark.root
+def test_a_slow_exit_is_reported_early_after_the_process_has_grown(tmp_path: Path) -> None:
+    """The tracepoint is ignored while the process is small."""
+
+    async def story() -> None:
+        pidfile = tmp_path / "pid"
+        with script(f'print("small", flush=True)\ninput()\n{BIG}', title()) as child:
+            assert read_line(child) == "small"
+            pidfile.write_text(str(child.pid), encoding="ascii")
+            rule = ProcessRule(pidfile=str(pidfile), every_ms=10)
+            async with watching(rule, names=NAMES) as watched:
+                sources = watched.watch._sources
+                await until(lambda: not sources._follows_exits)
+                assert child.stdin
+                os.write(child.stdin.fileno(), b"\n")
+                assert read_line(child) == "ready"
+                await until(lambda: sources._follows_exits)
+                child.kill()
+                await watched.until_alive(0)
+                seen = [(one.alive, one.exiting) for _, one in watched.history]
+                assert seen == [(1, 0), (1, 1), (0, 0)]
+
+    asyncio.run(story())

@@ -5,6 +5,7 @@ import os
 import socket
 import subprocess
 import sys
+from subprocess import PIPE
 
 import pytest
 
@@ -68,6 +69,27 @@ def test_forks_threads_and_exits_do_not_wake_the_watch() -> None:
             if told is not None:
                 break
         assert told == set()
+    finally:
+        connector.close()
+
+
+def test_a_restricted_connector_passes_only_the_events_of_its_processes() -> None:
+    connector = Connector(open_process_connector())
+    try:
+        with subprocess.Popen(
+            ["sh", "-c", "echo; read x; exec true"], stdin=PIPE, stdout=PIPE
+        ) as watched:
+            assert watched.stdout
+            watched.stdout.readline()
+            connector.restrict(frozenset({1 << 23, watched.pid, 1 << 24}))
+            while readable(0, connector):
+                connector.drain()
+            subprocess.run(["true"], check=True)
+            watched.communicate(b"\n")
+        assert heard(connector, watched.pid) == {watched.pid}
+        connector.restrict(frozenset())
+        with sleeper(title()) as other:
+            assert heard(connector, other.pid) != set()
     finally:
         connector.close()
 
