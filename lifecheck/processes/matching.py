@@ -164,7 +164,7 @@ class Matcher:
 
     def _from_pidfile(self, index: int, path: str) -> frozenset[int]:
         try:
-            with open(path, "rb") as file:
+            with open(path, "rb", buffering=0) as file:
                 words = file.read(64).split()
             number = int(words[0]) if words else 0
         except (OSError, ValueError) as error:

@@ -5,6 +5,7 @@ another interpreter. If it dies, forking is no longer safe, so its successor is 
 when all other processes of the node have exited and their entries are written.
 """
 
+import contextlib
 import gc
 import os
 import socket
@@ -56,16 +57,28 @@ class HistoryProcess:
         self._asked, self.questions = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._asked.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, ROOM)
         self._error = os.memfd_create("history-error", os.MFD_CLOEXEC)
+        self._prepared: tuple[Plan, users.Account | None] | None = None
         self.pid = 0
         self._pidfd = -1
 
-    def start(self, plan: Plan, account: users.Account | None) -> None:
-        """Fork the process, before any thread exists and before the scheduling class is set."""
+    def prepare(self, plan: Plan, account: users.Account | None) -> None:
+        """Permit the process to start, now that this guardian owns the data directory."""
+        self._prepared = plan, account
+
+    def start(self) -> None:
+        """Fork the prepared process, before any thread exists. Raises OSError.
+
+        Do this just before the sentinel is forked, so that the two share their memory.
+        """
+        if self._prepared is None:
+            return
+        (plan, account), self._prepared = self._prepared, None
         gc.collect()
         gc.freeze()  # avoids copy-on-write of pages that only the garbage collector touches
         self.pid = os.fork()
         if self.pid == 0:
             self._run_child(plan, account)
+        scheduling.apply_to_hook(self.pid, plan.node.scheduling)
         self._pidfd = os.pidfd_open(self.pid)
 
     def supervise(self, context: RestartContext) -> None:
@@ -77,6 +90,8 @@ class HistoryProcess:
         context.loop.watch(self._pidfd, context.reaper.reap)
 
     def end(self) -> None:
+        with contextlib.suppress(OSError):
+            self.start()  # records why the guardian did not get that far
         self.entries.close()
         self.questions.close()
         if self._pidfd >= 0:

@@ -235,6 +235,10 @@ class Machine:
                 self._send(packet)
                 if isinstance(packet, Welcome):
                     self._helpers.allow()
+            case act.ArmGate():
+                self._gate.arm(*action)
+            case act.WatchClaim(s, hard_ns):
+                self._sentinel.watch(s, hard_ns)
             case act.SaveLedger(ledger):
                 self._prepared.saver.save(ledger)
             case act.AddVips(lifetime_s):
@@ -260,12 +264,8 @@ class Machine:
                 self._services.permit(epoch)
             case act.OpenTicket(no, number, timeout_ns):
                 self._gate.open_ticket(no, number, timeout_ns)
-            case act.ArmGate():
-                self._gate.arm(*action)
             case act.CloseGate():
                 self._gate.close_lease()
-            case act.WatchClaim(s, hard_ns):
-                self._sentinel.watch(s, hard_ns)
             case act.UnwatchClaim():
                 self._sentinel.unwatch()
             case act.PetWatchdog():
@@ -340,9 +340,11 @@ class Machine:
     def _check(self) -> None:
         """Report how many VIPs are present and missing; both are 0 if listing addresses fails."""
         present = self._vips.present()
-        known = present >= 0
-        absent = len(self._vips.usable) - present if known else 0
-        self._feed(act.MachineChecked(present if known else 0, absent))
+        # Finding the usable VIPs is expensive, and matters only if one that is held is missing.
+        may_lack = 0 <= present < len(self._plan.held_vips)
+        is_on = self._deadline is not None and self._deadline.is_on
+        absent = len(self._vips.usable) - present if may_lack and is_on else 0
+        self._feed(act.MachineChecked(max(present, 0), absent))
         self._protected.check()
 
     def _on_sentinel_exited(self, code: int) -> None:

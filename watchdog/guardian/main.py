@@ -182,10 +182,7 @@ def _run(
     held.callback(hook_group.remove_all, directories.group_tag_of(plan.node.data_dir))
     reserved = locks.reserve_vips(plan.held_vips)
     directories.take_over(plan.node, account)
-    try:
-        history.start(plan, account)
-    except OSError as error:
-        log.warning("history_interrupted", why=error.strerror or str(error))
+    history.prepare(plan, account)
     scheduling.apply_at_start(plan.node.scheduling)
     why = scheduling.lock_memory()
     if why:
@@ -194,7 +191,6 @@ def _run(
     _check_backstops(plan)
     guardian = Guardian(plan, log)
     inherited = marks.own()
-    mark = marks.set_new()  # before any child is spawned: only marked processes may be killed
     guardian.machine.clean(had_vips=_remove_former_vips(plan))
     if guardian.machine.needs_subreaper:
         libc.become_subreaper()
@@ -206,6 +202,11 @@ def _run(
     if note:
         log.warning("ledger", why=note)
     key = _key_memory(plan.node.authkey_file)
+    try:
+        history.start()
+    except OSError as error:
+        log.warning("history_interrupted", why=error.strerror or str(error))
+    mark = marks.set_new()  # before any child is spawned: only marked processes may be killed
     sentinel_process = _fork_sentinel(plan, guardian.tag, node_lock, lock, mark, history.entries)
     _write_run_record(plan, mark, sentinel_process, log)
     try:

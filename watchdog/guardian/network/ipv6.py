@@ -9,6 +9,9 @@ import socket
 import struct
 from typing import Final
 
+from watchdog.system import procfs
+
+SETTING_SIZE: Final = 16
 SIOCGIFMTU: Final = 0x8921
 MTU_MIN: Final = 1280
 """The kernel disables IPv6 on an interface with a smaller MTU (RFC 8200, 5)."""
@@ -16,10 +19,9 @@ MTU_MIN: Final = 1280
 
 def why_off(interface: str) -> str:
     """Return why an existing interface has no IPv6, or "" if it has."""
-    try:
-        with open(f"/proc/sys/net/ipv6/conf/{interface}/disable_ipv6") as file:
-            is_off = file.read().strip() != "0"
-    except OSError:
+    setting = procfs.read(f"/proc/sys/net/ipv6/conf/{interface}/disable_ipv6", SETTING_SIZE)
+    is_off = setting.strip() != b"0"
+    if not setting:
         mtu = _mtu(interface)
         if 0 < mtu < MTU_MIN:
             return f"its MTU is {mtu}, and IPv6 needs {MTU_MIN}"

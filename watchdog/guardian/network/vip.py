@@ -22,7 +22,7 @@ from watchdog.guardian.network.link import PacketSocket
 from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
 from watchdog.log.line import abridged
 from watchdog.plan.model import VipPlan
-from watchdog.system import capabilities
+from watchdog.system import capabilities, procfs
 
 _GONE: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
 _DUMPS_MAX: Final = 5
@@ -397,10 +397,10 @@ def missing_capabilities() -> list[str]:
 def _keeps_secondaries(interface: int) -> bool:
     try:
         name = socket.if_indextoname(interface)
-        with open(f"/proc/sys/net/ipv4/conf/{name}/promote_secondaries") as file:
-            return file.read().strip() != "0"
     except OSError:
         return False
+    setting = procfs.read(f"/proc/sys/net/ipv4/conf/{name}/promote_secondaries", ipv6.SETTING_SIZE)
+    return setting.strip() not in (b"", b"0")
 
 
 def _ipv6_problem(vip: VipPlan) -> str:

@@ -154,6 +154,8 @@ class Deadline:
                 pass
             case act.FromNode(packet):
                 self._handle_packet(packet)
+            case act.GateArmed():
+                self._on_gate_armed(event)
             case act.LedgerSaved(ok, why):
                 self._claims.on_ledger_saved(ok=ok, why=why)
             case act.VipsAdded():
@@ -193,8 +195,6 @@ class Deadline:
                 self._on_cache_tested(vip)
             case act.TicketOpened():
                 self._claims.on_ticket_opened(event)
-            case act.GateArmed():
-                self._on_gate_armed(event)
             case act.GateChecked(ok, why):
                 self._on_gate_checked(ok=ok, why=why)
             case act.MachineChecked(present, absent):
@@ -319,6 +319,8 @@ class Deadline:
                 self._send(Welcome(self.last_epoch, self.phase is ClaimPhase.OFF, *has))
             case OpenRound(no, number):
                 self._out += self._claims.gating.open_round(no, number, self._now)
+            case Extend() | Escalate() | Deescalate():
+                self._handle_command(packet)
             case ArmExitRelease():
                 self._supervisor.arm(packet)
             case Notify():
@@ -338,8 +340,6 @@ class Deadline:
                 self._epoch_rid = rid
             case CheckReady(rid):
                 self._on_check_ready(rid)
-            case Extend() | Escalate() | Deescalate():
-                self._handle_command(packet)
             case TickleConnections() | AbortConnections():
                 pass  # these do not affect the lease; `machine` executes them
             case _:
