@@ -135,6 +135,8 @@ class Hello:
     """The sender has stored that both nodes agree on that mode."""
     deciding: bool = False
     """The sender has the deciding vote. For display only."""
+    standby_gap_ms: int = 0
+    """The longest pause in the sender's messages to another standby that has the same value."""
 
 
 @dataclass(frozen=True, slots=True)

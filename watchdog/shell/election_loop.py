@@ -93,4 +93,5 @@ class ElectionLoop:
         assert self._executor is not None
         for effect in outcome:
             self._executor.perform(effect)
-        self._after_step(event, outcome)
+        if not self.node.was_routine:
+            self._after_step(event, outcome)

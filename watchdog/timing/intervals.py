@@ -5,8 +5,11 @@ between them. Messages between peers carry whole milliseconds.
 """
 
 from dataclasses import dataclass
+from typing import Final
 
 from watchdog.timing.instant import MS
+
+STANDBY_GAPS: Final = (3, 2)
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +58,17 @@ class Timing:
     failback_delay_ns: int
     """How long a preferred node must be eligible before the leadership returns to it."""
     escalation_timeout_ns: int
+
+    @property
+    def standby_gap(self) -> int:
+        """The most heartbeat intervals between two status messages from one standby to another."""
+        limit_ns = self.promise_ns - self.beacon_ns
+        fits = (gap for gap in STANDBY_GAPS if self.reach_after(gap * self.beacon_ns) < limit_ns)
+        return next(fits, 1)
+
+    def reach_after(self, gap_ns: int) -> int:
+        """Return the shortest `reach` that I8 permits for a peer that sends every `gap_ns`."""
+        return gap_ns + 2 * self.beacon_ns + self.rtt_max_ns + MS
 
     @property
     def hard_ms(self) -> int:

@@ -119,6 +119,7 @@ LAYOUTS: Final = (
         two_node=added(TEXT),
         two_node_stored=added(FLAG),
         deciding=added(FLAG),
+        standby_gap_ms=added(U64),
     ),
     _layout(
         2,

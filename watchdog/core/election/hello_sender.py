@@ -2,7 +2,8 @@
 
 The message is skipped for a peer that was just sent a heartbeat or an acknowledgement. Every fifth
 message goes to all peers anyway, because only a HELLO makes a peer count this node as a candidate
-again.
+again. Standbys send each other fewer messages while they follow a coordinator (docs/election.md,
+I8).
 """
 
 from collections.abc import Collection
@@ -73,6 +74,7 @@ class HelloSender:
         self._sent: Facts | None = None
         self._hello: tuple[tuple[Facts, int, Reason, Digests], Hello] | None = None
         self._grace_ns = parts.ctx.timing.beacon_ns // GRACE_DIVISOR
+        self._standby_gap = parts.ctx.timing.standby_gap
 
     def _facts(self, now: Instant) -> Facts:
         parts = self._parts
@@ -178,6 +180,7 @@ class HelloSender:
             two_node=ctx.settings.two_node,
             two_node_stored=announced.two_node_stored,
             deciding=announced.deciding,
+            standby_gap_ms=ctx.roster.standby_gap_ms,
         )
 
     def renew(self) -> None:
@@ -212,7 +215,12 @@ class HelloSender:
         hello = None
         # Allow a 25% margin: a heartbeat is sent only after the guardian has begun the renewal.
         since_ns = now.boot_ns - self._parts.ctx.timing.beacon_ns * 5 // 4
-        for name, peer in self._parts.roster.peers.items():
+        roster, leader = self._parts.roster, self._parts.coordinator()
+        may_skip = self._count % ALWAYS_EVERY % self._standby_gap != 0
+        for name, peer in roster.peers.items():
+            theirs = peer.hello
+            if may_skip and theirs and roster.is_sparse(theirs, leader, roster.me.name, name):
+                continue
             if peer.is_linked and peer.sent_ns <= since_ns:
                 hello = hello or self.hello(now)
                 self._parts.ctx.send(name, hello, now)

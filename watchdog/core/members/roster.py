@@ -15,7 +15,7 @@ from typing import Final
 from watchdog.core.members.membership import MemberRole, Membership
 from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.core.settings import Member, Settings, promise_covers
-from watchdog.timing.instant import Instant
+from watchdog.timing.instant import MS, Instant
 
 INCARNATIONS_MAX: Final = 16
 """How many ended runs of each node's process are remembered."""
@@ -91,6 +91,9 @@ class Roster:
         self._settings = settings
         self._reach_ns = settings.timing.reach_ns
         self._hard_ms = settings.timing.hard_ms
+        gap, beacon_ns = settings.timing.standby_gap, settings.timing.beacon_ns
+        self.standby_gap_ms = gap * beacon_ns // MS if gap > 1 else 0
+        self._standby_reach_ns = settings.timing.reach_after(gap * beacon_ns)
         self._weighed_until_ns = 0
         self._reachable = 0
         self._unreachable: tuple[str, ...] = ()
@@ -217,9 +220,19 @@ class Roster:
         peer.hello = hello
         # A node with a slower timing sends less often, in about the same proportion.
         peer.reach_ns = self._reach_ns * max(hello.hard_ms, self._hard_ms) // self._hard_ms
+        if self.is_sparse(hello, hello.leader, name, self.me.name):
+            peer.reach_ns = max(peer.reach_ns, self._standby_reach_ns)
         peer.is_ranked = True
         peer.heard_ns = now.boot_ns
         return True
+
+    def is_sparse(self, theirs: Hello, leader: str | None, sender: str, receiver: str) -> bool:
+        """Return True if `sender`, which reports `leader`, skips status messages to `receiver`.
+
+        Both sides reach the same result, because a change of `leader` is announced immediately.
+        """
+        is_agreed = theirs.standby_gap_ms == self.standby_gap_ms != 0
+        return is_agreed and leader is not None and leader not in (sender, receiver)
 
     def _will_follow(self, hello: Hello) -> bool:
         """Return True if the peer has an older member list and will adopt this node's."""

@@ -7,6 +7,7 @@ from tests.unit.watchdog.core.support import (
     DIGEST,
     TIMING,
     beacon,
+    hello,
     inc_of,
     sent,
     settings,
@@ -115,3 +116,34 @@ def test_the_payload_of_the_keeper_is_sent_immediately() -> None:
         ("b", "line 2"),
         ("c", "line 2"),
     ]
+
+
+def hellos_while_following(**changes: int) -> list[str]:
+    """The receivers of the HELLOs during ten heartbeats of b, if c's HELLO has these fields."""
+    rig = standby()
+    rig.said_by["c"] = changes
+    start = 0
+    for number in range(2, 17):
+        start = len(rig.log) if number == 7 else start
+        rig.hear("b", beacon(number=number))
+        rig.advance(BEACON_MS)
+    return [peer for peer, _ in hellos(rig, start)]
+
+
+def test_a_follower_skips_hellos_to_another_one_that_expects_it() -> None:
+    assert hellos_while_following(standby_gap_ms=3 * BEACON_MS).count("c") == 4
+
+
+def test_a_peer_of_an_older_version_gets_every_hello() -> None:
+    assert hellos_while_following().count("c") == 10
+
+
+def test_only_a_follower_that_skips_hellos_may_be_silent_for_longer() -> None:
+    for leads, gap_ms, is_reachable in (("b", 600, True), ("b", 0, False), ("a", 600, False)):
+        rig = standby()
+        rig.hear("c", hello("c", leader=leads, standby_gap_ms=gap_ms))
+        rig.cut.add("c")
+        rig.advance(1000)
+        assert rig.parts.roster.is_reachable("c", rig.now) == is_reachable
+        rig.advance(10)
+        assert not rig.parts.roster.is_reachable("c", rig.now)
