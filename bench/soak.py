@@ -1,7 +1,7 @@
 """Looks for leaks: samples memory, descriptors and threads while the VIP moves and nodes reload.
 
-Each cycle makes a switchover, a failover by killing the checked service, a reload that changes a
-check on every node, and the queries of an operator. No process may be replaced during the run,
+Each cycle makes switchovers, a failover by killing the checked service, a reload that changes a
+check on every node, and a `quorumdog why`. No process may be replaced during the run,
 because a restart would hide its leak.
 """
 
@@ -15,10 +15,13 @@ from typing import Any, Final
 from bench import idle
 from bench.cluster import running
 from harness.cluster import SystemCluster
+from ipc.client import call
 
 MINUTES: Final = 10.0
 CYCLE_S: Final = 10.0
 WAIT_S: Final = 60.0
+SWITCHOVERS: Final = 3
+RELOAD_ATTEMPTS: Final = 10
 FIGURES: Final = ("memory_kib", "descriptors", "threads")
 PARTS: Final = 4
 """The table shows the median of each quarter of the run. The first includes the warm-up."""
@@ -66,8 +69,11 @@ def _processes(cluster: SystemCluster) -> dict[str, int]:
 
 
 def _cycle(cluster: SystemCluster) -> None:
-    _command(cluster, cluster.wait_healthy(WAIT_S), "switchover")
     holder = cluster.wait_healthy(WAIT_S)
+    for _ in range(SWITCHOVERS):
+        call(cluster.cluster.socket(holder), "switchover", timeout_s=WAIT_S)
+        cluster.wait_coordinator(other_than=holder, seconds=WAIT_S)
+        holder = cluster.wait_healthy(WAIT_S)
     cluster.services.kill(holder)
     cluster.wait_coordinator(other_than=holder, seconds=WAIT_S)
     cluster.services.start(holder)
@@ -77,8 +83,18 @@ def _cycle(cluster: SystemCluster) -> None:
         text = config.read_text(encoding="utf-8")
         changed = text.replace(EXTRA_CHECK, "") if EXTRA_CHECK in text else text + EXTRA_CHECK
         config.write_text(changed, encoding="utf-8")
-        _command(cluster, name, "reload")
+        _reload(cluster, name)
     _command(cluster, holder, "why")
+
+
+def _reload(cluster: SystemCluster, name: str) -> None:
+    """Retry, because on an overloaded machine the daemon gives up reading the file."""
+    outcome: dict[str, object] = {}
+    for _ in range(RELOAD_ATTEMPTS):
+        outcome = call(cluster.cluster.socket(name), "reload", timeout_s=WAIT_S)
+        if not outcome["code"]:
+            return
+    raise RuntimeError(f"the reload failed on {name}: {outcome}")
 
 
 def _command(cluster: SystemCluster, name: str, verb: str) -> None:
@@ -109,9 +125,10 @@ def medians(values: Sequence[int]) -> list[int]:
 
 def table(run: Mapping[str, Any]) -> str:
     cycles = run["cycles"]
+    moves = (SWITCHOVERS + 1) * cycles
     lines = [
         "",
-        f"soak: {2 * cycles} moves and {cycles} reloads per node; medians of each quarter",
+        f"soak: {moves} moves and {cycles} reloads per node; medians of each quarter",
         f"{'':22}{'anonymous KiB':>28}{'descriptors':>16}{'threads':>16}",
     ]
     for what, series in run["processes"].items():
