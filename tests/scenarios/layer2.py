@@ -46,7 +46,11 @@ class Layer2:
 
     def send(self, machine: "Machine", probe: packets.ProbeGateway) -> None:
         self._probing.add(machine.name)
-        if not (machine.has_vip and probe.rank):
+        if machine.has_vip and probe.rank:
+            for other in self._neighbours(machine.name):
+                if not other.has_vip:
+                    self._report(other, packets.VipAnswered(machine.name, has_vips=False))
+        else:
             self.sent.append((machine.name, "arp"))
             self.ask_for_vip(machine)
             for other in self._neighbours(machine.name):

@@ -478,6 +478,10 @@ class Story:
         self.do_partition(name, "|", *(other for other in self.world.machines if other != name))
         self.world.layer2.unplugged.add(name)
 
+    def do_plug(self, name: str) -> None:
+        """`plug a`: after `isolate`, its frames pass again, but its messages do not."""
+        self.world.layer2.unplugged.remove(name)
+
     def do_split_layer2(self) -> None:
         """`split-layer2`: two machines reach the gateway, but not each other. Both may hold."""
         self.do_cut(*self._running())

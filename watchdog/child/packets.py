@@ -105,8 +105,9 @@ class ProbeVip(NamedTuple):
 class ProbeGateway(NamedTuple):
     """Asks the guardian to send a request to a gateway, and to broadcast one for a VIP.
 
-    A `rank` other than 0 marks the latter as a contender's; it is omitted once the VIPs are up.
-    This packet is sent only with `two_node = "gateway"`, as an older guardian rejects it.
+    A `rank` other than 0 marks the latter as a contender's. Once the VIPs are up, the guardian
+    then broadcasts that it holds them instead. An older guardian rejects this packet, but its plan
+    never has `two_node = "gateway"`.
     """
 
     rid: int

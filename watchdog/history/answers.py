@@ -97,6 +97,8 @@ def why_json(found: Explanation) -> dict[str, object]:
         "ready_after_ms": found.ready_after_ms,
         "now": list(found.now),
         "since": list(found.since),
+        "split_brain": found.overlap
+        and dict(zip(("from", "to"), map(clock.timestamp, found.overlap), strict=True)),
     }
 
 

@@ -27,6 +27,7 @@ from watchdog.history.moves import (
     reason_of,
     tenure,
 )
+from watchdog.history.overlap import Overlap, find_overlap
 from watchdog.status import legacy
 from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
 
@@ -201,6 +202,8 @@ class Explanation(NamedTuple):
     """Descriptions of later handovers that failed or whose result is unknown."""
     is_certain: bool = True
     """False during an outage if a node that did not answer could hold the VIPs."""
+    overlap: Overlap | None = None
+    """When both nodes of a pair held the VIPs, after a takeover from a running coordinator."""
 
 
 class _Cause(NamedTuple):
@@ -238,7 +241,8 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
     result = _cause(context)
     if earlier and _is_failed_switchover(context, earlier[-1]):
         result = result._replace(text=f"the switchover to {move.former} failed: {result.text}")
-    away_ms, bound = _away(context, result)
+    overlap = _overlap(context)
+    away_ms, bound = (0, ABOUT) if overlap else _away(context, result)
     is_newest = len(earlier) + 1 >= len(moves)
     return Explanation(
         move,
@@ -254,6 +258,7 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
         obstacles(histories[0]) if move.delay_ms is None else (),
         _since(context) if is_newest else (),
         _is_certain(context),
+        overlap,
     )
 
 
@@ -521,7 +526,7 @@ def _near(context: _MoveContext) -> list[NodeEvent]:
 def _then(context: _MoveContext) -> tuple[str, ...]:
     move = context.move
     texts = []
-    if _teardown(context) is not None:
+    if _teardown(context) is not None and not _overlap(context):
         texts.append(f"{move.former} gave up the VIPs")
     attempts: Counter[str] = Counter()
     for term, name in move.tried[-LINES_MAX:]:
@@ -658,6 +663,14 @@ def _teardown(context: _MoveContext) -> HistoryEntry | None:
     kinds = ("going_off", "sentinel_acted")
     off = (e for e in context.entries if e.event in kinds and e.text("why") != AT_START)
     return next((entry for entry in off if _is_near(context, entry)), None)
+
+
+def _overlap(context: _MoveContext) -> Overlap | None:
+    up = _vips_up(context)
+    found = up and find_overlap(context.former, context.entries, context.winner.at_ms(up))
+    if found and _end_code(context) is not ReasonCode.SPLIT_BRAIN:
+        return found if found.until_ms - found.since_ms > CLOCK_OFFSET_MAX_MS else None
+    return found or None
 
 
 def _away(context: _MoveContext, cause: _Cause) -> tuple[int | None, str]:

@@ -72,6 +72,12 @@ def lines(found: Explanation) -> Iterator[str]:
     yield f"  first:    {found.cause or 'not known'}"
     yield f"  then:     {'; '.join(found.then)}"
     yield f"  away:     {_away(found)}"
+    if found.overlap:
+        since_ms, until_ms = found.overlap
+        yield (
+            f"  overlap:  split brain: both {move.former} and {move.winner} held the VIPs from "
+            f"{moment(since_ms)} to {moment(until_ms)} ({(until_ms - since_ms) / 1000:.2f} s)"
+        )
     for text in found.now:
         yield f"  now:      {text}"
     if found.hint:

@@ -1,9 +1,9 @@
 """The deciding vote in `gateway` mode: it lasts only while the peer cannot pass its takeover test.
 
 The peer cannot pass within `hard` after a heartbeat that it granted. Nor can it after a probe that
-a gateway answered, because this node was on the network then, and either answered for the VIPs or
-contended for them. The latest such instant is the vote's *support*. The lease counts from it, and
-the vote is lost `soft` after it, even before there is a lease (docs/election.md, "The gateway").
+a gateway answered, because this node was on the network then, and the probe's broadcast has reached
+the peer. The latest such instant is the vote's *support*. The lease counts from it, and the vote is
+lost `soft` after it, even before there is a lease (docs/election.md, "The gateway").
 """
 
 from typing import assert_never
@@ -185,7 +185,10 @@ class GatewayMode:
 
     @property
     def _is_contending(self) -> bool:
-        """True if the VIPs may not be up yet. Services can delay them after the escalation."""
+        """True if the VIPs may not be up yet, so that the peer sees only the broadcasts.
+
+        Services can delay the VIPs after the escalation.
+        """
         return not self._parts.guardian.is_on or self._parts.ctx.settings.has_services
 
     def next_ns(self, now: Instant) -> int | None:

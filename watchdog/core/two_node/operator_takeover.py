@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import CommandReply
 from watchdog.core.two_node.deciding_vote import ABSENCE_MAX_NS, VoteSource
+from watchdog.core.two_node.gateway_readiness import GATEWAY_SILENT
 from watchdog.timing.instant import MS, Instant
 
 
@@ -47,6 +48,11 @@ class OperatorTakeover:
             return f"this node has no network itself, so {peer} may be running"
         if parts.deciding_vote.is_held:
             return f"this node already runs without {peer}: see `quorumdog status`"
+        if parts.deciding_vote.is_mode("gateway") and GATEWAY_SILENT in parts.out.alarms:
+            return (
+                "no gateway answers, so this node could not keep the VIP: correct cluster.gateway, "
+                'or set two_node = "manual", then run `quorumdog reload` and try again'
+            )
         state = parts.roster.peers[peer]
         if parts.roster.is_reachable(peer, now) or (state.is_linked and state.refused):
             return f"{peer} can be reached, and so is not down"

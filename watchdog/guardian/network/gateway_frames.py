@@ -2,9 +2,11 @@
 
 A contender's request for a VIP carries its rank in a field that other hosts ignore. It goes to the
 Ethernet broadcast address in both families, because the peer has not joined the VIP's multicast
-group.
+group. A holder broadcasts a frame of its own type instead, which solicits no reply and does not
+count toward ARP rate limits.
 """
 
+import struct
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
@@ -12,7 +14,10 @@ from watchdog.guardian.network import arp, challenge
 from watchdog.guardian.network.arp import ETH_ARP, ETH_IPV6, ICMPV6, FrameField, VipClaim
 from watchdog.guardian.network.challenge import ETH_IP, ChallengeSource
 
+ETH_HOLDER: Final = 0x88B5
+"""IEEE 802's first EtherType for local use."""
 _MAGIC: Final = 0x0271
+_HOLDER: Final = struct.Struct(">6s6sHH17p27x")
 _NONCE: Final = arp.ND_NONCE << 8 | 1
 _SOLICITED: Final = 0x40
 _ARP_BID: Final[list[FrameField]] = [(20, 2, arp.ARP_REQUEST), (32, 2, _MAGIC)]
@@ -34,6 +39,10 @@ class NeighbourFrame(NamedTuple):
     is_reply: bool
 
 
+class HolderFrame(NamedTuple):
+    claim: VipClaim
+
+
 class EchoReply(NamedTuple):
     sender: bytes
     number: int
@@ -49,6 +58,10 @@ def vip_request(mac: bytes, sender: bytes, vip: bytes, rank: int) -> bytes:
     return arp.BROADCAST + arp.request(mac, sender, vip, mark)[len(arp.BROADCAST) :]
 
 
+def holder_frame(mac: bytes, vip: bytes) -> bytes:
+    return _HOLDER.pack(arp.BROADCAST, mac, ETH_HOLDER, _MAGIC, vip)
+
+
 def gateway_request(source: ChallengeSource, gateway: bytes, mac: bytes | None) -> bytes:
     """Build an ARP or NDP request for `gateway`; unicast if its `mac` is given."""
     if mac is not None and len(gateway) == 16:
@@ -59,6 +72,8 @@ def gateway_request(source: ChallengeSource, gateway: bytes, mac: bytes | None) 
 
 def filter_for(ether_type: int, addresses: Collection[bytes], echo_id: int) -> bytes:
     """Build a filter for contenders' requests, echo replies, and frames about `addresses`."""
+    if ether_type == ETH_HOLDER:
+        return arp.filter_of([[(14, 2, _MAGIC)]])
     if ether_type == ETH_IP:
         return arp.filter_of([[*_ECHO, (38, 2, echo_id)]])
     if ether_type == ETH_ARP:
@@ -70,9 +85,12 @@ def filter_for(ether_type: int, addresses: Collection[bytes], echo_id: int) -> b
     return arp.filter_of([_ND_BID, [*_ECHO6, (58, 2, echo_id)], *targets], [(20, 1, ICMPV6)])
 
 
-def parse(frame: bytes) -> NeighbourFrame | EchoReply | ContenderFrame | None:
+def parse(frame: bytes) -> NeighbourFrame | HolderFrame | EchoReply | ContenderFrame | None:
     """Parse a frame that has passed `filter_for`; None if it is truncated."""
     ether_type = int.from_bytes(frame[12:14])
+    if ether_type == ETH_HOLDER and len(frame) >= _HOLDER.size:
+        _, mac, _, _, vip = _HOLDER.unpack_from(frame)
+        return HolderFrame(VipClaim(mac, vip))
     if ether_type == ETH_IP and len(frame) >= 42:
         return EchoReply(frame[26:30], int.from_bytes(frame[40:42]))
     if ether_type == ETH_ARP and (claim := arp.parse_claim(frame)):

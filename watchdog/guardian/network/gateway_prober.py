@@ -1,6 +1,6 @@
 """Sends the probes of `two_node = "gateway"`, and reports the answers to the node process.
 
-A gateway is asked only on an interface that has a VIP, and each request follows one for a VIP on
+A gateway is asked only on an interface that has a VIP, and each request follows a broadcast on
 that interface. So its answer shows that the network of the VIP works. A probe asks one gateway and
 for one VIP, however many there are; it asks all gateways only after an unanswered request.
 """
@@ -25,7 +25,12 @@ from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.network import challenge, gateway_frames
 from watchdog.guardian.network.arp import VipClaim
-from watchdog.guardian.network.gateway_frames import ContenderFrame, EchoReply, NeighbourFrame
+from watchdog.guardian.network.gateway_frames import (
+    ContenderFrame,
+    EchoReply,
+    HolderFrame,
+    NeighbourFrame,
+)
 from watchdog.guardian.network.gateway_sockets import GatewaySockets
 from watchdog.guardian.network.holders import source_for
 from watchdog.guardian.network.vip import packed_of, text_of
@@ -88,6 +93,8 @@ class GatewayProber:
         known = {gateway.packed: gateway for gateway in self._gateways}
         listed = [_packed(text) for text in plan.node.gateway] or list(known)
         self._gateways = [known.get(packed) or _Gateway(packed) for packed in listed]
+        for gateway in self._gateways if self._vips else ():
+            gateway.interface = _interface_of(gateway.packed, self._vips)
         self._answering = self._claimed = None
         for interface in self._sockets.keys() - self._firsts.keys():
             self._sockets.pop(interface).close()
@@ -102,20 +109,15 @@ class GatewayProber:
         claimed, self._claimed, self._reported = self._claimed, None, set()
         self._own_rank = probe.rank or self._own_rank
         self._count += 1
-        if self._unanswered > 1 or self._answering is None:
+        if self._unanswered > 1:
             self._answering = None
-            for gateway in self._gateways:
-                gateway.interface = _interface_of(gateway.packed, self._vips)
         asked = [self._answering] if self._answering else self._gateways
         self._unanswered += probe.method != ASK_NONE
         error = ""
         for interface in dict.fromkeys(gateway.interface for gateway in asked):
             try:
                 sockets = self._listening(interface)
-                if not (has_vips and probe.rank):
-                    sockets.send(
-                        self._vip_request(interface, claimed, probe.rank, has_vips=has_vips)
-                    )
+                sockets.send(self._vip_frame(interface, claimed, probe.rank, has_vips=has_vips))
                 for gateway in asked:
                     if gateway.interface == interface and probe.method != ASK_NONE:
                         sockets.send(self._gateway_request(gateway, probe))
@@ -133,7 +135,7 @@ class GatewayProber:
         self._sockets[interface].listen([*gateways, *self._firsts[interface].values()])
         return self._sockets[interface]
 
-    def _vip_request(
+    def _vip_frame(
         self, interface: str, claimed: bytes | None, rank: int, *, has_vips: bool
     ) -> bytes:
         """Build a request for the VIP that has just answered, or else for the first one.
@@ -148,6 +150,8 @@ class GatewayProber:
         # The route to an address of this host says nothing about the interface.
         toward = vip[:-1] + bytes([vip[-1] ^ 1]) if has_vips else vip
         source = source_for(interface, toward, 0, is_routed=len(vip) == 4)
+        if has_vips and rank:
+            return gateway_frames.holder_frame(source.mac, vip)
         is_anonymous = source.packed in self._vips or (self._count % 2 and not has_vips)
         sender = bytes(len(vip)) if is_anonymous else source.packed
         return gateway_frames.vip_request(source.mac, sender, vip, rank)
@@ -178,6 +182,9 @@ class GatewayProber:
             case ContenderFrame(vip, rank):
                 if vip in self._vips and rank not in (0, self._own_rank) and not self._has_vips():
                     self._report(rank, ContenderSeen(rank))
+            case HolderFrame(claim):
+                if claim.packed in self._vips:
+                    self.on_claim(claim)
             case NeighbourFrame(claim, is_reply) if claim.packed in self._vips:
                 # A bridge may reflect this host's own announcements.
                 if (is_reply and is_unicast) or not self._has_vips():

@@ -21,6 +21,8 @@ from watchdog.guardian.network.link import (
 )
 
 BURST: Final = 64
+_ETHER_TYPES: Final = ((ETH_ARP, 4), (ETH_IP, 4), (ETH_IPV6, 16), (gateway_frames.ETH_HOLDER, None))
+"""Each type of frame, with the size of the addresses for which it is needed."""
 
 
 class GatewaySockets:
@@ -42,8 +44,8 @@ class GatewaySockets:
         if wanted == self._bound:
             return
         sizes = {len(packed) for packed in addresses}
-        for ether_type, size in ((ETH_ARP, 4), (ETH_IP, 4), (ETH_IPV6, 16)):
-            if size in sizes:
+        for ether_type, size in _ETHER_TYPES:
+            if size is None or size in sizes:
                 packet = self._sockets.get(ether_type) or self._open(ether_type)
                 attach_filter(
                     packet, gateway_frames.filter_for(ether_type, addresses, self._echo_id)
@@ -59,8 +61,10 @@ class GatewaySockets:
         return packet
 
     def send(self, frame: bytes) -> None:
-        """Raises OSError."""
+        """Raises OSError, after which `listen` binds the sockets again."""
+        bound, self._bound = self._bound, None
         self._sockets[int.from_bytes(frame[12:14])].send(frame)
+        self._bound = bound
 
     def read(self) -> None:
         for packet in self._sockets.values():

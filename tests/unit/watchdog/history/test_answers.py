@@ -97,6 +97,7 @@ def test_programs_get_everything_as_json() -> None:
         "ready_after_ms",
         "now",
         "since",
+        "split_brain",
     ]
     assert (why["from"], why["to"], why["term"], why["schema"]) == ("a", "b", 6, 1)
     assert move_json(find(histories)[0])["from"] is None
