@@ -7,6 +7,8 @@ from tests.simulation.postgresql import checkers
 from tests.simulation.postgresql.world import COMMITS_RESUME
 from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.rules import selection, takeover
+from watchdog.resources.postgresql.rules.pair_primary import PairPrimary
+from watchdog.resources.postgresql.rules.pair_proof import PairProof
 from watchdog.resources.postgresql.rules.replay import ReplayControl
 
 
@@ -82,4 +84,25 @@ POSTGRES_PLANTS: Final = {
         lambda _: lambda *_: None,
         "queries_block_all_standbys",
     ): COMMITS_RESUME,
+    Plant(
+        "the primary falls back before its promise has expired",
+        PairPrimary,
+        "_is_released",
+        lambda _: property(lambda primary: primary.is_alone),
+        "isolated_primary_is_fenced_before_it_falls_back",
+    ): checkers.SYNCHRONOUS_COMMITS,
+    Plant(
+        "asynchronous commits are not held during the promise",
+        PairPrimary,
+        "_override",
+        lambda _: lambda _: None,
+        "isolated_asynchronous_primary_is_fenced",
+    ): checkers.BOUNDED_LOSS,
+    Plant(
+        "the standby of a pair trusts its old knowledge",
+        PairProof,
+        "obstacle",
+        lambda _: lambda *_: "",
+        "primary_dies_after_it_has_fallen_back",
+    ): checkers.SYNCHRONOUS_COMMITS,
 }

@@ -19,7 +19,7 @@ from tests.simulation.mix import draw, name_of
 from tests.simulation.pairs.mix import FIRST_PAIR_SEED, draw_pair
 from tests.simulation.pairs.world import PairWorld
 from tests.simulation.postgresql.mix import FIRST_SEED, draw_cluster
-from tests.simulation.postgresql.world import PostgresWorld
+from tests.simulation.postgresql.pairs import world_class
 from tests.simulation.world import World
 from watchdog.timing.instant import SECOND
 
@@ -63,8 +63,8 @@ def run_seed(
     """Run one seed to its end, or to its first violation."""
     if seed >= FIRST_SEED:
         mix, database = draw_cluster(seed, profile=profile, topology=topology)
-        world: World = PostgresWorld(mix, database, outcomes_only=outcomes_only)
-        cluster = f"PostgreSQL {database.durability} {mix.topology}"
+        world: World = world_class(mix.two_node)(mix, database, outcomes_only=outcomes_only)
+        cluster = f"PostgreSQL {database.durability} {mix.two_node or mix.topology}"
     elif seed >= FIRST_PAIR_SEED:
         mix = draw_pair(seed, profile=profile)
         world = PairWorld(mix, outcomes_only=outcomes_only)

@@ -119,6 +119,7 @@ def cluster_view(
     peers = roster.peers if is_runner else {}
     commands = parts.maintenance.services if is_runner else ()
     vote = parts.deciding_vote
+    pair_peer = vote.mode and (roster.pair_peer or "")
     return ClusterView(
         epoch=epoch,
         coordinator=parts.coordinator(),
@@ -147,17 +148,20 @@ def cluster_view(
             if peer.hello is not None and peer.hello.commands is not None
         ),
         stopping=tuple(n for n, peer in roster.peers.items() if peer.hello and peer.hello.stopping),
-        inherited=parts.inherited,
+        inherited=vote.inherited if vote.mode else parts.inherited,
         sync_ms=parts.store.slow_write_ns // MS,
         paused=parts.maintenance.is_paused,
         coming=votes_of(roster.membership.seats) if roster.membership.before else (),
         eligible=parts.ctx.voter.is_sitting_out(now)
         or not parts.eligibility.ineligibility_reason(now, is_prepared=True),
         two_node=vote.mode,
-        pair_peer=vote.mode and (roster.pair_peer or ""),
+        pair_peer=pair_peer,
         vote_source=vote.source.name.lower() if vote.source else "",
         was_away=vote.was_away,
-        peer_fence=PeerFence() if settings.has_two_managers and not is_runner else peer_fence,
+        peer_fence=peer_fence,
+        vote_since_ms=vote.since_ns // MS,
+        incarnation=parts.ctx.inc[:8].hex(),
+        peer_exited=bool(pair_peer) and roster.lost_reason(pair_peer, now) is LostReason.GONE,
     )
 
 

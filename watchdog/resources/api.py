@@ -104,7 +104,12 @@ class ClusterView(NamedTuple):
     was_away: bool = False
     """This node was frozen or had no network, and its view of the peer may be from before that."""
     peer_fence: PeerFence = PeerFence()
-    """Only for the manager of services."""
+    vote_since_ms: int = 0
+    """BOOTTIME since which this node has had the deciding vote without interruption; 0: not."""
+    incarnation: str = ""
+    """Identifies the node process."""
+    peer_exited: bool = False
+    """The last known node process of `pair_peer` has announced its exit."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

@@ -5,6 +5,6 @@
 files and signals answered by the model (`interfaces`). `jobs` stands in for the program that starts
 and rewinds servers. `checkers` judges by what clients were told.
 
-Not modelled: WAL archives and recycling, replication slots, authentication, and changes of
-`synchronous_standby_names` or of the members.
+Not modelled: WAL archives and recycling, replication slots, authentication, changes of the members,
+and an operator's changes of `synchronous_standby_names`.
 """

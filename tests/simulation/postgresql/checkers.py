@@ -6,7 +6,7 @@ Clients write to every server that lets them, with or without the VIP.
 from typing import Any, Final
 
 from tests.simulation.context import Violation
-from tests.simulation.postgresql.server import PostgresServer
+from tests.simulation.postgresql.server import WRITE_MAX, PostgresServer
 from tests.simulation.postgresql.wal import Timeline
 from watchdog.core.messages import Release
 from watchdog.timing.instant import SECOND
@@ -15,6 +15,8 @@ ONE_WRITER: Final = "never two servers accept writes"
 SYNCHRONOUS_COMMITS: Final = "no synchronous commit is lost"
 SWITCHOVER: Final = "a switchover loses nothing"
 HONEST_LOSS: Final = "a reported loss of 0 is true"
+BOUNDED_LOSS: Final = "an automatic failover of a pair loses about lag_max_mib at most"
+WRITTEN_PER_S: Final = 13 * WRITE_MAX
 
 
 class CommitChecker:
@@ -27,6 +29,11 @@ class CommitChecker:
         self._handover: tuple[str, dict[Timeline, int]] | None = None
         """The successor of a switchover in progress, and what it must have."""
         self._handover_epoch = 0
+        self.lag_max: int | None = None
+        self.unnoticed_s = 25
+        """For how long the primary's writes may go unnoticed, as when its keeper hangs."""
+        self._accepted: set[str] = set()
+        """The nodes on which an operator has accepted the loss, and that have not served since."""
         self.last_commit_ns = -1
         """When a commit was last acknowledged through the VIP."""
 
@@ -38,8 +45,16 @@ class CommitChecker:
                 raise Violation(ONE_WRITER, f"{_origin(server)} and {_origin(other)}")
         if not server.machine.is_serving:
             return
-        if self._is_synchronous:
+        if server.name in self._accepted:
+            self._accepted.remove(server.name)
+            self._handover = None
+        elif self._is_synchronous:
             self._require(SYNCHRONOUS_COMMITS, server, self._acknowledged)
+        elif self.lag_max is not None:
+            allowed = self.lag_max + self.unnoticed_s * WRITTEN_PER_S
+            ends = {one: end - allowed for one, end in self._acknowledged.items()}
+            required = {one: end for one, end in ends.items() if end > one.begin}
+            self._require(BOUNDED_LOSS, server, required)
         self._check_handover(server)
         self._handover = None
         history = server.instance.target
@@ -58,6 +73,9 @@ class CommitChecker:
         if release.prepared > self._handover_epoch and release.successor:
             self._handover_epoch = release.prepared
             self._handover = (release.successor, dict(self._acknowledged))
+
+    def on_loss_accepted(self, server: PostgresServer) -> None:
+        self._accepted.add(server.name)
 
     def on_no_loss_reported(self, server: PostgresServer) -> None:
         """The keeper has logged a promotion with `lost=0`."""

@@ -13,7 +13,6 @@ from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
 from tests.simulation.postgresql.event_loop import local_machine
-from tests.simulation.postgresql.mix import WAITING_LEVELS
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import SEGMENT
 from watchdog.resources import process
@@ -117,11 +116,13 @@ class SimulatedSession:
 
 
 def _settings(server: PostgresServer) -> dict[str, object]:
-    database = server.machine.database
+    database, override = server.machine.database, server.names_override
     return {
         "system": SYSTEM,
-        "names": database.standby_names,
-        "waits": database.synchronous_commit in WAITING_LEVELS,
+        "names": database.standby_names if override is None else override,
+        "saved_names": override is not None
+        and json.dumps([override, database.standby_names, True]),
+        "waits": database.is_waiting,
         "awaits_replay": database.synchronous_commit == "remote_apply",
         "conninfo": f"application_name={server.name}",
         "apply_delay": str(server.apply_delay_ns // MS or ""),
@@ -170,6 +171,9 @@ class SimulatedReplication:
     async def set_apply_delay(self, session: SimulatedSession, value: str) -> None:
         """The value is in milliseconds."""
         await self._alter_system(session, "apply_delay_ns", int(value) * MS)
+
+    async def override_standbys(self, session: SimulatedSession, names: str | None) -> None:
+        await self._alter_system(session, "names_override", names)
 
     async def _alter_system(self, session: SimulatedSession, name: str, value: object) -> None:
         await session.round_trip()

@@ -13,6 +13,7 @@ from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.keeper import Keeper
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
+from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
 from watchdog.resources.postgresql.rules.record import KeeperRecord
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
@@ -25,6 +26,8 @@ DELAY_NS: Final = MS // 2
 SLOW_START_S: Final = 5.0
 """On a slow machine the node process votes this long before its keeper reports."""
 DRAIN_MS: Final = 10_000
+FENCE_DELAY_MS: Final = 5_000
+FENCE_TIMEOUT_MS: Final = 10_000
 DATA: Final = "/nonexistent/simulated"
 USER: Final = "postgres"
 
@@ -64,8 +67,22 @@ class KeeperProcess:
 
     def look(self, view: ClusterView) -> None:
         """The node process has finished a step."""
+        self._machine.saw_view(view)
         if self.link is not None:
             self.link.push(view)
+
+    @property
+    def ineligibility(self) -> str:
+        """What `status` prints as the reason."""
+        report = self.link and self.link.last_report
+        return report.own.elsewhere if report else ""
+
+    def accept_loss(self) -> bool:
+        """Send `quorumdog takeover --accept-loss`. False if no keeper runs."""
+        if self.link is None or self.loop.is_frozen:
+            return False
+        self.link.command({"event": "request", "verb": "takeover", "accept_loss": True, "rid": 1})
+        return True
 
     def replay(self) -> None:
         """A new node process runs."""
@@ -87,10 +104,13 @@ class KeeperProcess:
                 DATA, USER, SimulatedReplication(), registration, machine.jobs
             )
             members = [member.name for member in machine.file.members if not member.witness]
-            takeover = Takeover(machine.name, members, DRAIN_MS, machine.database.lag_max)
+            lag_max, falls_back = machine.database.lag_max, machine.database.falls_back
+            takeover = Takeover(machine.name, members, DRAIN_MS, lag_max, may_fall_back=falls_back)
         validator = PrimaryValidator(
             machine.name, self.stored, has_server=machine.has_server, takeover=takeover
         )
+        silence_ms = machine.file.timing.promise_ns // MS
+        validator.use_times(TakeoverTimes(silence_ms, FENCE_DELAY_MS, FENCE_TIMEOUT_MS))
         log = SimpleNamespace(info=self._log, warning=self._log, error=self._log)
         keeper = Keeper(validator, SimpleNamespace(save=self._save), monitor, log, controller)
         await ManagerLink(keeper, KEEPER, SimpleNamespace(path="", authkey_file=None), log).run()
@@ -109,6 +129,8 @@ class KeeperProcess:
         machine = local_machine()
         if machine.stage.log is not None:
             machine.stage.log(machine.name, "keeper", f"{event} {fields}")
+        if event == "takeover_ordered" and fields["is_done"]:
+            self._observer.on_loss_accepted(machine.postgres)
         if event == "order_done" and fields.get("lost") == 0:
             self._observer.on_no_loss_reported(machine.postgres)
 
@@ -153,6 +175,10 @@ class ControlConnection:
         if self._node is self._machine.node and view != self._pushed:
             self._pushed = view
             self._heap.after(DELAY_NS, self._loop.call_soon, self._keeper.pushed, view.to_message())
+
+    def command(self, request: dict[str, object]) -> None:
+        """Pass an operator's command to the keeper."""
+        self._heap.after(DELAY_NS, self._loop.call_soon, self._keeper.pushed, request)
 
     def send(self, body: dict[str, object]) -> bool:
         """Send a request to the node process. False if there is no connection."""

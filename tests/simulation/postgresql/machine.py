@@ -17,6 +17,7 @@ from tests.simulation.postgresql.wal import INITIAL_END, DataDirectory
 from watchdog.child.packets import FromKeeper, PromotionWanted, ServerFound, VipsWanted
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import STOP_NS, Policy
+from watchdog.resources.api import ClusterView
 
 
 class PostgresKernel(Kernel):
@@ -106,6 +107,9 @@ class PostgresMachine(Machine):
     def runs_keeper(self, _: NodeProcess) -> bool:
         """A witness has one, too."""
         return True
+
+    def saw_view(self, view: ClusterView) -> None:
+        """The node process has finished a step."""
 
     def kill_postmaster(self, pid: str) -> None:
         """SIGKILL the server, unless it was restarted with another pid."""

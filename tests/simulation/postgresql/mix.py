@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.simulation.files import NAMES
 from tests.simulation.mix import STOP_ALL, Mix, draw
+from tests.simulation.pairs.mix import BOOTS_ALONE, HANDOVER_CUT, OPERATOR
 from tests.simulation.postgresql.faults import HOUR_NS, POSTGRES_FAULTS
 from watchdog.timing.instant import SECOND
 
@@ -35,6 +36,10 @@ GENERAL_KINDS: Final = (
 """Without lost state files, and without a machine whose sentinel is stopped too."""
 WAITING_LEVELS: Final = ("on", "remote_apply")
 SWITCHOVERS: Final = ("switchover", "resign", "switchover in trouble")
+LOSS_ACCEPTED: Final = "loss accepted"
+LONG_ABSENCE: Final = "long absence of the standby"
+PAIR_KINDS: Final = (OPERATOR, HANDOVER_CUT, BOOTS_ALONE, LOSS_ACCEPTED, LONG_ABSENCE)
+PAIR_SHARE: Final = 0.25
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +53,8 @@ class DatabaseConfig:
     apply_delay_ns: int = HOUR_NS
     """`recovery_min_apply_delay` of that node."""
     lag_max: int | None = 64 << 20
+    falls_back: bool = False
+    """`synchronous_fallback`."""
 
     @property
     def standby_names(self) -> str:
@@ -55,9 +62,14 @@ class DatabaseConfig:
         return f"ANY {self.standby_count} (*)" if self.standby_count else ""
 
     @property
+    def is_waiting(self) -> bool:
+        """Whether commits wait for the standbys in `synchronous_standby_names`."""
+        return self.synchronous_commit in WAITING_LEVELS
+
+    @property
     def confirmations(self) -> int:
         """How many standbys a commit waits for."""
-        return self.standby_count if self.synchronous_commit in WAITING_LEVELS else 0
+        return self.standby_count if self.is_waiting else 0
 
     @property
     def durability(self) -> str:
@@ -71,10 +83,16 @@ def draw_cluster(
     """Draw the parameters of `seed`. Given values replace the drawn ones."""
     rng = Random(f"postgresql/{seed}")
     drawn = rng.choice(("default", "wan")), rng.choice(("3", "3", "3", "3", "2w", "2w", "5"))
-    mix = draw(seed, profile=profile or drawn[0], topology=topology or drawn[1])
+    pair_rng = Random(f"postgresql/pair/{seed}")
+    topology = topology or ("2" if pair_rng.random() < PAIR_SHARE else drawn[1])
+    mix = draw(seed, profile=profile or drawn[0], topology=topology)
     kinds = [kind for kind in GENERAL_KINDS if rng.random() < 0.2]
     kinds += [kind for kind in (*POSTGRES_FAULTS, *SWITCHOVERS) if rng.random() < 0.5]
     kinds += [STOP_ALL] if STOP_ALL in mix.kinds else []
+    if topology == "2":
+        kinds = [kind for kind in kinds if pair_rng.random() < 0.5]
+        kinds += [kind for kind in PAIR_KINDS if pair_rng.random() < 0.6]
+        mix = replace(mix, two_node=pair_rng.choice(("manual", "fence")))
     mix = replace(
         mix,
         kinds=tuple(kinds) or ("power loss",),
@@ -90,4 +108,5 @@ def draw_cluster(
         delayed_node=rng.choice(NAMES[1:servers]) if rng.random() < 0.25 else "",
         apply_delay_ns=rng.choice((10 * SECOND, HOUR_NS)),
         lag_max=rng.choice((None, 1 << 20, 64 << 20)),
+        falls_back=topology == "2" and pair_rng.random() < 0.7,
     )

@@ -11,6 +11,7 @@ from typing import Final
 from tests.simulation.context import Violation
 from tests.simulation.postgresql.faults import HOUR_NS
 from tests.simulation.postgresql.mix import DatabaseConfig, draw_cluster
+from tests.simulation.postgresql.pairs import world_class
 from tests.simulation.postgresql.server import WRITE_MAX, PostgresServer
 from tests.simulation.postgresql.world import PostgresWorld
 from watchdog.core.events import Command
@@ -27,9 +28,13 @@ SCENARIOS: Final[dict[str, tuple[Scenario, str, DatabaseConfig]]] = {}
 def run_scenario(name: str, seed: int) -> None:
     """Raises Violation."""
     play, topology, database = SCENARIOS[name]
-    mix, _ = draw_cluster(seed, profile="default", topology=topology)
-    with closing(PostgresWorld(replace(mix, failback=False), database)) as world:
+    mode = topology if topology in ("manual", "fence") else ""
+    mix, _ = draw_cluster(seed, profile="default", topology="2" if mode else topology)
+    mix = replace(mix, failback=False, two_node=mode)
+    with closing(world_class(mode)(mix, database)) as world:
         world.expect_replication()
+        if mode:
+            world.expect_promise()
         world.advance(2 * SECOND)
         play(world, *world.servers)
         world.heal()
@@ -38,7 +43,7 @@ def run_scenario(name: str, seed: int) -> None:
 
 
 def scenario(topology: str = "3", **settings: object) -> Callable[[Scenario], Scenario]:
-    """Register a scenario. It gets the world and its servers."""
+    """Register a scenario. It gets the world and its servers. A pair's topology is its mode."""
 
     def register(play: Scenario) -> Scenario:
         SCENARIOS[play.__name__] = (play, topology, DatabaseConfig(**settings))
@@ -305,3 +310,127 @@ def a_node_is_stopped_while_it_promotes(world, alpha, beta, _):
     world.wait_until(EXPECTATION, lambda: beta.machine.guardian is None)
     if beta.data.cluster_state != "shut down":
         raise Violation(EXPECTATION, f"beta was killed: {beta.describe()}")
+
+
+# --- two nodes
+
+
+def _expect_refusal(world: PostgresWorld, server: PostgresServer, command: str) -> None:
+    world.advance(FAILOVER_NS)
+    reason = server.machine.keeper.ineligibility
+    if server.accepts_writes or command not in reason:
+        raise Violation(EXPECTATION, f"{server.name} does not ask for {command}: {reason}")
+
+
+def _stall_ns(world: PostgresWorld, limit_ns: int) -> int:
+    """Wait until commits have stopped, and return how long they take to resume."""
+    world.advance(SECOND // 5)
+    return world.expect_commits(limit_ns)
+
+
+@scenario("manual", falls_back=True)
+def standby_of_a_pair_is_rebooted_and_then_loses_power(world, alpha, beta):
+    beta.machine.stop_service()
+    world.wait_until(EXPECTATION, lambda: beta.machine.guardian is None)
+    beta.machine.lose_power()
+    _stall_ns(world, SECOND)
+    beta.machine.start_service()
+    beta.machine.power_on()
+    world.expect_promise()
+    beta.machine.lose_power()
+    _stall_ns(world, 10 * SECOND)
+    _expect_primary(world, alpha)
+
+
+@scenario("fence", falls_back=True)
+def standby_server_of_a_pair_stalls(world, _, beta):
+    """Its keeper acknowledges the fallback, so the long promise is not awaited."""
+    beta.is_cut_off = True
+    _stall_ns(world, 12 * SECOND)
+
+
+@scenario("manual", falls_back=True)
+def primary_of_a_pair_fails_in_each_way_that_its_standby_notices(world, alpha, beta):
+    primary, standby = alpha, beta
+    for fail in ("crash_guardian", "kill_node", "stop_service", None):
+        getattr(primary.machine, fail)() if fail else primary.kill()
+        world.wait_until(EXPECTATION, lambda standby=standby: standby.accepts_writes, FAILOVER_NS)
+        _expect_primary(world, standby)
+        world.heal()
+        world.expect_promise()
+        world.advance(3 * SECOND)
+        primary, standby = standby, primary
+
+
+@scenario("fence", falls_back=True)
+def isolated_primary_is_fenced_before_it_falls_back(world, alpha, beta):
+    beta.machine.fence_ns = 9 * SECOND
+    world.network.isolate(alpha.machine.index)
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, FAILOVER_NS)
+    _expect_primary(world, beta)
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
+def isolated_asynchronous_primary_is_fenced(world, alpha, beta):
+    world.checker.unnoticed_s = 5
+    isolated_primary_is_fenced_before_it_falls_back(world, alpha, beta)
+
+
+@scenario("fence", falls_back=True)
+def primary_dies_after_it_has_fallen_back(world, alpha, beta):
+    """Beta saw the VIP answer for a long time, and must not fence now."""
+    world.network.isolate(beta.machine.index)
+    beta.machine.set_uplink(up=False)
+    _stall_ns(world, 40 * SECOND)
+    world.network.isolate(alpha.machine.index)
+    beta.machine.set_uplink(up=True)
+    _expect_refusal(world, beta, "--accept-loss")
+    if not alpha.machine.power:
+        raise Violation(EXPECTATION, "alpha was fenced, although beta cannot replace it")
+
+
+@scenario("manual", falls_back=True)
+def primary_exits_as_its_standby_returns(world, alpha, beta):
+    beta.is_cut_off = True
+    beta.machine.keeper.loop.is_frozen = True
+    _stall_ns(world, 10 * SECOND)
+    alpha.machine.crash_guardian()
+    alpha.machine.stop_service()
+    world.later(MS, beta.machine.keeper.thaw)
+    _expect_refusal(world, beta, "--accept-loss")
+
+
+@scenario("manual")
+def operator_replaces_a_strictly_synchronous_primary(world, alpha, beta):
+    alpha.machine.lose_power()
+    _expect_refusal(world, beta, "`quorumdog form --without alpha` here")
+    beta.machine.continue_without(alpha.name)
+    world.wait_until(EXPECTATION, lambda: beta.machine.is_serving, FAILOVER_NS)
+
+
+@scenario("manual", falls_back=True)
+def both_nodes_of_a_pair_write_on_timeline_two(world, alpha, beta):
+    """Alpha promotes itself alone. Then the operator gives it up, and later it boots alone."""
+    beta.machine.lose_power()
+    alpha.kill()
+    _stall_ns(world, FAILOVER_NS)
+    alpha.machine.lose_power()
+    beta.machine.power_on()
+    world.advance(10 * SECOND)
+    beta.machine.continue_without(alpha.name)
+    _expect_refusal(world, beta, "--accept-loss")
+    beta.machine.accept_loss()
+    _expect_primary(world, beta)
+    beta.machine.lose_power()
+    alpha.machine.power_on()
+    world.advance(10 * SECOND)
+    alpha.machine.continue_without(beta.name)
+    _expect_refusal(world, alpha, "--accept-loss")
+    beta.machine.power_on()
+    world.expect_commits()
+    _expect_primary(world, beta)
+
+
+@scenario("manual", falls_back=True)
+def both_daemons_of_a_pair_are_stopped(world, *_):
+    world.stop_and_start()

@@ -75,6 +75,8 @@ class Instance:
     is_hung: bool = False
     """The postmaster is stopped by SIGSTOP. Its children keep running."""
     pending_signals: list[Callable[[], None]] = field(default_factory=list)
+    names_override: str | None = None
+    """The server's `names_override`, as far as the checkpointer has applied it."""
     on_disconnect: list[Callable[[], None]] = field(default_factory=list)
 
 
@@ -96,6 +98,8 @@ class PostgresServer:
         self.slowness_ns = 0
         """Added to each start, shutdown and end of recovery."""
         self.has_clients = True
+        self.names_override: str | None = None
+        """The keeper's value of `synchronous_standby_names`, in postgresql.auto.conf."""
         self._need = need
         self._observer = observer
         self._heap = machine.stage.heap
@@ -164,6 +168,7 @@ class PostgresServer:
             consistent_at=consistent_at,
             busy_until_ns=self._after_disk_work(),
             checkpoint_due_ns=self._heap.now + self._rng.randrange(CHECKPOINT_NS),
+            names_override=self.names_override,
         )
         self.trace("started")
         self._heap.after(MS, self._step, self.instance)
@@ -213,7 +218,12 @@ class PostgresServer:
 
     def reload(self) -> None:
         """SIGHUP wakes a startup process that waits for its next connection attempt."""
-        self.instance.retry_at_ns = 0
+        run = self.instance
+        run.retry_at_ns = 0
+        if run.names_override != self.names_override:
+            is_busy = not run.in_recovery and self.names_override is None
+            late_ns = self._rng.randrange(5 * SECOND) if is_busy else MS
+            self._heap.after(late_ns, lambda: setattr(run, "names_override", self.names_override))
 
     def stop_receiver(self) -> None:
         """The WAL receiver flushes what it has written, and exits (`WalRcvDie`)."""
@@ -228,6 +238,7 @@ class PostgresServer:
         """A checkpoint, or a restartpoint on a standby."""
         run, data = self.instance, self.data
         run.checkpoint_due_ns = self._heap.now + CHECKPOINT_NS
+        run.names_override = self.names_override
         position = run.replayed if run.in_recovery else self._append(RECORD)
         data.checkpoint = data.min_recovery = (run.target.at(position), position)
 
@@ -308,9 +319,12 @@ class PostgresServer:
         awaits_replay = self.machine.database.synchronous_commit == "remote_apply"
         reports = (one.applied if awaits_replay else one.confirmed for one in run.standbys.values())
         confirmed = sorted(reports, reverse=True)
-        if len(confirmed) < self._need or not self.accepts_writes:
+        need = self._need
+        if run.names_override is not None:
+            need = bool(run.names_override) and self.machine.database.is_waiting
+        if len(confirmed) < need or not self.accepts_writes:
             return
-        limit = confirmed[self._need - 1] if self._need else self.data.flushed[run.target]
+        limit = confirmed[need - 1] if need else self.data.flushed[run.target]
         if end := run.target.last_commit_within(limit):
             self._observer.on_acknowledged(self, run.target, end)
 

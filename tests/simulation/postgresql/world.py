@@ -34,11 +34,13 @@ class PostgresWorld(World):
     """Starts with a primary on the first node, which all others follow. Close it after use."""
 
     faults = FAULTS | POSTGRES_FAULTS
+    machine_class = PostgresMachine
 
     def __init__(self, mix: Mix, database: DatabaseConfig, *, outcomes_only: bool = False) -> None:
         self.database = database
         self.first_timeline = Timeline()
         self.checker = CommitChecker(is_synchronous=database.confirmations > 0)
+        self.checker.lag_max = database.lag_max if mix.two_node else None
         super().__init__(mix, outcomes_only=outcomes_only)
         self.servers: list[PostgresServer] = [m.postgres for m in self.machines if m.has_server]
         primary, *standbys = self.servers
@@ -54,7 +56,7 @@ class PostgresWorld(World):
     def _new_machine(self, name: str) -> PostgresMachine:
         handover_ns = (DRAIN_MS + HANDOVER_MS) * MS
         self.file = replace(self.file, consent_wait_ns=CONSENT_WAIT_NS, preparation_ns=handover_ns)
-        return PostgresMachine(self, name, self.file)
+        return self.machine_class(self, name, self.file)
 
     def _watch_handovers(self) -> None:
         self.stage.watch.sent.setdefault(Release, []).append(self.checker.on_release)

@@ -44,6 +44,10 @@ class DecidingVote:
         """The `two_node` mode that is in effect; "" if there is none."""
         self.source: VoteSource | None = None
         """How this node got the deciding vote; None if it does not have it."""
+        self.since_ns = 0
+        """BOOTTIME at which this node got the vote; 0 if it does not have it."""
+        self.inherited = 0
+        """The epoch whose planned handover brought the vote here, for as long as it stays."""
         self.returned_ns: int | None = None
         """BOOTTIME of the end of the last absence in which this node may have been replaced."""
         self.was_away = False
@@ -51,6 +55,7 @@ class DecidingVote:
         self._present_at = now
         self._drained_ns = 0
         self._distrust_until_ns = 0
+        self._stepped_ns = now.boot_ns
         self._agreed_inc: bytes | None = None
         """The process of the peer that has reported the same mode as stored."""
         self.update(now)
@@ -98,12 +103,13 @@ class DecidingVote:
 
     def give_up(self, why: str) -> None:
         if self.source is not None:
-            self.source = None
+            self.source, self.since_ns, self.inherited = None, 0, 0
             self._ctx.roster.set_tie_breaker(is_me=False)
             self._ctx.out.log("deciding_vote", held=False, why=why)
 
     def expire(self, now: Instant, *, has_uplink: bool) -> None:
         """Give up the vote if this node may have been replaced. Call this first in every step."""
+        self._stepped_ns = now.boot_ns
         if not self.mode:
             self._present_at = now
             return
@@ -156,6 +162,7 @@ class DecidingVote:
         elif release.successor == ctx.me and tenure == ctx.voter.last_supported:
             self._candidacy.hint(release.term)
             self._take(VoteSource.HANDOVER)
+            self.inherited = release.prepared
 
     def take_over(self, source: VoteSource, now: Instant) -> None:
         """Take the vote from a peer that is off, and skip the terms that it may have used."""
@@ -166,7 +173,7 @@ class DecidingVote:
 
     def _take(self, source: VoteSource) -> None:
         if self.source is None:
-            self.source = source
+            self.source, self.since_ns = source, self._stepped_ns
             # Without this exception, a node whose file has no gateway any more could never lead.
             is_exempt = source is VoteSource.OPERATOR and not self.is_mode("gateway")
             needs_gateway = self.mode == "gateway" and not is_exempt

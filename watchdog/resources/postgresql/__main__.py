@@ -75,14 +75,21 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         lag_max = None if lag_mib is None else lag_mib << 20
         drain_ms = node.postgresql.drain_ms
         takeover = Takeover(
-            node.name, servers.addresses, drain_ms, lag_max, has_guardian_support=binds_promotions
+            node.name,
+            servers.addresses,
+            drain_ms,
+            lag_max,
+            has_guardian_support=binds_promotions,
+            may_fall_back=node.postgresql.synchronous_fallback,
         )
     validator = PrimaryValidator(node.name, stored, has_server=bool(data), takeover=takeover)
     log.info("keeper_started", data=data, line=describe_record(stored.line))
     stats_source = _stats_source(plan, user, servers, state, log) if data else None
-    return Keeper(
+    keeper = Keeper(
         validator, file, monitor, log, controller, stats_source, servers, state, background
     )
+    keeper.apply_plan(plan)
+    return keeper
 
 
 def _stats_source(

@@ -75,12 +75,15 @@ async def restore_log_level(session: PgSession) -> None:
         await _reload(session, {})
 
 
-async def rewrite(session: PgSession, edit: Callable[[str], str]) -> None:
+async def rewrite(
+    session: PgSession, edit: Callable[[str], str], *, always_reloads: bool = False
+) -> None:
     """Edit `postgresql.auto.conf`, and reload the configuration if the text has changed."""
     await session.ask(PRIVATE)
     before = await _auto_conf(session)
     if edit(before) != before:
         await _write_file(session, AUTO_CONF, edit(before))
+    if edit(before) != before or always_reloads:
         await _reload(session, {})
 
 

@@ -96,6 +96,8 @@ class ServerController:
             case actions.Promote():
                 limit_s = max(PROMOTE_S, PROMOTE_SYNCS * self.sync_s)
                 await while_wanted(self._by_sql(action, limit_s), is_wanted)
+            case actions.OverrideStandbys(is_awaited=True):
+                await while_wanted(self._by_sql(action, shutdown.STOP_S), is_wanted)
             case _:
                 return await self._by_sql(action, max(SQL_ACTION_S, SQL_ACTION_SYNCS * self.sync_s))
         return None
@@ -149,6 +151,11 @@ class ServerController:
                 await session.ask("SELECT pg_wal_replay_resume()")
             case actions.SetApplyDelay(value):
                 await self._replication.set_apply_delay(session, value)
+            case actions.OverrideStandbys(names, is_awaited):
+                await self._replication.override_standbys(session, names)
+                if is_awaited:
+                    # Commits obey a flag in shared memory, which only the checkpointer updates.
+                    await session.ask("CHECKPOINT")
             case actions.Promote(names=wanted):
                 await self._promote(session, server, wanted)
         return None

@@ -15,6 +15,7 @@ from watchdog.resources.api import ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.postgresql.client.session import PG_ERRORS
 from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
+from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
 from watchdog.resources.postgresql.rules.record import KeeperRecord, describe_record
 from watchdog.resources.postgresql.rules.server import ServerState
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
@@ -25,6 +26,7 @@ from watchdog.resources.postgresql.tasks.cluster_state import (
     ServerMembers,
 )
 from watchdog.timing import clock
+from watchdog.timing.instant import MS
 
 POLL_INTERVAL_S: Final = 1.0
 """The interval between polls. A server exit is noticed immediately."""
@@ -167,7 +169,10 @@ class Keeper:
         self._on_change()
 
     def apply_plan(self, plan: Plan) -> None:
-        """Do nothing: a change of `[postgresql]` needs a restart."""
+        """Follow the times of a takeover. A change of `[postgresql]` needs a restart."""
+        node, promise_ms = plan.node, plan.timing.promise_ns // MS
+        timeout_ms = node.fence.timeout_ms if node.fence else 0
+        self._validator.use_times(TakeoverTimes(promise_ms, node.fence_delay_ms, timeout_ms))
 
     async def _poll_loop(self, monitor: Monitor) -> None:
         while True:
@@ -208,7 +213,9 @@ class Keeper:
             self._log.error("line_not_stored", why=error.strerror or str(error))
             return
         self._validator.on_saved(wanted)
-        self._log.info("line_stored", line=describe_record(wanted.line), fork=wanted.fork)
+        line, pair = describe_record(wanted.line), self._validator.cluster.two_node
+        more = {"alone": wanted.is_alone} if pair else {}
+        self._log.info("line_stored", line=line, fork=wanted.fork, **more)
         self._on_change()  # the state may have changed during the write
 
     async def _action_loop(self, controller: Controller) -> None:
@@ -294,6 +301,7 @@ class Keeper:
         self._report()
         self._state.primary, self._state.peers = self._validator.primary, self._validator.published
         self._state.is_paused = self._validator.cluster.paused
+        self._state.pair = self._validator.pair_state
         self._may_save.set()
         self._may_act.set()
 

@@ -14,7 +14,7 @@ from watchdog.resources.postgresql.client.protocol import PgProtocolError
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
-from watchdog.resources.postgresql.rules import control, topology
+from watchdog.resources.postgresql.rules import control, names_override, topology
 from watchdog.resources.postgresql.rules.durability import AWAITS_REPLAY, COMMITS_WAIT, CommitPolicy
 from watchdog.resources.postgresql.rules.server import (
     INHERITED,
@@ -37,6 +37,7 @@ QUERY: Final = f"""
 SELECT json_build_object(
   'system', (SELECT system_identifier FROM pg_control_system()),
   'names', current_setting('synchronous_standby_names'),
+  'saved_names', current_setting('{names_override.SAVED}', true),
   'cluster_name', current_setting('cluster_name'),
   'waits', {COMMITS_WAIT},
   'awaits_replay', {AWAITS_REPLAY},
@@ -167,10 +168,11 @@ async def query_state(session: PgSession, data: Path) -> ServerState:
 
 
 def _server(facts: dict[str, Any], data: Path) -> ServerState:
+    names, override = names_override.split(facts["names"], facts.get("saved_names") or "")
     settings = {
         "primary_conninfo": facts["conninfo"],
         "cluster_name": facts.get("cluster_name", ""),
-        "synchronous_standby_names": facts["names"],
+        "synchronous_standby_names": names,
     }
     name = ""  # "" means that the node name is used
     with contextlib.suppress(ValueError):
@@ -179,7 +181,8 @@ def _server(facts: dict[str, Any], data: Path) -> ServerState:
         ServerRole.PRIMARY,
         system=facts["system"] % (1 << 64),  # SQL shows it as a signed number
         apply_delay=facts["apply_delay"],
-        policy=CommitPolicy(facts["names"], facts["waits"], name, facts["awaits_replay"]),
+        policy=CommitPolicy(names, facts["waits"], name, facts["awaits_replay"]),
+        names_override=override,
     )
     if "flushed" in facts:
         return server._replace(

@@ -8,12 +8,20 @@ while waiting for DNS or for another machine.
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Mapping
+from functools import partial
 from typing import Final
 
 from watchdog.resources.postgresql import alter_system
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
-from watchdog.resources.postgresql.rules import conninfo, local_state, routes, slots, topology
+from watchdog.resources.postgresql.rules import (
+    conninfo,
+    local_state,
+    names_override,
+    routes,
+    slots,
+    topology,
+)
 from watchdog.resources.postgresql.rules.local_state import LocalState, MemberInfo
 from watchdog.resources.postgresql.rules.replay import NO_DELAY
 from watchdog.resources.postgresql.rules.server import INHERITED
@@ -106,6 +114,13 @@ class Replication:
             await self.configure(session, {APPLY_DELAY: SUSPENDED})
         elif (await alter_system.stored_values(session)).get(APPLY_DELAY) == SUSPENDED:
             await self.configure(session, {APPLY_DELAY: None if value == INHERITED else value})
+
+    async def override_standbys(self, session: PgSession, names: str | None) -> None:
+        """Replace `synchronous_standby_names`; None restores the configured value."""
+        async with self.locked(session) as local:
+            running = local.settings[names_override.NAMES]
+            edit = partial(names_override.edited, running=running, override=names)
+            await alter_system.rewrite(session, edit, always_reloads=True)
 
     # --- for the background tasks
 

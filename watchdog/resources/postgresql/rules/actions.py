@@ -37,6 +37,14 @@ class SetApplyDelay(NamedTuple):
     value: str
 
 
+class OverrideStandbys(NamedTuple):
+    """Replace `synchronous_standby_names` with `names`; None restores the configured value."""
+
+    names: str | None
+    is_awaited: bool = False
+    """Return only when every later commit obeys the setting."""
+
+
 class RegisterPromotion(NamedTuple):
     """Announce a promotion to the privileged guardian process, so that it holds back the VIPs."""
 
@@ -125,6 +133,7 @@ Action = (
     | TerminateQueries
     | ResumeReplay
     | SetApplyDelay
+    | OverrideStandbys
     | RegisterPromotion
     | AwaitLease
     | StopServer
@@ -164,6 +173,14 @@ def describe_action(action: Action) -> str:
             return "resume replay"
         case SetApplyDelay(value):
             return f"set recovery_min_apply_delay to {value}"
+        case OverrideStandbys(None, True):
+            return "wait until commits are synchronous again"
+        case OverrideStandbys(None):
+            return "restore synchronous_standby_names"
+        case OverrideStandbys(""):
+            return "let commits continue without the standby"
+        case OverrideStandbys():
+            return "hold commits back while the standby may take over"
         case RegisterPromotion():
             return "register the promotion with the guardian"
         case AwaitLease():

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateProfile, Drawback
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
+from watchdog.resources.postgresql.rules.pair_note import PairNote, pair_note_of
 from watchdog.resources.postgresql.rules.record import PrimaryRecord, is_same
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 
@@ -67,6 +68,8 @@ class KeeperPayload(NamedTuple):
     """The sender is the coordinator, and a quorum has recorded its server as the primary."""
     lacks_standbys: bool = False
     """The sender's commits wait, because too few synchronous standbys confirm them."""
+    pair: PairNote | None = None
+    """Only in a two-node cluster."""
 
     def has_primary(self, record: PrimaryRecord) -> bool:
         """Return True if the sender's server runs as a primary on the timeline of `record`."""
@@ -94,6 +97,7 @@ def write(payload: KeeperPayload) -> str:
         "policy": payload.policy,
         "confirmed": payload.is_confirmed,
         "lacks_standbys": payload.lacks_standbys,
+        "pair": payload.pair,
     }
     present = {key: value for key, value in extension.items() if value}
     return f"{text} {json.dumps(present, separators=(',', ':'))}" if present else text
@@ -149,6 +153,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         policy=policy_of(extension.get("policy")),
         is_confirmed=extension.get("confirmed") is True,
         lacks_standbys=extension.get("lacks_standbys") is True,
+        pair=pair_note_of(extension.get("pair")),
     )
 
 

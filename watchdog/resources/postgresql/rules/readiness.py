@@ -97,6 +97,16 @@ LAGGING: Final = ReadinessProblem(
     "the standby lacks more WAL than lag_max_mib allows, so it would not be promoted",
     "check its network and storage, or raise lag_max_mib",
 )
+ALONE: Final = ReadinessProblem(
+    "standby_incomplete",
+    "the primary has run without this standby, which is not promoted until it has caught up",
+    "start its node and its server, or wait",
+)
+UNBOUNDED: Final = ReadinessProblem(
+    "loss_unbounded",
+    "some commits never wait for a standby, so the loss during a fence could exceed lag_max_mib",
+    'set synchronous_commit to on for the server, all roles and databases, or lag_max_mib = "any"',
+)
 SETTLE_MS: Final = 10_000
 """Time for the servers to restart and reconnect after a start, a change of primary or a pause."""
 
@@ -227,6 +237,7 @@ class ReadinessRules:
             yield ObservedProblem(node, SECOND_PRIMARY, RECONNECT_MS, UNAVAILABLE)
         elif role == "primary":
             yield from self._senders(facts)
+            yield from self._pair()
             for problem in self._synchronous(facts):
                 yield ObservedProblem(node, problem, BRIEF_MS)
 
@@ -247,8 +258,14 @@ class ReadinessRules:
             for node in self._members
             if node != self._node and listed & {ANY_NAME, node, names.get(node, node)}
         ]
-        waits = facts["synchronous_commit"] not in ("local", "off")
+        waits = self._always_waits(facts)
         return ConfirmingMembers(max(1, need - len(strangers)), tuple(nodes), need if waits else 0)
+
+    def _always_waits(self, facts: Mapping[str, Any]) -> bool:
+        """Return True if commits hang while too few synchronous standbys are connected."""
+        return (
+            facts["synchronous_commit"] not in ("local", "off") and not self._state.pair.falls_back
+        )
 
     def advice(self, settings: ServerSettings) -> Iterator[str]:
         """Yield warnings about settings that are deliberate or not yet harmful."""
@@ -320,6 +337,14 @@ class ReadinessRules:
             elif row["behind_bytes"]:
                 yield ObservedProblem(node, NOT_STREAMING, STALL_MS, row["flush_lsn"])
 
+    def _pair(self) -> Iterator[ObservedProblem]:
+        """Yield why the standby of a two-node cluster would need an operator to take over."""
+        for node in self._members.keys() - {self._node}:
+            if self._state.pair.is_alone:
+                yield ObservedProblem(node, ALONE)
+            if self._state.pair.is_unbounded:
+                yield ObservedProblem(node, UNBOUNDED, BRIEF_MS)
+
     def _known_names(self, facts: Mapping[str, Any]) -> dict[str, str]:
         """Return each member's `application_name`, preferring that of its current connection."""
         connected = {row["node"]: row["application_name"].lower() for row in facts["standbys"]}
@@ -341,6 +366,8 @@ class ReadinessRules:
         remedy = f"set synchronous_standby_names = 'ANY 1 ({example})' on the primary"
         if len(standbys) < 2:
             remedy = "add a third server, or clear synchronous_standby_names on the primary"
+        if self._state.pair.is_pair and not strangers:
+            remedy = f"set synchronous_fallback = true in [postgresql], {remedy}"
         if len(strangers) >= need:
             cause = (
                 f"synchronous_standby_names lets non-members ({', '.join(sorted(strangers))}) "
@@ -354,7 +381,7 @@ class ReadinessRules:
             )
             remedy += ", or rename these clients"
             yield ReadinessProblem("synchronous_bypassed", cause, remedy)
-        elif len(eligible) <= need and facts["synchronous_commit"] not in ("local", "off"):
+        elif len(eligible) <= need and self._always_waits(facts):
             cause = (
                 f"synchronous_standby_names requires {need} and matches {len(eligible)} of the "
                 "standbys, so commits would hang after a failover"

@@ -42,6 +42,11 @@ class KeeperRecord(NamedTuple):
     """The `recovery_min_apply_delay` that must be restored; "" if none is suspended."""
     promoted_at: int = 0
     """The end of the server's WAL before the promotion in epoch `promoted_in`; 0 if unknown."""
+    is_alone: bool = False
+    """In a pair: the local primary may have acknowledged any number of commits that its standby
+    lacks."""
+    promise_ms: int = 0
+    """In a pair: the longest promise that the standby may hold."""
 
 
 def describe_record(record: PrimaryRecord | None) -> str:

@@ -18,6 +18,7 @@ from watchdog.resources.postgresql.rules.choice import (
     LastPrimary,
     choose,
 )
+from watchdog.resources.postgresql.rules.pair_proof import PairProof
 from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload
 from watchdog.resources.postgresql.rules.promotion import Promotion
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord, is_same
@@ -36,6 +37,7 @@ class Selection:
         self._members = members
         self.lag_max = lag_max
         self._promotion = promotion
+        self.proof = PairProof(view, lag_max)
         self._stopped: DetachResult | None = None
         self.detached_in = 0
         """The epoch for which the local standby has stopped receiving; 0 if it has not."""
@@ -54,6 +56,9 @@ class Selection:
         self._last_asked = max(self._last_asked, self.asked)
         if record and record.node == view.cluster.coordinator and view.has_primary(record):
             self.seen_leading = record
+            if view.cluster.two_node:  # the primary keeps its epoch while it runs alone
+                self._accepted = None
+        self.proof.update(view)
         if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._forget_position()
 
@@ -204,7 +209,39 @@ class Selection:
         records: list[KeeperRecord | KeeperPayload] = [view.stored, *view.payloads.values()]
         policies = {one.policy for one in records if one.policy and is_same(record, one.line)}
         last = LastPrimary(record, self._stopped.synchronous, view.reached, policies)
-        return choose(answers, last, self._members, self.lag_max)
+        choice = choose(answers, last, self._members, self.lag_max)
+        if choice.node != view.node or self._has_wal_of(record, answers):
+            return choice
+        if not (obstacle := self.proof.obstacle(record)):
+            return choice
+        is_proof_coming = self.proof.can_ask_peer and not self.proof.is_peer_alone
+        return None if is_proof_coming else CandidateChoice(None, obstacle)
+
+    def _has_wal_of(self, record: PrimaryRecord, answers: list[Candidate]) -> bool:
+        """Return True if the last primary has become a standby, with no more WAL than this one."""
+        end = self._stopped.position if self._stopped else 0
+        return record.node != self._view.node and any(
+            (one.node, one.timeline) == (record.node, record.timeline) and 0 < one.position <= end
+            for one in answers
+        )
+
+    def obstacle_without_peer(self, record: PrimaryRecord) -> str:
+        """Return why a node of a pair would not be chosen if it took over from its silent peer."""
+        view = self._view
+        if not view.cluster.two_node or self.proof.can_ask_peer or record == self._accepted:
+            return ""
+        if record.epoch == view.cluster.inherited:
+            return ""
+        if obstacle := self.proof.obstacle(record):
+            return obstacle
+        if self.detached_in or not view.server.is_end_known:
+            return ""
+        server = view.server
+        at = server.system, server.timeline, server.position
+        own = Candidate(view.node, *at, view.is_fork, record == self.seen_leading, self.profile)
+        last = LastPrimary(record, position=view.reached, policies=[view.policy])
+        choice = choose([own], last, self._members, self.lag_max)
+        return "" if choice.node else choice.why
 
     def _answers(self) -> list[Candidate] | None:
         """Return the servers that could be promoted; None while waiting for a node's answer."""

@@ -65,6 +65,8 @@ class ServerState(NamedTuple):
     policy: CommitPolicy = CommitPolicy()
     senders: tuple[str, ...] = ()
     """The `application_name` of each client of a primary that can confirm commits now."""
+    names_override: str | None = None
+    """The `synchronous_standby_names` in effect, while that is not the value in `policy`."""
 
     @property
     def has_caught_up(self) -> bool:

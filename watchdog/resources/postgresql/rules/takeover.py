@@ -1,8 +1,8 @@
 """Decides the next action on a server with `failover = "auto"`, and whether its node is eligible.
 
 It combines `selection` and `promotion` for a failover, `handover` for a planned switchover,
-`replay` for a standby whose replay is held up, and `recovery_policy` for a server that is down or
-cannot follow.
+`replay` for a standby whose replay is held up, `recovery_policy` for a server that is down or
+cannot follow, and `pair_primary` for the primary of a two-node cluster.
 """
 
 from collections.abc import Collection
@@ -12,6 +12,8 @@ from watchdog.resources.api import NO_VIEW, HandoverProgress
 from watchdog.resources.postgresql.rules import actions, synchronous
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Follow, Promote
 from watchdog.resources.postgresql.rules.handover import PrimaryHandover
+from watchdog.resources.postgresql.rules.pair_note import PairNote, Token
+from watchdog.resources.postgresql.rules.pair_primary import PairPrimary
 from watchdog.resources.postgresql.rules.payload import WalPosition
 from watchdog.resources.postgresql.rules.promotion import Promotion
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
@@ -39,6 +41,7 @@ class Takeover:
         lag_max: int | None = None,
         *,
         has_guardian_support: bool = True,
+        may_fall_back: bool = False,
     ) -> None:
         """`lag_max` is the WAL in bytes that a failover may lose; None for no limit."""
         self.members = members
@@ -46,6 +49,8 @@ class Takeover:
         self.promotion = Promotion(has_guardian_support=has_guardian_support)
         self.selection = Selection(self._view, members, lag_max, self.promotion)
         self.handover = PrimaryHandover(node, members, drain_ms)
+        self.pair = PairPrimary(self._view, lag_max, may_fall_back=may_fall_back)
+        self._token = Token()
         self._replay = ReplayControl()
         self._recovery = RecoveryPolicy()
         self._followed: Follow | None = None
@@ -63,6 +68,8 @@ class Takeover:
         self.handover.update(seen, view.stored.line, view.cluster, view.payloads, view.now_ms)
         self.promotion.update(seen, view.stored, view.cluster.epoch, view.now_ms)
         self.selection.update(view)
+        self._token = self._token.renewed(view.cluster, view.now_ms)
+        self.pair.update(view, seen, self._token)
         self._compare(view.stored.line)
         if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._followed = None
@@ -109,6 +116,7 @@ class Takeover:
             return actions.StopServer()
         wanted = (
             self.handover.next_action(),
+            self.pair.next_action(),
             self._recovery.next_action(server, stored, cluster, view.now_ms, is_led=view.is_led),
             self._standby_action() if server.role is ServerRole.STANDBY else None,
             self._replay.next_action(server, self._urgency(), stored.suspended_delay),
@@ -140,12 +148,14 @@ class Takeover:
         self.handover.begun(action)
         self.promotion.begun(action)
         self.selection.begun(action)
+        self.pair.begun(action)
         if isinstance(action, Follow | actions.StartStandby | actions.Rejoin):
             self._followed = None
 
     def done(self, action: Action, result: DetachResult | None) -> None:
         self._ended(action, result, "")
         self._recovery.done(action)
+        self.pair.done(action)
         self._is_released |= isinstance(action, actions.ReleaseServer)
         if isinstance(action, actions.Detach):
             self._followed = None
@@ -160,6 +170,29 @@ class Takeover:
         self.promotion.ended(action, is_done=not failure)
         self.selection.ended(action, result)
         self._replay.ended(action, is_done=not failure)
+
+    # --- a two-node cluster
+
+    @property
+    def pair_note(self) -> PairNote | None:
+        """What to tell the other node; also in a former pair, until its standby has caught up."""
+        view, pair, proof = self._view, self.pair, self.selection.proof
+        server, record, mode = view.server, view.stored.line, view.cluster.two_node
+        is_alone = pair.is_alone or view.stored.is_alone
+        if record is None or not (mode or is_alone or proof.is_peer_alone):
+            return None
+        backlog = server.backlog if view.policy.awaits_replay else 0
+        return PairNote(
+            self._token,
+            next((one.pair.token for one in view.payloads.values() if one.pair), Token()),
+            wanted_ms=proof.times.promise_ms(mode),
+            streamed=server.position - backlog
+            if server.is_streaming and view.is_standby_on(record)
+            else 0,
+            promise_ms=pair.promise_ms if view.peer_note else 0,
+            is_alone=is_alone,
+            is_strict=pair.is_strict,
+        )
 
     # --- replay
 
@@ -249,7 +282,12 @@ class Takeover:
         known = f"at least {lag} bytes of WAL" if lag else "an unknown number of commits"
         if is_accepted:
             self.selection.accept_loss(record)
-        return True, f"what {record.node} has written last may be lost: {known}"
+        cluster = view.cluster
+        writer = cluster.pair_peer if record.node == view.node and cluster.two_node else record.node
+        text = f"what {writer} has written last may be lost: {known}"
+        if cluster.two_node and not (cluster.vote_source or cluster.others):
+            text += f". This node also needs `quorumdog form --without {cluster.pair_peer}`"
+        return True, text
 
     def ineligibility_reason(self) -> str:
         """Return why this node, with a working standby, cannot be coordinator; "" if it can."""
@@ -259,6 +297,8 @@ class Takeover:
             return "a standby, and the cluster has had no primary yet"
         if selection.is_successor or self.promotion.chosen is not None:
             return ""
+        if leader in (None, view.node) and (why := selection.obstacle_without_peer(record)):
+            return f"a standby that {why}"
         is_complete = record == self._complete and not selection.detached_in
         if is_complete and leader in (None, view.node, record.node):
             return ""

@@ -3,7 +3,8 @@
 In its heartbeats, the coordinator claims that its server is the primary. Every other node stores
 and echoes the claim, unless it conflicts with the primary that the node has already recorded. The
 coordinator reports the epoch as ready once a quorum echoes the claim. Because quorums intersect,
-every later claim is checked by at least one voter that has stored this one.
+every later claim is checked by at least one voter that has stored this one. In a two-node cluster
+they need not intersect, and `pair_proof` decides instead whether a standby may be promoted.
 """
 
 from collections.abc import Mapping
@@ -14,6 +15,8 @@ from watchdog.resources.postgresql.rules import payload as payload_format
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Promote, Rejoin
 from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
+from watchdog.resources.postgresql.rules.pair_note import PairState
+from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalProgress
 from watchdog.resources.postgresql.rules.record import (
     KeeperRecord,
@@ -109,15 +112,19 @@ class PrimaryValidator:
 
     def to_save(self) -> KeeperRecord | None:
         """Return the state that must be written to disk; None if the stored state is current."""
-        record, fork = self._record_to_store(), self._fork()
+        record, takeover = self._record_to_store(), self._takeover
+        fork = self._fork() or self._unshared_timeline(record)
+        is_alone = takeover is not None and takeover.pair.is_alone_under(record)
         wanted = KeeperRecord(
             record,
             fork,
             member_in=self._member_in(record),
             promoted_in=self._promoted_in(fork),
-            policy=self._policy(record),
+            policy=self._policy(record, is_alone=is_alone),
             suspended_delay=(self._takeover or self._stored).suspended_delay,
             promoted_at=self._promoted_at(fork),
+            is_alone=is_alone,
+            promise_ms=takeover.pair.longest_promise_ms if takeover else 0,
         )
         self._saving = wanted
         return wanted if wanted != self._stored else None
@@ -171,6 +178,22 @@ class PrimaryValidator:
             return False, 'quorumdog promotes only with failover = "auto" in [postgresql]'
         return self._takeover.take_over(is_accepted=is_accepted)
 
+    def use_times(self, times: TakeoverTimes) -> None:
+        if self._takeover is not None:
+            self._takeover.selection.proof.times = times
+
+    @property
+    def pair_state(self) -> PairState:
+        """What keeps the standby of a pair from replacing the local primary."""
+        takeover, mode = self._takeover, self.cluster.two_node
+        if takeover is None or not mode:
+            return PairState()
+        pair, is_primary = takeover.pair, self._is_confirmed
+        is_unbounded = mode == "fence" and pair.is_promise_short and not pair.is_alone
+        return PairState(
+            True, pair.falls_back, is_primary and pair.is_alone, is_primary and is_unbounded
+        )
+
     def wait_no_longer(self, epoch: int) -> None:
         """Stop waiting for nodes that have not reported a WAL position in `epoch`."""
         if self._takeover is not None:
@@ -218,6 +241,7 @@ class PrimaryValidator:
             policy=self._stored.policy,
             is_confirmed=self._is_confirmed,
             lacks_standbys=self._lacks_standbys,
+            pair=takeover.pair_note if takeover else None,
         )
 
     @property
@@ -233,6 +257,8 @@ class PrimaryValidator:
         cluster, known = self.cluster, self._stored.line
         if cluster.epoch:
             claim = None if self._ineligibility_reason() else self._own_record()
+        elif (missed := self._missed_record()) is not None:
+            return missed
         else:
             payload = self._payloads.get(cluster.coordinator or "")
             claim = None if payload is None else payload.line
@@ -245,6 +271,22 @@ class PrimaryValidator:
         if claim is None or claim.node != cluster.coordinator or conflict(claim, known):
             return known
         return newest(claim, known)
+
+    def _missed_record(self) -> PrimaryRecord | None:
+        """Return a newer record that the other node of a pair may have confirmed alone."""
+        peer, known = self.cluster.pair_peer, self._stored.line
+        payload = self._payloads.get(peer)
+        if payload is None or known is None:
+            return None
+        record = payload.line
+        is_newer = record.system == known.system and record.epoch > known.epoch
+        return record if is_newer and record.node == peer else None
+
+    def _unshared_timeline(self, record: PrimaryRecord | None) -> int:
+        """Return the local timeline if the peer, which `record` names, may have reused its ID."""
+        known = self._stored.line
+        is_replaced = record is not None and record.node != self._node and self._stored.is_alone
+        return known.timeline if is_replaced and known and known.timeline > 1 else 0
 
     def _fork(self) -> int:
         """Return the first timeline from a local promotion that no quorum has confirmed, or 0.
@@ -280,13 +322,15 @@ class PrimaryValidator:
         end = server.position if is_unpromoted and server.is_end_known else 0
         return max(stored, end) if self._promoted_in(fork) else 0
 
-    def _policy(self, record: PrimaryRecord | None) -> CommitPolicy | None:
+    def _policy(self, record: PrimaryRecord | None, *, is_alone: bool) -> CommitPolicy | None:
         """Return the synchronous replication settings of the primary that `record` names."""
         if record is None:
             return None
         if is_same(record, self._own_record()):
             server = self._server
-            return policy_of(server.policy.with_members(self._standby_names(), server.senders))
+            policy = server.policy.with_members(self._standby_names(), server.senders)
+            has_fallen_back = is_alone and self._takeover and self._takeover.pair.falls_back
+            return policy_of(policy._replace(waits=False) if has_fallen_back else policy)
         payload = self._payloads.get(record.node)
         if payload is not None and payload.line == record:
             return payload.policy
@@ -310,7 +354,8 @@ class PrimaryValidator:
             if payload.profile and payload.profile.drawbacks & (Drawback.DELAYED | Drawback.PAUSED)
         ]
         is_primary = server.role is ServerRole.PRIMARY
-        return is_primary and server.policy.lacks_standbys(server.senders, held_back)
+        is_waiting = is_primary and server.names_override is None
+        return is_waiting and server.policy.lacks_standbys(server.senders, held_back)
 
     def _member_in(self, record: PrimaryRecord | None) -> int:
         known, server = self._stored, self._server

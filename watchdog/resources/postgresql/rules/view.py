@@ -6,8 +6,9 @@ from typing import NamedTuple
 
 from watchdog.resources.api import ClusterView
 from watchdog.resources.postgresql.rules.durability import CommitPolicy
+from watchdog.resources.postgresql.rules.pair_note import PairNote
 from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperPayload
-from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord, newest
+from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord, is_same, newest
 from watchdog.resources.postgresql.rules.recovery_policy import is_fork
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 
@@ -32,6 +33,13 @@ class KeeperView(NamedTuple):
     def coordinator_payload(self) -> KeeperPayload | None:
         """The PostgreSQL state that the coordinator has sent; None if no peer is coordinator."""
         return self.payloads.get(self.cluster.coordinator or "")
+
+    @property
+    def peer_note(self) -> PairNote | None:
+        """What the other node of a pair has sent, if it has stored the same primary."""
+        record = self.stored.line
+        notes = (one.pair for one in self.payloads.values() if is_same(one.line, record))
+        return next(filter(None, notes), None)
 
     @property
     def policy(self) -> CommitPolicy:

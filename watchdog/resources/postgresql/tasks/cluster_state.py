@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from watchdog.plan.model import MemberPlan
+from watchdog.resources.postgresql.rules.pair_note import PairState
 
 
 class ReadinessProblem(NamedTuple):
@@ -24,6 +25,7 @@ class ClusterState:
         self.primary: str | None = None
         """The node whose running primary a quorum has confirmed; None during a failover."""
         self.is_paused = False
+        self.pair = PairState()
         self.peers: Mapping[str, Mapping[str, object]] = {}
         """The values that each reachable peer has published. They are not validated."""
         self.published: dict[str, object] = {}

@@ -1,0 +1,191 @@
+"""When the primary of a pair may run without its standby, and when a server may be promoted."""
+
+import pytest
+
+from watchdog.resources.api import ClusterView, PeerFence
+from watchdog.resources.postgresql.rules import payload
+from watchdog.resources.postgresql.rules.actions import OverrideStandbys
+from watchdog.resources.postgresql.rules.durability import CommitPolicy
+from watchdog.resources.postgresql.rules.pair_note import PairNote, Token, pair_note_of
+from watchdog.resources.postgresql.rules.pair_primary import PairPrimary
+from watchdog.resources.postgresql.rules.pair_proof import PairProof, TakeoverTimes
+from watchdog.resources.postgresql.rules.payload import KeeperPayload
+from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.view import KeeperView
+
+RECORD = PrimaryRecord(5, 77, 1, "a")
+PROMISE_MS = 20_000
+FALL_BACK = OverrideStandbys("")
+
+
+class Primary:
+    """The keeper of `a`, which is polled once a second and executes its actions at once."""
+
+    def __init__(self, names: str = "b", *, may_fall_back: bool = True) -> None:
+        self.server = ServerState(ServerRole.PRIMARY, "", 77, 1, 100, policy=CommitPolicy(names))
+        self.stored = KeeperRecord(RECORD, promise_ms=PROMISE_MS)
+        self.cluster = ClusterView(5, "a", two_node="fence", pair_peer="b", incarnation="A")
+        self.now_ms, self.can_save, self.actions = 100_000, True, []
+        self._may_fall_back = may_fall_back
+        self.restart()
+        self.run(3, self.streaming)
+
+    def restart(self) -> None:
+        self.rules = PairPrimary(KeeperView("a"), 1000, may_fall_back=self._may_fall_back)
+
+    def streaming(self) -> PairNote:
+        tokens = Token("B", self.now_ms), Token("A", self.now_ms - 1000)
+        return PairNote(*tokens, PROMISE_MS, self.server.position)
+
+    def run(self, seconds: int, note=lambda: None, written: int = 10) -> None:
+        for _ in range(seconds):
+            self.now_ms += 1000
+            self.server = self.server._replace(position=self.server.position + written)
+            sent = note()
+            self._update(sent)
+            if self.can_save:
+                is_alone = self.rules.is_alone_under(RECORD)
+                promise_ms = self.rules.longest_promise_ms
+                self.stored = self.stored._replace(is_alone=is_alone, promise_ms=promise_ms)
+                self._update(sent)
+            if action := self.rules.next_action():
+                self.rules.begun(action)
+                self.server = self.server._replace(names_override=action.names)
+                self.rules.done(action)
+                self.actions.append(action)
+
+    def _update(self, note: PairNote | None) -> None:
+        payloads = {"b": KeeperPayload(RECORD, pair=note)} if note else {}
+        view = KeeperView("a", self.server, self.stored, self.cluster, payloads, self.now_ms)
+        self.rules.update(view, self.server, Token("A", self.now_ms))
+
+
+def test_a_primary_falls_back_only_after_its_promise_has_expired() -> None:
+    primary = Primary()
+    assert primary.rules.promise_ms == PROMISE_MS
+    primary.run(22)
+    assert (primary.actions, primary.rules.promise_ms) == ([], 0)
+    primary.run(2)
+    assert primary.actions == [FALL_BACK]
+
+
+def test_a_new_keeper_honours_the_promise_of_its_predecessor() -> None:
+    primary = Primary()
+    primary.run(5)
+    primary.restart()
+    primary.run(22)
+    assert primary.actions == []
+    primary.run(2)
+    primary.restart()
+    primary.run(5)
+    assert primary.actions == [FALL_BACK]
+
+
+def test_the_exit_of_the_standby_ends_the_promise_once_that_is_stored() -> None:
+    primary = Primary()
+    primary.cluster, primary.can_save = primary.cluster._replace(peer_exited=True), False
+    primary.run(60)
+    assert primary.actions == []
+    primary.can_save = True
+    primary.run(1)
+    assert primary.actions == [FALL_BACK]
+
+
+def test_only_an_echo_of_the_withdrawal_ends_the_promise_early() -> None:
+    primary = Primary()
+    old_echo = Token("A", primary.now_ms)
+    primary.run(10, lambda: primary.streaming()._replace(streamed=0, echo=old_echo))
+    assert primary.actions == []
+    primary.run(1, lambda: primary.streaming()._replace(streamed=0))
+    assert primary.actions == [FALL_BACK]
+
+
+def test_promises_resume_when_the_standby_has_all_commits_of_the_fallback() -> None:
+    primary = Primary()
+    primary.run(30)
+    while len(primary.actions) < 3:
+        primary.run(1, primary.streaming)
+    assert primary.actions[1:] == [OverrideStandbys(None), OverrideStandbys(None, is_awaited=True)]
+    last = primary.server.position
+    primary.run(4, lambda: primary.streaming()._replace(streamed=last))
+    assert primary.rules.promise_ms == 0
+    primary.run(2, primary.streaming)
+    assert primary.rules.promise_ms == PROMISE_MS
+
+
+def test_without_the_option_synchronous_commits_keep_waiting() -> None:
+    primary = Primary(may_fall_back=False)
+    primary.run(60)
+    assert (primary.actions, primary.stored.is_alone) == ([], True)
+
+
+def test_asynchronous_commits_wait_only_beyond_the_lag_limit_and_during_the_promise() -> None:
+    primary = Primary("")
+    primary.run(10)
+    assert primary.actions == []
+    primary.run(12, written=1000)
+    assert primary.actions == [OverrideStandbys('"b"')]
+    primary.run(2)
+    assert primary.server.names_override is None
+
+
+def test_a_primary_whose_commits_cannot_be_held_promises_briefly() -> None:
+    primary = Primary("")
+    primary.server = primary.server._replace(policy=CommitPolicy(waits=False))
+    primary.run(1, primary.streaming)
+    assert primary.rules.promise_ms == 5000
+
+
+def obstacle(*notes: PairNote, now_ms: int = 60_000, node: str = "b", **cluster) -> str:
+    """The verdict of `node` after it has received `notes`, and then nothing."""
+    peer = "a" if node == "b" else "b"
+    facts = ClusterView(two_node="manual", pair_peer=peer, incarnation="B")._replace(**cluster)
+    view = KeeperView(node, stored=KeeperRecord(RECORD), cluster=facts, now_ms=now_ms)
+    proof = PairProof(view, 1000)
+    proof.times = TakeoverTimes(1000, 5000, 10_000)
+    for note in notes:
+        proof.update(view._replace(payloads={peer: KeeperPayload(RECORD, pair=note)}))
+    proof.update(view)
+    return proof.obstacle(RECORD)
+
+
+PROMISE = PairNote(Token("A", 1), Token("B", 1000), promise_ms=PROMISE_MS)
+
+
+def test_a_promise_counts_if_the_vote_came_before_it_expired() -> None:
+    assert obstacle(PROMISE, vote_source="peer_exit", vote_since_ms=20_999) == ""
+    assert "--accept-loss" in obstacle(PROMISE, vote_source="peer_exit", vote_since_ms=21_000)
+
+
+def test_a_promise_is_void_once_withdrawn_or_for_another_node_process() -> None:
+    vote = {"vote_source": "peer_exit", "vote_since_ms": 2000}
+    assert "--accept-loss" in obstacle(PROMISE, PairNote(is_alone=True), **vote)
+    assert "--accept-loss" in obstacle(PROMISE, incarnation="C", **vote)
+
+
+def test_a_fence_begins_only_if_it_can_finish_within_the_promise() -> None:
+    assert obstacle(PROMISE, two_node="fence", now_ms=9000) == ""
+    assert obstacle(PROMISE, two_node="fence", now_ms=11_000) != ""
+    assert obstacle(PROMISE, two_node="fence", now_ms=11_000, peer_fence=PeerFence(1, "off")) == ""
+
+
+def test_strictly_synchronous_replication_needs_only_the_operators_takeover() -> None:
+    strict = PROMISE._replace(is_strict=True)
+    assert obstacle(strict).endswith("run `quorumdog form --without a` here")
+    assert obstacle(strict, vote_source="operator", vote_since_ms=50_000) == ""
+    assert "--accept-loss" in obstacle(strict, vote_source="fence", vote_since_ms=50_000)
+    assert "--accept-loss" in obstacle(PROMISE, vote_source="operator", vote_since_ms=50_000)
+
+
+@pytest.mark.parametrize("source", ["operator", "peer_exit", "grant"])
+def test_a_former_primary_needs_an_echo_from_after_its_vote(source: str) -> None:
+    note = PairNote(echo=Token("B", 5000))
+    assert obstacle(note, node="a", vote_source=source, vote_since_ms=5000) == ""
+    why = obstacle(note, node="a", vote_source=source, vote_since_ms=5001)
+    assert "b may have been promoted" in why
+
+
+def test_the_note_travels_in_the_payload_and_an_invalid_one_is_ignored() -> None:
+    assert payload.read(payload.write(KeeperPayload(RECORD, pair=PROMISE)), "a").pair == PROMISE
+    assert pair_note_of([["A", 1], ["B", "1"], 0, 0, 0, False, False]) is None

@@ -1,0 +1,247 @@
+"""The primary's side of a two-node cluster: its promise to the standby, and running without it.
+
+While the standby keeps up, the primary echoes each of its tokens with a promise: for so long, no
+commit is acknowledged that a failover may not lose. The primary goes beyond that only when it is
+*alone*, this is on its disk, and no promise can be used any more. The argument is in
+docs/postgresql-internals.md, "Two nodes".
+"""
+
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules.actions import Action, OverrideStandbys
+from watchdog.resources.postgresql.rules.pair_note import PairNote, Token
+from watchdog.resources.postgresql.rules.record import PrimaryRecord, is_same
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.view import KeeperView
+
+CLOCK_MARGIN: Final = 1.1
+"""The primary honours a promise for so much longer than the standby relies on it."""
+LAG_MS: Final = 5_000
+"""A standby that needs longer to confirm a WAL position, or to send a token, does not keep up."""
+GRACE_MS: Final = 900
+"""Two polls must find the primary without its standby, which is also the first sign of a crash."""
+SILENT_MS: Final = 3_000
+"""After this time without a token, the standby is assumed not to learn how far it lags."""
+UNHELD_MS: Final = 5_000
+"""The longest promise of a primary whose commits cannot be made to wait."""
+
+
+class _Mark(NamedTuple):
+    """A WAL position of the primary, which the standby has yet to confirm."""
+
+    position: int
+    since_ms: int
+    is_barrier: bool
+    """Every commit after it waits for the standby, if the configuration requires that."""
+
+
+class PairPrimary:
+    """Tracks the standby. `lag_max` is the WAL in bytes that a failover may lose, or None."""
+
+    def __init__(self, view: KeeperView, lag_max: int | None, *, may_fall_back: bool) -> None:
+        self._view = view
+        self._lag_max = lag_max
+        self._may_fall_back = may_fall_back
+        self._record: PrimaryRecord | None = None
+        self._is_initialized = False
+        self._is_alone = False
+        # the promise
+        self._promised: Token | None = None
+        """The standby's last token that was echoed with a promise."""
+        self._promised_with: Token | None = None
+        """This node's last token that was sent with a promise; None: any token so far."""
+        self._expires_ms: int | None = 0
+        """When all promises have expired. None until the next poll tells the time."""
+        self._shorter_since_ms: int | None = None
+        # the standby
+        self._note = PairNote()
+        self._heard_ms = self._streamed = 0
+        self._mark: _Mark | None = None
+        self._is_lagging = self._has_barrier = False
+        self._absent_ms: int | None = None
+        """Since when the primary has run without a standby that keeps up."""
+        self._is_restored = True
+        """No backend can still be acting on an override of `synchronous_standby_names`."""
+
+    def update(self, view: KeeperView, seen: ServerState, token: Token) -> None:
+        """`seen` is the latest poll, even a failed one; `token` is the one that this node sends."""
+        is_polled, self._view = view.now_ms != self._view.now_ms, view
+        self._follow_record(view.stored.line)
+        if self._record is None:
+            return
+        if is_polled and self._expires_ms is None:
+            self._expires_ms = view.now_ms + int(view.stored.promise_ms * CLOCK_MARGIN)
+        if (note := view.peer_note) is not None:
+            self._heard_ms = self._heard_ms if note.token == self._note.token else view.now_ms
+            self._note, self._streamed = note, note.streamed or self._streamed
+        is_shorter = self._wanted_ms < view.stored.promise_ms
+        self._shorter_since_ms = (self._shorter_since_ms or view.now_ms) if is_shorter else None
+        is_running = seen.role is ServerRole.PRIMARY
+        self._watch_standby(seen, is_polled=is_polled)
+        if is_running and self._is_alone and view.stored.is_alone and self._has_caught_up:
+            self._is_alone = False
+        if self.promise_ms and note is not None and note.token != self._promised:
+            self._promised, self._expires_ms = note.token, None
+        if self.promise_ms or (self._promised_with is None and token.incarnation and token.at_ms):
+            self._promised_with = token
+        if is_running and not (self._is_alone or view.stored.is_alone) and self._must_go_alone:
+            self._go_alone()
+        if self._is_released:
+            self._expires_ms = 0
+
+    def _follow_record(self, record: PrimaryRecord | None) -> None:
+        stored = self._view.stored
+        own = record if record is not None and record.node == self._view.node else None
+        if own is None:
+            self._is_alone, self._expires_ms = False, 0
+        elif not self._is_initialized:  # the previous process may have promised or overridden
+            self._is_alone, self._expires_ms = stored.is_alone, None
+            self._is_restored = not stored.is_alone
+        elif stored.is_alone and not is_same(own, self._record):
+            self._go_alone()
+        self._record, self._is_initialized = own, True
+
+    def _go_alone(self) -> None:
+        self._is_alone, self._promised = True, None
+        self._mark, self._has_barrier = None, False
+
+    def _watch_standby(self, seen: ServerState, *, is_polled: bool) -> None:
+        now_ms, mark = self._view.now_ms, self._mark
+        if seen.role is not ServerRole.PRIMARY:
+            self._mark, self._absent_ms, self._has_barrier = None, None, False
+            return
+        if mark is not None:
+            is_late = now_ms - mark.since_ms >= LAG_MS
+            is_reached = self._is_heard and self._note.streamed >= mark.position
+            self._is_lagging = is_late or (self._is_lagging and not is_reached)
+            if is_reached:
+                self._mark, self._has_barrier = None, mark.is_barrier
+        if self._mark is None and is_polled:
+            is_barrier = self._is_restored and seen.names_override is None
+            self._mark = _Mark(seen.position, now_ms, is_barrier)
+        self._absent_ms = None if self._keeps_up else self._absent_ms or now_ms
+
+    # --- the standby
+
+    @property
+    def _is_heard(self) -> bool:
+        """True if the standby's keeper runs, and has stored the same primary."""
+        view = self._view
+        return view.peer_note is not None and view.now_ms - self._heard_ms < LAG_MS
+
+    @property
+    def _keeps_up(self) -> bool:
+        return self._is_heard and self._note.streamed > 0 and not self._is_lagging
+
+    @property
+    def _has_caught_up(self) -> bool:
+        is_plain = self._is_restored and self._view.server.names_override is None
+        return is_plain and self._has_barrier and self._keeps_up
+
+    @property
+    def _is_expired(self) -> bool:
+        """True if the standby cannot use any promise: by the clock, or because it has exited."""
+        view, expires_ms = self._view, self._expires_ms
+        return view.cluster.peer_exited or (expires_ms is not None and view.now_ms >= expires_ms)
+
+    @property
+    def _must_go_alone(self) -> bool:
+        if not self._view.cluster.two_node:
+            return False
+        is_absent = self._view.now_ms - (self._absent_ms or self._view.now_ms) >= GRACE_MS
+        return self._is_expired or (self.falls_back and is_absent)
+
+    @property
+    def _is_released(self) -> bool:
+        """True if commits may go beyond the promise."""
+        note, last = self._view.peer_note, self._promised_with
+        is_told = note is not None and last is not None and note.echo.is_after(last)
+        return self._is_alone and self._view.stored.is_alone and (self._is_expired or is_told)
+
+    # --- outputs
+
+    @property
+    def is_alone(self) -> bool:
+        return self._record is not None and (self._is_alone or self._view.stored.is_alone)
+
+    def is_alone_under(self, record: PrimaryRecord | None) -> bool:
+        """Return what to store with `record`. Each new timeline begins without a standby."""
+        if record is None or record.node != self._view.node:
+            return False
+        is_new = not is_same(record, self._record)
+        return self._is_alone or (is_new and bool(self._view.cluster.two_node))
+
+    @property
+    def falls_back(self) -> bool:
+        """True if synchronous commits stop waiting for a standby that is gone."""
+        return self._may_fall_back and synchronous.read(self._view.server.policy.names).need > 0
+
+    @property
+    def is_strict(self) -> bool:
+        return self._view.policy.is_synchronous and not self._may_fall_back
+
+    @property
+    def is_promise_short(self) -> bool:
+        """True if only a short promise bounds the loss, because some commits cannot be held."""
+        return self._lag_max is not None and not self._view.policy.waits
+
+    @property
+    def _wanted_ms(self) -> int:
+        wanted_ms = self._note.wanted_ms or self._view.stored.promise_ms
+        return min(wanted_ms, UNHELD_MS) if self.is_promise_short else wanted_ms
+
+    @property
+    def promise_ms(self) -> int:
+        """The promise to send with the echo of the standby's token; 0 for none."""
+        view = self._view
+        if self._record is None or self.is_alone or not view.cluster.two_node:
+            return 0
+        return min(self._wanted_ms, view.stored.promise_ms)
+
+    @property
+    def longest_promise_ms(self) -> int:
+        """The longest promise that may be outstanding, which the next process must honour too."""
+        if self._record is None or self._is_released:
+            return 0
+        stored_ms, since_ms = self._view.stored.promise_ms, self._shorter_since_ms
+        is_over = since_ms is not None and self._view.now_ms - since_ms > 2 * stored_ms
+        return self._wanted_ms if is_over else max(self._wanted_ms, stored_ms)
+
+    def next_action(self) -> Action | None:
+        server, cluster = self._view.server, self._view.cluster
+        if not server.is_known:
+            return None
+        is_primary = server.role is ServerRole.PRIMARY
+        wanted = self._override() if is_primary and self._record and cluster.two_node else None
+        if wanted != server.names_override:
+            return OverrideStandbys(wanted)
+        is_unsure = wanted is None and is_primary and self._is_alone and not self._is_restored
+        is_due = is_unsure and self._keeps_up and not cluster.preparation
+        return OverrideStandbys(None, is_awaited=True) if is_due else None
+
+    def _override(self) -> str | None:
+        """Return the `synchronous_standby_names` to use instead of the configured value, if any."""
+        view = self._view
+        if self._is_released:
+            return "" if self.falls_back and not self._keeps_up else None
+        if self._lag_max is None or synchronous.read(view.server.policy.names).need:
+            return None
+        # Asynchronous commits wait as soon as the standby could underestimate its lag.
+        is_silent = view.peer_note is None or view.now_ms - self._heard_ms >= SILENT_MS
+        is_far = view.server.position - self._streamed > self._lag_max
+        is_too_late = self._is_expired and view.server.names_override is None
+        if is_too_late or not (is_silent and is_far):
+            return None
+        peer = view.cluster.pair_peer
+        name = dict(view.policy.aliases).get(peer, peer).replace('"', '""')
+        return f'"{name}"'
+
+    def begun(self, action: Action) -> None:
+        if isinstance(action, OverrideStandbys) and action.names == "":
+            self._is_restored = self._has_barrier = False
+            self._mark = None
+
+    def done(self, action: Action) -> None:
+        if isinstance(action, OverrideStandbys) and action.is_awaited:
+            self._is_restored = True
