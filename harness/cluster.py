@@ -6,8 +6,9 @@ to see when to continue.
 """
 
 import os
+import re
 import signal
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -139,6 +140,17 @@ class SystemCluster(Hosts):
     def unblock(self, source: str, target: str) -> None:
         """Undo `block`."""
         self.lab.unblock(source, target)
+
+    def write_second_addresses(self, at: str, names: Sequence[str], family: int = 4) -> None:
+        """Put the addresses that `names` have on the lab's second network into the file of `at`."""
+        file = self.cluster.config(at)
+        text = re.sub(r', second_address = "[^"]*"', "", file.read_text(encoding="utf-8"))
+        for name in names:
+            first, second = f'"{self.address(name)}"', self.lab.second_address(name, family)
+            text = text.replace(
+                f"address = {first}", f'address = {first}, second_address = "{second}"'
+            )
+        file.write_text(text, encoding="utf-8")
 
     # --- status and logs of the nodes
 

@@ -44,6 +44,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.service:
         return _run_mode(parser, options, "service", services.main)
     options.catalogue = WITH_SERVERS if options.postgresql else FAULTS
+    if options.release:  # no release has `second_address`
+        options.catalogue = [fault for fault in options.catalogue if fault.kind != "links"]
     short = plan.SHORT_SERVERS if options.postgresql else plan.SHORT
     if options.production:
         options.postgresql = options.postgresql or "sync"

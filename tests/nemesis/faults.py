@@ -253,6 +253,35 @@ def flapping(it: Injection) -> Iterator[None]:
         it.testbed.network_faults.carrier(it.victim, up=True)
 
 
+@contextmanager
+def second_link_cut(it: Injection) -> Iterator[None]:
+    """Drop the frames that the victim sends over its second link."""
+    lab = it.testbed.cluster.lab
+    for other in it.others:
+        lab.block(it.victim, other, second=True)
+    try:
+        yield
+    finally:
+        for other in it.others:
+            lab.unblock(it.victim, other, second=True)
+
+
+@contextmanager
+def links_in_turn(it: Injection) -> Iterator[None]:
+    """Cut the second link, then the first instead, so that the connections have to move."""
+    with second_link_cut(it):
+        it.hold()
+    it.testbed.wait_healthy(REBOOT_S)
+    with cut(_peers)(it):
+        yield
+
+
+@contextmanager
+def both_links_cut(it: Injection) -> Iterator[None]:
+    with second_link_cut(it), cut(_peers)(it):
+        yield
+
+
 # --- disks, clocks, hooks
 
 
@@ -389,6 +418,9 @@ FAULTS: Final = (
     Fault("read-only-disk@follower", read_only_disk, "follower", NEVER, 3.0, kind="disk"),
     Fault("hung-disk@leader", hung_disk, "leader", NEVER, 4.0, kind="disk"),
     Fault("clock-jumps", clock_jumps, "all", NEVER, 8.0, kind="clock"),
+    Fault("links-in-turn@leader", links_in_turn, "leader", NEVER, 4.0, kind="links"),
+    Fault("both-links-cut@leader", both_links_cut, "leader", MUST, 4.0, kind="links"),
+    Fault("first-link-down@leader", unplugged, "leader", MUST, 6.0, kind="links"),
     Fault("hook-hangs-off", hanging("de_escalation"), "leader", MUST, 4.0, kind="hooks"),
     Fault("hook-hangs-on", hanging("escalation"), "leader", (1, 3), 8.0, kind="hooks"),
 )

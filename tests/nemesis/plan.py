@@ -11,7 +11,7 @@ from typing import Final
 
 from tests.nemesis.faults import FAULTS, SERVERS, Fault
 
-KINDS: Final = ("plain", "hooks", "disk", "clock")
+KINDS: Final = ("plain", "hooks", "disk", "clock", "links")
 SHORT: Final = (
     "kill-node@leader",
     "stop-node@leader",

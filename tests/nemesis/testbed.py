@@ -309,6 +309,10 @@ def _running(testbed: NemesisTestbed, cleanup: ExitStack) -> Iterator[NemesisTes
             testbed.disks[name] = Disk(home / "disk", home / "data")
             cleanup.callback(testbed.disks[name].remove)
             testbed.disks[name].make()
+    if testbed.shape.kind == "links":
+        testbed.cluster.lab.add_second_network(testbed.names)
+        for name in testbed.names:
+            testbed.cluster.write_second_addresses(name, testbed.names)
     places = testbed.cluster.lab.places
     site = DatabaseWorkload(
         testbed.cluster, testbed.shape.witness, places[CLIENT].namespace, places[JUDGE].namespace

@@ -2,7 +2,6 @@
 
 import itertools
 import json
-import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -33,13 +32,7 @@ def cluster() -> Iterator[SystemCluster]:
 
 
 def set_second_addresses(cluster: SystemCluster, at: str, family: int) -> None:
-    file = cluster.cluster.config(at)
-    text = re.sub(r', second_address = "[^"]*"', "", file.read_text())
-    for name in PAIR:
-        first = f'address = "{cluster.address(name)}"'
-        second = cluster.lab.second_address(name, family)
-        text = text.replace(first, f'{first}, second_address = "{second}"')
-    file.write_text(text)
+    cluster.write_second_addresses(at, PAIR, family)
     reloaded = quorumdog(cluster, at, "reload")
     assert "nodes.beta.second_address: " in reloaded.stdout, reloaded
     assert "needs a restart" not in reloaded.stdout
