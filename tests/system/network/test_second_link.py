@@ -150,7 +150,8 @@ def test_changed_second_addresses_apply_at_a_reload(cluster: SystemCluster) -> N
 def test_tcp_that_is_blocked_on_the_idle_link_is_noticed(cluster: SystemCluster) -> None:
     roles(cluster)
     idle = next(link["address"] for link in links(cluster, "alpha") if not link["connected"])
-    rule = f"ip daddr {idle} tcp dport 9000 reject with tcp reset"
+    family = "ip6" if ":" in idle else "ip"
+    rule = f"{family} daddr {idle} tcp dport 9000 reject with tcp reset"
     table = f"table inet test {{ chain i {{ type filter hook input priority 0; {rule}; }}; }}"
     nft = cluster.lab.command("beta", ["nft", "-f", "-"])
     run(nft, table)
