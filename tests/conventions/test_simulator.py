@@ -34,6 +34,7 @@ COMMON = {
     "save": "the disk saves",
     "next_deadline": "asks the node and the guardian for theirs",
     "now": "the simulated clock",
+    "ask": "the simulated server and guardian have the interfaces of the real ones",
     "asked": "who was asked, as seen from outside",
     "put": "queues and disks take things",
     "is_on": "reads the guardian's own answer",
