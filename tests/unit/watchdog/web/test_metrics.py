@@ -110,7 +110,8 @@ def test_without_a_status_only_the_ports_own_metrics_remain() -> None:
 
 def test_every_series_has_a_sample_somewhere() -> None:
     """Each series in the list is really produced."""
-    text = page(status(), 0.0, COUNTS).decode()
+    pair = {"configured": "manual", "mode": "manual", "deciding_vote": None, "waiting": ""}
+    text = page(status() | {"two_node": pair}, 0.0, COUNTS).decode()
     families = {family.name for family in text_string_to_metric_families(text)}
     assert families == {f"quorumdog_{name.removesuffix('_total')}" for name in SERIES}
 
