@@ -338,8 +338,8 @@ def _leads_though_drained(right: Function) -> Function:
 def _paused_lease(right: Function) -> Function:
     def act_on_lease(lead: Leadership, now: Any) -> None:
         lease = lead.lease
-        if lead._eligibility.maintenance.is_paused and lease._newest is not None:
-            lease._move_to(lease._newest)
+        if lead._eligibility.maintenance.is_paused and lease.newest is not None:
+            lease._move_to(lease.newest)
         right(lead, now)
 
     return act_on_lease

@@ -199,12 +199,12 @@ def test_a_stale_answer_of_the_guardian_opens_nothing() -> None:
     assert lease.is_opening
     assert not lease.round_opened(first.no, first.round, ready(0))
     assert not lease.round_opened(first.no + 1, second.round, ready(0))
-    assert lease._newest is None
+    assert lease.newest is None
     assert lease.round_opened(second.no, second.round, ready(0))
     assert not lease.is_opening
     assert not lease.round_opened(second.no, second.round, ready(9))
-    assert lease._newest is not None
-    assert lease._newest.s == ready(0)
+    assert lease.newest is not None
+    assert lease.newest.s == ready(0)
 
 
 def test_a_recent_grant_is_known() -> None:
