@@ -12,11 +12,11 @@ JOBS ?= 2
 WORKERS ?= 4
 INPUTS ?= 200000
 ARGS ?=
-SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packaging/debian/* .ci/* \
+SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packaging/*/* .ci/* \
 	tests/system/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
 
 .PHONY: help setup demo test long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
-	bench cover install uninstall deb packages
+	bench cover install uninstall deb rpm packages soak
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 
@@ -106,8 +106,8 @@ boot: $(STAMP) ## the unit under a real systemd, in namespaces (as root)
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system services)
 	$(PY) -m pytest -q -p no:randomly tests/boot $(ARGS)
 
-packages: $(STAMP) ## the Debian package on clean Debian 12 and 13 systems (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system deb packages)
+packages: $(STAMP) ## both packages and the Ansible role on clean Debian systems (as root)
+	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system deb rpm packages)
 	$(PY) -m pytest -q -p no:randomly tests/packages $(ARGS)
 
 VERSIONS ?= 13 15 17 18
@@ -135,6 +135,10 @@ nemesis: $(STAMP) ## inject every fault into clusters of real daemons (as root; 
 		$(if $(findstring --service,$(ARGS)),services))
 	$(PY) -m tests.nemesis $(ARGS)
 
+soak: $(STAMP) ## every timing profile under tenfold CPU overload (as root)
+	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system)
+	$(PY) -m tests.soak $(ARGS)
+
 bench: $(STAMP) ## measure outages, idle cost and scaling; compare with goals and other products (as root)
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system peers)
 	$(PY) -m bench $(ARGS)
@@ -149,6 +153,10 @@ uninstall: ## uninstall, but keep configuration and data (PURGE=1 deletes them)
 deb: ## build ./quorumdog_*.deb for Debian 12 and 13
 	@sh packaging/prerequisites.sh $(PYTHON) venv deb
 	@sh packaging/deb.sh $(PYTHON)
+
+rpm: ## build ./quorumdog-*.rpm from the same files
+	@sh packaging/prerequisites.sh $(PYTHON) venv rpm
+	@sh packaging/rpm.sh $(PYTHON)
 
 cover: $(STAMP) ## branch coverage of core, wire and the rest
 	$(VENV)/bin/coverage run -m pytest -q tests/unit tests/wire tests/compatibility tests/scenarios tests/integration

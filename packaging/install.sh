@@ -16,9 +16,10 @@ if [ -z "$root" ] && [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 if [ -z "$root" ] && [ -e /usr/lib/quorumdog/bin/quorumdog ]; then
-    echo "quorumdog is installed here as a Debian package, and both would have the same unit." >&2
+    echo "quorumdog is installed here as a package, and both would have the same unit." >&2
     echo "    to keep using the package: make deb && apt install ./quorumdog_*.deb" >&2
     echo "    otherwise: apt remove quorumdog (configuration and state stay), then try again" >&2
+    echo "    with the RPM: make rpm, and dnf instead of apt" >&2
     exit 1
 fi
 

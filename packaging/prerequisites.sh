@@ -25,9 +25,17 @@ for group in "$@"; do
         need dpkg-deb dpkg
         need strip binutils
         ;;
+    rpm)
+        need rpmbuild rpm
+        need strip binutils
+        ;;
     packages)
         need mmdebstrap mmdebstrap
         need lintian lintian
+        need rpmlint rpmlint
+        need ansible-playbook ansible-core
+        [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] ||
+            missing="$missing debian-archive-keyring"
         ;;
     check)
         need shellcheck shellcheck

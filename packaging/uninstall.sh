@@ -10,7 +10,7 @@ if [ -z "$root" ] && [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 if [ -z "$root" ] && [ -e /usr/lib/quorumdog/bin/quorumdog ]; then
-    echo "quorumdog is installed here as a Debian package, which only apt removes:" >&2
+    echo "quorumdog is installed here as a package, which only apt or dnf removes:" >&2
     echo "    apt remove quorumdog    (configuration and state stay; apt purge removes them)" >&2
     exit 1
 fi

@@ -38,7 +38,7 @@ def connected(folder: Path, stage: Path) -> Iterator[dict[str, Systemd]]:
             key = found[name].root / "etc/quorumdog/authkey"
             key.write_bytes(KEY)
             key.chmod(0o600)
-        _connect(found)
+        connect(found)
         yield found
 
 
@@ -48,7 +48,7 @@ def configure(machine: Systemd, text: str, verb: str = "start") -> None:
     machine.run("systemctl", verb, UNIT)
 
 
-def _connect(machines: dict[str, Systemd]) -> None:
+def connect(machines: dict[str, Systemd]) -> None:
     """Give all machines a common network. The last one has the bridge."""
     *others, last = machines
     machines[last].run("ip", "link", "add", LINK, "type", "bridge")

@@ -1,8 +1,4 @@
-"""The Debian package on a clean Debian, under its own systemd: first install to purge.
-
-The system is made by mmdebstrap once, and kept as an archive in `build`. The machine that boots it
-has no network, so whatever apt needs is in the package.
-"""
+"""The Debian package on a clean Debian, under its own systemd: first install to purge."""
 
 import subprocess
 from collections.abc import Iterator
@@ -10,37 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import REPOSITORY
-from tests.system.manager import ADDRESS, INTERFACE, UNIT, VIP, Systemd, booted
+from tests.packages.systems import SINGLE_NODE, put, unpack
+from tests.system.manager import ADDRESS, INTERFACE, UNIT, Systemd, booted
 
 pytestmark = pytest.mark.root
 RELEASES = ("bookworm", "trixie")
-INCLUDE = "systemd,systemd-sysv,dbus,iproute2,nftables,python3"
 SECOND = "10.78.0.101"
-MEMBER = f"""
-[cluster]
-name = "unit"
-gate = "nft"
-[nodes]
-alpha = {{ address = "{ADDRESS}" }}
-[vip.v]
-address = "{VIP}/24"
-interface = "{INTERFACE}"
-"""
-
-
-@pytest.fixture(scope="module")
-def packages(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
-    """Build the package, and a copy with a later version."""
-    folder = tmp_path_factory.mktemp("packages")
-    subprocess.run(["make", "-s", "deb", f"DEB_DIR={folder}"], cwd=REPOSITORY, check=True)
-    (first,) = folder.glob("*.deb")
-    contents, later = folder / "contents", folder / "later.deb"
-    subprocess.run(["dpkg-deb", "-R", first, contents], check=True)
-    control = contents / "DEBIAN/control"
-    control.write_text(control.read_text().replace("\nVersion: 0.", "\nVersion: 1."))
-    subprocess.run(["dpkg-deb", "-Zxz", "-z0", "--build", contents, later], check=True)
-    return first, later
 
 
 def test_lintian_finds_no_error(packages: tuple[Path, Path]) -> None:
@@ -53,31 +24,13 @@ def test_lintian_finds_no_error(packages: tuple[Path, Path]) -> None:
 @pytest.fixture(params=RELEASES)
 def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Systemd]:
     """A clean system, booted."""
-    archive = REPOSITORY / f"build/{request.param}.tar"
-    if not archive.exists():
-        archive.parent.mkdir(exist_ok=True)
-        made = archive.with_suffix(".new.tar")
-        make = ["mmdebstrap", "--variant=minbase", f"--include={INCLUDE}", request.param, made]
-        subprocess.run(make, check=True, capture_output=True)
-        made.rename(archive)
-    system, stage = tmp_path / "system", tmp_path / "stage"
-    system.mkdir()
-    stage.mkdir()
-    subprocess.run(["tar", "-C", system, "-xf", archive], check=True)
-    with booted(tmp_path, stage, system) as manager:
+    with booted(tmp_path, *unpack(request.param, tmp_path)) as manager:
         yield manager
 
 
 def apt(machine: Systemd, *words: str) -> str:
     """Run apt as an administrator would, and return its output."""
     return machine.run("env", "DEBIAN_FRONTEND=noninteractive", "apt", "-y", *words)
-
-
-def put(machine: Systemd, package: Path) -> str:
-    """Copy the package to the machine, and return its path there."""
-    target = machine.root / "root" / package.name
-    target.write_bytes(package.read_bytes())
-    return f"/root/{package.name}"
 
 
 def has_second(machine: Systemd) -> bool:
@@ -93,7 +46,7 @@ def test_the_package_from_first_install_to_purge(
     assert "quorumdog: nothing runs yet" in apt(machine, "install", first)
     assert machine.property("ActiveState") == "inactive"
 
-    (machine.root / "etc/quorumdog/quorumdog.conf").write_text(MEMBER)
+    (machine.root / "etc/quorumdog/quorumdog.conf").write_text(SINGLE_NODE)
     machine.run("quorumdog", "key", "gen", "/etc/quorumdog/authkey")
     machine.run("quorumdog", "check")
     machine.run("systemctl", "enable", "--now", UNIT)

@@ -1,0 +1,45 @@
+"""Clean Debian systems to boot. mmdebstrap makes each once; it is kept as an archive in `build`."""
+
+import hashlib
+import subprocess
+from pathlib import Path
+
+from tests.support import REPOSITORY
+from tests.system.manager import ADDRESS, INTERFACE, VIP, Systemd
+
+INCLUDE = "systemd,systemd-sysv,dbus,iproute2,nftables,python3,python3-apt,rpm"
+"""The machines have no network. Ansible needs python3-apt."""
+SINGLE_NODE = f"""
+[cluster]
+name = "unit"
+gate = "nft"
+[nodes]
+alpha = {{ address = "{ADDRESS}" }}
+[vip.v]
+address = "{VIP}/24"
+interface = "{INTERFACE}"
+"""
+
+
+def unpack(release: str, directory: Path) -> tuple[Path, Path]:
+    """Return the arguments `stage` (empty) and `system` of `booted`."""
+    digest = hashlib.sha256(INCLUDE.encode()).hexdigest()[:8]
+    archive = REPOSITORY / f"build/{release}-{digest}.tar"
+    if not archive.exists():
+        archive.parent.mkdir(exist_ok=True)
+        made = archive.with_suffix(".new.tar")
+        make = ["mmdebstrap", "--variant=minbase", f"--include={INCLUDE}", release, made]
+        subprocess.run(make, check=True, capture_output=True)
+        made.rename(archive)
+    stage, system = directory / "stage", directory / "system"
+    stage.mkdir()
+    system.mkdir()
+    subprocess.run(["tar", "-C", system, "-xf", archive], check=True)
+    return stage, system
+
+
+def put(machine: Systemd, package: Path) -> str:
+    """Copy the package to the machine, and return its path there."""
+    target = machine.root / "root" / package.name
+    target.write_bytes(package.read_bytes())
+    return f"/root/{package.name}"
