@@ -23,7 +23,10 @@
           Restarting {{ quorumdog_host }} would cost the quorum, and with it the VIPs. Add a witness,
           or run again with -e quorumdog_allow_outage=true.
         quiet: true
-      when: not quorumdog_allow_outage | bool
+      when:
+        - not quorumdog_allow_outage | bool
+        # In a two-node mode, a node that stops leaves the deciding vote to its peer.
+        - quorumdog_now.two_node.mode | default('off', true) == 'off'
 
     - name: Move the VIPs away from {{ quorumdog_host }}
       ansible.builtin.command: quorumdog switchover --wait --reason "rolling restart"
