@@ -22,6 +22,7 @@ from watchdog.cli.common.local import (
     find,
     printable,
 )
+from watchdog.cli.setup import installation
 from watchdog.config.errors import ConfigError
 from watchdog.config.local.addresses import find_node, machine_addresses
 from watchdog.config.services.fence import fence_agent, omits_own_device
@@ -57,6 +58,7 @@ def test(name: str | None, *, as_json: bool, **where: Unpack[DaemonOptions]) -> 
 
     Exit code: 0 passed, 1 failed or the agent cannot be tested, 2 the configuration is invalid.
     """
+    installation.require_system_calls()
     loaded = loaded_or_exit(where["config"], where["settings"])
     config = loaded.config
     if config.cluster.fence is None:

@@ -23,7 +23,8 @@ main()
 
 
 @pytest.mark.parametrize(
-    "command", ["check", "run", "check test x", "hook test escalation", "service test x"]
+    "command",
+    ["check", "run", "check test x", "hook test escalation", "service test x", "fence test"],
 )
 def test_a_python_without_a_system_call_is_refused_in_one_line(tmp_path, command):
     words = [sys.executable, "-c", OLD_PYTHON, *command.split(), "--config", configured(tmp_path)]
