@@ -15,7 +15,7 @@ from tests.system.services.test_promotion import AGENT as DATABASE_AGENT
 @contextmanager
 def powered_pair(mode: str, tables: str = "") -> Iterator[tuple[Managed, PowerSwitch]]:
     """At the end, no two nodes have held the VIP or run a service together."""
-    options = FENCE_LINE + 'fence_delay = "2s"'
+    options = FENCE_LINE + 'fence_delay = "2s"\nfence_poll = "2s"'
     with run_pair(mode, cluster=options, tables=tables, start=False) as pair:
         lab = Managed(pair)
 
