@@ -88,7 +88,7 @@ POSTGRES_PLANTS: Final = {
         "the primary falls back before its promise has expired",
         PairPrimary,
         "_is_released",
-        lambda _: property(lambda primary: primary.is_alone),
+        lambda _: property(lambda primary: primary._is_alone and primary._view.stored.is_alone),
         "isolated_primary_is_fenced_before_it_falls_back",
     ): checkers.SYNCHRONOUS_COMMITS,
     Plant(
@@ -103,6 +103,6 @@ POSTGRES_PLANTS: Final = {
         PairProof,
         "obstacle",
         lambda _: lambda *_: "",
-        "primary_dies_after_it_has_fallen_back",
+        "fence_becomes_possible_after_the_fallback",
     ): checkers.SYNCHRONOUS_COMMITS,
 }

@@ -122,7 +122,7 @@ def _settings(server: PostgresServer) -> dict[str, object]:
         "names": database.standby_names if override is None else override,
         "saved_names": override is not None
         and json.dumps([override, database.standby_names, True]),
-        "waits": database.is_waiting,
+        "waits": database.awaits_standbys,
         "awaits_replay": database.synchronous_commit == "remote_apply",
         "conninfo": f"application_name={server.name}",
         "apply_delay": str(server.apply_delay_ns // MS or ""),

@@ -62,14 +62,14 @@ class DatabaseConfig:
         return f"ANY {self.standby_count} (*)" if self.standby_count else ""
 
     @property
-    def is_waiting(self) -> bool:
+    def awaits_standbys(self) -> bool:
         """Whether commits wait for the standbys in `synchronous_standby_names`."""
         return self.synchronous_commit in WAITING_LEVELS
 
     @property
     def confirmations(self) -> int:
         """How many standbys a commit waits for."""
-        return self.standby_count if self.is_waiting else 0
+        return self.standby_count if self.awaits_standbys else 0
 
     @property
     def durability(self) -> str:

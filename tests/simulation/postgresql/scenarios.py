@@ -377,13 +377,13 @@ def isolated_asynchronous_primary_is_fenced(world, alpha, beta):
 
 
 @scenario("fence", falls_back=True)
-def primary_dies_after_it_has_fallen_back(world, alpha, beta):
-    """Beta saw the VIP answer for a long time, and must not fence now."""
-    world.network.isolate(beta.machine.index)
-    beta.machine.set_uplink(up=False)
-    _stall_ns(world, 40 * SECOND)
+def fence_becomes_possible_after_the_fallback(world, alpha, beta):
+    """A failed check has kept beta from fencing in time."""
+    beta.machine.lifecheck.set_health(healthy=False)
+    world.advance(SECOND)
     world.network.isolate(alpha.machine.index)
-    beta.machine.set_uplink(up=True)
+    _stall_ns(world, 40 * SECOND)
+    beta.machine.lifecheck.set_health(healthy=True)
     _expect_refusal(world, beta, "--accept-loss")
     if not alpha.machine.power:
         raise Violation(EXPECTATION, "alpha was fenced, although beta cannot replace it")
@@ -394,8 +394,9 @@ def primary_exits_as_its_standby_returns(world, alpha, beta):
     beta.is_cut_off = True
     beta.machine.keeper.loop.is_frozen = True
     _stall_ns(world, 10 * SECOND)
-    alpha.machine.crash_guardian()
-    alpha.machine.stop_service()
+    alpha.machine.kill_node()
+    world.wait_until(EXPECTATION, lambda: beta.machine.has_deciding_vote, FAILOVER_NS)
+    alpha.machine.lose_power()
     world.later(MS, beta.machine.keeper.thaw)
     _expect_refusal(world, beta, "--accept-loss")
 

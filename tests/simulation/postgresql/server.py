@@ -321,7 +321,7 @@ class PostgresServer:
         confirmed = sorted(reports, reverse=True)
         need = self._need
         if run.names_override is not None:
-            need = bool(run.names_override) and self.machine.database.is_waiting
+            need = bool(run.names_override) and self.machine.database.awaits_standbys
         if len(confirmed) < need or not self.accepts_writes:
             return
         limit = confirmed[need - 1] if need else self.data.flushed[run.target]
