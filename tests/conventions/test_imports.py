@@ -73,6 +73,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.core.settings",
             "watchdog.wire.authkey",
             # `check` applies the rules of the processes that will run.
+            "watchdog.core.two_node.deciding_vote",
             "watchdog.guardian.hooks.hook_files",
             "watchdog.guardian.network.ipv6",
             "watchdog.guardian.programs.users",
