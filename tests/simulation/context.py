@@ -44,6 +44,8 @@ class CheckerHooks:
         """(process, Membership): it counts by another list from now on."""
         self.changed_state: list[Callback] = []
         """(process, StateChanged)."""
+        self.stepped: list[Callback] = []
+        """(process), after the effects of a step."""
         self.logged: list[Callback] = []
         """(process, LogEvent)."""
         self.accepted: list[Callback] = []

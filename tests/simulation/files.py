@@ -35,6 +35,7 @@ class ConfigFile:
     consent_wait_ns: int = CONSENT_NS
     preparation_ns: int = PREPARATION_NS
     two_node: str = ""
+    takeover: bool = False
 
 
 def address_of(index: int) -> str:
@@ -96,6 +97,8 @@ def settings_for(
         preparation_ns=file.preparation_ns,
         file_seats=tuple(member.seat for member in file.members),
         two_node=file.two_node,
+        takeover=file.takeover,
+        fence_delay_ns=SECOND,
     )
     if stored is None:
         return settings

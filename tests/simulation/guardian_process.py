@@ -320,6 +320,8 @@ class GuardianProcess:
                 self._answer(act.HooksChecked(rid, True, ""))
             case act.ProbeVips(rid, duration_ms):
                 stage.heap.after(duration_ms * MS, self._probed, rid)
+            case act.SendProbe():
+                machine.send_probe(action)
             case act.SendExitRelease(will):
                 stage.watch.tell(stage.watch.will_sent, machine, will.datagram)
                 machine.send_will(will.datagram)

@@ -144,6 +144,8 @@ class Mix:
     stays_slow: bool = False
     """Whether some disks need up to 3 s for each sync after the last round has been healed."""
     two_node: str = ""
+    takeover: bool = False
+    """`on_conflict = "takeover"`: the probe before an escalation cannot hide a second holder."""
 
     @property
     def timing(self) -> Timing:

@@ -9,13 +9,14 @@ from tests.simulation.pairs.mix import FIRST_PAIR_SEED, draw_pair
 from tests.simulation.pairs.planted import PAIR_PLANTS, PairPlant
 from tests.simulation.pairs.world import PairWorld
 
-SEEDS_MAX = 60
+SEEDS_MAX = 40
 
 
 def _violation(bug: PairPlant, seed: int) -> Violation | None:
     mix = draw_pair(FIRST_PAIR_SEED + seed, profile="default", mode=bug.mode)
+    mix = replace(mix, kinds=bug.kinds, rounds=1, wall_spread_ms=0, takeover=True)
     try:
-        PairWorld(replace(mix, kinds=bug.kinds, rounds=1, wall_spread_ms=0)).run()
+        PairWorld(mix).run()
     except Violation as violation:
         return violation
     return None

@@ -59,6 +59,7 @@ class World:
 
     faults = FAULTS
     machine_class = Machine
+    network_class = Network
 
     def __init__(
         self,
@@ -73,7 +74,7 @@ class World:
         size = mix.size + mix.spare
         members = members_of(mix.topology)
         names = NAMES[:size]
-        network = Network(self.heap, _stream(mix.seed, "network"), size + mix.room)
+        network = self.network_class(self.heap, _stream(mix.seed, "network"), size + mix.room)
         self.rng = _stream(mix.seed, "faults")
         self.stage = SimulationContext(
             seed=mix.seed,
@@ -94,6 +95,7 @@ class World:
             on_loss_release=mix.on_loss_release,
             has_keeper=mix.has_keeper,
             two_node=mix.two_node,
+            takeover=mix.takeover,
         )
         self.slowest = mix.timing
         """The slowest timing that a node may still have: a change is rolled out node by node."""

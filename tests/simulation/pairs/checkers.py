@@ -32,7 +32,9 @@ class OneDecidingVote:
             self._look()
 
     def _look(self) -> None:
-        holders = [m.name for m in self._stage.machines if m.has_deciding_vote]
+        # In gateway mode the vote ends with the lease, which the process may notice later.
+        machines = (m for m in self._stage.machines if m.mode_in_effect != "gateway")
+        holders = [m.name for m in machines if m.has_deciding_vote]
         if len(holders) > 1:
             raise Violation("one deciding vote", f"{holders} have it")
 

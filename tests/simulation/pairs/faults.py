@@ -1,5 +1,6 @@
 """The faults and operator actions that only a pair has."""
 
+from itertools import permutations
 from random import Random
 from typing import Any, Final
 
@@ -7,6 +8,7 @@ from tests.simulation.faults import FAULTS, cycle_power
 from tests.simulation.pairs import mix
 from tests.simulation.pairs.machine import PairMachine
 from tests.simulation.victims import down_ns, holder_or_any
+from watchdog.child.packets import ASK_ECHO, ASK_NEIGHBOUR
 from watchdog.core.events import Command
 from watchdog.timing.instant import MS, SECOND
 
@@ -95,9 +97,42 @@ def boots_alone(world: World, rng: Random) -> bool:
     return True
 
 
+def holder_falls_silent(world: World, rng: Random) -> bool:
+    """The holder loses its power or its network, for long enough to be replaced."""
+    holder = holder_or_any(world, rng)
+    away_ns = int(rng.uniform(1, 5) * world.slowest.promise_ns) + rng.randrange(4 * SECOND)
+    if rng.random() < 0.3:
+        cycle_power(world, holder, away_ns)
+    else:
+        world.network.isolate(holder.index)
+        world.later(away_ns, world.network.restore, holder.index)
+    return True
+
+
+def firewall(world: World, rng: Random) -> bool:
+    """No message passes between the nodes, but ARP does. This also plugs in isolated machines."""
+    indexes = [machine.index for machine in world.machines]
+    for index in indexes:
+        world.network.restore(index)
+    world.network.cut(list(permutations(indexes, 2)))
+    world.later(int(rng.expovariate(1 / (15 * SECOND))), world.network.restore, indexes[0])
+    return True
+
+
+def gateway_down(world: World, rng: Random) -> bool:
+    """The gateway answers no request, or only one kind."""
+    network, both = world.network, {ASK_ECHO, ASK_NEIGHBOUR}
+    network.gateway_answers = set(rng.sample(sorted(both), rng.randrange(2)))
+    world.later(int(rng.expovariate(1 / (4 * SECOND))), setattr, network, "gateway_answers", both)
+    return True
+
+
 PAIR_FAULTS: Final = FAULTS | {
     mix.OPERATOR: operator_takes_over,
     mix.MODE_CHANGED: mode_changed,
     mix.HANDOVER_CUT: handover_then_cut,
     mix.BOOTS_ALONE: boots_alone,
+    mix.HOLDER_SILENT: holder_falls_silent,
+    mix.FIREWALL: firewall,
+    mix.GATEWAY_DOWN: gateway_down,
 }

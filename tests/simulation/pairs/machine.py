@@ -2,12 +2,15 @@
 
 from dataclasses import replace
 
-from tests.simulation.machine import Machine
+from tests.simulation.machine import Machine, mac_of
+from tests.simulation.pairs.fence_device import FenceDevice
 from tests.unit.watchdog.core.support import unchanged
 from watchdog.core import events
+from watchdog.guardian.rules import actions as act
 
 
 class PairMachine(Machine):
+    fence_device: FenceDevice
     is_kept_down = False
     """The operator has confirmed that this machine is down, and the command is still running."""
 
@@ -18,6 +21,15 @@ class PairMachine(Machine):
     def resume(self) -> None:
         if not self.is_kept_down:
             super().resume()
+
+    def hears_vip(self) -> tuple[bytes, ...]:
+        network = self.stage.network
+        holders = (mac_of(other.index) for other in network.neighbours(self) if other.is_serving)
+        return (*holders, *self.stage.strangers) if network.is_plugged(self) else ()
+
+    def send_probe(self, action: act.SendProbe) -> None:
+        probe, has_vips = action
+        self.stage.network.send_probe(self, probe, has_vips=has_vips)
 
     def reload_mode(self, mode: str) -> None:
         self.file = replace(self.file, two_node=mode)

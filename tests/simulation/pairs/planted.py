@@ -5,8 +5,12 @@ from typing import Any, Final
 
 from tests.simulation.pairs import mix
 from tests.simulation.planted import Function, Plant
+from watchdog.child.packets import VipAnswered
 from watchdog.core.election.stable_store import StableStore
 from watchdog.core.two_node.deciding_vote import DecidingVote, VoteSource
+from watchdog.core.two_node.fence_takeover import FenceTakeover
+from watchdog.core.two_node.gateway_mode import GatewayMode
+from watchdog.core.two_node.gateway_takeover import GatewayTakeover
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +44,7 @@ def _stored_vote_is_used(right: Function) -> Function:
     return init
 
 
-def _absence_ignored(_: Function) -> Function:
+def _ignored(_: Function) -> Function:
     return lambda *_, **__: None
 
 
@@ -48,7 +52,45 @@ def _no_terms_skipped(_: Function) -> Function:
     return lambda vote, source, now: vote._take(source)
 
 
+def _short_silence(right: Any) -> Any:
+    return property(lambda test: right.fget(test) // 10)
+
+
+def _vip_answers_ignored(right: Function) -> Function:
+    def wrong(mode: GatewayMode, answer: Any, now: Any) -> None:
+        if not isinstance(answer, VipAnswered):
+            right(mode, answer, now)
+
+    return wrong
+
+
+def _new_process_may_fence(right: Function) -> Function:
+    def wrong(takeover: FenceTakeover, now: Any) -> None:
+        takeover._may_fence = True
+        right(takeover, now)
+
+    return wrong
+
+
 PAIR_PLANTS: Final = (
+    PairPlant(
+        Plant("takeover before the release", GatewayTakeover, "_silence_ns", _short_silence),
+        "gateway",
+        (mix.HOLDER_SILENT, mix.FIREWALL),
+        "never two on",
+    ),
+    PairPlant(
+        Plant("ARP answers ignored", GatewayMode, "receive", _vip_answers_ignored),
+        "gateway",
+        (mix.FIREWALL,),
+        "never two on",
+    ),
+    PairPlant(
+        Plant("a node fences after its boot", FenceTakeover, "_ask", _new_process_may_fence),
+        "fence",
+        (mix.BOOTS_ALONE,),
+        "no fencing loop",
+    ),
     PairPlant(
         Plant(
             "vote given away before durable", StableStore, "durable_two_node", _mode_counts_at_once
@@ -70,7 +112,7 @@ PAIR_PLANTS: Final = (
         "one deciding vote",
     ),
     PairPlant(
-        Plant("stale vote used after a freeze", DecidingVote, "expire", _absence_ignored),
+        Plant("stale vote used after a freeze", DecidingVote, "expire", _ignored),
         "manual",
         (mix.OPERATOR,),
         "one deciding vote",

@@ -1,20 +1,39 @@
 """A simulated pair. After the ordinary rounds, it must survive the loss of its standby."""
 
 from tests.simulation.context import Violation
+from tests.simulation.node_process import NodeProcess
 from tests.simulation.pairs import checkers
+from tests.simulation.pairs.ethernet import Ethernet
 from tests.simulation.pairs.faults import PAIR_FAULTS
+from tests.simulation.pairs.fence_device import FenceDevice
 from tests.simulation.pairs.machine import PairMachine
 from tests.simulation.world import World
+from watchdog.core.events import MessageReceived
+from watchdog.core.messages import Beacon, Vote
 from watchdog.timing.instant import SECOND
 
 
 class PairWorld(World):
     faults = PAIR_FAULTS
     machine_class = PairMachine
+    network_class = Ethernet
+
+    def _new_machine(self, name: str) -> PairMachine:
+        machine = super()._new_machine(name)
+        machine.fence_device = FenceDevice(self, machine)
+        return machine
 
     def _watch_outcomes(self) -> None:
         super()._watch_outcomes()
+        self.have_met_leader: set[bytes] = set()
+        watch = self.stage.watch
+        watch.handled.setdefault(MessageReceived, []).append(self._saw_message)
+        watch.stepped.append(lambda node: node.machine.fence_device.serve(node))
         checkers.ClockBehindAtTakeover(self.stage, self.excuse)
+
+    def _saw_message(self, process: NodeProcess, event: MessageReceived) -> None:
+        if isinstance(event.message, Beacon | Vote):
+            self.have_met_leader.add(process.inc)
 
     def _watch_conduct(self) -> None:
         super()._watch_conduct()

@@ -4,6 +4,7 @@ from random import Random
 from typing import Any, Final
 
 from tests.simulation.pairs import checkers
+from tests.simulation.pairs.ethernet import Ethernet
 from tests.simulation.pairs.faults import PAIR_FAULTS
 from tests.simulation.pairs.machine import PairMachine
 from tests.simulation.postgresql.faults import POSTGRES_FAULTS
@@ -85,6 +86,7 @@ class PostgresPairWorld(PostgresWorld):
         PAIR_FAULTS | POSTGRES_FAULTS | {LOSS_ACCEPTED: loss_accepted, LONG_ABSENCE: long_absence}
     )
     machine_class = PostgresPairMachine
+    network_class = Ethernet
 
     def _watch_outcomes(self) -> None:
         super()._watch_outcomes()
