@@ -21,6 +21,8 @@ def is_routine(parts: NodeComponents, event: Event, now: Instant) -> bool:
     """Call this before `event` is handled."""
     if parts.ctx.settings.two_node or parts.deciding_vote.mode:
         return False  # a takeover and a gateway probe react to each of these events
+    if not parts.roster.has_sparse_peer:
+        return False  # recordings of older versions must replay with the same effects in each step
     if type(event) is RoundOpened:
         return _leads_steadily(parts)
     if type(event) is not MessageReceived or event.peer not in parts.roster.peers:

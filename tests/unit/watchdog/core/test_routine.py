@@ -8,13 +8,19 @@ from watchdog.core import events as ev
 from watchdog.core.messages import Beacon, Message
 
 
+def current(rig: Rig) -> Rig:
+    """Let the peer c announce itself as of this version."""
+    rig.hear("c", hello("c", standby_gap_ms=3 * BEACON_MS))
+    return rig
+
+
 def is_routine(rig: Rig, peer: str, message: Message) -> bool:
     rig.node.step(rig.now, ev.MessageReceived(peer, inc_of(peer), message))
     return rig.node.was_routine
 
 
 def test_only_an_unchanged_hello_is_routine() -> None:
-    rig = standby()
+    rig = current(standby())
     known = rig.parts.roster.peers["b"].hello
     assert known is not None
     assert is_routine(rig, "b", replace(known))
@@ -22,7 +28,7 @@ def test_only_an_unchanged_hello_is_routine() -> None:
 
 
 def test_the_first_message_after_a_silence_is_not_routine() -> None:
-    rig = standby()
+    rig = current(standby())
     rig.cut.add("b")
     rig.advance(REACH_MS + BEACON_MS)
     assert not is_routine(rig, "b", hello("b"))
@@ -30,19 +36,19 @@ def test_the_first_message_after_a_silence_is_not_routine() -> None:
 
 
 def test_no_event_is_routine_while_a_deadline_is_due() -> None:
-    rig = standby()
+    rig = current(standby())
     late_ns = rig.node.next_deadline - rig.now.boot_ns
     rig.now = rig.now._replace(boot_ns=rig.now.boot_ns + late_ns, raw_ns=rig.now.raw_ns + late_ns)
     assert not is_routine(rig, "b", hello("b"))
 
 
 def test_a_heartbeat_is_never_routine() -> None:
-    rig = standby()
+    rig = current(standby())
     assert not any(is_routine(rig, "b", beacon(number=number)) for number in range(2, 6))
 
 
 def test_a_grant_is_routine_unless_it_reports_another_member_list() -> None:
-    rig = leader()
+    rig = current(leader())
     peer, last = sent(rig.log, Beacon)[-1]
     grant = grant_to(last, peer)
     assert is_routine(rig, peer, grant)
