@@ -20,6 +20,7 @@ from bench import (
     ipc_rate,
     machine,
     many_vips,
+    pairs,
     postgres_killed,
     procd,
     report,
@@ -68,7 +69,7 @@ def _peers(chosen: argparse.Namespace) -> dict[str, Any]:
     few = peers.REPS_QUICK if chosen.quick else peers.REPS
     idle_s = min(chosen.idle, peers.IDLE_S)
     wanted = frozenset(chosen.peer or ())
-    return peers.measure(peers.Selection(chosen.reps or few, idle_s, wanted, tuple(FAULTS)))
+    return peers.measure(peers.Selection(chosen.reps or few, idle_s, wanted, FAULTS))
 
 
 def _ha(chosen: argparse.Namespace) -> dict[str, Any]:
@@ -89,6 +90,7 @@ MORE: Final = {
         lambda chosen: many_vips.measure(chosen.reps or many_vips.REPS), many_vips.table
     ),
     "peers": Part(_peers, peers_table.text),
+    "pairs": Part(lambda chosen: pairs.measure(chosen.reps or peers.REPS), pairs.text),
     "services": Part(lambda chosen: services.measure(chosen.reps or services.REPS), services.table),
     "postgres ha": Part(_ha, ha.table),
     "slow disks": Part(

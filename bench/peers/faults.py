@@ -48,6 +48,7 @@ class Fault(NamedTuple):
     linger_s: float = 0.0
     is_fixed: bool = False
     """The fault is undone after `lasts_s`, whichever node holds the VIP."""
+    hits_standby: bool = False
 
 
 def _kill_daemons(testbed: PeerTestbed, _peer: Peer, node: str) -> None:

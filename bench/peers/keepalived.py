@@ -65,7 +65,7 @@ vrrp_instance VIP {{
 
 
 class Keepalived:
-    """A three-node keepalived cluster."""
+    """A keepalived cluster."""
 
     def __init__(self, testbed: PeerTestbed, settings: Settings) -> None:
         self._stage = testbed
@@ -74,10 +74,10 @@ class Keepalived:
 
     def start_all(self) -> None:
         self._stage.make_homes()
-        for node in NODES:
+        for node in self._stage.names:
             self._write(node)
             self._stage.start_service(node)
-        for node in NODES:
+        for node in self._stage.names:
             self._stage.wait_service(node)
             self.start(node)
 
@@ -116,11 +116,11 @@ class Keepalived:
 
     def switchover(self, node: str) -> None:
         """Lift the next node above all others."""
-        other = next(name for name in NODES if name != node)
+        other = next(name for name in self._stage.names if name != node)
         (self._stage.home(other) / "lift").write_text("1\n", encoding="ascii")
 
     def end_switchover(self, node: str) -> None:
-        for name in NODES:
+        for name in self._stage.names:
             (self._stage.home(name) / "lift").write_text("0\n", encoding="ascii")
 
     def stop(self) -> None:

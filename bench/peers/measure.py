@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple
@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from bench import machine
 from bench.peers import cost
 from bench.peers.analysis import judge
-from bench.peers.faults import FAULTS, Fault
+from bench.peers.faults import Fault
 from bench.peers.testbed import PeerTestbed, open_testbed
 from bench.peers.variants import WAVES, Cluster, Variant
 from harness.hosts import NODES
@@ -48,7 +48,8 @@ class Selection(NamedTuple):
     reps: int
     idle_s: float
     peers: frozenset[str]
-    faults: tuple[str, ...]
+    faults: Mapping[str, Fault]
+    nodes: tuple[str, ...] = NODES
 
 
 class Work:
@@ -58,6 +59,7 @@ class Work:
         self.variant = variant
         self.interrupt = interrupt
         self.idle_s = wanted.idle_s
+        self.faults, self.nodes = wanted.faults, wanted.nodes
         self._until = time.monotonic() + BEGINS_S
         reps = min(wanted.reps, variant.reps_max)
         self.tasks = [(name, rep) for rep in range(reps) for name in wanted.faults]
@@ -94,12 +96,19 @@ class Work:
             self.row["problems"].append(text)
 
 
-def measure(wanted: Selection) -> dict[str, Any]:
-    """Run all batches of clusters, and return the table rows."""
+def measure(
+    wanted: Selection,
+    waves: Sequence[Sequence[Variant]] = WAVES,
+    tolerated: tuple[str, str] | None = None,
+) -> dict[str, Any]:
+    """Run all batches of clusters, and return the table rows.
+
+    `tolerated` is a variant of quorumdog and a fault for which two holders are documented.
+    """
     interrupt = Interrupt()
     rows: list[dict[str, Any]] = []
     try:
-        for wave in WAVES:
+        for wave in waves:
             chosen = [one for one in wave if not wanted.peers or one.peer in wanted.peers]
             rows += _wave([Work(one, wanted, interrupt) for one in chosen])
         interrupt.check()
@@ -109,7 +118,8 @@ def measure(wanted: Selection) -> dict[str, Any]:
         one["two_holders_s"]
         for row in rows
         if row["peer"] == "quorumdog"
-        for done in row["faults"].values()
+        for name, done in row["faults"].items()
+        if (row["variant"], name) != tolerated
         for one in done
     ]
     most = 2 if any(overlaps) else 1
@@ -141,7 +151,7 @@ def _copy(job: tuple[Work, int]) -> None:
     work.row["version"] = _versions(work.variant)
     for _ in range(FAILURES_MAX):
         try:
-            _clusters(work, measures_idle=number == 0)
+            _clusters(work, measures_idle=number == 0 and work.idle_s > 0)
             break
         except (LabError, TooLateError, OSError, ValueError, AssertionError) as error:
             work.problem(str(error))
@@ -164,7 +174,7 @@ def _cluster(
     work: Work, make: Callable[[PeerTestbed], Cluster]
 ) -> Iterator[tuple[PeerTestbed, Cluster]]:
     """Run a healthy cluster on its own testbed."""
-    with open_testbed(work.interrupt) as where:
+    with open_testbed(work.interrupt, work.nodes) as where:
         cluster = make(where)
         try:
             where.ask(WATCH_MS)
@@ -223,14 +233,15 @@ def _fault(
 ) -> dict[str, Any]:
     """Inject one fault into the holder, undo it, wait for recovery, and return its effect."""
     name, holder = what
-    fault = FAULTS[name]
+    fault = work.faults[name]
+    victim = _other_than(where, holder) if fault.hits_standby else holder
     where.ask(work.variant.ask_ms)
     work.interrupt.pause(WARM_S)
     begin = where.mark(name)
-    fault.begin(where, cluster, holder)
+    fault.begin(where, cluster, victim)
     has_moved = _lasts(work, where, fault, holder)
     over = where.mark(f"{name}: over")
-    fault.end(where, cluster, holder)
+    fault.end(where, cluster, victim)
     try:
         is_last = work.variant.is_fresh_each
         _settled(work, where, cluster, work.variant.recovers_s, asks=not is_last)
@@ -243,6 +254,10 @@ def _fault(
     verdict = judge(where.observations(), VIP, begin, end)
     lasted_s = round((over - begin) / 1e9, 2)
     return {**verdict._asdict(), "moved": has_moved, "lasted_s": lasted_s, "recovered": recovered}
+
+
+def _other_than(where: PeerTestbed, holder: str) -> str:
+    return next(name for name in where.names if name != holder)
 
 
 def _lasts(work: Work, where: PeerTestbed, fault: Fault, holder: str) -> bool:
@@ -263,7 +278,7 @@ def _lasts(work: Work, where: PeerTestbed, fault: Fault, holder: str) -> bool:
 def _idle(work: Work, where: PeerTestbed) -> dict[str, Any]:
     """Measure the idle cost of the VIP holder and of one other node."""
     holder = next(iter(where.holders()))
-    nodes = {"holder": holder, "other": next(name for name in NODES if name != holder)}
+    nodes = {"holder": holder, "other": _other_than(where, holder)}
     where.ask(0)
     before = {role: cost.spent_s(where.daemons(name)) for role, name in nodes.items()}
     started = time.monotonic()

@@ -3,7 +3,6 @@
 from typing import Final
 
 from bench.peers.testbed import PIDFILE, PeerTestbed
-from harness.hosts import NODES
 from watchdog.cli.demo.cluster import PIDFILE as WATCHED
 from watchdog.cli.demo.lab import VIP, run
 
@@ -12,16 +11,18 @@ assert PIDFILE == WATCHED
 
 
 class Quorumdog:
-    """A three-node quorumdog cluster."""
+    """A quorumdog cluster. `options` are more lines for `[cluster]`."""
 
-    def __init__(self, testbed: PeerTestbed, timing: str) -> None:
+    def __init__(self, testbed: PeerTestbed, timing: str, options: str = "") -> None:
         self._stage = testbed
-        self._cluster = testbed.install(vips=(f"{VIP}/24",), timing=timing, has_service=True)
+        self._cluster = testbed.install(
+            vips=(f"{VIP}/24",), timing=timing, has_service=True, cluster=options
+        )
 
     def start_all(self) -> None:
-        for node in NODES:
+        for node in self._stage.names:
             self._stage.start_service(node)
-        for node in NODES:
+        for node in self._stage.names:
             self._stage.wait_service(node)
             self._cluster.start(node)
 

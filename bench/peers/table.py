@@ -106,9 +106,16 @@ def _cost(row: Row) -> tuple[str, ...]:
 
 def text(run: Mapping[str, Any]) -> str:
     """All of it for a terminal."""
-    problems = [f"{who(row)}: {text}" for row in run["rows"] for text in row["problems"]]
-    parts = [*_columns(HEAD, lines(run)), "", *_columns(COSTS, costs(run)), "", NOTE, *problems]
+    parts = [*faults(run), "", *_columns(COSTS, costs(run)), "", NOTE, *problems(run)]
     return "\n".join(["", f"beside the peers, each fault {run['reps']} times", *parts])
+
+
+def faults(run: Mapping[str, Any]) -> Iterator[str]:
+    return _columns(HEAD, lines(run))
+
+
+def problems(run: Mapping[str, Any]) -> list[str]:
+    return [f"{who(row)}: {text}" for row in run["rows"] for text in row["problems"]]
 
 
 def _columns(head: Sequence[str], body: Sequence[Sequence[str]]) -> Iterator[str]:

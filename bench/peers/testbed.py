@@ -8,7 +8,7 @@ import json
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -27,7 +27,7 @@ PIDFILE: Final = "service.pid"
 
 
 class PeerTestbed(Hosts):
-    """Three hosts and the observer."""
+    """The hosts and the observer."""
 
     def __init__(self, hosts: Hosts) -> None:
         super().__init__(**vars(hosts))
@@ -94,7 +94,7 @@ class PeerTestbed(Hosts):
 
     def make_homes(self) -> None:
         """A directory for each node."""
-        for node in NODES:
+        for node in self.names:
             self.home(node).mkdir(mode=0o755)
 
     def pidfile(self, node: str) -> Path:
@@ -152,7 +152,7 @@ class PeerTestbed(Hosts):
     def part(self, node: str, *, outgoing: bool, incoming: bool, mend: bool = False) -> None:
         """Drop frames between a node and its peers, by direction; `mend` undoes it."""
         change = self.lab.unblock if mend else self.lab.block
-        for other in (name for name in NODES if name != node):
+        for other in (name for name in self.names if name != node):
             if outgoing:
                 change(node, other)
             if incoming:
@@ -168,10 +168,10 @@ def _pids_in(inode: int) -> Iterator[int]:
 
 
 @contextmanager
-def open_testbed(interrupt: Interrupt) -> Iterator[PeerTestbed]:
+def open_testbed(interrupt: Interrupt, nodes: Sequence[str] = NODES) -> Iterator[PeerTestbed]:
     """Create a testbed, and remove it on exit."""
     with (
-        create_hosts(interrupt=interrupt, cgroups=True) as hosts,
+        create_hosts(nodes, interrupt=interrupt, cgroups=True) as hosts,
         closing(PeerTestbed(hosts)) as made,
     ):
         yield made

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.safety import UNSAFE, SafetyViolation
-from tests.nemesis import plan, report
+from tests.nemesis import pair_faults, plan, report
 from tests.nemesis.engine import Result, Run
 from tests.nemesis.faults import FAULTS
 from tests.nemesis.latent import command as latent
@@ -25,10 +25,17 @@ from tests.nemesis.pooler_faults import WITH_POOLER
 from tests.nemesis.production_faults import IN_PRODUCTION
 from tests.nemesis.server_faults import WITH_SERVERS
 from tests.nemesis.services import command as services
-from tests.nemesis.testbed import Topology
+from tests.nemesis.testbed import PAIR, Topology
 from watchdog.config.timing import PROFILES
 
-BOTH: Final = {fault.name: None for fault in (*FAULTS, *WITH_SERVERS, *IN_PRODUCTION, *WITH_POOLER)}
+CATALOGUES: Final = (
+    FAULTS,
+    WITH_SERVERS,
+    IN_PRODUCTION,
+    WITH_POOLER,
+    pair_faults.faults_of("manual"),
+)
+NAMES: Final = {fault.name: None for catalogue in CATALOGUES for fault in catalogue}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -53,6 +60,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.pgbouncer:
         options.postgresql = options.postgresql or "sync"
         options.catalogue, short = WITH_POOLER, plan.SHORT_POOLER
+    if options.two_node:
+        if options.postgresql or options.release or options.nodes != "3":
+            parser.error("--two-node cannot be used with --nodes, --postgresql or --release")
+        options.nodes, short = PAIR, pair_faults.SHORT
+        options.catalogue = pair_faults.faults_of(options.two_node)
     only = list(short) if options.short else options.only
     try:
         steps = plan.steps(options.nodes, options.seed, options.faults, only, options.catalogue)
@@ -69,6 +81,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         options.production,
         options.release,
         options.pgbouncer,
+        options.two_node,
     )
     run = Run(shape)
     began = time.monotonic()
@@ -101,7 +114,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--faults", type=int, help="how many; more than the list: pairs at random")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().getrandbits(31))
     parser.add_argument(
-        "--only", action="append", default=[], metavar="NAME", help=f"of {', '.join(BOTH)}"
+        "--only", action="append", default=[], metavar="NAME", help=f"of {', '.join(NAMES)}"
     )
     parser.add_argument("--nodes", choices=("3", "5", "2w"), default="3")
     parser.add_argument("--timing", choices=tuple(PROFILES), default="default")
@@ -115,6 +128,9 @@ def _parser() -> argparse.ArgumentParser:
     )
     variants.add_argument(
         "--production", action="store_true", help="servers with TLS, slots, archive and replay lag"
+    )
+    variants.add_argument(
+        "--two-node", choices=pair_faults.MODES, default="", help="a pair in this mode"
     )
     variants.add_argument(
         "--latent", action="store_true", help="test whether `status` predicts the next failover"
@@ -145,7 +161,8 @@ def _parser() -> argparse.ArgumentParser:
 
 def repeat(options: argparse.Namespace) -> str:
     """The command that repeats this run."""
-    words = ["python -m tests.nemesis", f"--seed {options.seed}", f"--nodes {options.nodes}"]
+    words = ["python -m tests.nemesis", f"--seed {options.seed}"]
+    words += [f"--two-node {options.two_node}" if options.two_node else f"--nodes {options.nodes}"]
     words += [f"--timing {options.timing}", f"--gate {options.gate}"]
     words += [f"--postgresql {options.postgresql}"] if options.postgresql else []
     words += ["--production"] if options.production else []
@@ -173,6 +190,7 @@ def _end(
         "seed": options.seed,
         "command": command,
         "nodes": options.nodes,
+        "two_node": options.two_node,
         "timing": options.timing,
         "gate": options.gate,
         "postgresql": options.postgresql,

@@ -211,6 +211,14 @@ def judge(testbed: NemesisTestbed, step: Step, result: Result) -> None:
         violations += testbed.site.faults()
         if not testbed.site.is_compared:
             _is_late(result, "no primary answered, so the rows could not be compared")
+    if testbed.power_switch is not None:
+        calls = testbed.power_switch.calls()[testbed.judged_fences :]
+        testbed.judged_fences += len(calls)
+        result.fenced = [call.split()[1] for call in calls]
+        if len(set(result.fenced)) > 1 or len(result.fenced) > len(step.faults):
+            violations.append(f"mutual or repeated fencing: {', '.join(result.fenced)}")
+        elif result.fenced and all(fault.fenced is False for fault in step.faults):
+            _is_late(result, f"{result.fenced[0]} must not be fenced")
     result.failures += proofs_missing(result, testbed.shape, step)
     _is_late(result, *lateness(result, step))
     violations += [
@@ -240,13 +248,14 @@ def _judge_fencing(testbed: NemesisTestbed, step: Step, result: Result) -> list[
 
 
 def _must_be_two(shape: Topology, step: Step) -> bool:
-    return shape.gate == "none" and any(fault.two_without_gate for fault in step.faults)
+    is_ungated = shape.gate == "none" and any(fault.two_without_gate for fault in step.faults)
+    return is_ungated or step.faults[0].splits_brain
 
 
 def proofs_missing(result: Result, shape: Topology, step: Step) -> Iterator[str]:
     """Report missing evidence that invalidates a result even without a stall."""
     if _must_be_two(shape, step) and not result.two_answered_s:
-        yield "without a gate two nodes must answer here, and none were seen: is the judge blind?"
+        yield "two nodes must answer here, and none were seen: is the judge blind?"
     if shape.gate != "none" and (open_ := {n: g for n, g in result.gates.items() if g != GATED}):
         yield f"status must say gate={GATED} on every node, but: {open_}"
 

@@ -72,6 +72,8 @@ class Fault:
     nodes: tuple[str, ...] = ("3", "5", "2w")
     two_without_gate: bool = False
     """Only the gate keeps the victim silent. Without a gate, two nodes must be seen to answer."""
+    splits_brain: bool = False
+    """It is the one fault that `two_node = "gateway"` cannot handle: two nodes must answer."""
     pairs: bool = False
     """It can be combined with another one."""
     has_backlog: bool = False

@@ -18,10 +18,12 @@ _TABLE: Final = """
 table bridge nemesis {
     set cut { type ifname . ifname; }
     set lossy { type ifname . ifname; }
+    set filtered { type ifname . ifname; }
     counter dropped { }
     chain forward {
         type filter hook forward priority 0; policy accept;
         iifname . oifname @cut counter name dropped drop
+        iifname . oifname @filtered meta l4proto { tcp, udp } counter name dropped drop
         iifname . oifname @lossy numgen random mod 100 < %(loss)d counter name dropped drop
     }
 }
@@ -62,6 +64,14 @@ class NetworkFaults:
     def lose_no_more(self, pairs: Iterable[Pair]) -> None:
         """Undo `lose`."""
         self._change("delete", "lossy", pairs)
+
+    def filter(self, pairs: Iterable[Pair]) -> None:
+        """Drop only TCP and UDP, as a firewall would."""
+        self._change("add", "filtered", pairs)
+
+    def filter_no_more(self, pairs: Iterable[Pair]) -> None:
+        """Undo `filter`."""
+        self._change("delete", "filtered", pairs)
 
     def mend_all(self) -> None:
         """Undo all cuts."""

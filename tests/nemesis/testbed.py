@@ -17,7 +17,9 @@ from typing import Any, Final
 
 from harness.cluster import VIPS, SystemCluster, open_cluster
 from harness.hosts import NAMES, create_hosts
+from harness.pair import has_deciding_vote
 from harness.postgresql import PORT
+from harness.power_switch import FENCE_LINE, PowerSwitch, power_switch
 from harness.processes import HelperProcess
 from harness.release import ReleasedNodes
 from harness.safety import expect_safe, guarded, is_broken
@@ -40,6 +42,7 @@ from watchdog.status.parse import normalize
 
 CLIENT: Final = "client"
 JUDGE: Final = "judge"
+PAIR: Final = "2"
 LOG_LINES: Final = 60
 SETTLE_S: Final = 0.7
 """After this time no answer is on its way any more."""
@@ -79,10 +82,12 @@ class Topology:
     """The commit whose daemons run. Empty: the checkout."""
     has_pooler: bool = False
     """PgBouncer, a second service and a fence agent run beside PostgreSQL."""
+    two_node: str = ""
+    """The mode of a pair."""
 
     @property
     def names(self) -> tuple[str, ...]:
-        return NAMES[: 5 if self.nodes == "5" else 3]
+        return NAMES[: 3 if self.nodes == "2w" else int(self.nodes)]
 
     @property
     def witness(self) -> str:
@@ -103,9 +108,11 @@ class NemesisTestbed:
     site: DatabaseWorkload | None = None
     """The servers of PostgreSQL, if there are any."""
     pooler: Pooler | None = None
+    power_switch: PowerSwitch | None = None
     released: ReleasedNodes | None = None
     judged_ns: int = 0
     """The observations up to this time have been checked for two holders."""
+    judged_fences: int = 0
     _read: int = 0
 
     @property
@@ -119,8 +126,15 @@ class NemesisTestbed:
     def home(self, name: str) -> Path:
         return self.folder / name
 
+    def is_off(self, name: str) -> bool:
+        """True if the power switch of a pair has switched this node off."""
+        return self.power_switch is not None and self.power_switch.is_off(name)
+
     def start(self, name: str) -> None:
         """Start a node (again)."""
+        if self.is_off(name):
+            self.power_switch.power_on(name)
+            return
         if name in self.slow_disks:
             self.slow_disks[name].run(self.cluster.start, name)
             return
@@ -184,8 +198,12 @@ class NemesisTestbed:
         def is_well() -> bool:
             if self.pooler:
                 self.pooler.power_on()
+            for name in filter(self.is_off, self.names):
+                self.start(name)
             leader = cluster.coordinator() if self.all_say_well() else None
             if leader is None or holding(self.look()) != {leader}:
+                return False
+            if self.shape.two_node and not has_deciding_vote(self.cluster, leader):
                 return False
             found.append(leader)
             return not self.pooler or self.pooler.is_serving(leader)
@@ -284,19 +302,34 @@ def opened(
             vips=VIPS,
             timing=shape.timing,
             nodes={shape.witness: 'role = "witness"'} if shape.witness else {},
-            cluster=f'on_conflict = "takeover"\ngate = "{shape.gate}"{fence}',
-            tables=tables,
+            cluster=f'on_conflict = "takeover"\ngate = "{shape.gate}"{fence}'
+            + _two_node_options(shape.two_node, hosts.lab.places[CLIENT].address),
+            tables=tables + _ping_check(shape.two_node, hosts.lab.places[CLIENT].address),
         ) as cluster,
     ):
         testbed = NemesisTestbed(
             shape, cluster, NetworkFaults(hosts.lab), Record(vips, shape.names)
         )
+        if shape.two_node:
+            testbed.power_switch = cleanup.enter_context(power_switch(cluster))
         if shape.release:
             testbed.released = ReleasedNodes(cluster.cluster, shape.release)
         if prepare:
             prepare(testbed)
         with closing(_start_judge(testbed, vips)):
             yield from _running(testbed, cleanup)
+
+
+def _two_node_options(mode: str, gateway: str) -> str:
+    lines = [f'two_node = "{mode}"'] if mode else []
+    lines += [f'gateway = ["{gateway}"]'] if mode == "gateway" else []
+    lines += [FENCE_LINE] if mode == "fence" else []
+    return "".join(f"\n{line}" for line in lines)
+
+
+def _ping_check(mode: str, gateway: str) -> str:
+    """Only a ping check shows a standby that it has lost its network without losing its carrier."""
+    return f'[check.gateway]\nping = "{gateway}"\n' if mode == "fence" else ""
 
 
 def _running(testbed: NemesisTestbed, cleanup: ExitStack) -> Iterator[NemesisTestbed]:
