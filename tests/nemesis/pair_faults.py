@@ -79,6 +79,19 @@ def replaced_by_operator(it: Injection) -> Iterator[None]:
         yield
 
 
+@contextmanager
+def split_brain(it: Injection) -> Iterator[None]:
+    """Cut the nodes apart at layer 2. The alarm about the overlap stays until a restart."""
+    testbed = it.testbed
+    with faults.cut(_peers)(it):
+        yield
+    testbed.wait("the alarm SPLIT_BRAIN", lambda: "SPLIT_BRAIN" in testbed.alarms(), 10.0)
+    for name in (it.victim, *it.others):
+        testbed.cluster.stop(name, faults.STOP_S)
+    for name in testbed.names:
+        testbed.start(name)
+
+
 def _peers(it: Injection) -> list[Pair]:
     return both_ways([it.victim], it.others)
 
@@ -130,5 +143,5 @@ def _in_mode(fault: Fault, mode: str) -> Fault:
         hold_s = FENCE_S if mode == "fence" else TAKEOVER_S
         fault = replace(fault, hold_s=max(fault.hold_s, hold_s))
     if (fault.name, mode) == ("cut-from-peers@leader", "gateway"):
-        return replace(fault, splits_brain=True, pairs=False)
+        return replace(fault, does=split_brain, splits_brain=True, pairs=False)
     return replace(fault, fenced=False) if fault.moves == NEVER else fault

@@ -1,6 +1,7 @@
 """A simulated pair. After the ordinary rounds, it must survive the loss of its standby."""
 
 from tests.simulation.context import Violation
+from tests.simulation.faults import wipe
 from tests.simulation.node_process import NodeProcess
 from tests.simulation.pairs import checkers
 from tests.simulation.pairs.ethernet import Ethernet
@@ -9,6 +10,7 @@ from tests.simulation.pairs.fence_device import FenceDevice
 from tests.simulation.pairs.machine import PairMachine
 from tests.simulation.world import World
 from watchdog.core.events import MessageReceived
+from watchdog.core.members.membership import Membership
 from watchdog.core.messages import Beacon, Vote
 from watchdog.timing.instant import SECOND
 
@@ -26,10 +28,22 @@ class PairWorld(World):
     def _watch_outcomes(self) -> None:
         super()._watch_outcomes()
         self.have_met_leader: set[bytes] = set()
+        self._wiped_for: set[Membership] = set()
         watch = self.stage.watch
         watch.handled.setdefault(MessageReceived, []).append(self._saw_message)
+        watch.used_list.append(self._wipe_removed_peer)
         watch.stepped.append(lambda node: node.machine.fence_device.serve(node))
         checkers.ClockBehindAtTakeover(self.stage, self.excuse)
+
+    def _wipe_removed_peer(self, process: NodeProcess, made: Membership) -> None:
+        """A node of a pair may be removed in its absence. The manual says to wipe it then."""
+        staying = {seat.address for seat in made.seats}
+        for _, address, _ in sorted(made.pair) if process.machine.has_deciding_vote else ():
+            if address not in staying and made not in self._wiped_for:
+                self._wiped_for.add(made)
+                machine = self.machines[self.stage.index_of[address]]
+                machine.lose_power()
+                wipe(self, machine, self.rng)
 
     def _saw_message(self, process: NodeProcess, event: MessageReceived) -> None:
         if isinstance(event.message, Beacon | Vote):

@@ -294,7 +294,10 @@ class Bootstrap:
         ctx, weights = self._ctx, self._ctx.roster.weights
         remembering = [name for name, reply in self._answers.items() if not reply.amnesiac]
         terms = [reply.term for reply in self._answers.values()]
+        # With the deciding vote of a pair, this node may have used terms that its peer never saw.
+        may_have_led_alone = bool(ctx.settings.two_node and ctx.roster.pair_peer)
         if remembering and weights.meets_every_quorum(remembering):
+            terms += [self.unix_ms(now), ctx.guardian.last_epoch] if may_have_led_alone else []
             self._recover(max(terms), now)
             return
         is_late = now.boot_ns - self._first_asked_ns >= ctx.timing.beacon_ns
