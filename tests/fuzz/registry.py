@@ -13,6 +13,7 @@ PLACES: Final = {
     "wills": "datagrams:wills",
     "rounds": "datagrams:rounds",
     "unsealed": "datagrams:unsealed",
+    "link-probes": "datagrams:link_probes",
     "requests": "control:requests",
     "replies": "control:replies",
     "http": "http:requests",

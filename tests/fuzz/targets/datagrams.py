@@ -1,4 +1,4 @@
-"""Fuzzes UDP datagrams (exit releases and lease rounds), with and without valid authentication."""
+"""Fuzzes UDP datagrams (exit releases, lease rounds and link probes), authentic or not."""
 
 from random import Random
 from typing import Final
@@ -14,11 +14,12 @@ from watchdog.core.events import Event, MessageReceived
 from watchdog.core.messages import GONE_NO, Beacon, Release
 from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.datagrams import Datagrams
+from watchdog.shell.transport.link_health import FIRST_LINK, SECOND_LINK, LinkHealth
 from watchdog.shell.transport.refusals import RefusalCounter
 from watchdog.shell.transport.secret import Secret
 from watchdog.wire import seal
 from watchdog.wire.codec import encode
-from watchdog.wire.session import PAYLOAD_SIZE_MAX, DatagramSession
+from watchdog.wire.session import PAYLOAD_SIZE_MAX, DatagramSession, LinkProbe, probe_tag
 from watchdog.wire.transports import TWO_WAYS, TransportSelector
 
 AUTHKEY: Final = bytes(range(64, 96))
@@ -82,6 +83,21 @@ class Port:
         if self.is_changed:
             self._fresh()
         return believed
+
+    def take_probe(self, datagram: bytes) -> bool:
+        """Return whether a datagram is accepted as a link probe, which this node then answers."""
+        health = self._beta.health = LinkHealth(10**9)
+        probed: list[str] = []
+        self._port.on_probe = probed.append
+        before, state = self._refused(), self._state()
+        self._port.receive(datagram, "127.0.0.2")
+        assert not self._sink.events, "a probe reached the election"
+        assert self._state() == state, "a probe changed the state of the lease rounds"
+        assert len(probed) + self._refused() - before == 1, "neither accepted nor counted"
+        assert health.is_supported == bool(probed), "a refused probe changed the state of a link"
+        self._beta.second_endpoint = ("127.0.1.2", 9000)
+        self._port.send_probes(self._beta, 1)  # without a socket, they are only sealed
+        return bool(probed)
 
     def _fresh(self) -> None:
         self._beta.selector = TransportSelector(10**9)
@@ -218,3 +234,42 @@ def unsealed() -> Target:
         return PAST if data[:2] in {b"\x01\0", b"\x81\0"} and len(data) > 46 else REFUSED
 
     return Target("unsealed", make, judge, past_min=40, valid_min=1)
+
+
+def link_probes() -> Target:
+    """Link probes with extreme numbers, and damaged ones: only authentic ones may be accepted."""
+    port = Port()
+    beta = DatagramSession(AUTHKEY, CLUSTER, INCS[0], OURS)
+    genuine = [
+        beta.seal_probe(LinkProbe(round_no, link, received))
+        for round_no in (0, 1, 2, 2**32, 2**63 - 1)
+        for link in (FIRST_LINK, SECOND_LINK)
+        for received in ((0, 0), (1, 0), (0, 2**63), (2**64 - 1, 2**64 - 1))
+    ]
+    probe = LinkProbe(1, SECOND_LINK, (1, 1))
+    others = [
+        DatagramSession(bytes(32), CLUSTER, INCS[0], OURS).seal_probe(probe),
+        DatagramSession(AUTHKEY, CLUSTER, INCS[1], OURS).seal_probe(probe),
+        DatagramSession(AUTHKEY, CLUSTER, OURS, INCS[0]).seal_probe(probe),
+        genuine[0][:1] + beta.seal(3, 1, bytes(8))[1:],  # a lease round of the same size
+    ]
+    known = frozenset(genuine)
+
+    def make(rng: Random) -> bytes:
+        chance = rng.random()
+        if chance < 0.2:
+            return pick(genuine, rng)
+        if chance < 0.3:
+            return pick(others, rng)
+        if chance < 0.5:
+            return pick(genuine, rng)[:18] + pick(genuine, rng)[18:]
+        return damaged(pick(genuine, rng), rng)
+
+    def judge(data: bytes) -> int:
+        is_accepted = port.take_probe(data)
+        assert is_accepted == (data in known), "accepted without our seal, or refused with it"
+        if is_accepted:
+            return VALID
+        return REFUSED if probe_tag(data) is None else PAST
+
+    return Target("link-probes", make, judge, past_min=40, valid_min=10)
