@@ -26,6 +26,13 @@ def run_pair(mode: str, *, cluster: str = "", **options: Any) -> Iterator[System
         yield pair
 
 
+def add_cable(pair: SystemCluster) -> None:
+    """Give the nodes a second link, before they start."""
+    pair.lab.add_second_network(pair.names)
+    for name in pair.names:
+        pair.write_second_addresses(name, pair.names)
+
+
 def peer_of(pair: SystemCluster, name: str) -> str:
     first, second = pair.names[:2]
     return second if name == first else first
