@@ -390,6 +390,10 @@ class Story:
         why = {"down": "eth1 has no carrier", "missing": "eth1 does not exist", "up": ""}[how]
         self.machine(name).post(ev.VipLinksChanged(int(how != "up"), how == "missing", why))
 
+    def do_stranded(self, name: str) -> None:
+        """`stranded a`: it could not hand over through its second link, and will give that up."""
+        self.machine(name).post(ev.Stranded())
+
     def do_stranger(self, name: str, how: str = "") -> None:
         """`stranger printer`: it has the VIP by mistake. `stranger printer gone`: no longer."""
         if how == "gone":

@@ -158,6 +158,7 @@ class NodeDaemon:
         self._uplink.on_link_restored = self._peers.wake
         self._stranded = StrandedMonitor(
             self._links,
+            self._inbox,
             log,
             _boot_ns,
             plan=lambda: self._plan,

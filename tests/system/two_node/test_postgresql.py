@@ -16,9 +16,11 @@ import pytest
 
 from harness.cluster import SystemCluster
 from harness.databases import Databases
-from harness.pair import peer_of, run_pair
+from harness.pair import add_cable, peer_of, run_pair
+from harness.postgresql import psql
 from harness.power_switch import FENCE_LINE, PowerSwitch, power_switch
 from harness.safety import expect_rows, expect_safe, guarded
+from tests.system.network.test_second_link import wait_links_up
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_cluster import rows
 from watchdog.cli.demo.lab import VIP
@@ -61,7 +63,7 @@ class Site:
         print(f"commits on {name} after {time.monotonic() - started:.1f} s")
         expect_rows(set(acknowledged), rows(self.databases))
 
-    def settle(self) -> tuple[str, str]:
+    def settle(self, names: str = NAMES) -> tuple[str, str]:
         """Wait until the standby could take over. Return the primary's node and its peer."""
 
         def is_ready() -> bool:
@@ -74,8 +76,9 @@ class Site:
             return has_caught_up and not any(body["postgresql_problems"] for body in bodies)
 
         self.pair.wait("a standby that has caught up", is_ready, WAIT_S)
+        self.pair.wait("the VIP", self.pair.holding, WAIT_S)
         (primary,) = self.pair.holding()
-        assert self.ask(primary, "show synchronous_standby_names") == NAMES
+        assert self.ask(primary, "show synchronous_standby_names") == names
         return primary, peer_of(self.pair, primary)
 
 
@@ -86,10 +89,12 @@ def _kill_server(databases: Databases, name: str) -> None:
 
 
 @contextmanager
-def open_site(mode: str) -> Iterator[Site]:
+def open_site(mode: str, *, names: str = NAMES, has_cable: bool = False) -> Iterator[Site]:
     fence = f'{FENCE_LINE}fence_delay = "2s"\nfence_timeout = "10s"' if mode == "fence" else ""
     with run_pair(mode, cluster=fence, tables=TABLE, start=False) as pair:
-        databases, done = Databases(pair, NAMES), threading.Event()
+        databases, done = Databases(pair, names), threading.Event()
+        if has_cable:
+            add_cable(pair)
         with power_switch(pair, lambda name: _kill_server(databases, name)) as switch:
             site = Site(pair, databases, switch)
             writer = threading.Thread(target=site.write, args=(done,))
@@ -179,3 +184,17 @@ def test_the_standby_fences_only_a_primary_that_it_can_replace() -> None:
         site.wait_for_text(first, "--accept-loss")
         site.wait_for_text(first, f"does not fence {second}")
         assert not site.switch.is_off(second)
+
+
+def test_a_primary_without_the_lan_passes_its_vote_through_the_cable_and_is_not_fenced() -> None:
+    """Replication is asynchronous and uses the LAN, so a planned handover is impossible."""
+    with open_site("fence", names="", has_cable=True) as site:
+        first, second = site.settle(names="")
+        wait_links_up(site.pair)
+        site.pair.lab.set_carrier(first, up=False)
+        site.databases.run(first, *psql(f"host={site.pair.address(first)}", "checkpoint"))
+        assert site.pair.wait_coordinator(other_than=first, seconds=WAIT_S) == second
+        site.databases.acknowledged.clear()
+        site.wait_for_commits(second)
+        assert site.switch.calls() == []
+        assert "event=second_link_suspended" in site.pair.log(first)

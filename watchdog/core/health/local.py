@@ -182,6 +182,16 @@ class LocalHealth:
         else:
             self._offer_gap_ns = OFFER_GAP_NS
 
+    def stranded(self, now: Instant) -> None:
+        """In a pair, pass the deciding vote on now, without stopping the workloads cleanly.
+
+        With the vote, this node would outlast the partition: its peer would have to fence it.
+        """
+        parts = self._parts
+        if parts.active and parts.deciding_vote.mode:
+            reason = self._reason_to_leave(parts.active, now) or self._why_replaced(now)
+            parts.resign(reason, now, parts.roster.pair_peer)
+
     def _reason_to_leave(self, leadership: Leadership, now: Instant) -> Reason | None:
         eligibility = self._parts.eligibility
         if not self._parts.maintenance.is_paused:

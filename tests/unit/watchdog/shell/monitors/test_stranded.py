@@ -38,6 +38,13 @@ def test_the_link_is_kept_during_a_pause() -> None:
     assert not should_hand_over(vetoed() | {"planned_work": [pause]}, "alpha", ["beta"])
 
 
+@pytest.mark.parametrize(("mode", "expected"), [("off", False), ("manual", True)])
+def test_two_nodes_keep_the_link_unless_one_can_lead_alone(mode: str, *, expected: bool) -> None:
+    core = vetoed() | {"two_node": {"mode": mode}}
+    del core["nodes"][2]
+    assert should_hand_over(core, "alpha", ["beta"]) is expected
+
+
 def test_a_plain_vip_needs_no_replication() -> None:
     assert not has_replication(samples.plan())
     assert not is_stranded(vetoed(), "alpha", ["beta"], is_replicated=False)
