@@ -39,6 +39,27 @@ def _lacks_neighbours(interface: str) -> bool:
     return bool(_IFREQ.unpack(answer)[1] & _WITHOUT_NEIGHBOURS)
 
 
+def single_link_problems(
+    config: Config, node: str, held: Sequence[InterfaceAddress]
+) -> Iterator[OptionProblem]:
+    """Yield a warning if the only link of a pair may be a direct cable: it carries no VIP."""
+    own = config.nodes[node]
+    if not two_node.active_mode(config.cluster, config.nodes) or own.second_address:
+        return
+    names = {vip.interface_on(node) for vip in config.vip.values()}
+    numbers = {number for number, name in socket.if_nameindex() if name in names}
+    links = {at.interface for at in held if at.address == own.address}
+    is_loopback = ipaddress.ip_address(own.address).is_loopback
+    if links and numbers and not links & numbers and not is_loopback:
+        yield OptionProblem(
+            ("nodes", node, "address"),
+            f"the only link between the nodes, {own.address}, is not on the interface of a VIP",
+            "if it is a direct cable, a power loss of either node takes the carrier from the "
+            "other one, which then releases the VIPs and cannot take over",
+            "give each node a `second_address` on the network of the VIPs",
+        )
+
+
 def gateway_problems(
     config: Config, node: str, held: Sequence[InterfaceAddress]
 ) -> Iterator[OptionProblem]:
