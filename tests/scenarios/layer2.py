@@ -29,6 +29,7 @@ class Layer2:
         self.sent: list[tuple[str, str]] = []
         """The sender and kind ("echo" or "arp") of each request."""
         self._probing: set[str] = set()
+        self._ranks: dict[str, int] = {}
 
     def _neighbours(self, name: str) -> list["Machine"]:
         if name in self.unplugged or self.is_split:
@@ -46,10 +47,14 @@ class Layer2:
 
     def send(self, machine: "Machine", probe: packets.ProbeGateway) -> None:
         self._probing.add(machine.name)
+        self._ranks |= {machine.name: probe.rank} if probe.rank else {}
         if machine.has_vip and probe.rank:
             for other in self._neighbours(machine.name):
                 if not other.has_vip:
                     self._report(other, packets.VipAnswered(machine.name, has_vips=False))
+                elif other.name in self._ranks:  # its guardian answers with its own frame
+                    self._report(other, self._as_rival(machine))
+                    self._report(machine, self._as_rival(other))
         else:
             self.sent.append((machine.name, "arp"))
             self.ask_for_vip(machine)
@@ -60,6 +65,9 @@ class Layer2:
             self.sent.append((machine.name, "echo" if probe.method == packets.ASK_ECHO else "arp"))
         if probe.method in self.answered and machine.name not in self.unplugged:
             self._report(machine, packets.GatewayAnswered(probe.rid))
+
+    def _as_rival(self, machine: "Machine") -> packets.RivalSeen:
+        return packets.RivalSeen(machine.guardian.last_epoch, self._ranks[machine.name])
 
     @staticmethod
     def _report(machine: "Machine", answer: packets.ProbeAnswer) -> None:

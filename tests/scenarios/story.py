@@ -482,14 +482,22 @@ class Story:
         self.do_partition(name, "|", *(other for other in self.world.machines if other != name))
         self.world.layer2.unplugged.add(name)
 
+    def do_unplug(self, name: str) -> None:
+        """`unplug a`: its frames are lost, but its messages pass over a second link."""
+        self.world.layer2.unplugged.add(name)
+
     def do_plug(self, name: str) -> None:
-        """`plug a`: after `isolate`, its frames pass again, but its messages do not."""
+        """`plug a`: its frames pass again. After `isolate`, its messages still do not."""
         self.world.layer2.unplugged.remove(name)
 
     def do_split_layer2(self) -> None:
         """`split-layer2`: two machines reach the gateway, but not each other. Both may hold."""
         self.do_cut(*self._running())
         self.world.layer2.is_split = self.world.may_overlap = True
+
+    def do_join_layer2(self) -> None:
+        """`join-layer2`: after `split-layer2`, frames pass again, but messages do not."""
+        self.world.layer2.is_split = False
 
     def do_gateway(self, how: str) -> None:
         """`gateway up|down|no-echo|no-arp`: which requests the gateway answers."""
@@ -508,12 +516,12 @@ class Story:
         text = self.machine(name).node.status()["takeover_waiting"]
         self.world.say(name, f"waits: {text or 'no test'}")
 
-    def do_heal(self) -> None:
-        """`heal`: all messages pass again."""
+    def do_heal(self, only: str = "") -> None:
+        """`heal`: all messages and frames pass again. `heal messages`: layer 2 stays split."""
         self.world.cut.clear()
         self.world.dropped.clear()
         self.world.layer2.unplugged.clear()
-        self.world.layer2.is_split = False
+        self.world.layer2.is_split &= only == "messages"
         self.world.reconnect()
 
     def do_deliver(self, edge: str, how: str, kind: str = "") -> None:

@@ -233,7 +233,7 @@ class GatewayAnswered(NamedTuple):
 
 
 class VipAnswered(NamedTuple):
-    """A host, cache or proxy has answered for a VIP. Sent at most once per ProbeGateway."""
+    """A host, cache or proxy has answered for a VIP. Only a few are sent per ProbeGateway."""
 
     detail: str
     has_vips: bool
@@ -243,6 +243,13 @@ class VipAnswered(NamedTuple):
 class ContenderSeen(NamedTuple):
     """The peer has broadcast a request for a VIP, marked with its `rank`."""
 
+    rank: int
+
+
+class RivalSeen(NamedTuple):
+    """Another node has broadcast that it holds the VIPs in `epoch`, while this one holds them."""
+
+    epoch: int
     rank: int
 
 
@@ -339,7 +346,7 @@ Command = Extend | Escalate | Deescalate
 """The commands that carry a sequence number `n`."""
 ConnectionBatch = TickleConnections | AbortConnections
 """Packets sent only if `reset_connections` is configured, as an older guardian rejects them."""
-ProbeAnswer = GatewayAnswered | VipAnswered | ContenderSeen
+ProbeAnswer = GatewayAnswered | VipAnswered | ContenderSeen | RivalSeen
 ToGuardian = (
     NodeUp
     | OpenRound
@@ -401,6 +408,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (76, GatewayAnswered, "q"),
     (77, VipAnswered, "r?"),
     (78, ContenderSeen, "q"),
+    (79, RivalSeen, "qq"),
     (97, RestartEnded, "q?r"),
     (161, ServerFound, "qq??"),
     (162, ServerWanted, "qtt"),

@@ -19,7 +19,7 @@ def ports_notice(config: Config, name: str) -> OptionProblem | None:
 
 
 def link_warnings(
-    nodes: Mapping[str, NodeConfig], checks: Mapping[str, CheckConfig]
+    nodes: Mapping[str, NodeConfig], checks: Mapping[str, CheckConfig], *, has_gateway: bool
 ) -> Iterator[OptionProblem]:
     seconds = {name: node.second_address for name, node in nodes.items() if node.second_address}
     paired = []
@@ -35,7 +35,7 @@ def link_warnings(
             "give the node at the other end a `second_address` of the same family",
         )
     has_ping = any(probe.kind == "ping" for check in checks.values() for probe in check.probes)
-    if paired and not has_ping:
+    if paired and not (has_ping or has_gateway):
         yield OptionProblem(
             ("nodes", paired[0], "second_address"),
             "there is a second link, but no ping check",

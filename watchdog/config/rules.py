@@ -103,7 +103,8 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
     yield from _unused_watchdog(partial.cluster)
     yield from _wide_networks(partial.vip)
     yield from _address_families(partial.cluster, partial.nodes)
-    yield from link_warnings(partial.nodes, partial.check)
+    has_gateway = two_node.active_mode(partial.cluster, partial.nodes) == "gateway"
+    yield from link_warnings(partial.nodes, partial.check, has_gateway=has_gateway)
 
 
 def _address_families(

@@ -120,9 +120,7 @@ class Machine:
         self.reloads = ReloadCoordinator(plan, loop, self._reaper, log, self._feeds, self)
         self._tickles = tcp_reset.TickleSender(self._settled_vips, loop.call_in)
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
-        self._gateways = GatewayProber(
-            plan, loop, log, feed, lambda: bool(self._deadline and self._deadline.has_vips)
-        )
+        self._gateways = GatewayProber(plan, loop, log, feed, self._held_epoch)
         self._hardware = hardware_watchdog.HardwareWatchdog(
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
         )
@@ -289,8 +287,7 @@ class Machine:
             case act.RunNotify(packet, event):
                 self._hooks.notify(packet, event)
             case act.ProbeVips(rid, duration_ms):
-                assert self._deadline, "Machine.begin was not called"
-                self._prober.start(rid, duration_ms, holds_vips=self._deadline.is_on)
+                self._prober.start(rid, duration_ms, held_epoch=self._held_epoch())
             case act.SendProbe(probe, has_vips):
                 self._gateways.send(probe, has_vips=has_vips)
             case act.SendExitRelease(exit_release):
@@ -506,6 +503,10 @@ class Machine:
             self._log.warning("changes_unheard", why=error.strerror or str(error))
             return
         self._loop.watch(changes.fd, changes.take)
+
+    def _held_epoch(self) -> int:
+        """Return the epoch in which the VIPs are up; 0 if they are not."""
+        return self._deadline.last_epoch if self._deadline and self._deadline.has_vips else 0
 
     def _on_claim(self, detail: str, claim: VipClaim) -> None:
         self._prober.on_claim(detail, claim)

@@ -156,16 +156,17 @@ def test_one_of_two_nodes_that_boot_behind_a_firewall_takes_the_vip(pair) -> Non
     pair.expect_one_holder()
 
 
-def test_a_split_at_layer_2_heals_and_is_reported() -> None:
+def test_a_split_at_layer_2_heals_behind_a_firewall_and_is_reported() -> None:
     with run_gateway_pair(vips=(f"{VIP}/24",)) as pair:
         leader, standby = wait_settled(pair)
         pair.may_hold = 2
         pair.block(leader, standby)
         pair.block(standby, leader)
         wait_holding(pair, leader, standby)
-        pair.unblock(leader, standby)
-        pair.unblock(standby, leader)
-        wait_holding(pair, standby)
+        with firewall(pair):
+            pair.unblock(leader, standby)
+            pair.unblock(standby, leader)
+            wait_holding(pair, standby)
         for name in pair.names:
             wait_warning(pair, name, "SPLIT_BRAIN")
         pair.wait("a link", lambda: pair.status(leader)["quorum"]["have"] == 2, PATIENCE_S)

@@ -37,6 +37,8 @@ class Eligibility:
         self.vip_links = VipLinks()
         self.guardian_error = ""
         """Why this standby would probably fail to add the VIPs; "" if no problem is known."""
+        self.gateway_error = ""
+        """In `gateway` mode: set while a gateway answers the peer, but not this node."""
         self.elsewhere: Reason | None = None
         """Why the VIP belongs on another node, although this one is healthy."""
         self.is_waiting = False
@@ -149,7 +151,7 @@ class Eligibility:
     @property
     def is_vetoed(self) -> bool:
         """True if this node has a problem that lets it lead only when no healthier node can."""
-        is_worse = self.veto or self.guardian_error or self.vip_links.down
+        is_worse = self.veto or self.guardian_error or self.gateway_error or self.vip_links.down
         return bool(is_worse or self._paused_veto)
 
     def effective_veto(self, now: Instant) -> str:
@@ -162,7 +164,7 @@ class Eligibility:
         roster = self._ctx.roster
         for name, peer in roster.peers.items():
             if peer.hello and self.is_worse_than(peer.hello) and roster.is_candidate(name, now):
-                why = self.vip_links.why or self.guardian_error
+                why = self.vip_links.why or self.guardian_error or self.gateway_error
                 return why or self._paused_veto or self.veto
         return ""
 

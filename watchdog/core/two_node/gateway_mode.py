@@ -8,13 +8,20 @@ lost `soft` after it, even before there is a lease (docs/election.md, "The gatew
 
 from typing import assert_never
 
-from watchdog.child.packets import ContenderSeen, GatewayAnswered, ProbeAnswer, VipAnswered
-from watchdog.core.components import NodeComponents
+from watchdog.child.packets import (
+    ContenderSeen,
+    GatewayAnswered,
+    ProbeAnswer,
+    Reannounce,
+    RivalSeen,
+    VipAnswered,
+)
+from watchdog.core.components import SPLIT_BRAIN, NodeComponents
 from watchdog.core.election.leadership import Leadership
 from watchdog.core.two_node.deciding_vote import ABSENCE_MAX_NS, VoteSource
 from watchdog.core.two_node.gateway_probes import GatewayProbes
 from watchdog.core.two_node.gateway_readiness import GatewayReadiness
-from watchdog.core.two_node.gateway_takeover import HAS_PASSED, GatewayTakeover
+from watchdog.core.two_node.gateway_takeover import HAS_FIRST_NAME, HAS_PASSED, GatewayTakeover
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import Instant, elapsed_hi
 
@@ -31,6 +38,8 @@ class GatewayMode:
         """The tenure with which the vote ends."""
         self._passed_ns: int | None = None
         """BOOTTIME at which this node passed the test, until the peer grants a heartbeat."""
+        self._rival_epoch = 0
+        """The epoch of the latest rival against which this node has announced the VIPs."""
 
     @property
     def _is_in_effect(self) -> bool:
@@ -100,8 +109,29 @@ class GatewayMode:
                     parts.deciding_vote.distrust_releases(now.boot_ns + ABSENCE_MAX_NS)
                     if parts.roster.needs_gateway:
                         self._cancel_takeover(f"{parts.roster.pair_peer} is taking over", now)
+            case RivalSeen():
+                self._rival_seen(answer, now)
             case _:
                 assert_never(answer)
+
+    def _rival_seen(self, rival: RivalSeen, now: Instant) -> None:
+        """Resolve a split brain in which no heartbeat passes, with the result that one would have.
+
+        Frames are not authenticated, so they do not count while the peer grants the lease.
+        """
+        parts, leadership, peer = self._parts, self._parts.active, self._parts.roster.pair_peer
+        if leadership is None or peer is None or not self._relies_on_gateway(now):
+            return
+        if rival.rank & HAS_FIRST_NAME == self._rank & HAS_FIRST_NAME:
+            return  # not the peer's frame
+        if rival.epoch > leadership.epoch or (
+            rival.epoch == leadership.epoch and rival.rank & HAS_FIRST_NAME
+        ):
+            parts.yield_to_peer(peer, rival.epoch, now)
+        elif rival.epoch != self._rival_epoch:
+            self._rival_epoch = rival.epoch
+            parts.out.alarm(SPLIT_BRAIN, f"{peer} holds the VIPs too, and must release them")
+            parts.out.put(Reannounce())
 
     def _gateway_answered(self, rid: int, now: Instant) -> None:
         parts, sent = self._parts, self._probes.take_answer(rid)
@@ -127,6 +157,7 @@ class GatewayMode:
         else:
             self._support = self._leadership = self._passed_ns = None
         self._readiness.update_alarms(is_in_effect=self._is_in_effect)
+        self._readiness.update_veto(now)
 
     def waiting(self, now: Instant) -> str:
         """Describe what the takeover test is waiting for; "" if it is not running."""

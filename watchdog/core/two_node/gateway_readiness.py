@@ -1,6 +1,8 @@
 """Probes slowly while the peers see each other, to report in advance what `gateway` mode lacks.
 
 Each probe also asks for a VIP. The coordinator must get no answer, and the standby must get one.
+A node that alone gets no answer from a gateway is vetoed: a second link hides that it has lost the
+network of the VIPs.
 """
 
 from typing import Final
@@ -11,6 +13,9 @@ from watchdog.core.two_node.gateway_probes import GatewayProbes
 from watchdog.timing.instant import SECOND, Instant
 
 INTERVAL_NS: Final = 3 * SECOND
+VETO_AFTER_NS: Final = 1 * SECOND
+"""The nodes notice an outage of the gateway up to one interval apart. This delay and
+the time for which a veto must last before a handover are longer than that together."""
 MISSES_MAX: Final = 3
 """How many requests for a VIP in a row may be lost without raising an alarm."""
 GATEWAY_SILENT: Final = "GATEWAY_SILENT"
@@ -27,6 +32,7 @@ class GatewayReadiness:
         self._parts = parts
         self._probes = probes
         self._misses = 0
+        self._worse_since: Instant | None = None
 
     def probe_if_due(self, now: Instant) -> None:
         if now.boot_ns < self.next_ns():
@@ -72,5 +78,15 @@ class GatewayReadiness:
         if not (is_in_effect and parts.voter.follows()):
             parts.out.clear_alarm(VIP_UNSEEN)
 
+    def update_veto(self, now: Instant) -> None:
+        parts, roster, peer = self._parts, self._parts.roster, self._parts.roster.pair_peer
+        hello = roster.peers[peer].hello if peer and roster.is_reachable(peer, now) else None
+        is_answered_there = hello is not None and GATEWAY_SILENT not in hello.alarms
+        is_worse = is_answered_there and GATEWAY_SILENT in parts.out.alarms
+        since = self._worse_since = (self._worse_since or now) if is_worse else None
+        is_vetoed = since is not None and now.boot_ns >= since.boot_ns + VETO_AFTER_NS
+        parts.eligibility.gateway_error = "no gateway answers this node" if is_vetoed else ""
+
     def next_ns(self) -> int:
-        return self._probes.due_ns(INTERVAL_NS)
+        # A gateway may answer only some kinds of request, so try all before the veto takes effect.
+        return self._probes.due_ns(self._probes.interval_ns if self._worse_since else INTERVAL_NS)

@@ -19,6 +19,8 @@ from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 
 HAS_PASSED: Final = 1 << 31
 """The highest bit of a rank: the sender has passed the test, and is about to add the VIPs."""
+HAS_FIRST_NAME: Final = 1
+"""The lowest bit of a rank: the sender's name sorts before that of its peer."""
 _PRIORITY_MAX: Final = 1 << 28
 
 
@@ -43,7 +45,8 @@ class GatewayTakeover:
         """This node's rank as a contender. It is never 0, and never equal to that of the peer."""
         roster = self._parts.roster
         priority = min(max(roster.me.priority, 0), _PRIORITY_MAX)
-        return 2 * (priority + 1) + (roster.me.name < (roster.pair_peer or ""))
+        is_first = roster.me.name < (roster.pair_peer or "")
+        return 2 * (priority + 1) | (HAS_FIRST_NAME if is_first else 0)
 
     @property
     def heard_ns(self) -> int:

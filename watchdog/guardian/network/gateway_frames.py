@@ -17,7 +17,7 @@ from watchdog.guardian.network.challenge import ETH_IP, ChallengeSource
 ETH_HOLDER: Final = 0x88B5
 """IEEE 802's first EtherType for local use."""
 _MAGIC: Final = 0x0271
-_HOLDER: Final = struct.Struct(">6s6sHH17p27x")
+_HOLDER: Final = struct.Struct(">6s6sHH17pQI15x")
 _NONCE: Final = arp.ND_NONCE << 8 | 1
 _SOLICITED: Final = 0x40
 _ARP_BID: Final[list[FrameField]] = [(20, 2, arp.ARP_REQUEST), (32, 2, _MAGIC)]
@@ -41,6 +41,8 @@ class NeighbourFrame(NamedTuple):
 
 class HolderFrame(NamedTuple):
     claim: VipClaim
+    epoch: int
+    rank: int
 
 
 class EchoReply(NamedTuple):
@@ -58,8 +60,8 @@ def vip_request(mac: bytes, sender: bytes, vip: bytes, rank: int) -> bytes:
     return arp.BROADCAST + arp.request(mac, sender, vip, mark)[len(arp.BROADCAST) :]
 
 
-def holder_frame(mac: bytes, vip: bytes) -> bytes:
-    return _HOLDER.pack(arp.BROADCAST, mac, ETH_HOLDER, _MAGIC, vip)
+def holder_frame(mac: bytes, vip: bytes, epoch: int, rank: int) -> bytes:
+    return _HOLDER.pack(arp.BROADCAST, mac, ETH_HOLDER, _MAGIC, vip, epoch, rank & 0xFFFF_FFFF)
 
 
 def gateway_request(source: ChallengeSource, gateway: bytes, mac: bytes | None) -> bytes:
@@ -89,8 +91,8 @@ def parse(frame: bytes) -> NeighbourFrame | HolderFrame | EchoReply | ContenderF
     """Parse a frame that has passed `filter_for`; None if it is truncated."""
     ether_type = int.from_bytes(frame[12:14])
     if ether_type == ETH_HOLDER and len(frame) >= _HOLDER.size:
-        _, mac, _, _, vip = _HOLDER.unpack_from(frame)
-        return HolderFrame(VipClaim(mac, vip))
+        _, mac, _, _, vip, epoch, rank = _HOLDER.unpack_from(frame)
+        return HolderFrame(VipClaim(mac, vip), epoch, rank)
     if ether_type == ETH_IP and len(frame) >= 42:
         return EchoReply(frame[26:30], int.from_bytes(frame[40:42]))
     if ether_type == ETH_ARP and (claim := arp.parse_claim(frame)):

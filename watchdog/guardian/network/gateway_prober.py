@@ -5,9 +5,10 @@ that interface. So its answer shows that the network of the VIP works. A probe a
 for one VIP, however many there are; it asks all gateways only after an unanswered request.
 """
 
+import contextlib
 import os
 import socket
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
@@ -19,6 +20,7 @@ from watchdog.child.packets import (
     GatewayAnswered,
     ProbeAnswer,
     ProbeGateway,
+    RivalSeen,
     VipAnswered,
 )
 from watchdog.guardian.log import GuardianLog
@@ -38,8 +40,11 @@ from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import Plan, VipPlan
 
 ECHOES_MAX: Final = 4
-REPORTS_MAX: Final = 4
-"""How many answers for VIPs and contenders are reported per probe, so no flood fills the socket."""
+REPORTS_MAX: Final = 8
+"""How many frames of each type are reported per probe, so that no flood fills the socket.
+
+One would not suffice: if the next probe is delayed in the guardian, the node process counts its
+silence from before the later frames."""
 
 
 @dataclass(eq=False, slots=True)
@@ -62,12 +67,12 @@ class GatewayProber:
         loop: EventLoop,
         log: GuardianLog,
         feed: Callable[[act.Input], None],
-        has_vips: Callable[[], bool],
+        held_epoch: Callable[[], int],
     ) -> None:
         self._loop = loop
         self._log = log
         self._feed = feed
-        self._has_vips = has_vips
+        self._held_epoch = held_epoch
         self._echo_id = int.from_bytes(os.urandom(2))
         self._sockets: dict[str, GatewaySockets] = {}
         self._gateways: list[_Gateway] = []
@@ -78,8 +83,10 @@ class GatewayProber:
         """The VIP for which another machine has answered since the last probe."""
         self._count = 0
         self._own_rank = 0
-        self._reported: set[int] | None = None
-        """The ranks reported since the last probe, and 0 for a VIP; None before the first probe."""
+        self._reported: Counter[type] | None = None
+        """How many frames of each type were reported since the last probe; None before any."""
+        self._holder_frames: dict[str, bytes] = {}
+        """What the last probe broadcast as a holder on each interface, until a rival is seen."""
         self._error = ""
         self.follow(plan)
 
@@ -96,8 +103,12 @@ class GatewayProber:
         for gateway in self._gateways if self._vips else ():
             gateway.interface = _interface_of(gateway.packed, self._vips)
         self._answering = self._claimed = None
+        self._holder_frames = {}
         for interface in self._sockets.keys() - self._firsts.keys():
             self._sockets.pop(interface).close()
+
+    def _has_vips(self) -> bool:
+        return self._held_epoch() > 0
 
     # --- requests
 
@@ -106,7 +117,8 @@ class GatewayProber:
             return
         for sockets in self._sockets.values():
             sockets.read()  # an earlier reply must not count for this probe
-        claimed, self._claimed, self._reported = self._claimed, None, set()
+        claimed, self._claimed, self._reported = self._claimed, None, Counter()
+        self._holder_frames = {}
         self._own_rank = probe.rank or self._own_rank
         self._count += 1
         if self._unanswered > 1:
@@ -151,7 +163,9 @@ class GatewayProber:
         toward = vip[:-1] + bytes([vip[-1] ^ 1]) if has_vips else vip
         source = source_for(interface, toward, 0, is_routed=len(vip) == 4)
         if has_vips and rank:
-            return gateway_frames.holder_frame(source.mac, vip)
+            frame = gateway_frames.holder_frame(source.mac, vip, self._held_epoch(), rank)
+            self._holder_frames[interface] = frame
+            return frame
         is_anonymous = source.packed in self._vips or (self._count % 2 and not has_vips)
         sender = bytes(len(vip)) if is_anonymous else source.packed
         return gateway_frames.vip_request(source.mac, sender, vip, rank)
@@ -181,10 +195,10 @@ class GatewayProber:
         match gateway_frames.parse(frame):
             case ContenderFrame(vip, rank):
                 if vip in self._vips and rank not in (0, self._own_rank) and not self._has_vips():
-                    self._report(rank, ContenderSeen(rank))
-            case HolderFrame(claim):
-                if claim.packed in self._vips:
-                    self.on_claim(claim)
+                    self._report(ContenderFrame, ContenderSeen(rank))
+            case HolderFrame() as holder:
+                if holder.claim.packed in self._vips:
+                    self._holder_seen(holder)
             case NeighbourFrame(claim, is_reply) if claim.packed in self._vips:
                 # A bridge may reflect this host's own announcements.
                 if (is_reply and is_unicast) or not self._has_vips():
@@ -203,6 +217,17 @@ class GatewayProber:
             case None:
                 pass
 
+    def _holder_seen(self, holder: HolderFrame) -> None:
+        if not self._has_vips():
+            self._vip_answered(holder.claim, HolderFrame)
+        elif self._holder_frames and holder.rank != self._own_rank:
+            # If this node yields, the rival must still learn of it, to announce the VIPs again.
+            frames, self._holder_frames = self._holder_frames, {}
+            for interface, frame in frames.items():
+                with contextlib.suppress(OSError):  # the next probe logs it
+                    self._sockets[interface].send(frame)
+            self._report(HolderFrame, RivalSeen(holder.epoch, holder.rank))
+
     def _with_address(self, packed: bytes) -> list[_Gateway]:
         return [gateway for gateway in self._gateways if gateway.packed == packed]
 
@@ -210,19 +235,14 @@ class GatewayProber:
         self._answering, self._unanswered = gateway, 0
         self._feed(act.ProbeAnswered(GatewayAnswered(rid)))
 
-    def _vip_answered(self, claim: VipClaim) -> None:
+    def _vip_answered(self, claim: VipClaim, frame_type: type = NeighbourFrame) -> None:
         self._claimed = claim.packed if claim.packed in self._vips else None
         detail = f"{text_of(claim.packed)} at {claim.mac.hex(':')}"
-        self._report(0, VipAnswered(detail, self._has_vips()))
+        self._report(frame_type, VipAnswered(detail, self._has_vips()))
 
-    def _report(self, key: int, answer: ProbeAnswer) -> None:
-        reported = self._reported
-        if (
-            reported is not None
-            and key not in reported
-            and (not key or len(reported) < REPORTS_MAX)
-        ):
-            reported.add(key)
+    def _report(self, frame_type: type, answer: ProbeAnswer) -> None:
+        if self._reported is not None and self._reported[frame_type] < REPORTS_MAX:
+            self._reported[frame_type] += 1
             self._feed(act.ProbeAnswered(answer))
 
 

@@ -13,6 +13,7 @@ import fcntl
 import socket
 import struct
 from collections import deque
+from collections.abc import Collection
 from typing import Final
 
 from watchdog.guardian.network import arp, ipv6
@@ -83,11 +84,12 @@ class PacketSocket:
         for frame in frames * BURST:
             self._socket.send(frame)
 
-    def probe(self) -> None:
-        """Ask by ARP or NDP which host has the VIPs. Raises OSError."""
+    def probe(self, only: Collection[bytes] | None = None) -> None:
+        """Ask by ARP or NDP which host has the VIPs, or `only` these. Raises OSError."""
         mac = self._current_mac()
         for packed in self._addresses:
-            self._socket.send(arp.probe(mac, packed))
+            if only is None or packed in only:
+                self._socket.send(arp.probe(mac, packed))
 
     def _current_mac(self) -> bytes:
         mac = self.mac

@@ -17,6 +17,7 @@ from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.network import arp
 from watchdog.guardian.network.holders import Suspect, find_holders
+from watchdog.guardian.network.probe_rotation import ProbeRotation
 from watchdog.guardian.network.vip import VipSet, packed_of, text_of
 from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import VIPS_MAX, Plan
@@ -36,6 +37,8 @@ SELF_TEST_GAP_NS: Final = 300 * SECOND
 @dataclass(eq=False, slots=True)
 class _RunningProbe:
     rid: int
+    only: set[bytes] | None
+    """The VIPs to ask for; None for all."""
     answers: dict[arp.VipClaim, str] = field(default_factory=dict)
     """The hosts that answered, with a description of each answer."""
     disproved: set[arp.VipClaim] = field(default_factory=set)
@@ -61,18 +64,26 @@ class VipProber:
         self._feed = feed
         self._jobs = BackgroundJobs(loop, plan().node.scheduling)
         self._running: list[_RunningProbe] = []
+        self._rotation = ProbeRotation()
         self._self_test_due_ns = 0
-        self._is_alarmed = False
+        self._cached: bytes | None = None
+        """The VIP for which the alarm about a cache was raised."""
 
-    def start(self, rid: int, duration_ms: int, *, holds_vips: bool) -> None:
-        probe, duration_ns = _RunningProbe(rid), duration_ms * MS
+    def start(self, rid: int, duration_ms: int, *, held_epoch: int) -> None:
+        """Start a probe. `held_epoch` is 0 unless this node holds the VIPs."""
+        holds_vips, only = held_epoch > 0, None
+        if self._cached:
+            self._rotation.repeat(self._cached)
+        if holds_vips:
+            only = self._rotation.select(list(map(packed_of, self._plan().held_vips)), held_epoch)
+        probe, duration_ns = _RunningProbe(rid, only), duration_ms * MS
         self._running.append(probe)
-        if why := self._vips.probe():
+        if why := self._vips.probe(only):
             self._log.warning("probe_failed", why=why)
         is_long = duration_ns >= LONG_PROBE_NS and not holds_vips
         asking_ns = CHALLENGE_AFTER_NS if is_long else duration_ns
         for again in range(1, PROBES):
-            self._loop.call_in(asking_ns * again // PROBES, self._ask_again)
+            self._loop.call_in(asking_ns * again // PROBES, lambda: self._ask_again(probe))
         if is_long:
             self._loop.call_in(asking_ns, lambda: self._challenge(probe))
         # Reply only after the full duration: the previous holder may still release the VIPs.
@@ -81,15 +92,16 @@ class VipProber:
             self._loop.call_in(duration_ns, self._test_own_address)
 
     def on_claim(self, detail: str, claim: arp.VipClaim) -> None:
+        self._rotation.repeat(claim.packed)
         for probe in self._running:
             probe.answers.setdefault(claim, detail)
 
-    def _ask_again(self) -> None:
-        self._vips.probe()
+    def _ask_again(self, probe: _RunningProbe) -> None:
+        self._vips.probe(probe.only)
 
     def _challenge(self, probe: _RunningProbe) -> None:
         if not probe.answers:
-            self._ask_again()
+            self._ask_again(probe)
         suspects = self._suspects(list(probe.answers))
         if not suspects or self._jobs.is_busy:
             return
@@ -128,10 +140,10 @@ class VipProber:
         self._vips.take_own_claims()  # the replies to the test itself
         if misleading:
             self._feed(act.CacheTested(text_of(misleading[0].claim.packed)))
-        elif self._is_alarmed:
+        elif self._cached:
             self._self_test_due_ns = 0  # the cache may only have missed one probe
             self._feed(act.CacheTested(""))
-        self._is_alarmed = bool(misleading)
+        self._cached = misleading[0].claim.packed if misleading else None
 
     def _suspects(self, claims: list[arp.VipClaim]) -> list[Suspect]:
         """Pair each ARP or NDP answer with its VIP's interfaces; [] if there are too many."""

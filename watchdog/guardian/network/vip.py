@@ -13,7 +13,7 @@ import contextlib
 import errno
 import os
 import socket
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from watchdog.guardian.network import arp, ipv6
@@ -279,9 +279,9 @@ class VipSet:
         """Announce the VIPs. Return an error message, or ""."""
         return self._each_link(lambda link: link.announce())
 
-    def probe(self) -> str:
+    def probe(self, only: Collection[bytes] | None = None) -> str:
         """Ask by ARP or NDP who has the VIPs; answers arrive later. Return an error, or ""."""
-        return self._each_link(lambda link: link.probe())
+        return self._each_link(lambda link: link.probe(only))
 
     def take_own_claims(self) -> list[arp.VipClaim]:
         """Return and clear the received ARP or NDP answers that carry this host's MAC address."""

@@ -33,6 +33,7 @@ from watchdog.child.packets import (
     RequestEnded,
     RestartEnded,
     RestartWanted,
+    RivalSeen,
     RoundOpened,
     ServerFound,
     TickleConnections,
@@ -84,6 +85,7 @@ TO_NODE: list[ToNode] = [
     GatewayAnswered(2**62),
     VipAnswered("10.0.0.100 at 02:00:00:00:00:01", True),
     ContenderSeen(5),
+    RivalSeen(1_700_000_000_000, 5),
     VipClaims(8, (bytes(range(22)), bytes(22))),
     VipClaims(9, (b"x" * 22,) * CLAIMS_MAX),
 ]

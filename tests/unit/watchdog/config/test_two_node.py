@@ -1,5 +1,6 @@
 """The rules for `two_node` and `gateway`, and what `check` says about each mode."""
 
+import socket
 from pathlib import Path
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from tests.unit.watchdog.config.samples import errors, loaded
 from watchdog.config.budget import budget, failover_ms
 from watchdog.config.local.addresses import InterfaceAddress
-from watchdog.config.local.two_node import gateway_problems, mode_errors
+from watchdog.config.local.two_node import gateway_problems, mode_errors, single_link_problems
 
 MANUAL = 'two_node = "manual"'
 FENCE = 'two_node = "fence"\nfence = ["/bin/true"]'
@@ -111,6 +112,33 @@ def test_a_gateway_must_be_a_neighbour(gateway, problems, tmp_path: Path) -> Non
     held = [InterfaceAddress(2, at, 24, True, at) for at in ("10.0.0.11", "10.0.0.50")]
     found = gateway_problems(loaded(tmp_path, with_gateway(gateway)).config, "a", held)
     assert [one.what.removeprefix(f"the gateway {gateway} ") for one in found] == problems
+
+
+@pytest.mark.parametrize(
+    ("cluster", "second", "has_own_interface", "is_warned"),
+    [
+        (MANUAL, "", True, True),
+        (MANUAL, "", False, False),
+        (MANUAL, ', second_address = "10.1.0.2"', True, False),
+        ("", "", True, False),
+    ],
+)
+def test_an_only_link_without_a_vip_may_be_a_direct_cable(
+    cluster, second, has_own_interface, is_warned, tmp_path: Path
+) -> None:
+    config = loaded(tmp_path, pair(cluster, VIP.replace("eth0", "lo"), b=second)).config
+    interface = socket.if_nametoindex("lo") + has_own_interface
+    held = [InterfaceAddress(interface, "10.0.0.12", 24, True, "10.0.0.12")]
+    found = ["direct cable" in one.why for one in single_link_problems(config, "b", held)]
+    assert found == [True] * is_warned
+
+
+def test_gateway_mode_needs_no_ping_check_beside_a_second_link(tmp_path: Path) -> None:
+    for cluster, count in ((GATEWAY, 0), (MANUAL, 1)):
+        text = pair(cluster, b=', second_address = "10.1.0.2"')
+        text = text.replace('"10.0.0.11"', '"10.0.0.11", second_address = "10.1.0.1"')
+        warnings = loaded(tmp_path, text).warnings
+        assert sum("no ping check" in str(one) for one in warnings) == count
 
 
 def test_an_automatic_mode_is_refused_if_no_vip_can_be_probed(tmp_path: Path) -> None:

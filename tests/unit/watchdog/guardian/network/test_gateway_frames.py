@@ -11,7 +11,6 @@ from watchdog.guardian.network.challenge import ChallengeSource
 from watchdog.guardian.network.gateway_frames import (
     ContenderFrame,
     EchoReply,
-    HolderFrame,
     NeighbourFrame,
 )
 
@@ -51,7 +50,7 @@ def test_only_frames_about_the_listed_addresses_pass(vip, own, other) -> None:
     announcement = arp.announcements(MAC, vip)[0]
     assert received(announcement, own, vip) == NeighbourFrame(claim, is_reply=False)
     assert received(announcement, own, other) is None
-    assert received(gateway_frames.holder_frame(MAC, vip), vip) == HolderFrame(claim)
+    assert received(gateway_frames.holder_frame(MAC, vip, 2**41, 5), vip) == (claim, 2**41, 5)
 
 
 @families
@@ -64,7 +63,7 @@ def test_only_replies_to_this_guardians_echo_requests_pass(vip, own, other) -> N
 def test_a_truncated_frame_is_never_misread(vip, own, other) -> None:
     frames = [
         gateway_frames.vip_request(MAC, own, vip, 5),
-        gateway_frames.holder_frame(MAC, vip),
+        gateway_frames.holder_frame(MAC, vip, 1, 5),
         echo_reply(other, own, ECHO_ID),
     ]
     for frame in frames:
