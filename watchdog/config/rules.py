@@ -149,7 +149,7 @@ def notices(partial: PartialConfig) -> Iterator[OptionProblem]:
         )
     yield from _short_timing(partial)
     if cluster is not None:
-        yield from two_node.notices(cluster, partial.nodes)
+        yield from two_node.notices(cluster, partial)
 
 
 def _short_timing(partial: PartialConfig) -> Iterator[OptionProblem]:

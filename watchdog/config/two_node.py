@@ -188,8 +188,17 @@ def warnings(cluster: ClusterConfig) -> Iterator[OptionProblem]:
         yield OptionProblem(GATEWAY, what, "", hint)
 
 
-def notices(cluster: ClusterConfig, nodes: Mapping[str, NodeConfig]) -> Iterator[OptionProblem]:
-    if mode := active_mode(cluster, nodes):
+def notices(cluster: ClusterConfig, partial: PartialConfig) -> Iterator[OptionProblem]:
+    mode = active_mode(cluster, partial.nodes)
+    kinds = {probe.kind for check in partial.check.values() for probe in check.probes}
+    if mode == "fence" and "ping" not in kinds:
+        yield OptionProblem(
+            MODE,
+            "there is no ping check, so a standby that is cut off may fence a healthy coordinator",
+            "that happens if it keeps its carrier, and reaches the fence device by another network",
+            'add [check.gateway] with ping = "ADDRESS", a router in the clients\' network',
+        )
+    if mode:
         guarantee, risk = _RISKS[mode]
         yield OptionProblem(
             MODE,

@@ -27,6 +27,8 @@ PROBE_AGE_MAX_NS: Final = 3 * LONG_PROBE_NS
 """The VIP probe on which a request relies began at most this long before it."""
 STUCK_NS: Final = 10 * SECOND
 """The shortest delay for a reachable peer, whose stop may only be slow."""
+PORT_BLOCKED_NS: Final = 60 * SECOND
+"""Spanning tree may block a switch port for 50 s after its carrier has returned."""
 PAUSE_MIN_NS: Final = 1 * SECOND
 PAUSE_MAX_NS: Final = 30 * SECOND
 CONFIRMED_OFF: Final = (VoteSource.FENCE, VoteSource.OPERATOR)
@@ -43,6 +45,8 @@ class FenceTakeover:
         """The latest promise was to the peer, and this node has not been absent since."""
         self._silent_ns: int | None = None
         """BOOTTIME since which this node has been listening, without a sign of its peer."""
+        self._blocked_until_ns = 0
+        """Until this BOOTTIME the peer's silence may be due to this node's own switch port."""
         self._is_peer_stuck = False
         self._vip_holder = ""
         self._failure = ""
@@ -58,12 +62,15 @@ class FenceTakeover:
 
     def peer_heard(self, peer: str) -> None:
         """Cancel the takeover. Call this for every message, before it is handled."""
-        is_counting = self._silent_ns is not None and not self._is_peer_stuck
-        if is_counting and peer == self._parts.roster.pair_peer:
+        if peer != self._parts.roster.pair_peer:
+            return
+        self._blocked_until_ns = 0
+        if self._silent_ns is not None and not self._is_peer_stuck:
             self._reset()
 
-    def uplink_changed(self) -> None:
+    def uplink_changed(self, now: Instant) -> None:
         """Count the silence anew, also after a loss of the carrier that is too short to report."""
+        self._blocked_until_ns = now.boot_ns + PORT_BLOCKED_NS
         self._interrupt()
 
     def reported(self, event: PeerFenceReported, now: Instant) -> None:
@@ -117,7 +124,7 @@ class FenceTakeover:
         parts.eligibility.is_fencing_peer = is_busy
 
     def next_ns(self, now: Instant) -> int | None:
-        ends = [self._busy_until_ns]
+        ends = [self._busy_until_ns, self._blocked_until_ns if self.waiting else 0]
         if self._silent_ns is not None:
             due_ns = self._due_ns(self._silent_ns)
             ends += [now.boot_ns + POLL_NS, due_ns - LONG_PROBE_NS, due_ns]
@@ -142,6 +149,12 @@ class FenceTakeover:
         if fault := self._network_fault():
             self._interrupt()
             return f"this node does not fence {peer}, because its own network has failed: {fault}"
+        if self._may_fence and now.boot_ns < self._blocked_until_ns:
+            self._interrupt()
+            return (
+                f"this node does not fence {peer} for {PORT_BLOCKED_NS // SECOND} s after its own "
+                "link was down, because its switch port may not forward yet"
+            )
         if self._silent_ns is None:
             self._silent_ns = now.boot_ns
         if obstacle := self._obstacle(peer, now):
@@ -156,8 +169,8 @@ class FenceTakeover:
         if not self._may_fence:
             why = self._failure or "waiting until the fence device reports it as off"
             return f"this node may not fence {peer}, which it has not been following: {why}"
-        how = "stops its workloads" if self._is_peer_stuck else "returns within `fence_delay`"
-        return self._failure or f"{peer} will be powered off unless it {how}"
+        how = "stops its workloads" if self._is_peer_stuck else "or the VIP answers"
+        return self._failure or f"{peer} will be powered off after `fence_delay`, unless it {how}"
 
     def _network_fault(self) -> str:
         """Return why the silence of the peer and of the VIPs may be due to this node; or ""."""

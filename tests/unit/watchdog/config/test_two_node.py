@@ -76,6 +76,12 @@ def test_a_mode_gets_a_notice_of_its_risk_and_no_warning(lines, risk, tmp_path: 
     assert "QUORUMDOG_EPOCH" in notice
 
 
+@pytest.mark.parametrize("check", ["", '[check.router]\nping = "10.0.0.1"'])
+def test_fence_mode_recommends_a_ping_check(check: str, tmp_path: Path) -> None:
+    notices = loaded(tmp_path, pair(FENCE, VIP + check)).notices
+    assert any("fence a healthy coordinator" in one.what for one in notices) == (not check)
+
+
 def test_the_mode_is_dormant_beside_a_witness(tmp_path: Path) -> None:
     found = loaded(tmp_path, pair(MANUAL, more=WITNESS))
     assert not found.warnings
