@@ -143,6 +143,21 @@ def test_a_router_that_ignores_pings_keeps_a_lone_coordinator_up(pair) -> None:
     assert rates[leader, "arp"] <= ARP_PER_SECOND_MAX, rates
 
 
+def test_the_standby_takes_over_if_the_router_ignores_its_address(pair) -> None:
+    """A router with reverse-path filtering does so if only the VIP is in its subnet."""
+    leader, standby = wait_settled(pair)
+    route = ["ip", "-n", pair.lab.places[ROUTER].namespace, "route"]
+    setting = pair.lab.command(ROUTER, ["tee", "/proc/sys/net/ipv4/conf/all/rp_filter"])
+    run(setting, "1")
+    run([*route, "add", "blackhole", pair.address(standby)])
+    pair.cut(leader)
+    wait_holding(pair, standby)
+    pair.heal(leader)
+    run([*route, "del", "blackhole", pair.address(standby)])
+    run(setting, "0")
+    pair.expect_one_holder()
+
+
 def test_one_of_two_nodes_that_boot_behind_a_firewall_takes_the_vip(pair) -> None:
     wait_settled(pair)
     with firewall(pair):

@@ -109,5 +109,10 @@ def parse(frame: bytes) -> NeighbourFrame | HolderFrame | EchoReply | ContenderF
     return claim and NeighbourFrame(claim, bool(frame[58] & _SOLICITED))
 
 
+def answers_anonymous_request(frame: bytes) -> bool:
+    """Return True if `frame` is the reply to an ARP request without a sender address."""
+    return _matches(frame, [(12, 2, ETH_ARP), (20, 2, arp.ARP_REPLY), (38, 4, 0)])
+
+
 def _matches(frame: bytes, fields: list[FrameField]) -> bool:
     return all(frame[at : at + size] == value.to_bytes(size) for at, size, value in fields)

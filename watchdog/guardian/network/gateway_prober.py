@@ -56,6 +56,10 @@ class _Gateway:
     """The probe of the latest ARP or NDP request, until it is answered. Replies carry no ID."""
     misses: int = 0
     """How many ARP or NDP requests in a row were not answered."""
+    source: bytes = b""
+    """This host's address toward the gateway, as of the latest ARP or NDP request."""
+    ignored_source: bytes | None = None
+    """An address of this host with which only ARP requests without a sender were answered."""
     echoes: deque[tuple[int, int]] = field(default_factory=lambda: deque(maxlen=ECHOES_MAX))
     """The sequence number and the probe of the latest echo requests."""
 
@@ -178,8 +182,11 @@ class GatewayProber:
             return challenge.echo_request(source, VipClaim(gateway.mac, gateway.packed), number)
         misses, gateway.rid = gateway.misses, probe.rid
         gateway.misses += 1
-        if len(gateway.packed) == 4 and misses and misses % 2 == 0:
-            source = source._replace(packed=bytes(4))  # this host may have no address in the subnet
+        # A router may ignore a sender outside its subnet, and a switch may drop requests without
+        # a sender. Keep to the form that was answered, and try the other one after two misses.
+        gateway.source, tries_other = source.packed, misses > 0 and misses % 2 == 0
+        if len(gateway.packed) == 4 and (source.packed == gateway.ignored_source) != tries_other:
+            source = source._replace(packed=bytes(4))
         return gateway_frames.gateway_request(
             source, gateway.packed, None if misses else gateway.mac
         )
@@ -209,6 +216,10 @@ class GatewayProber:
                     if is_reply and is_unicast and gateway.rid is not None:
                         self._gateway_answered(gateway, gateway.rid)
                         gateway.rid, gateway.misses = None, 0
+                        if gateway_frames.answers_anonymous_request(frame):
+                            gateway.ignored_source = gateway.source
+                        elif gateway.ignored_source == gateway.source:
+                            gateway.ignored_source = None
             case EchoReply(sender, number):
                 for gateway in self._with_address(sender):
                     if (rid := dict(gateway.echoes).get(number)) is not None:
