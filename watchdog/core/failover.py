@@ -518,7 +518,8 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Obstacle
             impact = Impact.LEAD  # beside PostgreSQL, a banned service is only a veto
         elif code == FailoverCode.ARP_CACHE and row["role"] != "coordinator":
             impact = Impact.NONE
-        text = ": ".join(filter(None, (what.format(node=name), detail)))
+        is_repeated = code == FailoverCode.GATEWAY_SILENT  # its detail is the problem and remedy
+        text = ": ".join(filter(None, (what.format(node=name), "" if is_repeated else detail)))
         yield Obstacle(name, code, impact, text, remedy.format(node=name))
 
 

@@ -30,6 +30,7 @@ from watchdog.history.moves import (
 from watchdog.history.overlap import Overlap, find_overlap
 from watchdog.status import legacy
 from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
+from watchdog.status.two_node import FIREWALL_HINT, VIP_ANSWERS
 
 BEFORE_MS: Final = 15_000
 """How long before a change of coordinator an event may have occurred and still explain it."""
@@ -204,6 +205,8 @@ class Explanation(NamedTuple):
     """False during an outage if a node that did not answer could hold the VIPs."""
     overlap: Overlap | None = None
     """When both nodes of a pair held the VIPs, after a takeover from a running coordinator."""
+    is_vip_answering: bool = False
+    """The queried node of a pair cannot reach its coordinator, but a VIP still answers it."""
 
 
 class _Cause(NamedTuple):
@@ -241,6 +244,11 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
     result = _cause(context)
     if earlier and _is_failed_switchover(context, earlier[-1]):
         result = result._replace(text=f"the switchover to {move.former} failed: {result.text}")
+    state = histories[0].current
+    is_vip_answering = not move.winner and state is not None and VIP_ANSWERS in state.waiting
+    if is_vip_answering and move.reason.code is ReasonCode.SILENT:
+        text = f"{move.former} stopped responding to {histories[0].name}, but is probably running"
+        result = _Cause(text, FIREWALL_HINT.format(peer=move.former))
     overlap = _overlap(context)
     away_ms, bound = (0, ABOUT) if overlap else _away(context, result)
     is_newest = len(earlier) + 1 >= len(moves)
@@ -259,6 +267,7 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
         _since(context) if is_newest else (),
         _is_certain(context),
         overlap,
+        is_vip_answering,
     )
 
 
@@ -271,6 +280,8 @@ def away_text(found: Explanation) -> str:
 
 def outage_text(found: Explanation) -> str:
     """Return the headline for an outage without a coordinator."""
+    if found.is_vip_answering:
+        return f"no coordinator is reachable, but {VIP_ANSWERS}"
     return "no node has the VIPs" if found.is_certain else "no reachable node has the VIPs"
 
 

@@ -1,6 +1,12 @@
 """Describes the two-node mode of a status reply, for `quorumdog status` and the web page."""
 
+from typing import Final
+
 from watchdog.status.reply import StatusReply
+
+VIP_ANSWERS: Final = "the VIP still answers"
+"""Part of the reason for waiting, while the unreachable peer seems to hold the VIPs."""
+FIREWALL_HINT: Final = "firewall rules and routes between the nodes, and the daemon on {peer}"
 
 
 def mode_in_effect(body: StatusReply) -> str:
@@ -27,7 +33,10 @@ def takeover_advice(body: StatusReply) -> list[str]:
     pair = body["two_node"]
     if pair is None or not pair["takeover_command"]:
         return []
+    peer, waiting = pair["peer"], pair["waiting"]
+    if VIP_ANSWERS in waiting:
+        waiting += f", so {peer} is probably running. Check the {FIREWALL_HINT.format(peer=peer)}"
     return [
-        f"waiting for {pair['peer']}: {pair['waiting']}",
-        f"if {pair['peer']} is off, take over with: {pair['takeover_command']}",
+        f"waiting for {peer}: {waiting}",
+        f"if {peer} is off, take over with: {pair['takeover_command']}",
     ]

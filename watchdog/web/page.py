@@ -343,7 +343,8 @@ def _move(found: Explanation, view: Overview) -> Iterator[Inside]:
         route = f"away from {move.winner} and back to it"
     away = element("small", "the VIPs are not up yet") if move.delay_ms is None else None
     if not move.winner:
-        route, away = "Outage", element("small", outage_text(found))
+        route = "Partition" if found.is_vip_answering else "Outage"
+        away = element("small", outage_text(found))
     if found.away_ms is not None:
         away = element("small", f"no node had the VIPs for {away_text(found)}")
     more = [

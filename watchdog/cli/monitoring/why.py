@@ -62,7 +62,9 @@ def lines(found: Explanation) -> Iterator[str]:
     where = f"from {move.former} to {move.winner}" if move.former else f"to {move.winner}"
     if move.former == move.winner:
         where = f"away from {move.winner} and back to it"
-    if not move.winner:
+    if found.is_vip_answering:
+        yield f"{moment(move.at_ms)}: {outage_text(found)}"
+    elif not move.winner:
         lost = f" since {move.former} lost them" if move.former else ""
         yield f"{moment(move.at_ms)}: OUTAGE: {outage_text(found)}{lost}"
     elif move.delay_ms is None:
@@ -91,6 +93,8 @@ def lines(found: Explanation) -> Iterator[str]:
 
 
 def _away(found: Explanation) -> str:
+    if found.is_vip_answering:
+        return "probably not at all"
     if found.move.delay_ms is None:
         began = f"; it began at {moment(found.move.lost_ms)}" if found.move.winner else ""
         return f"not over yet{began}"

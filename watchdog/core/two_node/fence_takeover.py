@@ -18,6 +18,7 @@ from watchdog.core.health.vip_probe import LONG_PROBE_NS
 from watchdog.core.two_node.deciding_vote import VoteSource
 from watchdog.resources.api import PeerFence
 from watchdog.status.reasons import ReasonCode
+from watchdog.status.two_node import VIP_ANSWERS
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
 
 GAP_NS: Final = 1 * SECOND
@@ -163,7 +164,7 @@ class FenceTakeover:
         if not self.request.action and self._is_due(self._silent_ns, now):
             self._ask(now)
         if self._vip_holder:
-            return f"{peer} is not fenced, because the VIP still answers ({self._vip_holder})"
+            return f"{peer} is not fenced, because {VIP_ANSWERS} ({self._vip_holder})"
         if self.request.action == "off":
             return f"powering {peer} off" + (self._failure and f" again ({self._failure})")
         if not self._may_fence:

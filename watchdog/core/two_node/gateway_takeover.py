@@ -15,6 +15,7 @@ from watchdog.core.components import NodeComponents
 from watchdog.core.states import State
 from watchdog.core.two_node.gateway_probes import GatewayProbes
 from watchdog.status.reasons import ReasonCode
+from watchdog.status.two_node import VIP_ANSWERS
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 
 HAS_PASSED: Final = 1 << 31
@@ -122,7 +123,7 @@ class GatewayTakeover:
         return elapsed_lo(sent, self._since) >= self._silence_ns
 
     def vip_answered(self, detail: str, now: Instant) -> None:
-        self._restart(f"the VIP still answers ({detail})", now)
+        self._restart(f"{VIP_ANSWERS} ({detail})", now)
 
     def contender_seen(self, rank: int, now: Instant) -> None:
         self._restart(f"{self._parts.roster.pair_peer} is about to take the VIP", now)

@@ -10,6 +10,7 @@ from watchdog.history.causes import explain
 from watchdog.history.moves import CurrentState, NodeHistory, find, joined
 from watchdog.history.reading import all_moves, last_move, nearest_move, run
 from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.status.two_node import VIP_ANSWERS
 
 UNHEALTHY = "unhealthy: db: refused"
 HOUR_MS = 3_600_000
@@ -100,6 +101,16 @@ def test_a_dead_coordinator_without_a_successor_is_an_outage():
     assert found.cause.startswith("a stopped responding")
     assert found.now[0] == "c has no quorum: it reaches 1 of the 2 votes that it needs"
     assert "no reachable node has the VIPs" in next(lines(found)), "c may be the one cut off"
+
+
+def test_a_coordinator_whose_vip_still_answers_is_not_reported_as_dead():
+    cluster = Cluster()
+    cluster.c.say("coordinator_lost", was="a", epoch=5, reason="fell silent", silent_ms=1100)
+    state = CurrentState(cluster.clock.ms, "", 1, 2, waiting=f"{VIP_ANSWERS} (10.0.0.100)")
+    found = why(asked_on_c(cluster, state, a="down", b="down"))
+    assert next(lines(found)).endswith(": no coordinator is reachable, but the VIP still answers")
+    assert found.cause == "a stopped responding to c, but is probably running"
+    assert found.hint.startswith("firewall rules")
 
 
 def test_a_daemon_of_an_earlier_version_shows_an_outage_by_its_lost_quorum():
