@@ -93,5 +93,4 @@ class ElectionLoop:
         assert self._executor is not None
         for effect in outcome:
             self._executor.perform(effect)
-        if not self.node.was_routine:
-            self._after_step(event, outcome)
+        self._after_step(event, outcome)

@@ -80,11 +80,6 @@ class Lease:
         if self._sent.get(lease_round.round) == lease_round.s:
             self._confirmed = lease_round
 
-    def is_repeated(self, voter: str, grant: Grant, now: Instant) -> bool:
-        """Return True if `grant` only renews the support that `voter` already gives."""
-        is_same = not grant.is_vote and self._stored.get(voter) == grant.stored
-        return is_same and self.granted_within(voter, self._ctx.timing.soft_ns, now)
-
     def granted_within(self, voter: str, ns: int, now: Instant) -> bool:
         """Return True if `voter` acknowledged a lease renewal that was sent less than `ns` ago."""
         known = self._grants.get(voter)

@@ -93,8 +93,6 @@ class Roster:
         self._hard_ms = settings.timing.hard_ms
         gap, beacon_ns = settings.timing.standby_gap, settings.timing.beacon_ns
         self.standby_gap_ms = gap * beacon_ns // MS if gap > 1 else 0
-        self.has_sparse_peer = False
-        """True once a peer has announced `standby_gap_ms`, which versions before 0.3.0 lack."""
         self._standby_reach_ns = settings.timing.reach_after(gap * beacon_ns)
         self._weighed_until_ns = 0
         self._reachable = 0
@@ -222,7 +220,6 @@ class Roster:
         peer.hello = hello
         # A node with a slower timing sends less often, in about the same proportion.
         peer.reach_ns = self._reach_ns * max(hello.hard_ms, self._hard_ms) // self._hard_ms
-        self.has_sparse_peer |= hello.standby_gap_ms > 0
         if self.is_sparse(hello, hello.leader, name, self.me.name):
             peer.reach_ns = max(peer.reach_ns, self._standby_reach_ns)
         peer.is_ranked = True
