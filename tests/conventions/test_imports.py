@@ -262,7 +262,6 @@ LATE_IMPORTS = (
     "watchdog.cli",
     "lifecheck.probes",
     "watchdog.resources.postgresql.client.host_lookup",
-    "watchdog.shell.transport.identity",
     "watchdog.system.executables",
     "watchdog.wire.authkey",
 )

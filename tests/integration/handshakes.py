@@ -6,7 +6,7 @@ from typing import Final
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from watchdog.shell.transport import certificates, identity
+from watchdog.shell.transport import identity
 from watchdog.shell.transport.identity import ALPN, Identity
 from watchdog.shell.transport.secret import Secret
 from watchdog.shell.transport.tls import TlsChannel, TlsClosedError, TlsError
@@ -76,8 +76,6 @@ def stranger(
     context.set_alpn_protocols([alpn])
     if certificate:
         ca_key, key = Ed25519PrivateKey.generate(), Ed25519PrivateKey.generate()
-        leaf = certificates.leaf(ca_key, key, f"beta.{CLUSTER}.wd.invalid")
-        identity._load_chain(
-            context, Secret(certificates.pem(leaf) + certificates.private_pem(key))
-        )
+        leaf = identity._mint_leaf(ca_key, key.public_key(), f"beta.{CLUSTER}.wd.invalid")
+        identity._load_chain(context, Secret(identity._pem(leaf) + identity._pem_key(key)))
     return context

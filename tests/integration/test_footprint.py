@@ -8,7 +8,7 @@ import pytest
 UNWANTED = {
     "watchdog.guardian.main": ("_hashlib", "_ssl", "asyncio", "pathlib", "argparse"),
     "lifecheck.__main__": ("_hashlib", "_ssl", "argparse"),
-    "watchdog.shell.__main__": ("cryptography.x509", "argparse", "shutil"),
+    "watchdog.shell.__main__": ("argparse", "shutil"),
 }
 
 

@@ -10,6 +10,7 @@ validity dates are enforced.
 Node names are never sent in cleartext: SNI, ALPN and the CA's subject contain none.
 """
 
+import datetime as dt
 import os
 import ssl
 import stat
@@ -18,16 +19,21 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from watchdog.plan.model import PkiPlan, Plan
-from watchdog.shell.transport import certificates
 from watchdog.shell.transport.secret import Secret
 from watchdog.wire import seal
 
 ALPN: Final = "quorumdog/1"
 DOMAIN: Final = "wd.invalid"
+_CA_START: Final = dt.datetime(2020, 1, 1, tzinfo=dt.UTC)
+_CA_END: Final = dt.datetime(2120, 1, 1, tzinfo=dt.UTC)
 _NO_CHECK_TIME: Final = ssl.VerifyFlags(0x200000)
 """X509_V_FLAG_NO_CHECK_TIME (openssl/x509_vfy.h). The ssl module has no name for it."""
 
@@ -97,7 +103,7 @@ def from_authkey(
     """Derive the CA from `authkey` and issue this node a certificate, in memory only."""
     leaf = Leaf(f"{node}.{cluster}.{DOMAIN}", Ed25519PrivateKey.generate())
     server, client = _derived_contexts(leaf, (authkey,), cluster_id)
-    return Identity(server, client, cluster, members, certificates.public_key(leaf.key), leaf)
+    return Identity(server, client, cluster, members, _der(leaf.key.public_key()), leaf)
 
 
 def rekeyed(identity: Identity, authkeys: Sequence[Secret], cluster_id: bytes) -> Identity:
@@ -110,9 +116,10 @@ def rekeyed(identity: Identity, authkeys: Sequence[Secret], cluster_id: bytes) -
 def is_signed(certificate: bytes, authkey: Secret, cluster_id: bytes) -> bool:
     """Return whether the CA derived from `authkey` signed the DER certificate."""
     try:
-        signed, signature = certificates.split(certificate)
-        _ca_key(authkey, cluster_id).public_key().verify(signature, signed)
-    except (InvalidSignature, ValueError):
+        parsed = x509.load_der_x509_certificate(certificate)
+        signer = _ca_key(authkey, cluster_id).public_key()
+        signer.verify(parsed.signature, parsed.tbs_certificate_bytes)
+    except (InvalidSignature, ValueError, x509.InvalidVersion):
         return False
     return True
 
@@ -120,20 +127,9 @@ def is_signed(certificate: bytes, authkey: Secret, cluster_id: bytes) -> bool:
 def public_key_in(certificate: bytes) -> bytes:
     """Return a DER certificate's public key, or the whole certificate if it cannot be parsed."""
     try:
-        return certificates.ed25519_key(certificate) or _other_public_key(certificate)
-    except (UnsupportedAlgorithm, ValueError):
+        return _der(x509.load_der_x509_certificate(certificate).public_key())
+    except (UnsupportedAlgorithm, ValueError, x509.InvalidVersion):
         return certificate
-
-
-def _other_public_key(certificate: bytes) -> bytes:
-    from cryptography import x509  # noqa: PLC0415 megabytes that only PKI mode needs
-    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat  # noqa: PLC0415
-
-    try:
-        key = x509.load_der_x509_certificate(certificate).public_key()
-    except x509.InvalidVersion:
-        return certificate
-    return key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
 def _ca_key(authkey: Secret, cluster_id: bytes) -> Ed25519PrivateKey:
@@ -144,9 +140,9 @@ def _derived_contexts(
     leaf: Leaf, authkeys: Sequence[Secret], cluster_id: bytes
 ) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     ca_keys = [_ca_key(authkey, cluster_id) for authkey in authkeys]
-    certificate = certificates.leaf(ca_keys[0], leaf.key, leaf.name)
-    chain = Secret(certificates.pem(certificate) + certificates.private_pem(leaf.key))
-    ca_pem = "".join(certificates.pem(certificates.authority(key)).decode() for key in ca_keys)
+    certificate = _mint_leaf(ca_keys[0], leaf.key.public_key(), leaf.name)
+    chain = Secret(_pem(certificate) + _pem_key(leaf.key))
+    ca_pem = "".join(_pem(_mint_ca(key)).decode() for key in ca_keys)
     server = _context(ca_pem, chain, server=True)
     client = _context(ca_pem, chain, server=False)
     for context in (server, client):
@@ -156,9 +152,6 @@ def _derived_contexts(
 
 def from_files(pki: PkiPlan, cluster: str, node: str, members: frozenset[str]) -> Identity:
     """Load the TLS identity from the operator's PKI files. Raises IdentityError."""
-    from cryptography import x509  # noqa: PLC0415 megabytes that only PKI mode needs
-    from cryptography.hazmat.primitives.serialization import Encoding  # noqa: PLC0415
-
     ca, cert, key = Path(pki.ca), Path(pki.cert), Path(pki.key)
     ca_pem = _read(ca).decode("ascii", "replace")
     cert_pem = _read(cert)
@@ -172,7 +165,7 @@ def from_files(pki: PkiPlan, cluster: str, node: str, members: frozenset[str]) -
             f"[cluster] pki: {cert}, {key} and {ca} cannot be used ({error}); "
             "each must be PEM, the key must be the certificate's and have no password"
         ) from error
-    own = x509.load_pem_x509_certificate(cert_pem).public_bytes(Encoding.DER)
+    own = x509.load_pem_x509_certificate(cert_pem).public_bytes(serialization.Encoding.DER)
     identity = Identity(server, client, cluster, members, public_key_in(own))
     _check_own_certificate(identity, cert, cert_pem, node)
     return identity
@@ -180,10 +173,6 @@ def from_files(pki: PkiPlan, cluster: str, node: str, members: frozenset[str]) -
 
 def _check_own_certificate(identity: Identity, path: Path, pem: bytes, node: str) -> None:
     """Validate this node's certificate at start-up; a peer's rejection would be less clear."""
-    import datetime as dt  # noqa: PLC0415 as in from_files
-
-    from cryptography import x509  # noqa: PLC0415
-
     certificate = x509.load_pem_x509_certificate(pem)
     wanted = f"{node}.{identity.cluster}.{DOMAIN}"
     try:
@@ -216,6 +205,92 @@ def _read(path: Path) -> bytes:
         return path.read_bytes()
     except OSError as error:
         raise IdentityError(f"{path}: {error.strerror}; see [cluster] pki") from error
+
+
+def _mint_ca(key: Ed25519PrivateKey) -> x509.Certificate:
+    """Build the CA certificate. TLS relies only on its key and subject, which all nodes share."""
+    name = _name("quorumdog ca")
+    return (
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .issuer_name(name)
+        .public_key(key.public_key())
+        .serial_number(1)
+        .not_valid_before(_CA_START)
+        .not_valid_after(_CA_END)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(_key_usage(signs_certificates=True), critical=True)
+        .add_extension(_own_key_id(key.public_key()), critical=False)
+        .sign(key, None)
+    )
+
+
+def _mint_leaf(
+    ca_key: Ed25519PrivateKey,
+    public_key: Ed25519PublicKey,
+    san: str,
+    begins: dt.datetime = _CA_START,
+    ends: dt.datetime = _CA_END,
+) -> x509.Certificate:
+    # VERIFY_X509_STRICT requires SKI and AKI. Python 3.13 sets it by default.
+    usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+    issuer_key_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
+    return (
+        x509.CertificateBuilder()
+        .subject_name(_name("quorumdog node"))
+        .issuer_name(_name("quorumdog ca"))
+        .public_key(public_key)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(begins)
+        .not_valid_after(ends)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(_key_usage(signs_certificates=False), critical=True)
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName(san)]), critical=False)
+        .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        .add_extension(issuer_key_id, critical=False)
+        .add_extension(_own_key_id(public_key), critical=False)
+        .sign(ca_key, None)
+    )
+
+
+def _name(common_name: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+
+
+def _own_key_id(key: Ed25519PublicKey) -> x509.SubjectKeyIdentifier:
+    return x509.SubjectKeyIdentifier.from_public_key(key)
+
+
+def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
+    return x509.KeyUsage(
+        digital_signature=not signs_certificates,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=signs_certificates,
+        crl_sign=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+
+
+def _pem(certificate: x509.Certificate) -> bytes:
+    return certificate.public_bytes(serialization.Encoding.PEM)
+
+
+def _der(key: CertificatePublicKeyTypes) -> bytes:
+    return key.public_bytes(
+        serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
+    )
+
+
+def _pem_key(key: Ed25519PrivateKey) -> bytes:
+    return key.private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.PKCS8,
+        serialization.NoEncryption(),
+    )
 
 
 def _context(ca_pem: str, chain: Secret, *, server: bool) -> ssl.SSLContext:

@@ -17,7 +17,6 @@ from tests.integration.handshakes import (
     node,
     shake,
 )
-from watchdog.shell.transport import certificates
 from watchdog.shell.transport import identity as shell_identity
 from watchdog.shell.transport.identity import Identity, WrongNameError
 from watchdog.shell.transport.refusals import RefusalKind
@@ -38,8 +37,8 @@ def dated(name: str, begins: dt.datetime, ends: dt.datetime) -> Identity:
     ca_key = Ed25519PrivateKey.from_private_bytes(seal.derive(AUTHKEY.reveal(), "ca", CLUSTER_ID))
     key = Ed25519PrivateKey.generate()
     san = f"{name}{SUFFIX}"
-    leaf = certificates.leaf(ca_key, key, san, (f"{begins:%Y%m%d%H%M%SZ}", f"{ends:%Y%m%d%H%M%SZ}"))
-    chain = Secret(certificates.pem(leaf) + certificates.private_pem(key))
+    leaf = shell_identity._mint_leaf(ca_key, key.public_key(), san, begins, ends)
+    chain = Secret(shell_identity._pem(leaf) + shell_identity._pem_key(key))
     identity = node(name)
     for context in (identity.server_context, identity.client_context):
         shell_identity._load_chain(context, chain)
