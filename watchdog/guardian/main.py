@@ -201,11 +201,11 @@ def _run(
     record, note = file.load()
     if note:
         log.warning("ledger", why=note)
-    key = _key_memory(plan.node.authkey_file)
     try:
         history.start()
     except OSError as error:
         log.warning("history_interrupted", why=error.strerror or str(error))
+    key = _key_memory(plan.node.authkey_file)  # after the fork, which must not inherit the key
     mark = marks.set_new()  # before any child is spawned: only marked processes may be killed
     sentinel_process = _fork_sentinel(plan, guardian.tag, node_lock, lock, mark, history.entries)
     _write_run_record(plan, mark, sentinel_process, log)

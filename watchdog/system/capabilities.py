@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 FOR_VIPS: Final = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
+FOR_LOCKING_MEMORY: Final = {"CAP_IPC_LOCK": 14}
 FOR_SWITCHING_USERS: Final = {"CAP_SETGID": 6, "CAP_SETUID": 7, "CAP_SETPCAP": 8}
 
 

@@ -4,6 +4,10 @@ The child gets only two environment variables and these descriptors: socketpair,
 node.lock, reload socket and two history sockets. The guardian monitors it through a pidfd. The
 kernel kills it when the guardian dies: the child sets PR_SET_PDEATHSIG itself, because changing the
 user clears it, and then verifies that its parent is still alive.
+
+Of the children, only the node process keeps CAP_IPC_LOCK. A process cannot trace or inspect one
+that has a capability which it lacks. This protects the key from other processes of the same user
+from the exec on, before the node process can make itself undumpable.
 """
 
 import fcntl
@@ -133,7 +137,10 @@ def _spawn(
         "history": HISTORY_FD,
     }
     numbers = [word for name, fd in names.items() for word in (f"--{name}-fd", str(fd))]
-    whose = users.prefix(account, keeps_nothing=True) if account else []
+    whose = []
+    if account:
+        may_lock = not capabilities.missing(capabilities.FOR_LOCKING_MEMORY)
+        whose = users.prefix(account, keeps_nothing=True, may_lock_memory=may_lock)
     argv = [*whose, *command, *numbers]
     inherited = {
         GUARD_FD: theirs.fileno(),

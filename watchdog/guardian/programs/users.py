@@ -105,10 +105,12 @@ def prefix(
     keeps_nothing: bool,
     dies_with_us: bool = False,
     has_extra_groups: bool = False,
+    may_lock_memory: bool = False,
 ) -> list[str]:
     """Return the setpriv command prefix that runs a command as `account`.
 
     With `has_extra_groups`, use the groups in `account` instead of those in the user database.
+    `may_lock_memory` exempts CAP_IPC_LOCK from `keeps_nothing`.
     """
     parts = [setpriv(), f"--reuid={account.uid}", f"--regid={account.gid}"]
     if has_extra_groups:
@@ -116,7 +118,9 @@ def prefix(
     else:
         parts.append("--init-groups")
     if keeps_nothing:
-        parts += ["--inh-caps=-all", "--bounding-set=-all", "--no-new-privs"]
+        kept = "-all,+ipc_lock" if may_lock_memory else "-all"
+        parts += [f"--inh-caps={kept}", f"--bounding-set={kept}", "--no-new-privs"]
+        parts += ["--ambient-caps=+ipc_lock"] * may_lock_memory
     if dies_with_us:
         parts.append("--pdeathsig=KILL")
     return [*parts, "--"]

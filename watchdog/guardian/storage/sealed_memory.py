@@ -16,6 +16,7 @@ SEALS: Final = fcntl.F_SEAL_WRITE | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SHRINK | fc
 def sealed(name: str, data: bytes) -> int:
     """Return a sealed, close-on-exec memfd that contains `data`."""
     memory = os.memfd_create(name, os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+    os.fchmod(memory, 0o400)  # by default, any user may open it again through /proc/PID/fd
     rest = memoryview(data)
     while rest:
         rest = rest[os.write(memory, rest) :]

@@ -43,7 +43,7 @@ def test_owner_and_group_count_before_others(tmp_path: Path) -> None:
 
 
 def test_the_command_drops_all_privileges_or_only_changes_the_user() -> None:
-    """The node process keeps no capability. Hooks keep those that the service has."""
+    """Helper processes keep no capability. Hooks keep those that the service has."""
     words = users.prefix(STRANGER, keeps_nothing=True)
     assert "--reuid=54321" in words
     assert "--no-new-privs" in words
