@@ -144,7 +144,7 @@ def command(
     """Write the configuration and the key of a new cluster, and print the next steps.
 
     Example: quorumdog init --nodes a=10.0.0.11,b=10.0.0.12,c=10.0.0.13
-    --vip 10.0.0.100/24@eth0 --witness c --watch '/usr/lib/postgresql/15/bin/postgres -D'
+    --vip 10.0.0.100/24@eth0 --witness c --watch /usr/sbin/haproxy
 
     If this machine already has a cluster, --name NAME adds another with its own ports and
     directories. Existing files are never overwritten.
