@@ -123,6 +123,7 @@ SILENT: Final = {
     "link-down@leader": (MAY, MUST, MUST),
     "silent-cut@leader": (NEVER, MUST, MUST),
     "cut-from-peers@leader": (NEVER, MUST, (1, 2)),
+    "both-links-cut@leader": (NEVER, MUST, MUST),
     "one-way-in@leader": (NEVER, NEVER, MUST),
     "one-way-out@leader": (NEVER, MUST, MUST),
 }
@@ -130,7 +131,9 @@ NEEDS_THREE: Final = ("bridge@leader", "ring")
 
 
 def faults_of(mode: str) -> tuple[Fault, ...]:
-    ordinary = (fault for fault in faults.FAULTS if fault.name not in NEEDS_THREE)
+    # In gateway mode, a cut of both links is the same layer-2 split as `cut-from-peers`.
+    omitted = (*NEEDS_THREE, "both-links-cut@leader" if mode == "gateway" else "")
+    ordinary = (fault for fault in faults.FAULTS if fault.name not in omitted)
     extra = (OPERATOR,) if mode == "manual" else ()
     return tuple(_in_mode(fault, mode) for fault in (*ordinary, *OWN, *extra))
 
