@@ -7,6 +7,7 @@ covers the time before that (docs/postgresql-internals.md, "Two nodes").
 
 from typing import Final, NamedTuple
 
+from watchdog.resources.api import ClusterView
 from watchdog.resources.postgresql.rules.pair_note import PairNote
 from watchdog.resources.postgresql.rules.record import PrimaryRecord, is_same
 from watchdog.resources.postgresql.rules.view import KeeperView
@@ -29,6 +30,20 @@ class TakeoverTimes(NamedTuple):
         """Return the promise that covers a takeover in `mode`."""
         fence_ms = self.fence_delay_ms + self.fence_timeout_ms + SLACK_MS
         return self.silence_ms + SLACK_MS + (fence_ms if mode == "fence" else 0)
+
+
+def commands_for(cluster: ClusterView, peer: str) -> str:
+    """Return the commands with which this node replaces `peer`, although commits may be lost."""
+    form = f"`quorumdog form --without {peer}`"
+    return ACCEPT_LOSS if cluster.vote_source else f"{form} and {ACCEPT_LOSS}"
+
+
+def loss_text(cluster: ClusterView, writer: str, amount: str) -> str:
+    """Return the reply to `quorumdog takeover`."""
+    text = f"what {writer} has written last may be lost: {amount}"
+    if cluster.two_node and not (cluster.vote_source or cluster.others):
+        text += f". This node also needs `quorumdog form --without {cluster.pair_peer}`"
+    return text
 
 
 class PairProof:
@@ -83,7 +98,6 @@ class PairProof:
         view, cluster = self._view, self._view.cluster
         peer = cluster.pair_peer or record.node
         form = f"`quorumdog form --without {peer}`"
-        commands = ACCEPT_LOSS if cluster.vote_source else f"{form} and {ACCEPT_LOSS}"
         if self.is_peer_alone:
             why = "it has accepted writes without this standby"
             return f"waits for {record.node}: {why}. If its server is lost, run {ACCEPT_LOSS} here"
@@ -103,7 +117,7 @@ class PairProof:
             return f"waits for {peer}: if it is down, run {form} here"
         else:
             why = "its settings may have changed since they last met"
-        return f"waits for {peer}: {why}. If {peer} is lost, run {commands} here"
+        return f"waits for {peer}: {why}. If {peer} is lost, run {commands_for(cluster, peer)} here"
 
     def _note_for(self, record: PrimaryRecord) -> PairNote | None:
         if self._promise is None or not is_same(record, self._promise[0]):

@@ -14,6 +14,7 @@ from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Fo
 from watchdog.resources.postgresql.rules.handover import PrimaryHandover
 from watchdog.resources.postgresql.rules.pair_note import PairNote, Token
 from watchdog.resources.postgresql.rules.pair_primary import PairPrimary
+from watchdog.resources.postgresql.rules.pair_proof import loss_text
 from watchdog.resources.postgresql.rules.payload import WalPosition
 from watchdog.resources.postgresql.rules.promotion import Promotion
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
@@ -284,10 +285,7 @@ class Takeover:
             self.selection.accept_loss(record)
         cluster = view.cluster
         writer = cluster.pair_peer if record.node == view.node and cluster.two_node else record.node
-        text = f"what {writer} has written last may be lost: {known}"
-        if cluster.two_node and not (cluster.vote_source or cluster.others):
-            text += f". This node also needs `quorumdog form --without {cluster.pair_peer}`"
-        return True, text
+        return True, loss_text(cluster, writer, known)
 
     def ineligibility_reason(self) -> str:
         """Return why this node, with a working standby, cannot be coordinator; "" if it can."""

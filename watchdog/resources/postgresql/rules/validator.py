@@ -16,8 +16,9 @@ from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Pr
 from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
 from watchdog.resources.postgresql.rules.pair_note import PairState
-from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
+from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes, loss_text
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalProgress
+from watchdog.resources.postgresql.rules.peer_record import PeerRecord
 from watchdog.resources.postgresql.rules.record import (
     KeeperRecord,
     PrimaryRecord,
@@ -70,6 +71,7 @@ class PrimaryValidator:
         self._confirmed: PrimaryRecord | None = None
         """The last record that names this node as the primary and that a quorum has stored."""
         self._progress = WalProgress(node)
+        self._peer_record = PeerRecord(node)
         self._is_rejoined = False
         """The server was rewound or re-cloned, but its unconfirmed timeline is still on disk."""
 
@@ -102,6 +104,7 @@ class PrimaryValidator:
 
     def _update(self) -> None:
         record = self._stored.line
+        self._peer_record.update(self.cluster, record)
         self._progress.update(self._server, record, self._payloads.values(), self._now_ms)
         if self._takeover is not None:
             facts = self._stored, self.cluster, self._payloads, self._now_ms
@@ -174,6 +177,11 @@ class PrimaryValidator:
 
     def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
         """Handle `quorumdog takeover`: return (True, what may be lost) or (False, why not)."""
+        if self._waits_for_peer():
+            if is_accepted:
+                self._peer_record.accept_loss()
+            peer = self.cluster.pair_peer
+            return True, loss_text(self.cluster, peer, "every commit, if it was promoted")
         if self._takeover is None:
             return False, 'quorumdog promotes only with failover = "auto" in [postgresql]'
         return self._takeover.take_over(is_accepted=is_accepted)
@@ -395,7 +403,13 @@ class PrimaryValidator:
         is_unconfirmed = is_fork(self._server, self._stored) and not is_same(own, known)
         if is_unconfirmed and not why and not self._was_promoted_after(known):
             why = "it became a primary without the lead, so rows of other nodes may be missing"
+        why = why or self._waits_for_peer()
         return why and f"PostgreSQL: {why}"
+
+    def _waits_for_peer(self) -> str:
+        """Return why the running last primary of a pair may have been replaced; or ""."""
+        own = self._own_record()
+        return self._peer_record.obstacle if own and is_same(own, self._stored.line) else ""
 
     @property
     def _is_excused(self) -> bool:
