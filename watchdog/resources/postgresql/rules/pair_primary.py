@@ -47,8 +47,8 @@ class PairPrimary:
         self._is_initialized = False
         self._is_alone = False
         # the promise
-        self._promised: Token | None = None
-        """The standby's last token that was echoed with a promise."""
+        self._promised: tuple[Token, int] | None = None
+        """The standby's last token that was echoed with a promise, and the length of that."""
         self._promised_with: Token | None = None
         """This node's last token that was sent with a promise; None: any token so far."""
         self._expires_ms: int | None = 0
@@ -81,8 +81,8 @@ class PairPrimary:
         self._watch_standby(seen, is_polled=is_polled)
         if is_running and self._is_alone and view.stored.is_alone and self._has_caught_up:
             self._is_alone = False
-        if self.promise_ms and note is not None and note.token != self._promised:
-            self._promised, self._expires_ms = note.token, None
+        if self.promise_ms and note is not None and (note.token, self.promise_ms) != self._promised:
+            self._promised, self._expires_ms = (note.token, self.promise_ms), None
         if self.promise_ms or (self._promised_with is None and token.incarnation and token.at_ms):
             self._promised_with = token
         if is_running and not (self._is_alone or view.stored.is_alone) and self._must_go_alone:

@@ -82,6 +82,18 @@ def test_a_new_keeper_honours_the_promise_of_its_predecessor() -> None:
     assert primary.actions == [FALL_BACK]
 
 
+def test_a_promise_that_grows_for_the_same_token_is_honoured_in_full() -> None:
+    primary = Primary()
+    last = primary.streaming()._replace(wanted_ms=3 * PROMISE_MS)
+    primary.can_save = False
+    primary.run(2, lambda: last)
+    primary.can_save = True
+    primary.run(1, lambda: last)
+    assert primary.rules.promise_ms == 3 * PROMISE_MS
+    primary.run(60)
+    assert primary.actions == []
+
+
 def test_the_exit_of_the_standby_ends_the_promise_once_that_is_stored() -> None:
     primary = Primary()
     primary.cluster, primary.can_save = primary.cluster._replace(peer_exited=True), False
