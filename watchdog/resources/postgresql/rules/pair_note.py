@@ -40,8 +40,6 @@ class PairNote(NamedTuple):
     policy allows. 0 from any other node, and from a primary that is alone."""
     is_alone: bool = False
     """The sender has the recorded primary, and its standby may lack any number of commits."""
-    is_strict: bool = False
-    """Its commits wait for the standby even after the promise has expired."""
 
 
 class PairState(NamedTuple):
@@ -64,9 +62,8 @@ def pair_note_of(value: object) -> PairNote | None:
             int(streamed),
             int(promise_ms),
             bool(is_alone),
-            bool(is_strict),
             *_,
         ]:
             tokens = Token(own, at_ms), Token(peer, echo_ms)
-            return PairNote(*tokens, wanted_ms, streamed, promise_ms, is_alone, is_strict)
+            return PairNote(*tokens, wanted_ms, streamed, promise_ms, is_alone)
     return None

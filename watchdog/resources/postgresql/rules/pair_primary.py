@@ -178,10 +178,6 @@ class PairPrimary:
         return self._may_fall_back and synchronous.read(self._view.server.policy.names).need > 0
 
     @property
-    def is_strict(self) -> bool:
-        return self._view.policy.is_synchronous and not self._may_fall_back
-
-    @property
     def is_promise_short(self) -> bool:
         """True if only a short promise bounds the loss, because some commits cannot be held."""
         return self._lag_max is not None and not self._view.policy.waits

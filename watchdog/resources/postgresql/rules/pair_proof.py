@@ -137,7 +137,10 @@ class PairProof:
         return stopped_ms < note.echo.at_ms + note.promise_ms
 
     def _is_enough_for_operator(self, record: PrimaryRecord) -> bool:
-        """Return True if the last known policy holds however long the primary has run alone."""
-        note = self._note_for(record)
+        """Return True if any loss is allowed.
+
+        A synchronous policy proves nothing once the promise has expired: commits hang without the
+        standby, so an operator may well have switched it off.
+        """
         is_unlimited = self._lag_max is None and not self._view.policy.is_synchronous
-        return note is not None and (note.is_strict or is_unlimited)
+        return is_unlimited and self._note_for(record) is not None

@@ -192,7 +192,6 @@ class Takeover:
             else 0,
             promise_ms=pair.promise_ms if view.peer_note else 0,
             is_alone=is_alone,
-            is_strict=pair.is_strict,
         )
 
     # --- replay

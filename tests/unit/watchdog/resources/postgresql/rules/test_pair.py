@@ -149,12 +149,15 @@ def test_a_primary_whose_commits_cannot_be_held_promises_briefly() -> None:
     assert primary.rules.promise_ms == 5000
 
 
-def obstacle(*notes: PairNote, now_ms: int = 60_000, node: str = "b", **cluster) -> str:
+def obstacle(
+    *notes: PairNote, now_ms: int = 60_000, node: str = "b", names="", lag_max=1000, **cluster
+) -> str:
     """The verdict of `node` after it has received `notes`, and then nothing."""
     peer = "a" if node == "b" else "b"
     facts = ClusterView(two_node="manual", pair_peer=peer, incarnation="B")._replace(**cluster)
-    view = KeeperView(node, stored=KeeperRecord(RECORD), cluster=facts, now_ms=now_ms)
-    proof = PairProof(view, 1000)
+    stored = KeeperRecord(RECORD, policy=CommitPolicy(names))
+    view = KeeperView(node, stored=stored, cluster=facts, now_ms=now_ms)
+    proof = PairProof(view, lag_max)
     proof.times = TakeoverTimes(1000, 5000, 10_000)
     for note in notes:
         proof.update(view._replace(payloads={peer: KeeperPayload(RECORD, pair=note)}))
@@ -182,12 +185,14 @@ def test_a_fence_begins_only_if_it_can_finish_within_the_promise() -> None:
     assert obstacle(PROMISE, two_node="fence", now_ms=11_000, peer_fence=PeerFence(1, "off")) == ""
 
 
-def test_strictly_synchronous_replication_needs_only_the_operators_takeover() -> None:
-    strict = PROMISE._replace(is_strict=True)
-    assert obstacle(strict).endswith("run `quorumdog form --without a` here")
-    assert obstacle(strict, vote_source="operator", vote_since_ms=50_000) == ""
-    assert "--accept-loss" in obstacle(strict, vote_source="fence", vote_since_ms=50_000)
-    assert "--accept-loss" in obstacle(PROMISE, vote_source="operator", vote_since_ms=50_000)
+def test_an_expired_promise_needs_the_loss_accepted_unless_any_loss_is_allowed() -> None:
+    vote = {"vote_source": "operator", "vote_since_ms": 50_000}
+    assert "--accept-loss" in obstacle(PROMISE, **vote)
+    assert "--accept-loss" in obstacle(PROMISE, names="b", **vote)
+    assert "--accept-loss" in obstacle(PROMISE, names="b", lag_max=None, **vote)
+    assert obstacle(PROMISE, lag_max=None).endswith("run `quorumdog form --without a` here")
+    assert obstacle(PROMISE, lag_max=None, **vote) == ""
+    assert obstacle(PROMISE, lag_max=None, vote_source="fence", vote_since_ms=50_000) != ""
 
 
 @pytest.mark.parametrize("source", ["operator", "peer_exit", "grant"])
@@ -200,4 +205,4 @@ def test_a_former_primary_needs_an_echo_from_after_its_vote(source: str) -> None
 
 def test_the_note_travels_in_the_payload_and_an_invalid_one_is_ignored() -> None:
     assert payload.read(payload.write(KeeperPayload(RECORD, pair=PROMISE)), "a").pair == PROMISE
-    assert pair_note_of([["A", 1], ["B", "1"], 0, 0, 0, False, False]) is None
+    assert pair_note_of([["A", 1], ["B", "1"], 0, 0, 0, False]) is None
