@@ -338,8 +338,7 @@ def _keep_descriptors() -> None:
 
 def _turn(guardian: Guardian, deadline: Deadline, prepared: StartupState, log: GuardianLog) -> int:
     gc.collect()
-    gc.freeze()
-    gc.disable()
+    gc.freeze()  # keeps later collections short: they skip all objects that exist now
     try:
         end = guardian.run(deadline, prepared)
     except BaseException:
