@@ -260,7 +260,8 @@ class ProcessWatch:
         counter.matcher.begin_scan()
         counter.matcher.refresh()
         if counter.matcher.has_only_lists:
-            pids = [*counter.matcher.all_named().union(counter.table.by_pid)]
+            named = filter(procfs.exists, counter.matcher.all_named())
+            pids = [*{*named, *counter.table.by_pid}]
         else:
             pids = await self._off_loop(procfs.pids)
         for start in range(0, len(pids), SLICE):

@@ -4,6 +4,7 @@ import asyncio
 import os
 import signal
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -401,5 +402,15 @@ def test_nothing_is_known_before_the_first_scan() -> None:
         async with watching(ProcessRule(exe=sys.executable)) as watched:
             watched.watch._has_scanned = False
             assert watched.watch.counts(0) is None
+
+    asyncio.run(story())
+
+
+def test_a_pidfile_with_an_impossible_number_matches_no_process(tmp_path: Path) -> None:
+    async def story() -> None:
+        pidfile = tmp_path / "pid"
+        pidfile.write_text(str(1 << 40), encoding="ascii")
+        async with watching(ProcessRule(pidfile=str(pidfile)), names=()) as watched:
+            await watched.until_alive(0)
 
     asyncio.run(story())
