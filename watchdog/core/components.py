@@ -11,7 +11,7 @@ from watchdog.core.election.departures import PROMOTION_WAIT_NS, OwnDeparture, P
 from watchdog.core.election.guardian_state import GuardianState
 from watchdog.core.election.handover import Handover, TransferOffer
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
-from watchdog.core.election.preparation import HandoverPreparation
+from watchdog.core.election.preparation import HANDOVER_FAILED, HandoverPreparation
 from watchdog.core.election.stable_store import StableStore
 from watchdog.core.election.voter import Voter
 from watchdog.core.events import LIFECHECK
@@ -172,6 +172,7 @@ class NodeComponents:
         self.last_end = (self.ctx.me, reason)
         if leadership.phase is not LeadershipPhase.RESIGNING:
             self.out.clear_alarm(PROMISE_REFUSED)
+            self.out.clear_alarm(HANDOVER_FAILED)
             if reason.code is ReasonCode.NOT_ESCALATED:
                 self.eligibility.start_penalty(now)
             self.handover.resign(leadership, successor, reason, now, is_prepared=is_prepared)

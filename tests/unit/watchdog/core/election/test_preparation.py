@@ -91,6 +91,16 @@ def test_a_failed_preparation_keeps_the_coordinator_and_raises_an_alarm() -> Non
     assert rig.node.cluster_view().preparation == 2
 
 
+def test_the_alarm_ends_when_the_node_stops_being_the_coordinator() -> None:
+    rig = working()
+    ask(rig)
+    report(rig, failure="b lacks 12 MiB")
+    rig.step(ev.UplinkChanged(up=False, why="eth0 has no carrier"))
+    rig.advance(2000)
+    assert phase(rig) != "escalated"
+    assert HANDOVER_FAILED not in alarms(rig)
+
+
 def test_a_preparation_has_a_time_limit() -> None:
     """The resource manager may hang, or the successor may never be eligible."""
     rig = working(preparation_ns=5 * SECOND)
