@@ -84,7 +84,7 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
     assert partial.cluster is not None
     assert partial.hooks is not None
     yield from _quorum(partial.cluster, partial.nodes)
-    yield from two_node.warnings(partial.cluster)
+    yield from two_node.warnings(partial.cluster, partial.check)
     yield from check_warnings(partial.check, partial.hooks, partial.nodes)
     yield from http_warnings(partial.http)
     if partial.lifecheck is not None:

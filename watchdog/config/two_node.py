@@ -8,6 +8,7 @@ import ipaddress
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from watchdog.config.checks.schema import CheckConfig
 from watchdog.config.derived import timing_of
 from watchdog.config.errors import OptionProblem
 from watchdog.config.partial import PartialConfig
@@ -22,6 +23,12 @@ GATEWAYS_MAX: Final = 4
 GATEWAY_SOFT_MIN_MS: Final = 800
 """A shorter lease needs more probes than the ICMP and ARP rate limits of routers allow."""
 AUTOMATIC: Final = ("fence", "gateway")
+STOPS_A_FENCE: Final = ("veto", "release", "elsewhere")
+"""The values of `on_fail` with which a failed check keeps the standby from fencing."""
+FENCES_WRONGLY: Final = (
+    "a standby that loses its network, but not its carrier or the fence device, would power the "
+    "healthy coordinator off"
+)
 CHOICE: Final = (
     'set two_node in [cluster] to what the standby does when the coordinator falls silent: "manual"'
     ' (waits for you), "fence" (powers it off) or "gateway" (takes over if a router answers; for'
@@ -80,8 +87,38 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
             'add for example fence = ["/usr/sbin/fence_ipmilan"] and `fence_params` to [cluster], '
             'or write two_node = "manual"',
         )
+    if mode == "fence":
+        yield from _short_fence_delay(cluster, partial.check)
     if mode == "gateway":
         yield from _gateway_mode(cluster, partial)
+
+
+def _network_loss_ms(checks: Mapping[str, CheckConfig]) -> int | None:
+    """Return how long a standby needs to notice that it has no network; None if it never does."""
+    timings = [
+        (probe.timing(), probe.timing_options.start_delay)
+        for check in checks.values()
+        if check.options.when == "always" and check.failure_action()[0] in STOPS_A_FENCE
+        for probe in check.probes
+        if probe.kind == "ping"
+    ]
+    return min(
+        (start + one.fails * one.every + one.timeout for one, start in timings), default=None
+    )
+
+
+def _short_fence_delay(
+    cluster: ClusterConfig, checks: Mapping[str, CheckConfig]
+) -> Iterator[OptionProblem]:
+    loss_ms = _network_loss_ms(checks)
+    if loss_ms is not None and plain_values(NodePlan, cluster)["fence_delay_ms"] <= loss_ms:
+        yield OptionProblem(
+            ("cluster", "fence_delay"),
+            f"`fence_delay` must be longer than the {loss_ms} ms that the ping check needs to fail",
+            FENCES_WRONGLY,
+            f'write fence_delay = "{loss_ms // 1000 + 2}s", or lower `every`, `fails` or '
+            "`start_delay` of the check",
+        )
 
 
 def no_probed_vip(mode: str, what: str) -> OptionProblem:
@@ -181,7 +218,14 @@ def _unequal_votes(
         )
 
 
-def warnings(cluster: ClusterConfig) -> Iterator[OptionProblem]:
+def warnings(cluster: ClusterConfig, checks: Mapping[str, CheckConfig]) -> Iterator[OptionProblem]:
+    if mode_of(cluster) == "fence" and _network_loss_ms(checks) is None:
+        yield OptionProblem(
+            MODE,
+            'two_node = "fence" needs a ping check, with the default `when` and `on_fail`',
+            FENCES_WRONGLY,
+            'add [check.gateway] with ping = "ADDRESS", a router in the clients\' network',
+        )
     if gateways_of(cluster) and mode_of(cluster) != "gateway":
         what = '`cluster.gateway` has no effect without two_node = "gateway"'
         hint = "remove it; to give up the VIPs when a router is unreachable, use a `ping` check"

@@ -30,6 +30,7 @@ from watchdog.config.load import LoadedConfig, validate
 from watchdog.config.local.addresses import interface_addresses, is_local, machine_addresses
 from watchdog.config.local.interfaces import gateways
 from watchdog.config.timing import PROFILES
+from watchdog.config.two_node import AUTOMATIC
 from watchdog.config.values import is_name
 from watchdog.system import file_errors
 
@@ -49,7 +50,7 @@ Two nodes cannot tell a dead peer from a broken network. The best remedy is a sm
 that only votes (--witness). Without one, choose what the standby does when the coordinator falls
 silent. With each choice, either node can be rebooted without an outage:
   --two-node manual    it waits for your command; never two holders
-  --two-node fence     it powers its peer off, then takes over; needs a fence device
+  --two-node fence     it powers its peer off, then takes over; needs a fence device and a router
   --two-node gateway   it takes over if the router answers and the VIP does not; two holders are
                        possible, so this is for stateless services only
 To choose, replace the tie_breaker line in the file by two_node = "MODE" before the first start."""
@@ -96,7 +97,7 @@ class TwoNodeOptions(TypedDict):
     "routers",
     multiple=True,
     metavar="ADDRESS",
-    help="The router of the VIP's network, for --two-node gateway; repeatable.",
+    help="The router of the VIP's network, for --two-node gateway or fence; repeatable.",
 )
 @click.option(
     "--fence",
@@ -161,7 +162,7 @@ def command(
     others = list(clusters.known(others=clusters.siblings(target)))
     resources = clusters.free_resources(name or NAME, target, others)
     _refuse_taken(floating, resources)
-    check = CHECK if watch is None else _check(watch)
+    check = (*_gateway_check(pair), *(CHECK if watch is None else _check(watch)))
     text = render(name or NAME, key, timing, members, roles, floating, resources, check, two_node)
     loaded = _validated_text(text)
     _refuse_unwritable(target)
@@ -224,9 +225,10 @@ def render(
 def _two_node_lines(options: TwoNodeOptions, members: dict[str, str]) -> list[str]:
     """Return the lines of [cluster] for `--two-node` and the options that belong to it."""
     mode, routers, fence = options["two_node"], _split(options["routers"]), options["fence"]
-    for option, value in (("gateway", routers), ("fence", fence)):
-        if value and mode != option:
-            raise click.UsageError(f"--{option} needs --two-node {option}")
+    if routers and mode not in AUTOMATIC:
+        raise click.UsageError("--gateway needs --two-node gateway or fence")
+    if fence and mode != "fence":
+        raise click.UsageError("--fence needs --two-node fence")
     if mode is None:
         return []
     if len(members) != 2:
@@ -235,10 +237,6 @@ def _two_node_lines(options: TwoNodeOptions, members: dict[str, str]) -> list[st
         )
     lines = [f'two_node = "{mode}"']
     if mode == "gateway":
-        if not routers:
-            known = min(gateways(is_default=True), key=lambda one: (":" in one, one), default="")
-            hint = f"; the default route here suggests --gateway {known}" if known else ""
-            raise click.UsageError(f"--two-node gateway needs --gateway ADDRESS{hint}")
         lines.append(f"gateway = {json.dumps(routers)}")
     if mode == "fence":
         if not fence:
@@ -246,7 +244,21 @@ def _two_node_lines(options: TwoNodeOptions, members: dict[str, str]) -> list[st
             raise click.UsageError(f"--two-node fence needs the fence agent, {example}")
         lines += [f"fence = {json.dumps([fence])}", '#fence_params.username = "admin"']
         lines += [f'#fence_params.{_key(name)} = {{ ip = "ADDRESS" }}' for name in members]
+    if mode in AUTOMATIC and not routers:
+        known = min(gateways(is_default=True), key=lambda one: (":" in one, one), default="")
+        hint = f"; the default route here suggests --gateway {known}" if known else ""
+        raise click.UsageError(
+            f"--two-node {mode} needs --gateway ADDRESS, a router whose answers tell a node that "
+            f"its own network works{hint}"
+        )
     return lines
+
+
+def _gateway_check(options: TwoNodeOptions) -> tuple[str, ...]:
+    if options["two_node"] != "fence":
+        return ()
+    header = "[check.gateway]  # a standby without a network must not fence its peer"
+    return header, f"ping = {json.dumps(_split(options['routers']))}", ""
 
 
 def _check(command: str) -> tuple[str, ...]:

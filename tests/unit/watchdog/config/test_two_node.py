@@ -14,6 +14,7 @@ MANUAL = 'two_node = "manual"'
 FENCE = 'two_node = "fence"\nfence = ["/bin/true"]'
 GATEWAY = 'two_node = "gateway"\ngateway = ["10.0.0.1"]'
 VIP = '[vip.v]\naddress = "10.0.0.100/24"\ninterface = "eth0"\n'
+PING = '[check.gateway]\nping = "10.0.0.1"\n'
 WITNESS = '\nw = { address = "10.0.0.19", role = "witness" }'
 DISK = '[service.disk]\nagent = "systemd:data.mount"'
 PROMOTED = '[service.db]\nagent = "ocf:heartbeat:mysql"\nwhere = "promoted"'
@@ -33,6 +34,8 @@ def with_gateway(address: str) -> str:
     [
         (pair('two_node = "gateway"'), "needs `gateway`"),
         (pair('two_node = "fence"'), "needs a fence agent"),
+        (pair(f'{FENCE}\nfence_delay = "3s"', VIP + PING), "longer than the 3000 ms"),
+        (pair(FENCE, f"{VIP}{PING}fails = 9"), 'write fence_delay = "12s"'),
         (pair(GATEWAY, ""), "there is no [vip.NAME]"),
         (pair(FENCE, ""), "there is no [vip.NAME]"),
         (pair(GATEWAY, f'{VIP}[postgresql]\ndata = "/srv/pg"'), "used with [postgresql]"),
@@ -69,7 +72,7 @@ def test_an_unsafe_or_incomplete_mode_is_refused(text: str, error: str, tmp_path
     [(MANUAL, "needs an operator"), (FENCE, "cuts the power"), (GATEWAY, "even by ARP")],
 )
 def test_a_mode_gets_a_notice_of_its_risk_and_no_warning(lines, risk, tmp_path: Path) -> None:
-    found = loaded(tmp_path, pair(lines))
+    found = loaded(tmp_path, pair(lines, VIP + PING))
     (notice,) = (str(one) for one in found.notices if "two_node" in str(one))
     assert not found.warnings
     assert risk in notice
@@ -80,6 +83,12 @@ def test_a_mode_gets_a_notice_of_its_risk_and_no_warning(lines, risk, tmp_path: 
 def test_fence_mode_recommends_a_ping_check(check: str, tmp_path: Path) -> None:
     notices = loaded(tmp_path, pair(FENCE, VIP + check)).notices
     assert any("fence a healthy coordinator" in one.what for one in notices) == (not check)
+
+
+@pytest.mark.parametrize("check", ["", f'{PING}on_fail = "report"', f'{PING}when = "escalated"'])
+def test_fence_mode_asks_for_a_ping_check_that_stops_the_standby(check: str, tmp_path) -> None:
+    warnings = loaded(tmp_path, pair(FENCE, VIP + check)).warnings
+    assert any("needs a ping check" in warning.what for warning in warnings)
 
 
 def test_the_mode_is_dormant_beside_a_witness(tmp_path: Path) -> None:

@@ -260,7 +260,7 @@ def test_init_of_two_nodes_explains_the_modes(tmp_path: Path) -> None:
     [
         ("manual", {}),
         ("gateway --gateway 10.0.0.1,10.0.0.2", {"gateway": ["10.0.0.1", "10.0.0.2"]}),
-        ("fence --fence /usr/sbin/fence_ipmilan", {"fence": ["/usr/sbin/fence_ipmilan"]}),
+        ("fence --fence /sbin/fence_apc --gateway 10.0.0.1", {"fence": ["/sbin/fence_apc"]}),
     ],
 )
 def test_init_writes_a_two_node_mode_instead_of_a_tie_breaker(words, written, tmp_path) -> None:
@@ -277,6 +277,8 @@ def test_init_writes_a_two_node_mode_instead_of_a_tie_breaker(words, written, tm
     [
         ("--two-node gateway", "needs --gateway ADDRESS"),
         ("--two-node fence", "needs the fence agent"),
+        ("--two-node fence --fence /sbin/fence_apc", "needs --gateway ADDRESS"),
+        ("--two-node fence --fence /sbin/fence_apc --gateway 10.0.0.300", "10.0.0.300"),
         ("--gateway 10.0.0.1", "--gateway needs --two-node gateway"),
         ("--two-node gateway --gateway 10.0.0.12", "is an address of `b`"),
         ("--two-node manual --nodes c=10.0.0.13", "needs exactly two nodes"),
