@@ -1,7 +1,7 @@
 """Compares a quorumdog pair with a keepalived pair: the outage, and the time with two holders.
 
-It uses the testbed, observer and evaluation of `bench.peers`. The gateway is a second address of
-the bridge, so it can fail while the client still reaches the VIP.
+It uses the testbed, observer and evaluation of `bench.peers`. The gateway is a host of its own,
+so it can fail while the client still reaches the VIP.
 """
 
 import os
@@ -17,16 +17,12 @@ from bench.peers.faults import FAULTS, LASTS_S, LINGER_S, Fault, Peer
 from bench.peers.testbed import PeerTestbed
 from bench.peers.variants import Variant
 from harness.hosts import NAMES
-from watchdog.cli.demo.lab import SUBNET, VIP, run
+from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.processes import children
 
 PAIR: Final = NAMES[:2]
-GATEWAY: Final = f"{SUBNET}.254"
+ROUTER: Final = "router"
 SPLIT: Final = "layer 2 split, both reach the gateway"
-
-
-def _set_gateway(testbed: PeerTestbed, *, up: bool) -> None:
-    run(testbed.as_client("ip", "address", "add" if up else "del", f"{GATEWAY}/24", "dev", "br0"))
 
 
 def _power_off(testbed: PeerTestbed, _peer: Peer, node: str) -> None:
@@ -69,8 +65,8 @@ PAIR_FAULTS: Final = {
     "holder loses power": POWER_LOSS,
     "holder cut off silently": FAULTS["silent cut"],
     "gateway down": Fault(
-        lambda testbed, _, __: _set_gateway(testbed, up=False),
-        lambda testbed, _, __: _set_gateway(testbed, up=True),
+        lambda testbed, _, __: testbed.lab.cut(ROUTER),
+        lambda testbed, _, __: testbed.lab.heal(ROUTER),
         5.0,
         is_fixed=True,
     ),
@@ -80,14 +76,8 @@ PAIR_FAULTS: Final = {
 
 
 def _quorumdog(testbed: PeerTestbed, mode: str) -> quorumdog.Quorumdog:
-    _set_gateway(testbed, up=True)
-    gateway = f'gateway = ["{GATEWAY}"]' if mode == "gateway" else ""
+    gateway = f'gateway = ["{testbed.address(ROUTER)}"]' if mode == "gateway" else ""
     return quorumdog.Quorumdog(testbed, "default", f'two_node = "{mode}"\n{gateway}')
-
-
-def _keepalived(testbed: PeerTestbed) -> keepalived.Keepalived:
-    _set_gateway(testbed, up=True)
-    return keepalived.Keepalived(testbed, keepalived.DEFAULT)
 
 
 VARIANTS: Final = (
@@ -95,13 +85,19 @@ VARIANTS: Final = (
         Variant("quorumdog", mode, partial(_quorumdog, mode=mode), (), mode, waits_s=LASTS_S)
         for mode in ("gateway", "manual")
     ),
-    Variant("keepalived", "default", _keepalived, keepalived.PACKAGES, "adverts each 1 s"),
+    Variant(
+        "keepalived",
+        "default",
+        partial(keepalived.Keepalived, settings=keepalived.DEFAULT),
+        keepalived.PACKAGES,
+        "adverts each 1 s",
+    ),
 )
 
 
 def measure(reps: int) -> dict[str, Any]:
     """Run all variants at the same time. Two holders in `SPLIT` are expected in gateway mode."""
-    wanted = peers.Selection(reps, 0.0, frozenset(), PAIR_FAULTS, PAIR)
+    wanted = peers.Selection(reps, 0.0, frozenset(), PAIR_FAULTS, PAIR, (ROUTER,))
     return peers.measure(wanted, (VARIANTS,), tolerated=("gateway", SPLIT))
 
 

@@ -50,6 +50,7 @@ class Selection(NamedTuple):
     peers: frozenset[str]
     faults: Mapping[str, Fault]
     nodes: tuple[str, ...] = NODES
+    outsiders: tuple[str, ...] = ()
 
 
 class Work:
@@ -59,7 +60,7 @@ class Work:
         self.variant = variant
         self.interrupt = interrupt
         self.idle_s = wanted.idle_s
-        self.faults, self.nodes = wanted.faults, wanted.nodes
+        self.faults, self.nodes, self.outsiders = wanted.faults, wanted.nodes, wanted.outsiders
         self._until = time.monotonic() + BEGINS_S
         reps = min(wanted.reps, variant.reps_max)
         self.tasks = [(name, rep) for rep in range(reps) for name in wanted.faults]
@@ -174,7 +175,7 @@ def _cluster(
     work: Work, make: Callable[[PeerTestbed], Cluster]
 ) -> Iterator[tuple[PeerTestbed, Cluster]]:
     """Run a healthy cluster on its own testbed."""
-    with open_testbed(work.interrupt, work.nodes) as where:
+    with open_testbed(work.interrupt, work.nodes, work.outsiders) as where:
         cluster = make(where)
         try:
             where.ask(WATCH_MS)

@@ -37,7 +37,7 @@ class PeerTestbed(Hosts):
         self._state = State(VIP, set(), set())
         self._last: dict[str, Any] = {}
         self._services: dict[str, RunningNode] = {}
-        nodes = {place.nsid: (place.name, f"p-{place.name}") for place in self.lab.places.values()}
+        nodes = {self.lab.places[name].nsid: (name, f"p-{name}") for name in self.names}
         spec = Spec(str(self.journal.path), self.lab.network, nodes, VIP)
         self._watching = HelperProcess("bench.peers.observer", spec.to_json())
         self._watching.receive()
@@ -168,10 +168,12 @@ def _pids_in(inode: int) -> Iterator[int]:
 
 
 @contextmanager
-def open_testbed(interrupt: Interrupt, nodes: Sequence[str] = NODES) -> Iterator[PeerTestbed]:
+def open_testbed(
+    interrupt: Interrupt, nodes: Sequence[str] = NODES, outsiders: Sequence[str] = ()
+) -> Iterator[PeerTestbed]:
     """Create a testbed, and remove it on exit."""
     with (
-        create_hosts(nodes, interrupt=interrupt, cgroups=True) as hosts,
+        create_hosts(nodes, outsiders=outsiders, interrupt=interrupt, cgroups=True) as hosts,
         closing(PeerTestbed(hosts)) as made,
     ):
         yield made

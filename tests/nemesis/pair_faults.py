@@ -145,6 +145,8 @@ def _in_mode(fault: Fault, mode: str) -> Fault:
     if fault.name in SILENT or fault.name.startswith(("silent-cut", "one-way", "link-down")):
         hold_s = FENCE_S if mode == "fence" else TAKEOVER_S
         fault = replace(fault, hold_s=max(fault.hold_s, hold_s))
+    if (fault.name, mode) == ("loss-20", "fence"):
+        fault = replace(fault, moves=(0, 2), fenced=False)  # the ping check may cause a handover
     if (fault.name, mode) == ("cut-from-peers@leader", "gateway"):
         return replace(fault, does=split_brain, splits_brain=True, pairs=False)
     return replace(fault, fenced=False) if fault.moves == NEVER else fault
