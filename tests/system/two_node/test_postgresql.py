@@ -1,6 +1,7 @@
 """PostgreSQL on two nodes: real servers, and a client that writes through the VIP all the time.
 
-Replication is synchronous with `synchronous_fallback`, so no acknowledged row may be lost unless
+The `manual` pair has the default settings, and is asynchronous unless a test says otherwise. The
+`fence` pair is synchronous with `synchronous_fallback`. No step may lose an acknowledged row unless
 the operator accepts that.
 """
 
@@ -26,7 +27,8 @@ from tests.system.postgresql.test_cluster import rows
 from watchdog.cli.demo.lab import VIP
 
 pytestmark = pytest.mark.root
-TABLE = '[postgresql]\ndata = "{home}/pg"\nsynchronous_fallback = true\n'
+TABLE = '[postgresql]\ndata = "{home}/pg"\n'
+FALLBACK = "synchronous_fallback = true\n"
 NAMES = "ANY 1 (alpha, beta)"
 WAIT_S = 90
 PAUSE_S = 0.05
@@ -35,6 +37,14 @@ PAUSE_S = 0.05
 class Site:
     def __init__(self, pair: SystemCluster, databases: Databases, switch: PowerSwitch) -> None:
         self.pair, self.databases, self.switch = pair, databases, switch
+        self.names = NAMES if databases.is_lossless else ""
+
+    def set_names(self, names: str) -> None:
+        """Set `synchronous_standby_names` on both servers."""
+        self.names = names
+        for address in map(self.pair.address, self.pair.names):
+            self.databases.query(address, f"alter system set synchronous_standby_names='{names}'")
+            self.databases.query(address, "select pg_reload_conf()")
 
     def write(self, done: threading.Event) -> None:
         for row in itertools.count():
@@ -63,7 +73,7 @@ class Site:
         print(f"commits on {name} after {time.monotonic() - started:.1f} s")
         expect_rows(set(acknowledged), rows(self.databases))
 
-    def settle(self, names: str = NAMES) -> tuple[str, str]:
+    def settle(self) -> tuple[str, str]:
         """Wait until the standby could take over. Return the primary's node and its peer."""
 
         def is_ready() -> bool:
@@ -73,12 +83,13 @@ class Site:
             primary = bodies[0]["coordinator"]
             stored = self.pair.log(primary).rpartition("event=line_stored")[2].partition("\n")[0]
             has_caught_up = f'line="{primary}, ' in stored and "alone=false" in stored
-            return has_caught_up and not any(body["postgresql_problems"] for body in bodies)
+            codes = {one["code"] for body in bodies for one in body["postgresql_problems"]}
+            return has_caught_up and codes <= {"synchronous_blocks_commits"}
 
         self.pair.wait("a standby that has caught up", is_ready, WAIT_S)
         self.pair.wait("the VIP", self.pair.holding, WAIT_S)
         (primary,) = self.pair.holding()
-        assert self.ask(primary, "show synchronous_standby_names") == names
+        assert self.ask(primary, "show synchronous_standby_names") == self.names
         return primary, peer_of(self.pair, primary)
 
 
@@ -91,7 +102,8 @@ def _kill_server(databases: Databases, name: str) -> None:
 @contextmanager
 def open_site(mode: str, *, names: str = NAMES, has_cable: bool = False) -> Iterator[Site]:
     fence = f'{FENCE_LINE}fence_delay = "2s"\nfence_timeout = "10s"' if mode == "fence" else ""
-    with run_pair(mode, cluster=fence, tables=TABLE, start=False) as pair:
+    table = TABLE + FALLBACK * bool(names)
+    with run_pair(mode, cluster=fence, tables=table, start=False) as pair:
         databases, done = Databases(pair, names), threading.Event()
         if has_cable:
             add_cable(pair)
@@ -117,7 +129,7 @@ def open_site(mode: str, *, names: str = NAMES, has_cable: bool = False) -> Iter
 
 @pytest.fixture(scope="module")
 def manual() -> Iterator[Site]:
-    with open_site("manual") as site:
+    with open_site("manual", names="") as site:
         yield site
 
 
@@ -143,13 +155,17 @@ def test_a_switchover_and_a_clean_stop_promote_the_standby(manual: Site) -> None
     manual.pair.start(second)
 
 
-def test_the_standby_takes_over_from_a_killed_server_and_from_a_killed_daemon(manual: Site) -> None:
+def test_a_synchronous_standby_replaces_a_killed_server_and_a_killed_daemon(manual: Site) -> None:
     first, second = manual.settle()
+    manual.set_names(NAMES)
+    manual.wait_for_text(first, "synchronous_blocks_commits")
+    manual.wait_for_commits(first)
     _kill_server(manual.databases, first)
     manual.wait_for_commits(second)
     manual.settle()
     manual.pair.kill(second)
     manual.wait_for_commits(first)
+    manual.set_names("")
 
 
 def test_a_standby_that_has_missed_commits_needs_the_operator(manual: Site) -> None:
@@ -179,6 +195,7 @@ def test_the_standby_fences_only_a_primary_that_it_can_replace() -> None:
         site.settle()
         os.kill(site.pair.helper_pid(first, b"watchdog.resources.postgresql"), signal.SIGSTOP)
         site.wait_for_text(second, "standby_incomplete")
+        assert "synchronous_blocks_commits" not in str(site.pair.status(second))
         site.pair.cut(second)
         os.kill(site.pair.helper_pid(first, b"watchdog.resources.postgresql"), signal.SIGCONT)
         site.wait_for_text(first, "--accept-loss")
@@ -189,7 +206,7 @@ def test_the_standby_fences_only_a_primary_that_it_can_replace() -> None:
 def test_a_primary_without_the_lan_passes_its_vote_through_the_cable_and_is_not_fenced() -> None:
     """Replication is asynchronous and uses the LAN, so a planned handover is impossible."""
     with open_site("fence", names="", has_cable=True) as site:
-        first, second = site.settle(names="")
+        first, second = site.settle()
         wait_links_up(site.pair)
         site.pair.lab.set_carrier(first, up=False)
         site.databases.run(first, *psql(f"host={site.pair.address(first)}", "checkpoint"))
