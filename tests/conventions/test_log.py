@@ -28,7 +28,7 @@ LOGGING_PATHS: Final = (
 LOGGERS: Final = re.compile(
     r"((self\.)?(_?log\.)?(info|warning|error|alarm)|say|log_event|self\._warn_if)$"
 )
-OUTBOX: Final = re.compile(r"(([a-z_.]*\.)?out\.(log|alarm)|self\.log|AlarmReported)$")
+OUTBOX: Final = re.compile(r"(([a-z_.]*\.)?out\.(log|alarm|set_alarm)|self\.log|AlarmReported)$")
 ACTIONS: Final = re.compile(r"(act\.)?(WriteLog|RaiseAlarm)$")
 LEVELLED: Final = "self._line"
 """Its first argument is the level."""
@@ -36,6 +36,7 @@ PASS_ON: Final = {
     "watchdog/guardian/machine.py": "performs the deadline's WriteLog and Alarm",
     "watchdog/shell/effect_executor.py": "performs the core's Note and StateChanged",
     "watchdog/core/resources.py": "raises the alarms that the service runner reports",
+    "watchdog/core/node.py": "passes on the alarms that the shell reports",
     "watchdog/core/effect_buffer.py": "raises the alarms that the shell reports",
     "watchdog/log/writer.py": "is the log",
     "watchdog/web/log.py": "is the log",

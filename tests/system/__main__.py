@@ -51,6 +51,7 @@ FIRST: Final = (
     "security/test_bad_input_hooks.py",
     "security/test_bad_input_start.py",
     "security/test_bad_input_state.py",
+    "two_node",
 )
 """The first lane: tests in this machine's own network, and more, so that both lanes take equally
 long."""

@@ -23,12 +23,12 @@ def test_lost_nodes_are_only_left_out_with_a_confirmation(tmp_path: Path) -> Non
     words = ["form", "--socket", str(tmp_path / "s"), "--without", "beta, gamma"]
     with ScriptedDaemon(tmp_path / "s", lambda body: ok({"MESSAGE": "done"})) as daemon:
         unsure = CliRunner().invoke(main, words)
-        assert (unsure.exit_code, daemon.heard) == (1, [])
+        assert (unsure.exit_code, daemon.heard) == (1, [{"verb": "status"}])
         assert "They are powered off" in unsure.stdout
         assert "nothing was done" in unsure.stderr
         sure = CliRunner().invoke(main, [*words, "--yes"])
     assert (sure.exit_code, sure.stdout) == (0, "done\n")
-    assert daemon.heard == [{"verb": "leave_out", "nodes": ["beta", "gamma"]}]
+    assert daemon.heard[1:] == [{"verb": "leave_out", "nodes": ["beta", "gamma"]}]
 
 
 def test_an_empty_list_of_names_is_refused_immediately(tmp_path: Path) -> None:
