@@ -12,6 +12,8 @@ JOBS ?= 2
 WORKERS ?= 4
 INPUTS ?= 200000
 ARGS ?=
+# Otherwise every run of pytest compiles all tests again.
+unexport PYTHONDONTWRITEBYTECODE
 SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packaging/*/* .ci/* \
 	tests/system/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
 
