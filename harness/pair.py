@@ -11,6 +11,9 @@ from watchdog.cli.demo.lab import CLIENT_ADDRESS
 
 GATEWAY: Final = CLIENT_ADDRESS
 """The bridge's own address stands in for the router."""
+RANKED_S: Final = 1.3
+"""A node that has resigned counts as a successor again with its next HELLO, at most five beacon
+intervals later. `status` does not show this; commands reply "try again in a moment" meanwhile."""
 
 
 def mode_lines(mode: str) -> str:
@@ -48,6 +51,7 @@ def wait_settled(pair: SystemCluster, seconds: float = 60.0) -> tuple[str, str]:
     """Wait until all is well and the coordinator has the deciding vote. Returns it and its peer."""
     leader = pair.wait_healthy(seconds)
     pair.wait("the deciding vote", lambda: has_deciding_vote(pair, leader), seconds)
+    pair.pause(RANKED_S)
     return leader, peer_of(pair, leader)
 
 
