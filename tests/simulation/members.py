@@ -27,7 +27,8 @@ def change_ordered(world: World, rng: Random) -> bool:
     """One or two operators submit a membership change. Often a fault interrupts it."""
     running = [machine for machine in world.machines if machine.node is not None]
     for machine in rng.sample(running, min(len(running), rng.choice((1, 1, 2)))):
-        _order(world, machine, rng)
+        if machine.node is not None:  # the first change may have removed and wiped it
+            _order(world, machine, rng)
     if rng.random() < 0.4:
         late_ns = rng.randrange(5 * world.mix.timing.beacon_ns)
         world.later(late_ns, world.inject, rng.choice(TROUBLES))
