@@ -22,6 +22,7 @@ from watchdog.cli.demo.processes import children
 
 PAIR: Final = NAMES[:2]
 ROUTER: Final = "router"
+REP_MAX_S: Final = 240.0
 SPLIT: Final = "layer 2 split, both reach the gateway"
 
 
@@ -71,7 +72,7 @@ PAIR_FAULTS: Final = {
         is_fixed=True,
     ),
     "firewall between the nodes": Fault(_add_firewall, _remove_firewall, LASTS_S, is_fixed=True),
-    SPLIT: FAULTS["cut from peers"]._replace(is_fixed=True),
+    SPLIT: FAULTS["cut from peers"]._replace(is_fixed=True, leaves_alarm=True),
 }
 
 
@@ -97,7 +98,7 @@ VARIANTS: Final = (
 
 def measure(reps: int) -> dict[str, Any]:
     """Run all variants at the same time. Two holders in `SPLIT` are expected in gateway mode."""
-    wanted = peers.Selection(reps, 0.0, frozenset(), PAIR_FAULTS, PAIR, (ROUTER,))
+    wanted = peers.Selection(reps, 0.0, frozenset(), PAIR_FAULTS, PAIR, (ROUTER,), reps * REP_MAX_S)
     return peers.measure(wanted, (VARIANTS,), tolerated=("gateway", SPLIT))
 
 

@@ -49,6 +49,8 @@ class Fault(NamedTuple):
     is_fixed: bool = False
     """The fault is undone after `lasts_s`, whichever node holds the VIP."""
     hits_standby: bool = False
+    leaves_alarm: bool = False
+    """The cluster does not report itself healthy afterwards, so the next fault gets a new one."""
 
 
 def _kill_daemons(testbed: PeerTestbed, _peer: Peer, node: str) -> None:

@@ -51,6 +51,7 @@ class Selection(NamedTuple):
     faults: Mapping[str, Fault]
     nodes: tuple[str, ...] = NODES
     outsiders: tuple[str, ...] = ()
+    begins_s: float = BEGINS_S
 
 
 class Work:
@@ -61,7 +62,7 @@ class Work:
         self.interrupt = interrupt
         self.idle_s = wanted.idle_s
         self.faults, self.nodes, self.outsiders = wanted.faults, wanted.nodes, wanted.outsiders
-        self._until = time.monotonic() + BEGINS_S
+        self._until = time.monotonic() + wanted.begins_s
         reps = min(wanted.reps, variant.reps_max)
         self.tasks = [(name, rep) for rep in range(reps) for name in wanted.faults]
         self.row: dict[str, Any] = {
@@ -85,6 +86,9 @@ class Work:
     def is_on(self) -> bool:
         """Return whether tasks remain and there is time to start one."""
         return bool(self.tasks) and time.monotonic() < self._until
+
+    def is_last_on_cluster(self, fault: str) -> bool:
+        return self.variant.is_fresh_each or self.faults[fault].leaves_alarm
 
     def found(self, name: str, result: dict[str, Any]) -> None:
         """Record a result."""
@@ -225,7 +229,7 @@ def _tasks(work: Work, where: PeerTestbed, cluster: Cluster) -> None:
         name, rep = task
         result = _fault(work, where, cluster, (name, holder))
         work.found(name, {"rep": rep, "holder": holder, **result})
-        if work.variant.is_fresh_each or not result["recovered"]:
+        if work.is_last_on_cluster(name) or not result["recovered"]:
             return
 
 
@@ -244,7 +248,7 @@ def _fault(
     over = where.mark(f"{name}: over")
     fault.end(where, cluster, victim)
     try:
-        is_last = work.variant.is_fresh_each
+        is_last = work.is_last_on_cluster(name)
         _settled(work, where, cluster, work.variant.recovers_s, asks=not is_last)
         recovered = True
     except TooLateError as error:
