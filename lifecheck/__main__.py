@@ -5,9 +5,6 @@ guardian. It also inherits ICMP sockets and process event sources, which need pr
 Every exit is logged. Exit codes: 0 stopped on request, 2 unusable configuration, 1 any other error.
 """
 
-import lifecheck.asyncio_without_tls  # noqa: F401
-
-# isort: split
 import asyncio
 import gc
 import os

@@ -60,7 +60,7 @@ def test_a_command_that_hangs_is_shown_with_its_last_output() -> None:
         subject = _sh("echo one; echo connecting to the database; sleep 65")
         async with asyncio.TaskGroup() as tasks:
             run = tasks.create_task(subject.run())
-            await until(lambda: "output" in subject.doing)
+            await until(lambda: "database" in subject.doing)
             told = "running /bin/sh; its last output: connecting to the database"
             assert subject.doing == told
             run.cancel()
