@@ -119,7 +119,7 @@ def test_the_sandbox_blocks_nothing_that_a_member_needs(machine: Systemd) -> Non
     assert "Permission denied" not in log
     assert "Operation not permitted" not in log
     assert "gate nft" in machine.run("quorumdog", "status", check=False)
-    shown = machine.run("ps", "-eo", "user:20,cls,args")
+    shown = machine.run("ps", "-ww", "-eo", "user:20,cls,args")
     for part in ("watchdog.shell", "lifecheck", "watchdog.web"):
         line = next(line for line in shown.splitlines() if f"-m {part}" in line)
         assert line.startswith("quorumdog "), line
