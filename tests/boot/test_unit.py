@@ -267,7 +267,7 @@ def test_a_stopped_service_leaves_nothing(machine: Systemd) -> None:
     machine.run("systemctl", "stop", UNIT)
     assert not machine.has_vip()
     assert "quorumdog" not in machine.run("nft", "list", "tables")
-    assert "sleep 1000" not in machine.run("ps", "-eo", "args")
+    assert "sleep 1000" not in machine.run("ps", "-weo", "args")
     assert list((machine.root / "run/quorumdog").iterdir()) == []
     assert machine.property("Result") == "success"
 
@@ -297,7 +297,7 @@ def test_a_witness_needs_no_privileges(tmp_path: Path, stage: Path) -> None:
         time.sleep(2 * WATCHDOG_S)
         witness.run("systemctl", "reload", UNIT)
         assert witness.guardian() == guardian, witness.log()
-        assert "-m lifecheck" not in witness.run("ps", "-eo", "args"), "it has no checks"
+        assert "-m lifecheck" not in witness.run("ps", "-weo", "args"), "it has no checks"
         assert "event=helper_exited" not in witness.log()
 
 
