@@ -84,10 +84,10 @@ slow: $(STAMP) ## the tests that take more than a second of CPU time, or need re
 	@sh packaging/prerequisites.sh $(PYTHON) agents
 	$(PY) -m pytest -q -m slow $(FAST) $(HUNG) $(ARGS)
 
-fix: $(STAMP) ## format, apply safe fixes, regenerate docs/states.md
+fix: $(STAMP) ## format, apply safe fixes, regenerate docs/internals/states.md
 	$(VENV)/bin/ruff format .
 	$(VENV)/bin/ruff check --fix .
-	$(PY) -m tests.conventions.states > docs/states.md
+	$(PY) -m tests.conventions.states > docs/internals/states.md
 
 sim: $(STAMP) ## simulate: HOURS=100 cluster-hours, or SEEDS=20000, or SEED=123 with its trace
 	$(PY) -m tests.simulation $(if $(SEED),--seed $(SEED),$(if $(SEEDS),--seeds $(SEEDS),--hours $(HOURS))) \

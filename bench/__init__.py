@@ -1,4 +1,4 @@
 """Benchmarks of real daemons: the outage that a fault causes, and the cost of an idle node.
 
-No test asserts these results. docs/benchmarks.md explains the measurements.
+No test asserts these results. docs/reference/benchmarks.md explains the measurements.
 """

@@ -78,7 +78,7 @@ def call(
 def nodes(
     path: Path, node_id: int = -1, *, key: str | None = None, timeout_s: float = TIMEOUT_S
 ) -> dict[str, object]:
-    """Return the node list (docs/ipc.md): all nodes, the local one first, or only `node_id`.
+    """Return the node list: all nodes, the local one first, or only `node_id`.
 
     Raises UnreachableError, RefusedError.
     """

@@ -32,10 +32,12 @@ END
 
 # copy_share DIRECTORY: copy the files for users: documents, sample, hooks, drop-ins, alerts
 copy_share() {
-    mkdir -p "$1/scripts" "$1/systemd" "$1/docs" "$1/prometheus"
+    mkdir -p "$1/scripts" "$1/systemd" "$1/prometheus"
     install -m 0644 sample.conf LICENSE ./*.md "$1/"
     install -m 0644 packaging/dropins/*.conf "$1/systemd/"
-    install -m 0644 docs/*.md "$1/docs/"
+    for file in docs/*.* docs/*/*.md; do
+        install -D -m 0644 "$file" "$1/$file"
+    done
     install -m 0644 packaging/prometheus/*.yml "$1/prometheus/"
     for file in scripts/*; do
         if [ -f "$file" ]; then cp -p "$file" "$1/scripts/"; fi
@@ -46,7 +48,7 @@ copy_share() {
 write_manual() {
     manual=$1
     shift
-    "$@" -B -m watchdog.cli.manual docs/configuration.md "$manual"
+    "$@" -B -m watchdog.cli.manual docs/reference/configuration.md "$manual"
 }
 
 # copy_units ROOT: copy units, user and directories for systemd

@@ -4,7 +4,8 @@
     external_lifecheck.py /run/quorumdog/.s.PGPOOLWD_CMD.9000 5432
 
 Copy it and change `answers`. It needs only Python 3.8. Set [lifecheck] method = "external", and run
-it as root, as the daemon's user, or as one of [ipc] report_uids. docs/ipc.md describes the format.
+it as root, as the daemon's user, or as one of [ipc] report_uids. docs/reference/ipc.md describes
+the format.
 """
 
 import json

@@ -53,7 +53,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: alarm {{ $labels.name }} on {{ $labels.instance }}"
-          description: "`quorumdog status` there has the details, docs/log.md the meaning."
+          description: "`quorumdog status` there has the details, docs/reference/log.md the meaning."
 
       - alert: QuorumdogNotWatched
         expr: quorumdog_lifecheck_expected > quorumdog_lifecheck_running

@@ -153,7 +153,7 @@ def _parameters(path, function):
 
 def log():
     """Log events, and the fields of the calls that name their event in a literal."""
-    page = (REPOSITORY / "docs/log.md").read_text(encoding="utf-8")
+    page = (REPOSITORY / "docs/reference/log.md").read_text(encoding="utf-8")
     events = set(re.findall(r"^\| `([A-Za-z_]+)` \|", page, re.MULTILINE)) & literals(product())
     yield from events
     for event, fields in _log_calls()[0].items():

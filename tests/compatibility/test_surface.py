@@ -1,4 +1,4 @@
-"""Every public name of every release still exists (docs/compatibility.md)."""
+"""Every public name of every release still exists (docs/reference/compatibility.md)."""
 
 import importlib.util
 import os

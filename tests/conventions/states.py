@@ -1,4 +1,4 @@
-"""Prints docs/states.md from the table in the code. `make fix` writes it, and a test checks it.
+"""Prints docs/internals/states.md from the code. `make fix` writes it, and a test checks it.
 
 Run it as `python -m tests.conventions.states`.
 """

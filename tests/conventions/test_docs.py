@@ -16,7 +16,7 @@ from watchdog.cli import main
 COMMAND = re.compile(r"quorumdog(?: --config \S+)? ([a-z]+)\b")
 LINK = re.compile(r"\]\((?!https?:|mailto:|#)([^)#\s]+)")
 PLACE = re.compile(r"\]\((?!https?:)([^)#\s]*)#([^)\s]+)\)")
-SECTION = re.compile(r'\b(docs/[a-z-]+\.md), "([^"]+)"')
+SECTION = re.compile(r'\b(docs/[a-z/-]+\.md), "([^"]+)"')
 HEADING = re.compile(r"^#+ (?:[\d.]+ )?(.+)$", re.MULTILINE)
 PATH = re.compile(r"`((?:tests|watchdog|docs|scripts|packaging|bench)/[\w./-]+\.\w+)`")
 FENCE_ONLY = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
@@ -31,9 +31,9 @@ def documents() -> list[Path]:
 
 
 def test_the_table_of_states_is_the_one_in_the_document() -> None:
-    """`make fix` writes docs/states.md from the code."""
-    text = (REPOSITORY / "docs/states.md").read_text(encoding="utf-8")
-    assert text == states.render(), "docs/states.md differs from TABLE: run `make fix`"
+    """`make fix` writes docs/internals/states.md from the code."""
+    text = (REPOSITORY / "docs/internals/states.md").read_text(encoding="utf-8")
+    assert text == states.render(), "docs/internals/states.md differs from TABLE: run `make fix`"
 
 
 def test_links_lead_to_files_that_exist() -> None:
@@ -89,9 +89,9 @@ def test_sections_that_the_code_cites_exist() -> None:
 
 def test_the_section_check_rejects_a_bad_sample() -> None:
     """The check finds a fault in a bad sample."""
-    assert list(section_faults("x.py", "docs/election.md,\n" + '"No such thing"'))
+    assert list(section_faults("x.py", "docs/internals/election.md,\n" + '"No such thing"'))
     assert list(section_faults("x.py", "docs/nowhere.md,\n" + '"Terms"'))
-    assert not list(section_faults("x.py", "docs/election.md,\n" + '"Terms"'))
+    assert not list(section_faults("x.py", "docs/internals/election.md,\n" + '"Terms"'))
 
 
 def _make_targets() -> set[str]:

@@ -1,4 +1,4 @@
-"""docs/log.md explains every event of the log, and no others.
+"""docs/reference/log.md explains every event of the log, and no others.
 
 Event names are collected from the calls that log them. Files that only pass on a name from an
 argument are listed here, so that no name can be hidden in a variable.
@@ -103,7 +103,7 @@ def _names() -> set[str]:
 
 
 def _explained() -> list[str]:
-    text = (REPOSITORY / "docs/log.md").read_text(encoding="utf-8")
+    text = (REPOSITORY / "docs/reference/log.md").read_text(encoding="utf-8")
     return re.findall(r"^\| `([A-Za-z_]+)` \|", text, re.MULTILINE)
 
 
@@ -115,8 +115,12 @@ def test_the_log_reference_matches_the_code() -> None:
     wanted |= set(resources.ALARMS)
     wanted -= {"alarm"}  # this line carries the alarms of the node; the page explains it above them
     explained = set(_explained())
-    assert not wanted - explained, f"docs/log.md does not explain {sorted(wanted - explained)}"
-    assert not explained - wanted, f"nobody says {sorted(explained - wanted)} (docs/log.md)"
+    assert not wanted - explained, (
+        f"docs/reference/log.md does not explain {sorted(wanted - explained)}"
+    )
+    assert not explained - wanted, (
+        f"nobody says {sorted(explained - wanted)} (docs/reference/log.md)"
+    )
 
 
 def test_the_collector_finds_every_form_of_log_call() -> None:

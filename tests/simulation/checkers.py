@@ -2,8 +2,8 @@
 
 A checker only looks at what processes send, save and hold. `never two on` has no exception. A term
 that is won twice, or an epoch that falls, is allowed and counted only in a run that
-`DocumentedExceptions` accepts: these are the cases in docs/election.md, section 4, rules 4 and 6.
-The checkers of promises are in `promise_checkers`.
+`DocumentedExceptions` accepts: these are the cases in docs/internals/election.md, section 4, rules
+4 and 6. The checkers of promises are in `promise_checkers`.
 """
 
 from bisect import bisect_left

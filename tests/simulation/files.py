@@ -2,7 +2,7 @@
 
 The members are stored, not read again. After a change of the file, a node uses the stored list as
 long as the file contains it. With `--accept-membership` it uses the new list and remembers the old
-one (docs/election.md, section 9). This module is a short model of the rule that the shell
+one (docs/internals/election.md, section 9). This module is a short model of the rule that the shell
 implements.
 """
 

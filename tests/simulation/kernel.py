@@ -2,9 +2,9 @@
 
 A machine *serves* while it has power and the VIP, and its gate (if any) is open. It is *on* while
 its guardian is escalated. A gate lease lasts for its timeout regardless of user space, and only a
-valid ticket can arm it. (Real gate timers also stop during a suspend: docs/election.md, 13.) When a
-guardian freezes or dies, its machine is *exempt*: only what it serves counts, until a guardian runs
-there again and has completed any overdue de-escalation.
+valid ticket can arm it. (Real gate timers also stop during a suspend: docs/internals/election.md,
+13.) When a guardian freezes or dies, its machine is *exempt*: only what it serves counts, until a
+guardian runs there again and has completed any overdue de-escalation.
 """
 
 from typing import Final

@@ -1,8 +1,8 @@
 """Simulates an operator who adds, removes and replaces nodes while faults are injected.
 
 Removed machines keep running, and files are not corrected. One case is left out, because no node
-can notice it (docs/election.md, "Changes without a stop"): a machine that loses its state gets the
-file of its last list, and no copy of the state from before that list is put back.
+can notice it (docs/internals/election.md, "Changes without a stop"): a machine that loses its state
+gets the file of its last list, and no copy of the state from before that list is put back.
 """
 
 from dataclasses import replace

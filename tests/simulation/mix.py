@@ -177,7 +177,7 @@ def timing_of(profile: str, *, has_hook: bool) -> Timing:
 
 
 def name_of(profile: str, *, has_hook: bool) -> str:
-    """The name of the profile, as in docs/configuration.md. `-H`: with a de-escalation hook."""
+    """The name of the timing profile. `-H`: with a de-escalation hook."""
     return f"{profile}-H" if has_hook and profile != "watchdog" else profile
 
 

@@ -1,8 +1,8 @@
 """A simulated sentinel, which reads the shared page and tears down when the guardian cannot.
 
 It acts when the guardian is dead, or when something is still escalated at `hard` - slack
-(docs/election.md, G10). It may wake up to `slack` late. It sends the exit release only when the
-node process is gone, everything is torn down, and no de-escalation hook is pending.
+(docs/internals/election.md, G10). It may wake up to `slack` late. It sends the exit release only
+when the node process is gone, everything is torn down, and no de-escalation hook is pending.
 """
 
 from typing import Final, Protocol

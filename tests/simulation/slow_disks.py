@@ -1,6 +1,7 @@
 """Checks that a cluster fails over and switches over in time while its disks stay slow.
 
-Each limit is the time with fast disks plus a number of syncs (docs/election.md, "Slow disks").
+Each limit is the time with fast disks plus a number of syncs (docs/internals/election.md, "Slow
+disks").
 """
 
 from collections.abc import Callable

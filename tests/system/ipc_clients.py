@@ -176,7 +176,7 @@ class CommandResult(NamedTuple):
 
 
 def wd_cli(cluster: SystemCluster, at: str, *arguments: str, key: str = "") -> CommandResult:
-    """Run the real program on the machine of a node, with the three-line file of docs/ipc.md."""
+    """Run the real program on the machine of a node, with the documented three-line file."""
     assert os.access(WD_CLI, os.X_OK), f"{WD_CLI} is missing: install Debian's package pgpool2"
     folder = cluster.cluster.folder / at
     lines = [f"wd_ipc_socket_dir = '{folder / 'run'}'", f"wd_port0 = {PORT}"]

@@ -202,7 +202,7 @@ def cost(judge: Callable[[], object]) -> int:
 
 @pytest.mark.parametrize("bomb", BOMBS.values(), ids=BOMBS.keys())
 def test_a_msgpack_bomb_is_refused_cheaply(bomb: bytes) -> None:
-    """As the whole payload, and inside a beacon. The limits are in docs/protocol.md."""
+    """As the whole payload, and inside a beacon. The limits are in docs/internals/protocol.md."""
     for payload in (bomb[:FRAME_SIZE_MAX], wrapped(bomb)[:FRAME_SIZE_MAX], wrapped(bomb)[:1024]):
         assert cost(partial(decoded, payload)) < MEMORY_MAX
 

@@ -1,4 +1,4 @@
-"""docs/protocol.md must match the code: another implementation would be written from this page."""
+"""docs/internals/protocol.md must match the code: it is the specification of the protocol."""
 
 import re
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ from watchdog.timing.instant import MS
 from watchdog.wire import codec, fields, frames, limits, seal, session, transports
 from watchdog.wire.layouts import LAYOUTS, REQUIRED, MessageLayout
 
-PAGE: Final = (REPOSITORY / "docs/protocol.md").read_text(encoding="utf-8")
+PAGE: Final = (REPOSITORY / "docs/internals/protocol.md").read_text(encoding="utf-8")
 SECTION: Final = re.compile(r"^### (\d+) (\w+)\n(.*?)(?=^##)", re.MULTILINE | re.DOTALL)
 ROW: Final = re.compile(r"^\| `(\w+)` \| (.+?) \| (.+?) \|$", re.MULTILINE)
 SECTIONS: Final = {name: (int(number), text) for number, name, text in SECTION.findall(PAGE)}

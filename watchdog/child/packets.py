@@ -5,7 +5,7 @@ packet is a kind byte, a reserved zero byte (node process only), and the fields 
 below, big-endian. Strings are truncated and padded with NUL. The field `no` identifies a period of
 leadership, and `round` identifies a lease renewal in that period. `n` is the sequence number of a
 command that changes what the guardian holds. Replies carry the `n` of the last executed command
-(docs/election.md, "The guardian").
+(docs/internals/election.md, "The guardian").
 """
 
 import struct

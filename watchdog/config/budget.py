@@ -1,7 +1,7 @@
 """Explains to users how long a failover takes with their timing, and what outages are tolerated.
 
 The figures derive from the timing that the nodes use, and assume disk writes of 12 ms and a single
-election round. docs/configuration.md explains them.
+election round. docs/reference/configuration.md explains them.
 """
 
 from watchdog.config.checks.rules import AGAIN_MS

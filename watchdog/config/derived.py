@@ -2,7 +2,7 @@
 
 They depend only on the configuration file, so they are the same on every node. If a tie-breaker
 node is configured, all weights are doubled and that node's weight is increased by 1. Any two
-quorums then still overlap (docs/election.md, "Two nodes").
+quorums then still overlap (docs/internals/election.md, "Two nodes").
 """
 
 import hashlib

@@ -1,7 +1,7 @@
 """Validates options against each other: membership, addresses, quorum and timing.
 
 An error keeps the daemon from starting. A warning means that the cluster is safe but will not do
-what the user expects. docs/election.md explains the reasons (timers, small clusters).
+what the user expects. docs/internals/election.md explains the reasons (timers, small clusters).
 """
 
 import ipaddress

@@ -1,8 +1,8 @@
 """The options of the configuration file: names, types, ranges and defaults.
 
 Each model describes one table; rules between options are in `rules`. A default of `None` means that
-the value depends on other options (see docs/configuration.md). Options that need no conversion are
-declared in `watchdog.plan`, and are added to these models at import time.
+the value depends on other options (see docs/reference/configuration.md). Options that need no
+conversion are declared in `watchdog.plan`, and are added to these models at import time.
 """
 
 from typing import Annotated, Any, Final, Literal, cast

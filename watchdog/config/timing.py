@@ -3,8 +3,8 @@
 A value that is not configured comes from the profile. Two values default to their smallest safe
 setting: `hard`, the deadline for releasing the VIPs, and `promise`, the time for which a voter
 refuses other candidates. All values depend only on the configuration file, never on the machine
-(docs/election.md, "Timers and the inequalities"). This module uses milliseconds; `Timing` uses
-nanoseconds.
+(docs/internals/election.md, "Timers and the inequalities"). This module uses milliseconds; `Timing`
+uses nanoseconds.
 """
 
 from collections.abc import Mapping

@@ -1,8 +1,8 @@
 """Limits on the number of VIPs and of their interfaces.
 
-The lease reserves `drop` for removing the VIPs (docs/election.md, I2), and that takes longer the
-more there are. A file with too many is refused. `drop` does not grow with them, because a reload
-may add VIPs but cannot change the timing.
+The lease reserves `drop` for removing the VIPs (docs/internals/election.md, I2), and that takes
+longer the more there are. A file with too many is refused. `drop` does not grow with them, because
+a reload may add VIPs but cannot change the timing.
 """
 
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,7 @@
 """Collects the actions (effects) that one event causes, and raises and clears alarms.
 
 Components add effects in any order, but they are executed in a fixed order: VIP removal, disk,
-peers, guardian, then log and operators (docs/election.md, "Order").
+peers, guardian, then log and operators (docs/internals/election.md, "Order").
 """
 
 from typing import Final

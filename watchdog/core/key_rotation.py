@@ -6,7 +6,8 @@ operator retires the old key. Each stage is stored before it is announced to the
 
 If two new keys compete, the one with the higher key ID (`mark`) wins. A node generates a key only
 while it has no new one, and never returns to a lower ID. So when all members have the same new key,
-no higher one exists. The election is not involved. See docs/protocol.md, "Rotation of the key".
+no higher one exists. The election is not involved. See docs/internals/protocol.md, "Rotation of the
+key".
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,7 @@
 """The main program of the privileged guardian process: start-up, locking and the event loop.
 
 The state machine in `rules.deadline` makes all decisions and `machine` executes them. This module
-defines the start-up order (docs/election.md, G8) and the input queue between the two.
+defines the start-up order (docs/internals/election.md, G8) and the input queue between the two.
 """
 
 import contextlib

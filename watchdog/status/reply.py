@@ -1,4 +1,4 @@
-"""The structure of a `status` reply. docs/ipc.md describes the fields.
+"""The structure of a `status` reply. docs/reference/ipc.md describes the fields.
 
 Readers pass a reply through `parse.normalize`, after which every field exists and has its type.
 Fields may be added, but never removed or redefined; `SCHEMA` versions their meaning.

@@ -1,7 +1,8 @@
 """Reads the system clocks on behalf of all other modules.
 
 Decisions use CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW. Wall-clock time is only for display, except
-that it determines the first election term after a cluster bootstrap (docs/election.md, "Clocks").
+that it determines the first election term after a cluster bootstrap (docs/internals/election.md,
+"Clocks").
 """
 
 import time

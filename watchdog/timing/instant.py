@@ -3,7 +3,7 @@
 CLOCK_BOOTTIME keeps counting during a suspend, but time daemons may slew it (chrony by about 10 %).
 CLOCK_MONOTONIC_RAW is never slewed, but stops during a suspend. The *holder* of a lease uses the
 larger elapsed time, so its lease expires early. A *voter* uses the smaller one, so it refuses other
-candidates for long enough (docs/election.md, "Clocks"). No I/O.
+candidates for long enough (docs/internals/election.md, "Clocks"). No I/O.
 """
 
 from typing import Final, NamedTuple

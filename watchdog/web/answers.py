@@ -1,7 +1,8 @@
 """Answers the health checks of load balancers with yes or no and a one-line reason.
 
-docs/http.md defines each path; in doubt the answer is no. The age of the status is subtracted from
-the lease, so `/leader` succeeds only while the lease is valid, even if the status arrived late.
+docs/reference/http.md defines each path; in doubt the answer is no. The age of the status is
+subtracted from the lease, so `/leader` succeeds only while the lease is valid, even if the status
+arrived late.
 """
 
 from collections.abc import Callable, Mapping

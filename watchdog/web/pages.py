@@ -1,4 +1,4 @@
-"""Creates the HTTP response for each path (docs/http.md, "Paths").
+"""Creates the HTTP response for each path (docs/reference/http.md, "Paths").
 
 GET, HEAD and OPTIONS return the same status code, because load balancers may use any of them. `/`
 serves the web page to browsers and 404 to other clients.

@@ -1,6 +1,7 @@
 """Defines the type, labels and help text of every metric, by name without `quorumdog_`.
 
-A test compares this list with docs/http.md. Never rename a metric: dashboards depend on the names.
+A test compares this list with docs/reference/http.md. Never rename a metric: dashboards depend on
+the names.
 """
 
 from typing import Final, Literal, NamedTuple

@@ -3,7 +3,7 @@
 For any input, `decode` raises only ProtocolError and allocates a bounded amount of memory. Unknown
 keys are ignored, because a newer peer may send more; unknown message numbers and groups are
 rejected. `encode` checks the same limits and raises ValueError, since a violation there is a local
-bug. See docs/protocol.md; `layouts` lists the fields of each message.
+bug. See docs/internals/protocol.md; `layouts` lists the fields of each message.
 """
 
 from collections.abc import Callable

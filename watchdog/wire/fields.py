@@ -37,7 +37,7 @@ _is_name: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}").fullmatch
 
 
 class FieldKind(NamedTuple):
-    """A field type: its name in docs/protocol.md and the function that validates it."""
+    """A field type: its name in docs/internals/protocol.md and the function that validates it."""
 
     word: str
     read: Callable[[object], object]

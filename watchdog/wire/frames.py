@@ -1,7 +1,7 @@
 """Length-prefixed framing of peer messages on a TCP stream.
 
 The length is checked before the rest of a frame is buffered, so a peer can make this node buffer at
-most one frame. See docs/protocol.md, "Frame".
+most one frame. See docs/internals/protocol.md, "Frame".
 """
 
 from typing import Final

@@ -3,8 +3,8 @@
 The file is encrypted, because the health checks and the web process run as the owner of that
 directory and must not obtain a key. The key in `authkey_file` decrypts it. The operator may replace
 that key after a rotation, so the key from daemon start and every later key all work. Earlier keys
-are listed only by ID, so that a restored old `authkey_file` is recognised. See docs/protocol.md,
-"File of keys".
+are listed only by ID, so that a restored old `authkey_file` is recognised. See
+docs/internals/protocol.md, "File of keys".
 """
 
 import hashlib

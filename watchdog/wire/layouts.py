@@ -3,8 +3,8 @@
 A field's key is its attribute name in `core.messages`; a field with a default there is optional.
 Numbers and keys never change their meaning; a new meaning gets a new number or key. A field
 introduced after the first release is wrapped in `added(...)`, so that older messages keep their
-encoding. docs/protocol.md lists this table, and tests/compatibility has a frozen frame of each
-message.
+encoding. docs/internals/protocol.md lists this table, and tests/compatibility has a frozen frame of
+each message.
 """
 
 from collections.abc import Callable

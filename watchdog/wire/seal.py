@@ -5,7 +5,7 @@ node process (an incarnation). The node process encrypts it at start-up, because
 cryptography library. The guardian sends it after that process has exited and teardown is complete.
 A replay is harmless, because the message only concerns a dead process. So the nonce is random and
 no replay window is needed. The cipher is ChaCha20-Poly1305; the header is authenticated and
-contains no node names. See docs/protocol.md, "Exit releases".
+contains no node names. See docs/internals/protocol.md, "Exit releases".
 """
 
 import struct

@@ -4,7 +4,7 @@ Each run of a process has a random ID (incarnation), and the two sides exchange 
 One key per direction is derived from both IDs. So the strictly increasing datagram number can serve
 as the nonce, and datagrams to or from an earlier process cannot be decrypted. The header contains
 no node names, only a session tag that both sides derive. A datagram with an unknown tag is dropped
-without decryption. `ReplayWindow` detects replays. See docs/protocol.md, "Rounds by UDP".
+without decryption. `ReplayWindow` detects replays. See docs/internals/protocol.md, "Rounds by UDP".
 """
 
 import struct

@@ -1,8 +1,9 @@
 """A guardian that is killed or stopped, alone or with its node process: only the sentinel acts.
 
-docs/election.md, 6. These nodes have `gate = "none"`, so that the gate cannot hide an error. No VIP
-may be left after `hard`, also if the others take it over without asking the network. Only if the
-sentinel is stopped too, two nodes hold a VIP for a while, until the lifetime of the address ends.
+docs/internals/election.md, 6. These nodes have `gate = "none"`, so that the gate cannot hide an
+error. No VIP may be left after `hard`, also if the others take it over without asking the network.
+Only if the sentinel is stopped too, two nodes hold a VIP for a while, until the lifetime of the
+address ends.
 """
 
 import signal

@@ -1,7 +1,7 @@
 """Two coordinators, caused by a planted bug, find each other: both step down and raise an alarm.
 
-This detection is not what excludes a second coordinator (docs/election.md, 5). Here their common
-voter has a bug, so both really hold the VIP until the network between them is healed.
+This detection is not what excludes a second coordinator (docs/internals/election.md, 5). Here their
+common voter has a bug, so both really hold the VIP until the network between them is healed.
 """
 
 import json

@@ -127,7 +127,7 @@ def test_a_staged_install_has_every_file_with_its_mode(stage: Path) -> None:
     assert _mode(stage / "etc/quorumdog") == 0o750
     assert not list((stage / "etc/quorumdog").iterdir())  # `quorumdog init` would write it
     assert _mode(stage / "var/lib/quorumdog") == 0o700
-    assert (stage / "opt/quorumdog/share/docs/configuration.md").exists()
+    assert (stage / "opt/quorumdog/share/docs/reference/configuration.md").exists()
     command = stage / "usr/local/bin/quorumdog"
     assert str(command.readlink()) == "/opt/quorumdog/bin/quorumdog"
     assert (stage / UNIT).read_bytes() == (REPOSITORY / "packaging/quorumdog.service").read_bytes()

@@ -48,7 +48,13 @@ CASES = {**COMPLETIONS, **{line: line.split()[-1] for line in NO_COMPLETION}}
 @pytest.fixture(scope="module")
 def share(tmp_path_factory):
     directory = tmp_path_factory.mktemp("share")
-    generate = [sys.executable, "-m", "watchdog.cli.manual", "docs/configuration.md", directory]
+    generate = [
+        sys.executable,
+        "-m",
+        "watchdog.cli.manual",
+        "docs/reference/configuration.md",
+        directory,
+    ]
     subprocess.run(generate, cwd=REPOSITORY, check=True)
     (directory / "some.conf").touch()
     return directory

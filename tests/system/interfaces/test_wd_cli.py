@@ -133,7 +133,7 @@ def test_inform_is_shown_and_can_be_taken_back(
 
 
 def test_inform_without_criteria_means_the_local_node(cluster: SystemCluster) -> None:
-    """`wd_cli -I DEAD` alone makes the coordinator step down, as docs/ipc.md warns.
+    """`wd_cli -I DEAD` alone makes the coordinator step down, as docs/reference/ipc.md warns.
 
     Its process continues.
     """

@@ -65,7 +65,7 @@ def run(*arguments: str, folder: Path) -> CommandResult:
 
 
 def settings(folder: Path, key: str = "") -> None:
-    """The three-line file of docs/ipc.md. Without `use_watchdog` it needs no node id."""
+    """The three-line file of docs/reference/ipc.md. Without `use_watchdog` it needs no node id."""
     lines = [f"wd_ipc_socket_dir = '{folder}'", f"wd_port0 = {PORT}", f"wd_authkey = '{key}'"]
     (folder / "pgpool.conf").write_text("\n".join([*lines, ""]))
 
@@ -147,7 +147,7 @@ def test_inform_arrives(cli: WdCliFixture, choice: tuple[str, ...], name: str, n
 
 
 def test_inform_without_criteria_hits_the_local_node(cli: WdCliFixture) -> None:
-    """docs/ipc.md warns of it."""
+    """docs/reference/ipc.md warns of it."""
     assert cli.wd_cli("-I", "DEAD").code == 0
     assert cli.verdicts(1) == [("alpha", "dead", "")]
 
@@ -195,7 +195,7 @@ def test_missing_key_is_refused(locked_desk: WdCliFixture) -> None:
 
 
 def test_a_real_pgpool_configuration_needs_its_directory_and_node_id(cli: WdCliFixture) -> None:
-    """With `use_watchdog` it reads the node's id from a file beside it, as docs/ipc.md says."""
+    """With `use_watchdog` it reads the node's id from a file beside it, as documented."""
     assert cli.wd_cli("-i", "-n", "0", file="pgpool.conf").code == 0
     file = cli.folder / "pgpool.conf"
     file.write_text(f"use_watchdog = on\nhostname0 = 'alpha'\n{file.read_text()}")

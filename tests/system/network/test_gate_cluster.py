@@ -28,7 +28,7 @@ from watchdog.timing.instant import SECOND
 
 pytestmark = pytest.mark.root
 TICKS_NS: Final = 30 * MS
-"""How late the kernel's clock can be: docs/election.md."""
+"""How late the kernel's clock can be: docs/internals/election.md."""
 ASK_S: Final = 0.01
 RELOADS_S: Final = 20.0
 RULES: Final = 10_000

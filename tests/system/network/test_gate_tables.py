@@ -75,8 +75,8 @@ def test_nft_lists_the_tables_and_loads_what_it_listed(stage: GateTestbed) -> No
 
 
 def test_the_documentation_shows_the_actual_tables(stage: GateTestbed) -> None:
-    """docs/election.md has the same text."""
-    page = (REPOSITORY / "docs" / "election.md").read_text(encoding="utf-8")
+    """docs/internals/election.md has the same text."""
+    page = (REPOSITORY / "docs/internals/election.md").read_text(encoding="utf-8")
     shown = page[page.index("table inet quorumdog_") :].partition("```")[0]
     for word, here in IN_THE_PAGE.items():
         shown = shown.replace(word, here)

@@ -2,7 +2,7 @@
 
 A file that does not belong to this node is refused with an error that gives cause and remedy.
 Nothing is changed and nothing runs. A damaged file of this node means lost state: this is reported,
-and the node does not vote before the others have answered (docs/election.md, 4).
+and the node does not vote before the others have answered (docs/internals/election.md, 4).
 """
 
 import os

@@ -37,7 +37,7 @@ OUTSIDER: Final = "mallory"
 
 def message_keys() -> set[str]:
     """Every key of every message, from the protocol's page. Short ones could occur by chance."""
-    page = (REPOSITORY / "docs" / "protocol.md").read_text(encoding="utf-8")
+    page = (REPOSITORY / "docs/internals/protocol.md").read_text(encoding="utf-8")
     tables = page[page.index("## Messages") : page.index("## Limits")]
     return {key for key in re.findall(r"^\| `(\w+)` \|", tables, re.MULTILINE) if len(key) > 4}
 

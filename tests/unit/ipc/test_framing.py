@@ -19,7 +19,7 @@ from ipc.framing import (
 
 
 def test_request_is_type_length_and_json_without_a_nul() -> None:
-    """The bytes are the same as pgpool's (docs/ipc.md)."""
+    """The bytes are the same as pgpool's (docs/reference/ipc.md)."""
     assert pack_request("q", {"verb": "ping"}) == b'q\x00\x00\x00\x0f{"verb":"ping"}'
 
 

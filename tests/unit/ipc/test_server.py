@@ -1,4 +1,4 @@
-"""Limits that docs/ipc.md promises; tests/integration/ipc/test_server.py tests the server."""
+"""Limits in docs/reference/ipc.md; tests/integration/ipc/test_server.py tests the server."""
 
 import inspect
 

@@ -108,7 +108,7 @@ def test_a_restart_that_may_still_help_is_unknown() -> None:
 
 
 def test_a_report_has_the_fields_of_the_control_socket() -> None:
-    """docs/ipc.md lists the fields; a daemon of an earlier version needs `mute`."""
+    """docs/reference/ipc.md lists the fields; a daemon of an earlier version needs `mute`."""
     assert report_body(ALIVE, 700) == {
         "verb": "report",
         "own": {"verdict": "alive", "reason": "", "epoch": 0, "veto": "", "handicap": 0},

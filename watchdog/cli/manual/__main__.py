@@ -14,7 +14,7 @@ from watchdog.cli.manual.commands import command_tree
 def main(reference: Path, directory: Path) -> None:
     """Write the manual pages and the shell completions below DIRECTORY.
 
-    REFERENCE is the file docs/configuration.md.
+    REFERENCE is the file docs/reference/configuration.md.
     """
     root = command_tree()
     markdown = reference.read_text(encoding="utf-8")

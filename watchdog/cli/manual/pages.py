@@ -1,7 +1,7 @@
 """The manual pages quorumdog(8) and quorumdog.conf(5).
 
-The first is generated from the commands. The second is docs/configuration.md, whose options, types
-and defaults a test compares with the schema.
+The first is generated from the commands. The second is docs/reference/configuration.md, whose
+options, types and defaults a test compares with the schema.
 """
 
 import os

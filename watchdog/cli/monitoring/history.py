@@ -41,7 +41,7 @@ def command(
 ) -> None:
     """List what happened on all nodes, in the order of the elections.
 
-    `quorumdog why` explains a move. docs/log.md explains the events.
+    `quorumdog why` explains a move. docs/reference/log.md explains the events.
 
     Exit code: 0 shown, 3 the daemon is unreachable.
     """

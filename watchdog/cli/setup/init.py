@@ -39,7 +39,7 @@ KEY_NAME: Final = "authkey"
 NAME: Final = "main"
 FAILED_CODE: Final = 1
 CHECK_HINT: Final = (
-    "# What must work where the VIP is; docs/configuration.md has every kind of check."
+    "# What must work where the VIP is; docs/reference/configuration.md has every kind of check."
 )
 CHECK: Final = ("#[check.postgres]", '#process = "/usr/lib/postgresql/15/bin/postgres -D"')
 HTTP: Final = "#[http]                                  # health pages for load balancers"

@@ -4,7 +4,7 @@ The leader names its successor in its status message (HELLO). Each voter then wr
 node in the next term, and the successor also has its guardian write that term as its next epoch.
 The leader keeps the VIPs until the successor and a quorum report these writes. A stored vote is not
 cast yet: the election after the release follows the usual rules, and merely finds its records
-already durable (docs/election.md, "Slow disks").
+already durable (docs/internals/election.md, "Slow disks").
 """
 
 from typing import Final

@@ -4,7 +4,7 @@ An empty data directory looks the same in a new cluster and after a disk replace
 follow the same rules. A node without durable state (*amnesiac*) first waits until any lease that it
 may have supported has expired (the sit-out). Then it queries its peers; replies to requests sent
 before that do not count. A node with intact state also queries its peers at startup, because its
-state file may be an old copy (docs/election.md, "Bootstrap and lost state").
+state file may be an old copy (docs/internals/election.md, "Bootstrap and lost state").
 """
 
 from enum import Enum

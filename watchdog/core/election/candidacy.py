@@ -2,9 +2,9 @@
 
 Priority decides who starts first, never whether an election can succeed: the node of rank r starts
 r time slots after the last lease ended. Voters reject a node in favour of a better candidate only
-for a short time (docs/election.md, "The candidate and the leader"). A candidate that finds no
-quorum gives up, and tells its voters that they may vote for another node. It waits as long as
-its own disk, or the disks of a quorum that supports it, are still writing the votes.
+for a short time (docs/internals/election.md, "The candidate and the leader"). A candidate that
+finds no quorum gives up, and tells its voters that they may vote for another node. It waits as long
+as its own disk, or the disks of a quorum that supports it, are still writing the votes.
 """
 
 from dataclasses import dataclass, field

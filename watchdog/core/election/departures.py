@@ -2,8 +2,8 @@
 
 A coordinator that loses its quorum kills its services and PostgreSQL. So a voter whose daemon is
 stopped asks the coordinator before it exits. If the vote is needed, the coordinator first stops its
-workloads cleanly and resigns. Nothing here gives, extends or ends a promise (docs/election.md,
-"Stopping voters").
+workloads cleanly and resigns. Nothing here gives, extends or ends a promise
+(docs/internals/election.md, "Stopping voters").
 """
 
 from typing import Final

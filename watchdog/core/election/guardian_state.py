@@ -2,7 +2,8 @@
 
 "Off" means that the guardian has confirmed that it holds no VIPs. After command n has asked it to
 add them, only a confirmation numbered n or higher counts as off. A confirmation with a lower number
-was sent before the guardian read command n (docs/election.md, "The candidate and the leader").
+was sent before the guardian read command n (docs/internals/election.md, "The candidate and the
+leader").
 """
 
 from dataclasses import dataclass

@@ -2,8 +2,8 @@
 
 A leader steps down only by resigning: it removes its VIPs first, and only *then* tells all members
 that it gives up the lease. It names a successor only after that node has reported that it is ready.
-If the removal is not confirmed, the others wait for the lease to expire (docs/election.md,
-"Resign").
+If the removal is not confirmed, the others wait for the lease to expire
+(docs/internals/election.md, "Resign").
 """
 
 from collections import Counter

@@ -2,8 +2,8 @@
 
 The message is skipped for a peer that was just sent a heartbeat or an acknowledgement. Every fifth
 message goes to all peers anyway, because only a HELLO makes a peer count this node as a candidate
-again. Standbys send each other fewer messages while they follow a coordinator (docs/election.md,
-I8).
+again. Standbys send each other fewer messages while they follow a coordinator
+(docs/internals/election.md, I8).
 """
 
 from collections.abc import Collection

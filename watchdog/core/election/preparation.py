@@ -4,7 +4,7 @@ The services are stopped first and PostgreSQL last, while the node keeps its VIP
 node steps down when everything has stopped and the successor is eligible. If stopping fails or
 times out, the node remains coordinator and raises an alarm, unless its daemon is shutting down. If
 the lease expires meanwhile, the handover is cancelled and the VIPs are removed on time
-(docs/election.md, "Preparation").
+(docs/internals/election.md, "Preparation").
 """
 
 from dataclasses import dataclass

@@ -2,8 +2,8 @@
 
 A message that relies on a value is sent only when a record with that value is durable. One write is
 in flight at a time and all later changes go into the next, so a slow disk never builds up a
-backlog. After a failed write, this process no longer trusts the disk (docs/election.md, "Persistent
-state").
+backlog. After a failed write, this process no longer trusts the disk (docs/internals/election.md,
+"Persistent state").
 """
 
 from collections import deque

@@ -6,7 +6,7 @@ the VIPs, even if this node is configured with shorter times. Promises are not s
 restarted node does not vote until any promise must have expired (the sit-out).
 
 The proof that two nodes never hold the VIPs together rests on `may_promise` alone
-(docs/election.md, "The voter's rule" and "Why two nodes are never on together").
+(docs/internals/election.md, "The voter's rule" and "Why two nodes are never on together").
 """
 
 from collections import OrderedDict

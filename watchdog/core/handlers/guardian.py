@@ -1,7 +1,8 @@
 """Handles packets from the privileged (guardian) process, which adds and removes the VIPs.
 
 Every packet shows that the guardian is running. If a reply is overdue, it is presumed frozen: this
-node steps down and lets its lease expire (docs/election.md, "The candidate and the leader").
+node steps down and lets its lease expire (docs/internals/election.md, "The candidate and the
+leader").
 """
 
 from typing import Final, assert_never

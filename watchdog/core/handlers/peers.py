@@ -2,7 +2,7 @@
 
 Messages from an earlier run of a peer's process are dropped. The term of a rejected message is
 never adopted, so a node that rejoins with a higher term does not disrupt the others
-(docs/election.md, "The voter's rule").
+(docs/internals/election.md, "The voter's rule").
 """
 
 from dataclasses import replace

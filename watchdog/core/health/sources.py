@@ -2,7 +2,7 @@
 
 A source can withdraw only its own reports, and they are discarded when it disconnects. A member
 counts as dead if any source reports it dead. A report about a service that runs only on the VIP
-holder counts only during the period of leadership in which it was made (docs/election.md,
+holder counts only during the period of leadership in which it was made (docs/internals/election.md,
 "Verdicts").
 """
 

@@ -3,7 +3,8 @@
 Before it adds a VIP, a new coordinator probes whether the old one still answers for it. It must not
 mistake a foreign host for the old coordinator. So the coordinator periodically probes for other
 hosts that answer for its VIPs, and sends their MAC addresses to its peers. Each peer reports which
-of them are not its own (docs/election.md, "A machine outside of the cluster that has the VIP").
+of them are not its own (docs/internals/election.md, "A machine outside of the cluster that has the
+VIP").
 """
 
 from collections.abc import Collection

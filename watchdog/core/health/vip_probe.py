@@ -3,7 +3,7 @@
 If the old holder fell silent, the probe starts when its lease expires. It runs concurrently with
 the election, so it adds almost no delay. If the old holder confirmed removing the VIP, this node
 adds the VIP immediately, and an answer to the probe only raises an alarm. The probe detects
-conflicts that no lease can prevent (docs/election.md, "What stays impossible").
+conflicts that no lease can prevent (docs/internals/election.md, "What stays impossible").
 """
 
 from typing import Final

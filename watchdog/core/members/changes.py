@@ -3,7 +3,7 @@
 The coordinator issues the next member list only when a quorum has stored the current list and
 supports the coordinator's lease. A change of voters goes through a joint list, which needs a quorum
 of both the old and the new voters. So if two lists are in use at once, their quorums share a voter.
-A new node is first added without a vote (docs/election.md, "Changes without a stop").
+A new node is first added without a vote (docs/internals/election.md, "Changes without a stop").
 """
 
 from dataclasses import dataclass

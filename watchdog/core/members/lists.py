@@ -1,7 +1,8 @@
 """Adopts a newer member list, received from a peer or issued by this node.
 
 The list takes effect immediately, and is stored with the next state write. This node still honours
-the current lease, even if its holder was removed (docs/election.md, "Changes without a stop").
+the current lease, even if its holder was removed (docs/internals/election.md, "Changes without a
+stop").
 """
 
 from typing import Final

@@ -2,7 +2,8 @@
 
 A cluster starts with the members in its configuration files. From the first `quorumdog node`
 command on, the list is stored in the state record and sent to peers, and every node adopts the
-newest one it sees. `changes` issues new lists (docs/election.md, "Changes without a stop").
+newest one it sees. `changes` issues new lists (docs/internals/election.md, "Changes without a
+stop").
 """
 
 import hashlib

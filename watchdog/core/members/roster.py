@@ -3,8 +3,8 @@
 The roster stores each peer's last status message (HELLO) and when the peer was last heard. Each run
 of a peer's process has a random ID (incarnation). The ID in the latest HELLO over TLS is the
 current one. An ID never becomes current again after it was replaced or its process announced its
-exit (docs/election.md, "Terms"). Only `current_inc` matters for safety: it ensures that a vote or
-acknowledgement from a dead process never counts.
+exit (docs/internals/election.md, "Terms"). Only `current_inc` matters for safety: it ensures that a
+vote or acknowledgement from a dead process never counts.
 """
 
 from collections import OrderedDict

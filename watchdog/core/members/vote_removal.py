@@ -4,7 +4,7 @@ An operator runs `quorumdog form --without` on one survivor and is responsible f
 node can tell a dead host from a partitioned one. The survivor stores the member list with weight 0
 for the lost nodes and exits; its next process uses that list, and tells its peers. So a node
 that still has the old list (a second survivor, or a lost node that returns) adopts the new list
-before it votes (docs/election.md, section 9).
+before it votes (docs/internals/election.md, section 9).
 """
 
 from collections.abc import Collection

@@ -2,7 +2,7 @@
 
 At most one node has it. A process never starts with it, and gets it only from a message that its
 peer sent after giving it up, or by a takeover. The rules T1 to T7 and the proof are in
-docs/election.md, "The deciding vote".
+docs/internals/election.md, "The deciding vote".
 """
 
 from enum import Enum

@@ -3,8 +3,9 @@
 Only a node whose latest promise was to its peer may power it off. A node that campaigns or leads
 has promised itself, and a new process has promised nothing. So at most one node may fence, and a
 fenced node does not retaliate when it boots. Any other node can only ask the device whether its
-peer is already off (docs/election.md, "Takeover tests"). A peer that reports that it cannot
-stop its workloads counts as silent, because it can neither vote nor give up the deciding vote.
+peer is already off (docs/internals/election.md, "Takeover tests"). A peer that reports that it
+cannot stop its workloads counts as silent, because it can neither vote nor give up the deciding
+vote.
 
 The service runner calls the agent. It finds the request in its cluster view, and answers it with a
 `PeerFenceReported`. A power-off cannot be recalled, so this node is ineligible while one may act.

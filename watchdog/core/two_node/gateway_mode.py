@@ -3,7 +3,7 @@
 The peer cannot pass within `hard` after a heartbeat that it granted. Nor can it after a probe that
 a gateway answered, because this node was on the network then, and the probe's broadcast has reached
 the peer. The latest such instant is the vote's *support*. The lease counts from it, and the vote is
-lost `soft` after it, even before there is a lease (docs/election.md, "The gateway").
+lost `soft` after it, even before there is a lease (docs/internals/election.md, "The gateway").
 """
 
 from typing import assert_never

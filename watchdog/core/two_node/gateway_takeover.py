@@ -1,4 +1,4 @@
-"""The takeover test of `gateway` mode (docs/election.md, "The gateway").
+"""The takeover test of `gateway` mode (docs/internals/election.md, "The gateway").
 
 The test passes after a *silence*: a gateway has answered throughout, while the peer has sent no
 message, nothing has answered for a VIP, and the peer has not contended. The silence begins with a

@@ -1,7 +1,7 @@
 """`quorumdog form --without PEER` in a pair: the operator confirms that the peer is off.
 
 The peer keeps its vote, and rejoins by itself. The command waits until a peer that is only frozen
-has lost the deciding vote and its lease (docs/election.md, "Takeover tests").
+has lost the deciding vote and its lease (docs/internals/election.md, "Takeover tests").
 """
 
 from collections.abc import Collection

@@ -2,7 +2,7 @@
 
 Opening the device arms it, so the first `pet` opens it. Closing it after writing the magic `V`
 disarms it. A device without magic close is disarmed by any close, and one with `nowayout` by none.
-`rules/backstops.py` decides when to feed it (docs/election.md, I5). See the kernel's
+`rules/backstops.py` decides when to feed it (docs/internals/election.md, I5). See the kernel's
 Documentation/watchdog/watchdog-api.
 """
 

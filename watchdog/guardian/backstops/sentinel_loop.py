@@ -1,11 +1,11 @@
 """The backup (sentinel) process, which releases VIPs and resources if the guardian fails to.
 
 It acts if the guardian has died, or has not confirmed the release shortly before the lease expires
-(docs/election.md, G10). It removes the VIPs and kills the hooks, the PostgreSQL primary and the
-services. Until they are confirmed gone, it makes no call that another program could block. If the
-guardian is dead, it then tells the peers that the lease is given up, deletes the nftables VIP
-filter and exits, so that the next guardian can start. A guardian that was only stalled detects the
-expired lease by its own timer.
+(docs/internals/election.md, G10). It removes the VIPs and kills the hooks, the PostgreSQL primary
+and the services. Until they are confirmed gone, it makes no call that another program could block.
+If the guardian is dead, it then tells the peers that the lease is given up, deletes the nftables
+VIP filter and exits, so that the next guardian can start. A guardian that was only stalled detects
+the expired lease by its own timer.
 """
 
 import contextlib

@@ -2,7 +2,7 @@
 
 In nftables, the lease is a set element with a timeout. Each renewal must consume a *ticket*: a
 short-lived element that was added before the heartbeat was sent. A stalled process finds its ticket
-expired, so it cannot renew late (docs/election.md, "The kernel gate").
+expired, so it cannot renew late (docs/internals/election.md, "The kernel gate").
 
 All nftables calls run in a thread, because other programs' transactions may delay them. Each
 request to add a ticket or the lease gets exactly one reply, in order, signalled through `fd`.

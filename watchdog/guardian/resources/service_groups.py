@@ -1,7 +1,7 @@
 """The services' cgroup tree, used to kill coordinator-only (exclusive) services at lease expiry.
 
 Guardian, sentinel, the next guardian and the service runner share only this in-memory tree
-(docs/services-internals.md):
+(docs/internals/services.md):
 
 permit-EPOCH     services may start; created by the guardian and removed first
 held-EPOCH/NAME  the processes of an exclusive service; once removed, no late start can enter it

@@ -1,7 +1,7 @@
 """Controls the safeguards for a stalled guardian: backup process, hardware watchdog, self-fence.
 
 They are armed before any VIP or resource is activated, and again at each lease renewal. They are
-disarmed only when everything is confirmed released (docs/election.md, I5, G6 and G10).
+disarmed only when everything is confirmed released (docs/internals/election.md, I5, G6 and G10).
 """
 
 from watchdog.guardian.rules import actions as act

@@ -3,7 +3,8 @@
 A claim is the leader's request to hold the VIPs. At most one exists, and it is validated on
 arrival. A claim may have to wait for the disk, nftables or the addresses. If its lease ends
 meanwhile, `expire` cancels it before any reply is processed. A heartbeat can renew the lease only
-if the node process registered it here before sending it (docs/election.md, 6: G1, G2, G5, G9).
+if the node process registered it here before sending it (docs/internals/election.md, 6: G1, G2, G5,
+G9).
 """
 
 from dataclasses import replace

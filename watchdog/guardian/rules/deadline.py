@@ -3,7 +3,8 @@
 `Deadline.step(now, input)` returns the actions to execute, in order; their results come back as
 inputs. The lease counts from the send time of the latest heartbeat that a quorum acknowledged.
 `soft_ns` after that time, the guardian begins to release VIPs and resources. If the node process
-dies, its peers are told only after that release is confirmed (docs/election.md, 6: G1-G7, G9).
+dies, its peers are told only after that release is confirmed (docs/internals/election.md, 6: G1-G7,
+G9).
 """
 
 from typing import Final, assert_never

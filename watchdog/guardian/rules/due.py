@@ -2,7 +2,7 @@
 
 A timer can follow only CLOCK_BOOTTIME, but CLOCK_MONOTONIC_RAW may run up to 10% faster while a
 time daemon slews. So the timer is set to 0.9 of the remaining time, and both clocks are then read
-again (docs/election.md, "The guardian").
+again (docs/internals/election.md, "The guardian").
 """
 
 from typing import NamedTuple

@@ -3,7 +3,7 @@
 Each lease renewal (round) opens the VIP filter (gate) for `soft_ns`. It needs a ticket: a
 single-use nftables entry that expires after `ticket_ns`. The heartbeat is sent, at time `s`, only
 after the kernel has added the ticket. So the filter closes by `s` + `ticket_ns` + `soft_ns`,
-however long this process stalls (docs/election.md, I6).
+however long this process stalls (docs/internals/election.md, I6).
 
 Each renewal also adds the next round's ticket in advance (`ahead`). That ticket lives `lead_ns`
 longer. To keep the bound above, it may be used only once it is at least `lead_ns` old.

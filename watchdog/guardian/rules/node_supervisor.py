@@ -1,9 +1,9 @@
 """Decides when the node process is started, killed and restarted, and when the daemon exits.
 
 Each node process prepares a message that gives up its leases (exit release). The guardian sends it
-only after the process has exited and VIPs and resources are confirmed released (docs/election.md,
-G7). The next node process is started after that confirmation, or at lease expiry if that comes
-first. It stays in the state LOADING until the confirmation.
+only after the process has exited and VIPs and resources are confirmed released
+(docs/internals/election.md, G7). The next node process is started after that confirmation, or at
+lease expiry if that comes first. It stays in the state LOADING until the confirmation.
 """
 
 from collections import deque

@@ -3,7 +3,7 @@
 First the safeguards (backup process, nftables filter) are extended to both old and new VIPs. Then
 the addresses are switched in one action, never while they are being acquired or released. Only then
 do the safeguards drop the removed VIPs. A refused change also runs that last step, so it leaves
-nothing behind. Lease handling never waits for any of this (docs/election.md, G13).
+nothing behind. Lease handling never waits for any of this (docs/internals/election.md, G13).
 """
 
 from dataclasses import replace

@@ -1,9 +1,9 @@
 """Announces the VIPs, and keeps the interfaces consistent with the lease. No I/O.
 
-Each announcement is sent several times, because frames get lost (docs/election.md, G9). A VIP is
-announced again whenever another host announces it. Any root process may change addresses, so the
-interfaces are checked once a second. A missing VIP is restored and a stray one removed, each with
-an alarm. A netlink notification triggers an extra check, at most five times a second.
+Each announcement is sent several times, because frames get lost (docs/internals/election.md, G9). A
+VIP is announced again whenever another host announces it. Any root process may change addresses, so
+the interfaces are checked once a second. A missing VIP is restored and a stray one removed, each
+with an alarm. A netlink notification triggers an extra check, at most five times a second.
 """
 
 from typing import Final

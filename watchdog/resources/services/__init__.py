@@ -1,1 +1,1 @@
-"""The service runner: starts, monitors and stops services (docs/services-internals.md)."""
+"""The service runner: starts, monitors and stops services (docs/internals/services.md)."""

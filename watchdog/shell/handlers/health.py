@@ -2,8 +2,9 @@
 
 Each registered client is a separate source of verdicts. Its verdicts become unknown when it
 disconnects, or `valid_ms` after its last report. Verdicts from `quorumdog inform` count as one
-source and do not expire. The core combines the sources (docs/election.md, "Verdicts"). This module
-also forwards requests to the health-check process and to the PostgreSQL and service managers.
+source and do not expire. The core combines the sources (docs/internals/election.md, "Verdicts").
+This module also forwards requests to the health-check process and to the PostgreSQL and service
+managers.
 """
 
 import asyncio

@@ -43,7 +43,7 @@ FAULT_MAX: Final = 200
 SILENT: Final = "it did not answer in time"
 
 Found = dict[str, object]
-"""One node's part of a `history` reply (see docs/ipc.md)."""
+"""One node's part of a `history` reply (see docs/reference/ipc.md)."""
 
 
 class HistoryLink:

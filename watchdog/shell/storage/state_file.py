@@ -1,7 +1,7 @@
 """Reads and writes this node's election state file, which holds two alternately written copies.
 
 If the file is damaged, the state counts as lost and the file is repaired. A file that belongs to
-another user or cluster is rejected (docs/election.md, "Persistent state").
+another user or cluster is rejected (docs/internals/election.md, "Persistent state").
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Builds the node list and the runtime variables in the format of pgpool's watchdog.
 
-Node states are mapped to the numbers and names that `wd_cli` expects (see docs/ipc.md). As with
-pgpool, the local node comes first. `ID` is a node's position in the configuration file.
+Node states are mapped to the numbers and names that `wd_cli` expects (see docs/reference/ipc.md).
+As with pgpool, the local node comes first. `ID` is a node's position in the configuration file.
 """
 
 from typing import Any, Final, NamedTuple

@@ -50,7 +50,7 @@ def play(folder: Path, story: Callable[[Stage], Awaitable[None]], key: str | Non
 
 
 def test_the_limits_match_the_documentation() -> None:
-    """docs/http.md says how old an answer can be. Load balancers are configured by it."""
+    """docs/reference/http.md says how old an answer can be. Load balancers are configured by it."""
     assert (FRESH_S, TIMEOUT_S) == (0.1, 1.0)
 
 

@@ -29,7 +29,9 @@ def test_every_command_has_a_section_with_its_visible_flags():
 
 
 def test_every_option_of_the_schema_has_an_entry_with_its_type_and_default():
-    page = pages.configuration_page((REPOSITORY / "docs/configuration.md").read_text("utf-8"))
+    page = pages.configuration_page(
+        (REPOSITORY / "docs/reference/configuration.md").read_text("utf-8")
+    )
     tags = re.findall(r"^\.TP\n\\fB(?:\w+\.)?(\w+)\\fR = (.*)", page, re.MULTILINE)
     assert len(tags) == len(OPTIONS)
     for option in OPTIONS.values():

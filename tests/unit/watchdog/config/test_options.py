@@ -9,7 +9,7 @@ from tests.support import REPOSITORY
 from watchdog.config.options import OPTIONS, Option, did_you_mean, hint_for_unknown, siblings
 from watchdog.config.timing import PROFILES, in_ms, timing_for
 
-PAGE = (REPOSITORY / "docs/configuration.md").read_text(encoding="utf-8")
+PAGE = (REPOSITORY / "docs/reference/configuration.md").read_text(encoding="utf-8")
 TABLES = {"nodes": "nodes", "vip.NAME": "vip", "service.NAME": "service", "check.NAME": "check"}
 
 

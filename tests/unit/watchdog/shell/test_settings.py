@@ -1,4 +1,4 @@
-"""The settings of the election, from the plan and the stored record (docs/election.md, 9)."""
+"""The settings of the election, from the plan and the stored record."""
 
 import pytest
 

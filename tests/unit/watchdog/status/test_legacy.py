@@ -97,5 +97,5 @@ def test_senders_that_do_not_import_the_constants_still_use_that_text(package, l
 
 
 def test_every_code_is_documented():
-    section = (REPOSITORY / "docs/ipc.md").read_text().partition("#### Reason codes")[2]
+    section = (REPOSITORY / "docs/reference/ipc.md").read_text().partition("#### Reason codes")[2]
     assert set(re.findall(r"`(\w+)`", section.partition("\n#")[0])) | {""} == set(ReasonCode)

@@ -1,4 +1,4 @@
-"""The answer of each path, as defined in docs/http.md."""
+"""The answer of each path, as defined in docs/reference/http.md."""
 
 from typing import Any
 

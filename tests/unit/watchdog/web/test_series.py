@@ -7,7 +7,7 @@ import pytest
 from tests.support import REPOSITORY
 from watchdog.web.series import SERIES
 
-PAGE = (REPOSITORY / "docs/http.md").read_text(encoding="utf-8")
+PAGE = (REPOSITORY / "docs/reference/http.md").read_text(encoding="utf-8")
 ROW = re.compile(r"^\| `quorumdog_([a-z_]+)(?:\{([a-z, ]+)\})?` \|", re.MULTILINE)
 
 

@@ -55,7 +55,7 @@ def test_ordinary_messages_are_short(message: Message) -> None:
 
 
 def test_envelope_is_number_group_seq_and_body() -> None:
-    """As docs/protocol.md describes it."""
+    """As docs/internals/protocol.md describes it."""
     message = StateRequest(rid=1, seq=2)
     assert msgpack.unpackb(encode(message, seq=77)) == [13, 0, 77, {"rid": 1, "seq": 2}]
     assert decode(encode(message, seq=2**64 - 1), "beta") == message

@@ -39,7 +39,7 @@ BAD_INTS: Final = (-1, True, False, 1.0, "1", None, (1,))
 def test_a_value_within_its_bound_is_taken_unchanged(
     read: Callable[[object], object], value: object
 ) -> None:
-    """docs/protocol.md has the limits."""
+    """docs/internals/protocol.md has the limits."""
     assert read(value) == value
 
 

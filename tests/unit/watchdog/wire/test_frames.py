@@ -9,7 +9,7 @@ PAYLOADS = [b"a", b"bc" * 40, b"\0" * 5, b"x" * FRAME_SIZE_MAX, b"last"]
 
 
 def test_length_is_four_bytes_in_network_order() -> None:
-    """As docs/protocol.md describes it."""
+    """As docs/internals/protocol.md describes it."""
     assert pack(b"abc") == b"\0\0\0\x03abc"
 
 

@@ -140,7 +140,7 @@ def test_a_round_of_another_version_or_key_is_refused_by_its_header() -> None:
 
 
 def test_the_datagram_encoding_is_frozen() -> None:
-    """They were made by hand, from the description in docs/protocol.md."""
+    """They were made by hand, from the description in docs/internals/protocol.md."""
     material = seal.derive(AUTHKEY, "udp", CLUSTER_ID, context=INC + OTHER_INC, size=40)
     head = b"\x81\x00" + material[32:] + (7).to_bytes(8, "big")
     nonce = bytes(4) + (7).to_bytes(8, "big")

@@ -3,7 +3,7 @@
 Each renewal consumes a ticket, which is a short-lived set element. The last message of the
 transaction deletes it, so a failure of only that message means that the ticket had expired. The
 lease element is added, deleted and added again, because adding an existing element may keep its old
-timeout. docs/election.md explains when the kernel reads its clock.
+timeout. docs/internals/election.md explains when the kernel reads its clock.
 """
 
 import struct

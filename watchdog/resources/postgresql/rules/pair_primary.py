@@ -3,7 +3,7 @@
 While the standby keeps up, the primary echoes each of its tokens with a promise: for so long, no
 commit is acknowledged that a failover may not lose. The primary goes beyond that only when it is
 *alone*, this is on its disk, and no promise can be used any more. The argument is in
-docs/postgresql-internals.md, "Two nodes".
+docs/internals/postgresql.md, "Two nodes".
 """
 
 from typing import Final, NamedTuple

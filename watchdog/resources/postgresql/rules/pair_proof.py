@@ -2,7 +2,7 @@
 
 Two quorums of a pair need not intersect, so the stored record, policy and WAL position may all be
 outdated. The peer has accepted no writes since this node got the deciding vote. Each proof below
-covers the time before that (docs/postgresql-internals.md, "Two nodes").
+covers the time before that (docs/internals/postgresql.md, "Two nodes").
 """
 
 from typing import Final, NamedTuple

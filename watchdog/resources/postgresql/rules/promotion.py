@@ -6,7 +6,7 @@ time. So a server that was asked to promote counts as a primary until it has bee
 1. The PostgreSQL manager (keeper) stores the new timeline as unconfirmed (`KeeperRecord.fork`).
 2. It registers the server with the privileged guardian process, and lets the node request the VIPs.
 3. The guardian accepts the lease but does not add the VIPs yet. From now on it kills the server
-   when the lease expires, whatever happens to the keeper (docs/election.md, rule G15).
+   when the lease expires, whatever happens to the keeper (docs/internals/election.md, rule G15).
 4. If `fence` is configured, the former coordinator is fenced.
 5. The keeper calls `pg_promote()`. The VIPs are added once a quorum has confirmed the new primary.
 

@@ -1,6 +1,6 @@
 """Decides on which node the promotable services may be promoted, so that no data is lost.
 
-Every node evaluates all reachable instances by the same rules (docs/services-internals.md, "Choice
+Every node evaluates all reachable instances by the same rules (docs/internals/services.md, "Choice
 of the promoted instance"). An *objection* keeps a node from promoting. A *preference* only chooses
 among nodes without an objection. A coordinator gives up the lead only to an eligible node without
 an objection, so the lead cannot move in circles. If there is no such node, it waits.

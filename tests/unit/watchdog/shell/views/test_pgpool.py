@@ -55,7 +55,7 @@ def seen(**changes: object) -> dict[str, object]:
 def test_every_state_has_pgpools_number_and_its_name(
     row: dict[str, object], phase: str, number: int, name: str
 ) -> None:
-    """The same table is in docs/ipc.md."""
+    """The same table is in docs/reference/ipc.md."""
     assert state_number(row, phase) == number
     assert STATE_NAMES[number] == name
 

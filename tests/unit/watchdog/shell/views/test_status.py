@@ -26,7 +26,7 @@ PROCESS = ProcessState(
 
 
 def test_reply_has_every_field_that_is_documented() -> None:
-    """docs/ipc.md and scripts of users use these names."""
+    """docs/reference/ipc.md and scripts of users use these names."""
     body = view(plan(), core_status(), PROCESS, None)
     assert set(body) == {
         "unfit_code", "warning_codes",

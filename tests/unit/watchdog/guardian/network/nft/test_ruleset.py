@@ -1,4 +1,4 @@
-"""The gate's tables have the same bytes as nft would send for those in docs/election.md."""
+"""The gate's tables have the bytes that nft would send for those in docs/internals/election.md."""
 
 import pytest
 
