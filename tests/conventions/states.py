@@ -8,20 +8,20 @@ import sys
 from watchdog.core.states import TABLE, State, Transition, Trigger
 
 MEANS = {
-    State.LOADING: "reads its state, waits until old promises are over, waits for its guardian",
+    State.LOADING: "reads its state, and waits for its guardian and for old promises to expire",
     State.WAITING_FOR_QUORUM: "ready, but does not reach a quorum and follows no coordinator",
     State.STANDBY: "may vote and stand for election",
-    State.COORDINATOR: "leads; it has the VIPs when the guardian reports that they are up",
+    State.COORDINATOR: "leads, and holds the VIPs once the guardian has added them",
     State.IN_NW_TROUBLE: "its own interface or address does not work",
 }
 BECAUSE = {
-    Trigger.LOADING_FINISHED: "the state is intact, old promises are over, the guardian is there",
+    Trigger.LOADING_FINISHED: "state intact, old promises expired, guardian connected",
     Trigger.QUORUM_FOUND: "hears a quorum, or follows a live coordinator",
-    Trigger.QUORUM_LOST: "does not reach a quorum any more, and does not lead",
+    Trigger.QUORUM_LOST: "no longer reaches a quorum, and does not lead",
     Trigger.ELECTION_WON: "a quorum voted for it",
-    Trigger.STEPPED_DOWN: "it does not lead any more, and the guardian has removed the VIPs",
+    Trigger.STEPPED_DOWN: "no longer leads, and the guardian has removed the VIPs",
     Trigger.STATE_FORGOTTEN: "the clock jumped, or the guardian was lost: the node starts over",
-    Trigger.NETWORK_LOST: "carrier or address of its interface is gone",
+    Trigger.NETWORK_LOST: "its interface lost its carrier or address",
     Trigger.NETWORK_RESTORED: "carrier and address are back",
 }
 
@@ -38,7 +38,7 @@ def render() -> str:
         "# States",
         "",
         "Generated from `TABLE` in `watchdog/core/states.py` by `make fix`; do not edit.",
-        "A state says what a node may do. A candidate has no state of its own: it is in STANDBY.",
+        "A candidate has no state of its own: it is in STANDBY.",
         "[election.md](election.md#7-states-and-events) has the details of some transitions.",
         "",
         "```mermaid",
@@ -55,9 +55,9 @@ def render() -> str:
         "|---|---|",
         *triggers,
         "",
-        "A node takes the first row of its present state whose facts hold, until there is none:",
+        "A node takes the first transition whose conditions hold, and repeats until none applies:",
         "",
-        "| From | To | Trigger | Facts |",
+        "| From | To | Trigger | Conditions |",
         "|---|---|---|---|",
         *rows,
     ]
