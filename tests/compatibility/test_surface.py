@@ -9,6 +9,7 @@ import pytest
 from tests.compatibility import stored, surface
 from tests.conventions.sources import none
 from tests.support import REPOSITORY
+from watchdog.config import schema
 
 STARTED_BY_0_1_0 = ("watchdog.shell", "watchdog.web", "watchdog.guardian.privileged", "lifecheck")
 pytestmark = [pytest.mark.parametrize("version", stored.VERSIONS), pytest.mark.xdist_group("house")]
@@ -61,3 +62,16 @@ def test_the_source_still_mentions_every_json_field(version):
 def test_a_running_service_runner_keeps_its_pacemaker_tools_after_a_package_upgrade(version):
     """Release 0.2.0 links `crm_attribute` and the other tools of OCF agents to this path."""
     assert os.access(REPOSITORY / "watchdog/agents/pacemaker_tools.sh", os.X_OK)
+
+
+def test_tables_that_are_compared_as_a_whole_have_no_key_that_a_release_lacks(version):
+    """Otherwise an unchanged file differs: after a package upgrade, and between nodes."""
+    known = {".".join(name.split(".")[:2]) for name in released(version, "configuration")}
+    known |= {*released(version, "configuration"), "cluster.reset_connections"}  # in no digest
+    tables = schema.TABLES | {f"{table}.*": model for table, model in schema.NAMED.items()}
+    none(
+        f"{table}.{key} is new since {version}: declare it as a PlainOption, without INLINE"
+        for table, model in tables.items()
+        for key, field in model.model_fields.items()
+        if not field.exclude and f"{table}.{field.alias or key}" not in known
+    )

@@ -114,7 +114,7 @@ class PostgresqlPlan:
     """WAL that the server retains for the other nodes; 0 leaves its own setting unchanged."""
     lag_max_mib: int | None = None
     """The most WAL that a failover may lose; None means any amount."""
-    synchronous_fallback: Annotated[bool, PlainOption(), INLINE] = False
+    synchronous_fallback: Annotated[bool, PlainOption()] = False
     """In a two-node cluster, synchronous commits stop waiting for a standby that is gone."""
     hosts: Annotated[Mapping[str, str] | None, PlainOption("hosts"), LOCAL] = None
     """Host name or address of each member's server, if it is not derived from the member list."""

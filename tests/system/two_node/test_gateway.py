@@ -38,7 +38,12 @@ def wait_holding(pair: SystemCluster, *names: str) -> None:
 
 
 def wait_warning(pair: SystemCluster, name: str, alarm: str) -> None:
-    pair.wait(alarm, lambda: alarm in " ".join(pair.status(name)["warnings"]), PATIENCE_S)
+    """Wait until the node itself raises `alarm`. Its warnings also list the alarms of its peer."""
+
+    def is_raised() -> bool:
+        return any(text.startswith(f"{alarm}: ") for text in pair.status(name)["warnings"])
+
+    pair.wait(alarm, is_raised, PATIENCE_S)
 
 
 @contextmanager
