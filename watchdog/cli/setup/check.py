@@ -112,12 +112,12 @@ def change(
 ) -> None:
     """Change the running check NAME on this node, until a reset, a reload or a restart.
 
-    Keys: every, timeout, fails, rises, window. Example: quorumdog check set postgres every=1s
+    Keys: every, timeout, fails, rises, window. Example: quorumdog check set haproxy every=1s
     timeout=500ms. With several probes, 2.every=10s is for the second one alone.
 
     on_fail=report: the check keeps running, but a failure does not move the VIP. for=10m: the
     change expires after ten minutes. To restart a service without moving the VIP: quorumdog check
-    set postgres on_fail=report for=10m
+    set haproxy on_fail=report for=10m
 
     Exit code: 0 done, 1 refused (the reason is printed), 2 no such key or value, 3 no daemon.
     With --all, 1 also if a node has not confirmed it; the others keep the change.

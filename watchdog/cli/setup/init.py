@@ -41,7 +41,7 @@ FAILED_CODE: Final = 1
 CHECK_HINT: Final = (
     "# What must work where the VIP is; docs/reference/configuration.md has every kind of check."
 )
-CHECK: Final = ("#[check.postgres]", '#process = "/usr/lib/postgresql/15/bin/postgres -D"')
+CHECK: Final = ("#[check.haproxy]", '#process = "/usr/sbin/haproxy"')
 HTTP: Final = "#[http]                                  # health pages for load balancers"
 NODES_FORM: Final = "NAME=ADDRESS,..."
 VIP_FORM: Final = "ADDRESS/PREFIX@INTERFACE"

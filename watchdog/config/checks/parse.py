@@ -32,7 +32,7 @@ Model = TypeVar("Model", bound=BaseModel)
 _CHECK_KEYS = frozenset(CheckOptions.model_fields)
 _TIMING_KEYS = frozenset(ProbeTimingOptions.model_fields)
 _WHY_ONE = "each probe has its own timing, so each needs its own table"
-_EXAMPLE = 'write for example process = "/usr/bin/postgres -D" or tcp = "127.0.0.1:5432"'
+_EXAMPLE = 'write for example process = "/usr/sbin/haproxy" or tcp = "127.0.0.1:80"'
 
 
 @dataclass

@@ -29,8 +29,8 @@ RETIRED: Final = ("heartbeat_port", "interval")
 CHECK_ONLY: Final = {"deadtime", "on_loss", "accelerators"}
 """Options of [lifecheck] that have no effect without a check."""
 _FIRST_CHECK: Final = (
-    'add [check.postgres] with process = "/usr/lib/postgresql/15/bin/postgres -D", or whatever '
-    "`ps -eo args` shows of yours"
+    'for a stateless service, add [check.haproxy] with process = "/usr/sbin/haproxy", or the start '
+    "of its command line in `ps -eo args`. For PostgreSQL, use [postgresql] instead"
 )
 AGAIN_MS: Final = 1_000
 """Delay in ms before an unconfirmed failure is probed again, unless the interval is shorter."""
@@ -53,7 +53,7 @@ def _restart(path: Path, options: CheckOptions) -> Iterator[OptionProblem]:
             (*path, "on_fail"),
             f'[{name}] has on_fail = "restart", but no restart command',
             "nothing would be restarted",
-            'add restart = ["/usr/bin/systemctl", "restart", "postgresql"]',
+            'add restart = ["/usr/bin/systemctl", "restart", "haproxy"]',
         )
     explicit = [key for key in _RESTART_KEYS if key in options.model_fields_set]
     if explicit and not wanted:

@@ -141,7 +141,7 @@ def test_hints_that_init_writes_work_unchanged(tmp_path: Path) -> None:
     file.write_text(text)
     result = run("check", "--config", str(file), "--node", "a")
     assert result.exit_code == 0, result.output
-    assert "check postgres: DOWN by process at once" in result.output
+    assert "check haproxy: DOWN by process at once" in result.output
 
 
 @pytest.mark.parametrize(

@@ -132,7 +132,8 @@ def test_keys_of_earlier_versions_are_noticed_and_no_error(
 def test_without_a_check_one_notice_explains_how_to_add_one(tmp_path: Path) -> None:
     (notice,) = loaded(tmp_path, GOOD).notices
     assert "nothing watches the service" in str(notice)
-    assert "add [check.postgres]" in str(notice)
+    assert "stateless service, add [check.haproxy]" in str(notice)
+    assert "For PostgreSQL, use [postgresql]" in str(notice)
     assert loaded(tmp_path, GOOD + '[lifecheck]\nmethod = "external"\n').notices == ()
     both = loaded(tmp_path, GOOD + "[lifecheck]\n" + RELEASE)
     assert ["`on_loss` in [lifecheck] has no" in str(found) for found in both.notices].count(True)
