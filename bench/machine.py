@@ -23,6 +23,17 @@ def facts() -> dict[str, object]:
     }
 
 
+def cpu_times() -> str:
+    """Return the first line of /proc/stat, for `busy_percent`."""
+    return Path("/proc/stat").read_text(encoding="ascii").partition("\n")[0]
+
+
+def busy_percent(before: str, after: str) -> float:
+    """Return the utilization of all CPUs between two results of `cpu_times`."""
+    spent = [int(b) - int(a) for a, b in zip(before.split()[1:9], after.split()[1:9], strict=True)]
+    return round(100 * (1 - (spent[3] + spent[4]) / max(1, sum(spent))), 1)
+
+
 def _configured() -> str:
     return str(sysconfig.get_config_var("CONFIG_ARGS"))
 

@@ -16,6 +16,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from bench import machine
 from bench.cluster import running
 from bench.postgres_killed import kill
 from bench.query_client import QueryClient, Request
@@ -241,17 +242,6 @@ def wait_s(every_s: float, age_s: float, number: int, kills: int) -> float:
 
 def _busy_percent(cluster: SystemCluster, seconds: float) -> float:
     """Sleep, and return the CPU utilization during that time."""
-    before = _ticks()
+    before = machine.cpu_times()
     cluster.pause(seconds)
-    after = _ticks()
-    return busy_percent(before, after)
-
-
-def _ticks() -> str:
-    return Path("/proc/stat").read_text(encoding="ascii").partition("\n")[0]
-
-
-def busy_percent(before: str, after: str) -> float:
-    """From the first line of /proc/stat at two times."""
-    spent = [int(b) - int(a) for a, b in zip(before.split()[1:9], after.split()[1:9], strict=True)]
-    return round(100 * (1 - (spent[3] + spent[4]) / max(1, sum(spent))), 1)
+    return machine.busy_percent(before, machine.cpu_times())

@@ -19,8 +19,6 @@ CUTS: Final = 3
 START_S: Final = 180.0
 SETTLE_S: Final = 5.0
 QUIET_S: Final = 20.0
-GOAL_MS: Final = 2000
-"""Of 31 nodes, from the cut to the next answer."""
 
 
 def measure(counts: Sequence[int] = COUNTS) -> dict[str, Any]:

@@ -29,6 +29,8 @@ REPS_QUICK: Final = 1
 IDLE_S: Final = 30.0
 CALM_S: Final = 1.5
 """How long one holder must stay the only one before a fault, and after it."""
+ASK_MS: Final = 5.0
+"""How often the client of every product sends a request during a fault."""
 WATCH_MS: Final = 100.0
 """How often the client asks while nothing is measured."""
 WARM_S: Final = 0.3
@@ -37,8 +39,10 @@ LOOK_S: Final = 0.2
 """How often a cluster is looked at while it settles: there are many at once."""
 FAILURES_MAX: Final = 3
 """Clusters of a copy that may fail."""
-BEGINS_S: Final = 360.0
+BEGINS_S: Final = 720.0
 """A wave begins no fault later than that: the command ends in time on a slow machine too."""
+BUSY_PERCENT_MAX: Final = 50.0
+"""Above this CPU utilization, the figures of a wave cannot be compared with those of another."""
 Task = tuple[str, int]
 
 
@@ -69,9 +73,8 @@ class Work:
             "peer": variant.peer,
             "variant": variant.name,
             "settings": variant.says,
-            "client_asks_every_ms": variant.ask_ms,
+            "client_asks_every_ms": ASK_MS,
             "copies": variant.copies,
-            "load_1m": [machine.facts()["load_1m"]],
             "idle": None,
             "faults": {name: [] for name in wanted.faults},
             "problems": [],
@@ -139,9 +142,14 @@ def _wave(works: Sequence[Work]) -> Iterator[dict[str, Any]]:
     ]
     if not jobs:
         return
+    before = machine.cpu_times()
     with ThreadPoolExecutor(len(jobs)) as pool:
         list(pool.map(_copy, jobs))
+    busy_percent = machine.busy_percent(before, machine.cpu_times())
+    if busy_percent > BUSY_PERCENT_MAX:
+        works[0].problem(f"the CPUs were {busy_percent:.0f} % busy; repeat on a quiet machine")
     for work in works:
+        work.row["busy_percent"] = busy_percent
         if work.tasks:
             work.problem(f"{len(work.tasks)} faults were not done: they were too late")
         yield work.row
@@ -240,7 +248,7 @@ def _fault(
     name, holder = what
     fault = work.faults[name]
     victim = _other_than(where, holder) if fault.hits_standby else holder
-    where.ask(work.variant.ask_ms)
+    where.ask(ASK_MS)
     work.interrupt.pause(WARM_S)
     begin = where.mark(name)
     fault.begin(where, cluster, victim)

@@ -28,7 +28,6 @@ class Variant(NamedTuple):
     packages: tuple[str, ...]
     says: str
     """Its settings in a few words."""
-    ask_ms: float = 1.0
     ready_s: float = 30.0
     waits_s: float = 15.0
     recovers_s: float = 30.0
@@ -72,15 +71,14 @@ PACEMAKER: Final = tuple(
         partial(pacemaker.Pacemaker, settings=settings),
         pacemaker.PACKAGES,
         f"token {settings.token_ms} ms, monitors each {settings.monitor_s} s, no fencing",
-        ask_ms=2.0,
         ready_s=90.0,
         waits_s=40.0,
         recovers_s=60.0,
         copies=copies,
     )
     for name, settings, copies in (
-        ("default", pacemaker.DEFAULT, 3),
-        ("300 ms", pacemaker.TUNED, 2),
+        ("default", pacemaker.DEFAULT, 2),
+        ("300 ms", pacemaker.TUNED, 1),
     )
 )
 PGPOOL: Final = tuple(
@@ -91,7 +89,6 @@ PGPOOL: Final = tuple(
         pgpool.PACKAGES,
         f"lifecheck each {settings.interval_s} s, heartbeat each {settings.heartbeat_s} s,"
         f" dead after {settings.deadtime_s} s",
-        ask_ms=ask_ms,
         ready_s=ready_s,
         waits_s=60.0,
         copies=copies,
@@ -99,10 +96,10 @@ PGPOOL: Final = tuple(
         reps_max=reps_max,
         is_fresh_each=True,
     )
-    for name, settings, ask_ms, ready_s, copies, reps_max in (
-        ("default", pgpool.DEFAULT, 5.0, 180.0, 16, 2),
-        ("tuned", pgpool.TUNED, 2.0, 60.0, 4, 100),
+    for name, settings, ready_s, copies, reps_max in (
+        ("default", pgpool.DEFAULT, 180.0, 8, 2),
+        ("tuned", pgpool.TUNED, 60.0, 3, 100),
     )
 )
-WAVES: Final = ((*PACEMAKER, *PGPOOL), (*OURS, *KEEPALIVED))
-"""What runs at the same time; what waits for seconds does not disturb what waits for ms."""
+WAVES: Final = (OURS, KEEPALIVED, PACEMAKER, PGPOOL)
+"""One product runs at a time, in so few clusters that the CPUs are mostly idle."""

@@ -2,7 +2,8 @@
 
 import pytest
 
-from bench.procd import CALM_S, busy_percent, queries_per_s, wait_s
+from bench.machine import busy_percent
+from bench.procd import CALM_S, queries_per_s, wait_s
 
 
 def test_kills_are_spread_evenly_over_the_period() -> None:
