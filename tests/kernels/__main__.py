@@ -1,4 +1,4 @@
-"""`python -m tests.kernels`: verify the kernel table in docs/operations.md on Debian 12 and 13.
+"""`python -m tests.kernels`: verify the kernel table in docs/reference/commands.md.
 
 Exit code 0: every row is confirmed; 1: a row is wrong or could not be tested.
 """
@@ -16,7 +16,7 @@ from tests.kernels.guest import RESULT, STEP
 from tests.kernels.kernel import SECONDS_MAX, NoKernelError, boot, download
 from tests.support import REPOSITORY
 
-PAGE: Final = REPOSITORY / "docs" / "operations.md"
+PAGE: Final = REPOSITORY / "docs" / "reference" / "commands.md"
 COLUMN: Final = re.compile(r"Debian (\d+) \(Linux (\d+\.\d+)\)")
 
 
@@ -54,7 +54,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     wrong = [release for release in releases if not is_true(release, claimed[release])]
     for release in releases:
         verdict = "is NOT confirmed" if release in wrong else "is true"
-        print(f"The table in docs/{PAGE.name} {verdict} for Debian {release}.")
+        print(f"The table in docs/reference/{PAGE.name} {verdict} for Debian {release}.")
     return 1 if wrong else 0
 
 
@@ -81,7 +81,7 @@ def is_true(release: str, claimed: Claims) -> bool:
                 found[what] = answer == "yes"
                 text = f"{answer:3} {what}{detail and f': {detail}'}"
                 if found[what] != claimed.rows.get(what):
-                    text += f"  <- docs/{PAGE.name} says something else"
+                    text += f"  <- docs/reference/{PAGE.name} says something else"
             elif kind != STEP:
                 others.append(line)
                 continue

@@ -30,7 +30,7 @@ TRIED: Final = (
     *(row.format(family) for row in (REACHED, ANNOUNCED, GATED) for family in FAMILIES),
     *(ACCELERATED.format(name) for name in ACCELERATORS),
 )
-"""The rows of the table in docs/operations.md."""
+"""The rows of the table in docs/reference/commands.md."""
 HOME: Final = Path("/run/node")
 LOG: Final = HOME / "log"
 CONFIGURATION: Final = f"""

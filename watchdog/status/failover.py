@@ -1,7 +1,7 @@
 """The states and problem codes of the failover readiness in a status reply.
 
-The values are public: they appear in peer messages, status replies and metrics (docs/operations.md,
-"Failover readiness").
+The values are public: they appear in peer messages, status replies and metrics
+(docs/reference/commands.md, "Failover readiness").
 """
 
 from enum import StrEnum

@@ -499,7 +499,7 @@ def _quorum_advice(body: StatusReply) -> Iterator[str]:
     if names := ", ".join(_answering(body)):
         yield (
             f"running, but unable to work with this node: {names}. Correct the cause shown above "
-            '(docs/operations.md, "A node does not join")'
+            '(docs/runbook.md, "A node does not join")'
         )
         if "wrong_key" in body["refusals"]:
             yield (

@@ -36,7 +36,7 @@ _ABSENT: Final = (errno.EPROTONOSUPPORT, errno.EOPNOTSUPP, errno.EAFNOSUPPORT, e
 """Errors of a kernel without nf_tables."""
 REQUIRED: Final = (
     'cluster.gate = "nft", but this kernel does not support it: {why}; use Linux 5.16 or newer '
-    'with nf_tables, or gate = "auto" or "none" on all nodes (docs/operations.md)'
+    'with nf_tables, or gate = "auto" or "none" on all nodes (docs/reference/commands.md)'
 )
 UNAVAILABLE: Final = "{why}; a frozen machine may answer beyond its lease"
 

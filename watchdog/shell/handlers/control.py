@@ -255,7 +255,7 @@ class ControlHandler:
             listed = "; ".join(f"{name} ({why})" for name, why in sorted(running.items()))
             return bad(
                 f"these nodes answer, and so are not down: {listed}. Correct that cause so that "
-                'this node can rejoin (docs/operations.md, "A node does not join"), or shut them '
+                'this node can rejoin (docs/runbook.md, "A node does not join"), or shut them '
                 "down and try again"
             )
         return await self._command_core(client, Command.LEAVE_OUT, nodes=nodes)

@@ -2,8 +2,9 @@
 
 The rules drop packets that would be delivered to a VIP on *this* host, or that leave with a VIP as
 their source. Traffic to and from a VIP on another host passes, so a standby can be a client
-(docs/operations.md). Tables are always created without a lease, in the same transaction that
-deletes the old ones. When the VIPs change, only the rules are replaced, so set elements survive.
+(docs/reference/commands.md). Tables are always created without a lease, in the same transaction
+that deletes the old ones. When the VIPs change, only the rules are replaced, so set elements
+survive.
 
 The number of rules does not depend on the number of VIPs, because every packet of the host passes
 them. A rule for several VIPs has an anonymous set, which cannot change and is deleted with it.
