@@ -29,7 +29,6 @@ from watchdog.core.maintenance import Maintenance
 from watchdog.core.members.changes import MemberChanges
 from watchdog.core.members.lists import MemberLists
 from watchdog.core.members.membership import Membership, votes_of
-from watchdog.core.members.roster import Roster
 from watchdog.core.members.vote_removal import VoteRemoval
 from watchdog.core.messages import Release
 from watchdog.core.node import Node
@@ -382,7 +381,7 @@ def _before_it_is_done(right: Function) -> Function:
 
 
 def _only_the_new_list(right: Function) -> Function:
-    return staticmethod(lambda membership: right(membership._replace(before=())))
+    return lambda membership, *args: right(membership._replace(before=()), *args)
 
 
 def _removed_still_vote(right: Function) -> Function:
@@ -418,8 +417,8 @@ PLANTS: Final = (
     ),
     Plant(
         "the old quorum is not asked",
-        Roster,
-        "_weights_of",
+        Membership,
+        "weights",
         _only_the_new_list,
         "members: removed behind a cut",
     ),
