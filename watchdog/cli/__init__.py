@@ -29,7 +29,7 @@ SETUP: Final = {
     "reload": ("watchdog.cli.daemon.reload", "Reload the daemon's configuration file."),
     "node": ("watchdog.cli.members.node", "Add, remove or replace a node while the cluster runs."),
     "key": ("watchdog.cli.keys.key", "Generate or rotate the cluster's authentication key."),
-    "demo": ("watchdog.cli.demo", "Run a local three-node cluster and inject failures."),
+    "demo": ("watchdog.cli.demo.main", "Run a local three-node cluster and inject failures."),
 }
 MONITORING: Final = {
     "status": ("watchdog.cli.monitoring.status", "Show the state of the cluster and its nodes."),

@@ -50,9 +50,10 @@ class RunningNode:
 
     def family(self) -> list[int]:
         """Return the pid of the started process, followed by those of all its descendants."""
+        parents = _parents()
         found = [self.pid]
         for pid in found:
-            found += children(pid)
+            found += [child for child, parent in parents.items() if parent == pid]
         return found
 
     def signal(self, number: int) -> None:
@@ -88,7 +89,11 @@ def stop_all(nodes: Sequence[RunningNode], seconds: float) -> list[RunningNode]:
 
 
 def children(pid: int) -> list[int]:
-    return [child for child in procfs.pids() if (stat := procfs.stat(child)) and stat.parent == pid]
+    return [child for child, parent in _parents().items() if parent == pid]
+
+
+def _parents() -> dict[int, int]:
+    return {pid: stat.parent for pid in procfs.pids() if (stat := procfs.stat(pid))}
 
 
 def runs(pid: int, *modules: str) -> bool:

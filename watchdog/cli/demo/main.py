@@ -1,0 +1,167 @@
+"""`quorumdog demo`: runs three real nodes locally, injects faults and measures the outages.
+
+As root, each node has its own network namespace and there is a real VIP. Otherwise the nodes share
+the loopback interface and run only hooks. The demo exits by itself and cleans up, also after
+Ctrl-C. The exit code is 0 only if the cluster survived every fault with at most one VIP holder.
+"""
+
+import os
+import shutil
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+from typing import Final
+
+import click
+
+from watchdog.cli.demo import journal, loopback, namespaces, scenario, temporary, timeline
+from watchdog.cli.demo.interrupt import Interrupt, InterruptedDemoError, TooLateError
+from watchdog.cli.demo.lab import LabError
+from watchdog.cli.setup import installation
+from watchdog.cli.setup.privileges import best_scheduling
+
+NAMES: Final = ("alpha", "beta", "gamma")
+NOT_WELL: Final = 1
+INTERRUPTED: Final = 130
+SYSTEM_TOOLS: Final = ":/usr/sbin:/sbin"
+"""Directories of `ip` and `nft`, which are not in the PATH of an ordinary Debian user."""
+STAY_POLL_S: Final = 3600.0
+LINES_SHOWN: Final = 8
+
+
+@click.command()
+@click.option("--keep", type=click.Path(file_okay=False), help="Keep observations and logs here.")
+@click.option("--stay", is_flag=True, help="No faults; keep the nodes running until Ctrl-C.")
+@click.option("--plant-two-holders", "plant", is_flag=True, help="Fake a second VIP holder.")
+@click.option("--loopback", "on_loopback", is_flag=True, help="Run without a VIP, as non-root.")
+@click.option("--enclosed", is_flag=True, hidden=True)
+def command(
+    *, keep: str | None, stay: bool, plant: bool, on_loopback: bool, enclosed: bool
+) -> None:
+    """Run three real nodes on this machine, inject faults, and measure the outages.
+
+    Exit code: 0 if the cluster survived every fault with at most one VIP holder, 1 if not, 130 if
+    interrupted.
+    """
+    installation.require_system_calls()
+    os.environ["PATH"] = os.environ.get("PATH", "") + SYSTEM_TOOLS
+    is_local = on_loopback or os.geteuid() != 0
+    if is_local and not enclosed and not stay:
+        _reexec_in_namespace()
+    interrupt = Interrupt()
+    try:
+        # The root directory belongs to this user only if `loopback` has set up a chroot.
+        is_root_ours = enclosed and os.geteuid() != 0
+        with _run_directory(keep, "/" if is_root_ours else temporary.choose()) as folder:
+            sys.exit(
+                _run(folder, interrupt, stay=stay, plant=plant, local=is_local, enclosed=enclosed)
+            )
+    finally:
+        interrupt.release()
+
+
+def _reexec_in_namespace() -> None:
+    wrapper, _ = loopback.enclosure()
+    if wrapper:
+        argv = [sys.executable, "-I", "-m", "watchdog", *sys.argv[1:], "--enclosed"]
+        sys.stdout.flush()
+        os.execvp(wrapper[0], [*wrapper, *argv])
+
+
+@contextmanager
+def _run_directory(keep: str | None, parent: str | None) -> Iterator[Path]:
+    """Create a temporary directory for one run; on exit copy results to `keep` and remove it."""
+    folder = Path(tempfile.mkdtemp(prefix="quorumdog-demo-", dir=parent))
+    folder.chmod(0o755)  # the node process may run as another user
+    try:
+        yield folder
+    finally:
+        if keep is not None:
+            _copy(folder, Path(keep))
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def _copy(folder: Path, keep: Path) -> None:
+    """Copy the observations, logs and configuration files, but not keys or state, to `keep`."""
+    for source in (folder / "observations.jsonl", *folder.glob("*/log"), *folder.glob("*/*.conf")):
+        if source.is_file():
+            target = keep / source.relative_to(folder)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(source, target)
+
+
+def _run(
+    folder: Path, interrupt: Interrupt, *, stay: bool, plant: bool, local: bool, enclosed: bool
+) -> int:
+    failure: str | None = None
+    try:
+        with _context(folder, interrupt, local=local, enclosed=enclosed) as context:
+            coordinator = scenario.begin(context)
+            if stay:
+                _stay(context)
+            elif plant:
+                scenario.plant_two_holders(context, coordinator)
+            else:
+                scenario.play(context, coordinator)
+    except InterruptedDemoError:
+        pass
+    except (TooLateError, LabError, OSError) as error:
+        failure = str(error)
+    if interrupt.requested:
+        click.echo("interrupted; everything was stopped and removed", err=True)
+        return 0 if stay and failure is None else INTERRUPTED
+    return _report(folder, failure)
+
+
+def _context(
+    folder: Path, interrupt: Interrupt, *, local: bool, enclosed: bool
+) -> AbstractContextManager[scenario.DemoContext]:
+    scheduling = best_scheduling()
+    if local:
+        why = "not as root: " if os.geteuid() != 0 else ""
+        click.echo(f"{why}three nodes on 127.0.0.1 to .3, hooks only ({scheduling})")
+        return loopback.scene(folder, NAMES, scheduling, interrupt, _progress, enclosed=enclosed)
+    click.echo(f"three nodes in network namespaces, with a real VIP (scheduling: {scheduling})")
+    return namespaces.scene(folder, NAMES, scheduling, interrupt, _progress, f"qd{os.getpid()}")
+
+
+def _progress(text: str) -> None:
+    click.echo(f"  ... {text}")
+
+
+def _stay(context: scenario.DemoContext) -> None:
+    click.echo("\nThe nodes run until Ctrl-C. In another terminal:\n")
+    for name in context.cluster.names:
+        click.echo(f"  {_quorumdog()} status --watch --config {context.cluster.config(name)}")
+    sys.stdout.flush()
+    while True:
+        context.cluster.interrupt.pause(STAY_POLL_S)
+
+
+def _quorumdog() -> str:
+    return str(Path(sys.executable).with_name("quorumdog"))
+
+
+def _report(folder: Path, failure: str | None) -> int:
+    file = folder / "observations.jsonl"
+    observations = journal.read(file) if file.exists() else []
+    click.echo(timeline.render(observations))
+    found = timeline.problems(observations)
+    if failure is not None:
+        found.append(failure)
+        _show_logs(folder)
+    for problem in found:
+        click.echo(f"PROBLEM: {problem}", err=True)
+    click.echo("FAILED: see above" if found else "the demo succeeded")
+    return NOT_WELL if found else 0
+
+
+def _show_logs(folder: Path) -> None:
+    for log in sorted(folder.glob("*/log")):
+        lines = log.read_text(encoding="utf-8", errors="replace").splitlines()
+        unusual = [line for line in lines if "level=info" not in line]
+        click.echo(f"--- log excerpt from {log.parent.name}", err=True)
+        for line in unusual[:LINES_SHOWN] or lines[-LINES_SHOWN:]:
+            click.echo(f"    {line}", err=True)
