@@ -13,6 +13,7 @@ from typing import Any, Final
 from bench.idle import Usage, spent
 from harness.cluster import SystemCluster, own_pids, run_cluster
 from watchdog.cli.demo.lab import INTERFACE, run
+from watchdog.cli.demo.namespaces import ASK_MS
 
 COUNTS: Final = (3, 5, 9, 31)
 CUTS: Final = 3
@@ -29,7 +30,7 @@ def measure(counts: Sequence[int] = COUNTS) -> dict[str, Any]:
 
 def _row(count: int) -> dict[str, Any]:
     began = time.monotonic()
-    with run_cluster(count) as cluster:
+    with run_cluster(count, ask_every_ms=ASK_MS) as cluster:
         coordinator = cluster.wait_healthy(START_S)
         started_s = time.monotonic() - began
         cluster.pause(SETTLE_S)

@@ -16,13 +16,14 @@ from typing import Any, Final
 from harness import leftovers
 from harness.deadlines import daemon_logs
 from harness.hosts import NAMES, Hosts, create_hosts
+from harness.journal_reader import JournalReader
 from harness.safety import Check, SafetyViolation, guarded
 from watchdog.cli.demo import timeline
 from watchdog.cli.demo.cluster import DemoCluster, DemoServices
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
-from watchdog.cli.demo.journal import Journal, read
+from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import VIP, VIP6
-from watchdog.cli.demo.namespaces import ASK_MS, ObserverProcess
+from watchdog.cli.demo.namespaces import ObserverProcess
 from watchdog.cli.demo.observer_loop import ObserverSpec
 from watchdog.cli.demo.processes import NODE_MODULE, RunningNode, runs
 from watchdog.guardian.programs import run_record
@@ -30,6 +31,8 @@ from watchdog.history import writer
 
 VIPS: Final = (f"{VIP}/24", f"{VIP6}/64")
 LOG_LINES: Final = 40
+SLOW_ASK_MS: Final = 100
+"""At the demo's rate, ASK_MS, the client takes as much CPU time as three idle nodes."""
 OWN_MODULES: Final = (
     NODE_MODULE,
     "lifecheck",
@@ -57,6 +60,8 @@ class SystemCluster(Hosts):
         super().__init__(**vars(hosts))
         self.cluster = cluster
         self.journal = Journal(self.folder / "observations.jsonl")
+        self._observations = JournalReader(self.journal.path, has_probes=True)
+        self._events = JournalReader(self.journal.path, has_probes=False)
         self.may_hold: int | None = 1
         """How many nodes may hold at the same time; None: a test breaks this on purpose."""
         self.services = DemoServices(cluster, (VIP,) if cluster.layout.vips else ())
@@ -197,18 +202,18 @@ class SystemCluster(Hosts):
 
     def observations(self) -> list[dict[str, Any]]:
         """All observations so far."""
-        return read(self.journal.path)
+        return self._observations.read()
 
     def changes(self) -> list[timeline.HolderChange]:
         """Each time a VIP was added or removed, in the kernels' order."""
-        return list(timeline.changes(self.observations()))
+        return list(timeline.changes(self._events.read()))
 
     def holders(self) -> timeline.Holders:
         """The largest number of nodes that held a VIP at the same time; exact."""
         return timeline.holders(self._whole())
 
     def _whole(self) -> list[dict[str, Any]]:
-        seen = self.observations()
+        seen = self._events.read()
         if any(one["kind"] == "lost" for one in seen):
             raise SafetyViolation("the observer lost messages: there may have been two holders")
         return seen
@@ -277,7 +282,7 @@ def run_cluster(
     watched: tuple[str, ...] = (),
     has_service: bool = False,
     serves: bool = True,
-    ask_every_ms: int = ASK_MS,
+    ask_every_ms: int = SLOW_ASK_MS,
     cgroups: bool = False,
     outsiders: tuple[str, ...] = (),
     interrupt: Interrupt | None = None,
@@ -287,7 +292,8 @@ def run_cluster(
 
     `watched`: addresses that hooks hold, so they are in no [vip] table. `has_service`: each node
     checks a process of its own that answers on the VIP (`services`). Otherwise the observer
-    answers for the nodes, if `serves`. `options` go to `Hosts.install`.
+    answers for the nodes, if `serves`. A test that measures outages or counts replies needs a
+    shorter `ask_every_ms`. `options` go to `Hosts.install`.
     """
     addresses = (*(vip.partition("/")[0] for vip in vips), *watched)
     with ExitStack() as stack:

@@ -90,7 +90,7 @@ class Databases:
         self._start(name)
 
     def _initdb(self, name: str) -> None:
-        self.instance(name).initdb()
+        self.instance(name).create()
         self.instance(name).trust(f"{SUBNET}.0/24")
 
     def _configure(self, name: str) -> None:

@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.cli.demo.interrupt import TooLateError, backoff_s
 
 TIMEOUTS: Final = (TooLateError, TimeoutError, subprocess.TimeoutExpired)
 MISSED_BY_DAEMON: Final = re.compile(
@@ -33,10 +33,11 @@ def expect_in_time(is_in_time: object, message: object = "a time limit was excee
 
 def until(what: str, condition: Callable[[], Any], seconds: float = 15.0) -> Any:
     """Poll until `condition` returns a true value, and return it."""
-    deadline = time.monotonic() + seconds
+    began = time.monotonic()
     while not (found := condition()):
-        expect_in_time(time.monotonic() < deadline, f"did not happen within {seconds} s: {what}")
-        time.sleep(0.02)
+        waited_s = time.monotonic() - began
+        expect_in_time(waited_s < seconds, f"did not happen within {seconds} s: {what}")
+        time.sleep(backoff_s(waited_s))
     return found
 
 

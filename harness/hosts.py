@@ -87,7 +87,7 @@ def create_hosts(
     lab = FaultLab(f"qt{os.getpid()}x{next(_serial)}", (*names, *outsiders), keeps_cgroups=cgroups)
     try:
         with built(lab):
-            yield Hosts(lab, tuple(names), folder, interrupt or Interrupt(()))
+            yield Hosts(lab, tuple(names), folder, interrupt or Interrupt((), has_backoff=True))
     finally:
         try:
             leftovers.remove_cgroups(leftovers.tags_below(folder))

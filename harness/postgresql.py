@@ -4,11 +4,14 @@ All tests and benchmarks create their servers with `Instance`. `harness.database
 host of a cluster.
 """
 
+import atexit
 import os
 import shutil
 import subprocess
+import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -76,14 +79,19 @@ class Instance:
         make_directory(self.data)
         self.run("initdb", "-A", "trust", "--no-sync", *options)
 
+    def create(self, *options: str) -> None:
+        """A faster `initdb`. Clusters with equal options have the same system identifier."""
+        shutil.rmtree(self.data, ignore_errors=True)
+        self.copy_from(_template(options))
+
     def clone(self, conninfo: str, *options: str) -> None:
         """Become a standby of a running server."""
         make_directory(self.data)
-        self.run("pg_basebackup", "-R", "-c", "fast", "-d", conninfo, *options)
+        self.run("pg_basebackup", "-R", "-c", "fast", "--no-sync", "-d", conninfo, *options)
 
     def copy_from(self, source: "Instance") -> None:
         """Copy the files of a stopped server."""
-        self.data.parent.mkdir(mode=0o755, exist_ok=True)
+        self.data.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         subprocess.run(["cp", "-a", "--sparse=always", source.data, self.data], check=True)
 
     def configure(self, lines: str, file: str = "postgresql.conf") -> None:
@@ -118,3 +126,13 @@ class Instance:
             first = self.postmaster_pid()
             found.sort(key=lambda pid: pid != first)
         return found
+
+
+@cache
+def _template(options: tuple[str, ...]) -> Instance:
+    folder = Path(tempfile.mkdtemp(prefix="quorumdog-template-"))
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    folder.chmod(0o755)
+    template = Instance(folder / "data")
+    template.initdb(*options)
+    return template

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 from harness.cluster import SystemCluster, run_cluster
 from tests.soak.load import LEAST, Load
 from watchdog.cli.demo.journal import now_ns
+from watchdog.cli.demo.namespaces import ASK_MS
 from watchdog.cli.demo.timeline import HolderChange
 
 SETTLE_S: Final = 5.0
@@ -64,7 +65,7 @@ def soak(kinds: Sequence[Kind], seconds: float) -> dict[str, Any]:
     with ExitStack() as stack:
         clusters = {
             kind: stack.enter_context(
-                run_cluster(3, timing=kind.timing, scheduling=kind.scheduling)
+                run_cluster(3, timing=kind.timing, scheduling=kind.scheduling, ask_every_ms=ASK_MS)
             )
             for kind in kinds
         }

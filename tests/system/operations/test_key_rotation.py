@@ -15,6 +15,7 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from tests.system.observers import MS, Scenario, scenario
 from tests.system.operator_actions import VERB_S, is_back, quorumdog, restart
+from watchdog.cli.demo.namespaces import ASK_MS
 from watchdog.wire import authkey
 
 pytestmark = pytest.mark.root
@@ -29,7 +30,7 @@ def key_file(cluster: SystemCluster, name: str) -> Path:
 @pytest.fixture
 def three() -> Iterator[SystemCluster]:
     """Three nodes that record their elections."""
-    with run_cluster(3, start=False) as cluster:
+    with run_cluster(3, start=False, ask_every_ms=ASK_MS) as cluster:
         made = cluster.cluster
         for name in cluster.names:
             file = shutil.copy(made.folder / "authkey", key_file(cluster, name))

@@ -15,6 +15,7 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.databases import Databases
 from tests.system.operator_actions import configure, members_only, restart
 from watchdog.cli.demo.lab import VIP
+from watchdog.cli.demo.namespaces import ASK_MS
 
 pytestmark = pytest.mark.root
 PATIENCE_S = 60.0
@@ -117,7 +118,9 @@ class GrowingCluster:
 
 def test_two_nodes_grow_to_three_and_an_old_file_takes_nothing_back() -> None:
     """The new machine is started after the command. The pair has a tie-breaker, as from `init`."""
-    with run_cluster(3, start=False, cluster='tie_breaker = "alpha"') as cluster:
+    with run_cluster(
+        3, start=False, cluster='tie_breaker = "alpha"', ask_every_ms=ASK_MS
+    ) as cluster:
         site = GrowingCluster(cluster, 2)
         (standby,) = site.standbys
         with site.served():
@@ -147,7 +150,7 @@ def test_two_nodes_grow_to_three_and_an_old_file_takes_nothing_back() -> None:
 
 def test_three_nodes_grow_to_five_and_shrink_to_three_without_the_coordinator() -> None:
     """The new machines run before the command. A removed node can be added again as it runs."""
-    with run_cluster(5, start=False) as cluster:
+    with run_cluster(5, start=False, ask_every_ms=ASK_MS) as cluster:
         site = GrowingCluster(cluster, 3)
         with site.served():
             for name in ("delta", "epsilon"):
@@ -182,7 +185,7 @@ def test_three_nodes_grow_to_five_and_shrink_to_three_without_the_coordinator() 
 
 def test_two_nodes_get_a_witness_and_survive_the_loss_of_one() -> None:
     """Before, the other node alone had no quorum."""
-    with run_cluster(3, start=False) as cluster:
+    with run_cluster(3, start=False, ask_every_ms=ASK_MS) as cluster:
         site = GrowingCluster(cluster, 2)
         with site.served():
             words = f"node add {site.at('gamma')} --witness"
@@ -198,7 +201,7 @@ def test_two_nodes_get_a_witness_and_survive_the_loss_of_one() -> None:
 
 def test_a_replaced_machine_is_refused_when_it_comes_back() -> None:
     """It was off during the change, and learns of it from the nodes that refuse it."""
-    with run_cluster(4, start=False) as cluster:
+    with run_cluster(4, start=False, ask_every_ms=ASK_MS) as cluster:
         site = GrowingCluster(cluster, 3)
         kept, lost = site.standbys
         with site.served():
@@ -221,7 +224,7 @@ def test_a_replaced_machine_is_refused_when_it_comes_back() -> None:
 
 def test_accept_and_form_without_work_after_a_change_by_command() -> None:
     """And an acceptance does not take a later command back when a process starts again."""
-    with run_cluster(3, start=False) as cluster:
+    with run_cluster(3, start=False, ask_every_ms=ASK_MS) as cluster:
         site = GrowingCluster(cluster, 3)
         kept, gone = site.standbys
         assert "2 voters are an even number" in site.run(kept, f"node remove {gone}")
@@ -254,7 +257,7 @@ def test_accept_and_form_without_work_after_a_change_by_command() -> None:
 def test_an_added_node_becomes_the_primary_and_the_old_one_follows_it() -> None:
     """The keepers and guardians of the first nodes have never read its address in a file."""
     table = '[postgresql]\ndata = "{home}/pg"\nfailover = "auto"\n'
-    with run_cluster(3, start=False, tables=table) as cluster:
+    with run_cluster(3, start=False, tables=table, ask_every_ms=ASK_MS) as cluster:
         databases = Databases(cluster)
 
         def wait_for_row(name: str, row: int) -> None:

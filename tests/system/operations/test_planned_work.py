@@ -10,6 +10,7 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.observers import MS, SECOND, Scenario, scenario
 from tests.system.operator_actions import is_back, quorumdog, restart
+from watchdog.cli.demo.namespaces import ASK_MS
 
 pytestmark = pytest.mark.root
 
@@ -17,7 +18,7 @@ pytestmark = pytest.mark.root
 @pytest.fixture(scope="module")
 def served() -> Iterator[SystemCluster]:
     """Three nodes, each with a checked service that answers on the VIP."""
-    with run_cluster(3, has_service=True) as cluster:
+    with run_cluster(3, has_service=True, ask_every_ms=ASK_MS) as cluster:
         yield cluster
 
 

@@ -19,6 +19,7 @@ from ipc import client
 from tests.system.interfaces import health
 from tests.system.observers import Scenario, scenario
 from tests.system.operator_actions import configure, is_back, quorumdog
+from watchdog.cli.demo.namespaces import ASK_MS
 
 pytestmark = pytest.mark.root
 FLAG = '[check.flag]\nfile = "{home}/flag"\nevery = "1s"\nfails = 1\n'
@@ -27,7 +28,7 @@ FLAG = '[check.flag]\nfile = "{home}/flag"\nevery = "1s"\nfails = 1\n'
 @pytest.fixture(scope="module")
 def three() -> Iterator[SystemCluster]:
     """Three nodes without checks and health port, each started with a --set."""
-    with run_cluster(3, start=False) as cluster:
+    with run_cluster(3, start=False, ask_every_ms=ASK_MS) as cluster:
         for name in cluster.names:
             cluster.start(name, "--set", f"nodes.{name}.pgpool_port=9999")
         yield cluster

@@ -5,6 +5,7 @@ import pytest
 from harness.cluster import VIPS, SystemCluster, run_cluster
 from tests.system.operations.test_reload import edit, reload, undisturbed
 from tests.system.operator_actions import quorumdog
+from watchdog.cli.demo.namespaces import ASK_MS
 
 pytestmark = pytest.mark.root
 ADDED = "192.0.2.77"
@@ -17,7 +18,7 @@ def holders(cluster: SystemCluster) -> list[str]:
 
 def test_a_vip_comes_and_goes_without_an_outage_and_fails_over() -> None:
     """The client of the first VIP misses no answer."""
-    with run_cluster(3) as cluster:
+    with run_cluster(3, ask_every_ms=ASK_MS) as cluster:
         more = (*VIPS, f"{ADDED}/24")
         with undisturbed(cluster) as told:
             leader = told.leader

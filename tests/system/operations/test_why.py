@@ -22,6 +22,7 @@ from harness.deadlines import expect_in_time
 from tests.system.observers import scenario
 from tests.system.operator_actions import is_back, quorumdog
 from watchdog.cli.demo.lab import VIP, LabError, run
+from watchdog.cli.demo.namespaces import ASK_MS
 
 pytestmark = pytest.mark.root
 WHY_S: Final = 0.3
@@ -38,7 +39,7 @@ HOOK: Final = '#!/bin/sh\nif [ -e "$(dirname "$0")/bad" ]; then echo no disk; ex
 def opened() -> Iterator[SystemCluster]:
     """Three nodes, each with a service and an escalation hook."""
     tables = '[hooks]\nescalation = "{home}/up"\n'
-    with run_cluster(3, has_service=True, start=False, tables=tables) as made:
+    with run_cluster(3, has_service=True, start=False, tables=tables, ask_every_ms=ASK_MS) as made:
         for name in made.names:
             hook = home(made, name) / "up"
             hook.write_text(HOOK, encoding="utf-8")

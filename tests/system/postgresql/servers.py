@@ -45,7 +45,7 @@ class Servers:
             make_directory(self._home(name), 0o755)
         if major_version() >= 18 and "-k" not in options:
             options += ("--no-data-checksums",)  # as by default in earlier versions
-        Instance(self.data("a")).initdb(*options)
+        Instance(self.data("a")).create(*options)
         self.configure("a")
         self.start("a")
 

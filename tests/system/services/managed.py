@@ -20,7 +20,6 @@ from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.guardian.storage.directories import group_tag_of
-from watchdog.timing import clock
 
 PATIENCE_MS: Final = 60_000
 STATUS_S: Final = 10.0
@@ -93,11 +92,11 @@ class Managed:
 
     def wait(self, condition: Callable[[], object]) -> None:
         """Wait until a condition is true."""
-        until_ms = clock.now_ms() + PATIENCE_MS
-        while not condition():
-            if clock.now_ms() >= until_ms:
-                raise TooLateError((self.events(), [*map(self.view, self.cluster.names)]))
-            self.cluster.pause(0.03)
+        try:
+            self.cluster.wait("a condition", condition, PATIENCE_MS / 1000)
+        except TooLateError as late:
+            late.add_note(str((self.events(), [*map(self.view, self.cluster.names)])))
+            raise
 
     def status(self, node: str) -> dict[str, Any]:
         """Its status; {} if it does not answer."""

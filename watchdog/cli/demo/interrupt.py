@@ -12,6 +12,14 @@ from typing import Final
 
 SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 POLL_S: Final = 0.02
+BACKOFF: Final = 0.05
+"""With backoff, the pause between two polls is this fraction of the time already waited."""
+POLL_MAX_S: Final = 0.1
+
+
+def backoff_s(waited_s: float) -> float:
+    """Return the pause before the next poll, so that a long wait takes little CPU time."""
+    return min(max(POLL_S, waited_s * BACKOFF), POLL_MAX_S)
 
 
 class InterruptedDemoError(Exception):
@@ -25,8 +33,11 @@ class TooLateError(Exception):
 class Interrupt:
     """Catches termination signals until `release`; `requested` is True once one has arrived."""
 
-    def __init__(self, signals: Sequence[signal.Signals] = SIGNALS) -> None:
+    def __init__(
+        self, signals: Sequence[signal.Signals] = SIGNALS, *, has_backoff: bool = False
+    ) -> None:
         self.requested = False
+        self._has_backoff = has_backoff
         self._previous = {number: signal.signal(number, self._on_signal) for number in signals}
 
     def _on_signal(self, _number: int, _frame: FrameType | None) -> None:
@@ -49,8 +60,9 @@ class Interrupt:
 
     def wait(self, what: str, is_so: Callable[[], bool], seconds: float) -> None:
         """Wait until `is_so()` is true. Raises TooLateError, mentioning `what`, after `seconds`."""
-        deadline = time.monotonic() + seconds
+        began = time.monotonic()
         while not is_so():
-            if time.monotonic() > deadline:
+            waited_s = time.monotonic() - began
+            if waited_s > seconds:
                 raise TooLateError(f"waited {seconds:g} s, but not yet: {what}")
-            self.pause(POLL_S)
+            self.pause(backoff_s(waited_s) if self._has_backoff else POLL_S)

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from watchdog.cli.demo.interrupt import Interrupt, InterruptedDemoError, TooLateError
+from watchdog.cli.demo.interrupt import Interrupt, InterruptedDemoError, TooLateError, backoff_s
 
 
 def test_a_signal_is_recorded_and_raised_at_the_next_wait() -> None:
@@ -36,3 +36,8 @@ def test_a_wait_that_times_out_names_the_event() -> None:
 def test_a_condition_that_is_true_needs_no_wait() -> None:
     """No signal is checked, and no time passes."""
     Interrupt(()).wait("nothing", lambda: True, 0.0)
+
+
+@pytest.mark.parametrize(("waited_s", "pause_s"), [(0.0, 0.02), (1.0, 0.05), (60.0, 0.1)])
+def test_polls_become_rarer_during_a_long_wait(waited_s: float, pause_s: float) -> None:
+    assert backoff_s(waited_s) == pytest.approx(pause_s)
