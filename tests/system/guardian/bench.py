@@ -12,7 +12,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -47,6 +47,8 @@ VIP: Final = "10.77.0.100"
 VIP6: Final = "fd77::100"
 WILL_PORT: Final = 9777
 PATIENCE_S: Final = 5.0
+START_S: Final = 30.0
+"""For the start of a Python process, which is slow on a busy machine."""
 TRIES_MAX: Final = 3
 SOFT_MS: Final = 800
 HARD_MS: Final = 1400
@@ -107,7 +109,7 @@ class Node:
 
     def _next(self, end: float, wanted: str) -> ToNode:
         ready = select.select([self.link], [], [], max(0, end - time.monotonic()))[0]
-        assert ready, f"no {wanted} in time; heard {self.other}"
+        expect_in_time(ready, f"no {wanted} in time; heard {self.other}")
         data = self.link.recv(65536)
         assert data, f"the guardian hung up instead of {wanted}; heard {self.other}"
         return unpack_to_node(data)
@@ -165,6 +167,13 @@ class Node:
         while time.monotonic() < end:
             assert self.extend(epoch, no)
             time.sleep(0.05)
+
+    def keep_on_until(self, epoch: int, what: str, fact: Callable[[], object]) -> None:
+        """Keep extending the lease during a wait that may take longer than the lease."""
+        end = time.monotonic() + START_S
+        while not fact():
+            expect_in_time(time.monotonic() < end, f"not within {START_S} s: {what}")
+            self.keep_on(epoch, 0.05)
 
     def arm_will(self, datagram: bytes) -> None:
         """Arm the guardian with an exit release addressed to the outside namespace."""
@@ -265,7 +274,7 @@ class Bench:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(words, stderr=self.stderr or log, stdout=log)
 
-    def node(self, patience_s: float = PATIENCE_S) -> Node:
+    def node(self, patience_s: float = START_S) -> Node:
         """Wait for the next node process that the guardian starts."""
         self._listener.settimeout(patience_s)
         try:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.deadlines import expect_in_time
-from tests.system.guardian.bench import HERE, PATIENCE_S, Bench, Node, wait_for
+from tests.system.guardian.bench import HERE, PATIENCE_S, START_S, Bench, Node, wait_for
 from watchdog.child.packets import RestartEnded, RestartWanted, pack, unpack_to_lifecheck
 
 TIMING: Final = {"deesc": 200, "drop": 50, "slack": 100, "escalation_timeout": 600}
@@ -55,9 +55,13 @@ class Relayed:
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._listener.bind(path)
         self._listener.listen(16)
-        self._listener.settimeout(PATIENCE_S)
+        self._listener.settimeout(START_S)
         self._links: list[socket.socket] = []
         bench.helpers["lifecheck"] = [sys.executable, "-I", str(HERE / "relay.py"), path]
+
+    def has_next(self) -> bool:
+        """True if another lifecheck process has connected."""
+        return bool(select.select([self._listener], [], [], 0)[0])
 
     def next(self) -> Lifecheck:
         """Wait for the next lifecheck process that the guardian starts."""

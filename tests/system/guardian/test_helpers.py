@@ -95,6 +95,7 @@ def test_a_helper_stays_when_the_node_restarts_and_moves_nothing_when_it_dies(
     assert is_alive(helper.pid)
     os.kill(helper.pid, signal.SIGKILL)
     node.keep_on(epoch=1, seconds=0.5)
+    node.keep_on_until(1, "the next lifecheck", relayed.has_next)
     successor = relayed.next()
     assert successor.pid != helper.pid
     assert bench.has_all_vips()
@@ -188,6 +189,7 @@ def test_a_lifecheck_that_breaks_the_protocol_is_killed_and_started_again(
     helper.link.send(data)
     helper.wait_gone()
     node.keep_on(epoch=1, seconds=0.4)
+    node.keep_on_until(1, "the next lifecheck", relayed.has_next)
     assert relayed.next().pid != helper.pid
     bench.wait_logged(words)
     assert bench.has_all_vips()
@@ -221,6 +223,7 @@ def test_a_flood_of_restart_requests_is_stopped(bench: Bench, relayed: Relayed) 
     while helper.link.recv(4096):
         pass
     node.keep_on(epoch=1, seconds=0.4)
+    node.keep_on_until(1, "the next lifecheck", relayed.has_next)
     assert relayed.next().pid != helper.pid
     bench.wait_logged("more than 100 packets in a second")
     assert bench.log.read_text().count("restart_refused") == 1

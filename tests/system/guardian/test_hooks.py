@@ -21,6 +21,8 @@ from watchdog.child.packets import (
 
 DEESC_MS = 200
 TIMING = {"deesc": DEESC_MS, "drop": 50, "slack": 100, "escalation_timeout": 600}
+PATIENT_TIMING = TIMING | {"soft": 9000, "hard": 15_000, "deesc": 5000, "escalation_timeout": 5000}
+"""For tests in which neither the lease nor the time limit of a hook may expire."""
 
 
 def hook(bench: Bench, name: str, text: str, mode: int = 0o755) -> list[str]:

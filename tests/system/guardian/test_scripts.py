@@ -12,7 +12,7 @@ import pytest
 from harness.deadlines import until
 from tests.support import REPOSITORY
 from tests.system.guardian.bench import Bench, ip, is_alive
-from tests.system.guardian.test_hooks import TIMING
+from tests.system.guardian.test_hooks import PATIENT_TIMING
 from watchdog.child.packets import Deescalate, HookEnded, Off
 
 SCRIPTS = REPOSITORY / "scripts"
@@ -248,8 +248,9 @@ def test_scripts_alone_hold_a_vip_and_a_service_through_the_guardian(bench: Benc
         f"{SCRIPTS}/vip.sh {ADDRESS}/24 v0",
         f"{SCRIPTS}/service.sh run {file} sleep 60",
     ]
-    timing = {**TIMING, "deesc": 300}
-    bench.start(vips=[], hooks={"escalation": argv, "de_escalation": argv}, timing_ms=timing)
+    bench.start(
+        vips=[], hooks={"escalation": argv, "de_escalation": argv}, timing_ms=PATIENT_TIMING
+    )
     node = bench.node()
     node.greet()
     for epoch in (1, 2):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.guardian.bench import VIP, VIP6, Bench, ip, is_alive, wait_for
-from tests.system.guardian.test_hooks import TIMING, hook
+from tests.system.guardian.test_hooks import PATIENT_TIMING, TIMING, hook
 from watchdog.child.packets import HookEnded
 
 
@@ -71,7 +71,7 @@ def test_leftovers_of_a_killed_guardian_are_removed_and_its_hook_is_run(
         "escalation": hook(bench, "up", f"sleep 60 & echo $! > {pid}\n"),
         "de_escalation": hook(bench, "down.sh", f"echo down >> {out}\n"),
     }
-    bench.start(hooks=hooks, timing_ms=TIMING)
+    bench.start(hooks=hooks, timing_ms=PATIENT_TIMING)
     node = bench.node()
     node.greet()
     node.escalate(epoch=9)
@@ -91,7 +91,7 @@ def test_leftovers_of_a_killed_guardian_are_removed_and_its_hook_is_run(
         assert not out.exists(), "a hook is the guardian's to run"
     else:
         assert bench.has_vip()
-    bench.start(hooks=hooks, timing_ms=TIMING)
+    bench.start(hooks=hooks, timing_ms=PATIENT_TIMING)
     successor = bench.node()
     welcome = successor.greet()
     assert (welcome.last_epoch, welcome.off_clean) == (9, True)
