@@ -12,6 +12,7 @@ JOBS ?= 2
 WORKERS ?= 4
 INPUTS ?= 200000
 ARGS ?=
+MARKER ?=
 # Otherwise every run of pytest compiles all tests again.
 unexport PYTHONDONTWRITEBYTECODE
 SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packaging/*/* .ci/* \
@@ -48,7 +49,7 @@ test: check ## smoke test in minutes: `check`, a simulation, a real cluster for 
 	$(PY) -m tests.simulation --hours 2 --jobs $(JOBS)
 ifneq ($(ROOT),)
 	@sh packaging/prerequisites.sh $(PYTHON) network
-	$(PY) -m tests.system --serial -m promise
+	$(PY) -m tests.system --lanes 1 -m promise
 else
 	@echo "skipped because they need root: the real clusters that test each guarantee in the README"
 endif
@@ -64,7 +65,8 @@ long: SHELL := /bin/bash
 long: $(STAMP) ## what `test` omits: slow tests, planted bugs, all system tests, fuzzing, 100 hours
 	@log=$$(mktemp); $(IDLY) $(MAKE) --no-print-directory sim ARGS="--minutes 30" >$$log 2>&1 & \
 		sim=$$!; set -m; \
-		$(MAKE) --no-print-directory slow planted system fuzz </dev/null & tests=$$!; set +m; \
+		$(MAKE) --no-print-directory slow planted system fuzz MARKER="not promise" </dev/null & \
+		tests=$$!; set +m; \
 		trap '{ kill -- -$$sim; kill -INT -- -$$tests; wait; } 2>/dev/null; cat $$log; rm $$log' EXIT; \
 		trap 'exit 130' INT TERM; \
 		wait -n && wait $$tests && wait $$sim
@@ -94,15 +96,15 @@ sim: $(STAMP) ## simulate: HOURS=100 cluster-hours, or SEEDS=20000, or SEED=123 
 		$(if $(SEED),,--jobs $(JOBS)) $(ARGS)
 
 planted: $(STAMP) ## plant each known bug; a checker, or a fuzzer, must find it
-	$(PY) -m pytest -q tests/simulation
+	$(PY) -m pytest -q -n $(JOBS) --dist worksteal tests/simulation
 	$(PY) -m pytest -q -p no:randomly tests/fuzz
 
 golden: $(STAMP) ## rewrite the scenarios' output: review the diff, explain it in the commit
 	GOLDEN=rewrite $(PY) -m pytest -q -p no:randomly tests/scenarios
 
-system: $(STAMP) ## real processes in network namespaces (as root)
+system: $(STAMP) ## real processes in network namespaces (as root; MARKER=postgresql selects some)
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system)
-	$(PY) -m tests.system $(ARGS)
+	$(PY) -m tests.system -m "$(MARKER)" $(ARGS)
 
 boot: $(STAMP) ## the unit under a real systemd, in namespaces (as root)
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system services)
@@ -113,7 +115,6 @@ packages: $(STAMP) ## both packages and the Ansible role on clean Debian systems
 	$(PY) -m pytest -q -p no:randomly tests/packages $(ARGS)
 
 VERSIONS ?= 13 15 17 18
-MARKER ?= postgresql
 # Outside of the checkout, which the user `postgres` may not be able to read.
 CACHE := /var/cache/quorumdog-tests
 
@@ -122,7 +123,7 @@ databases: $(STAMP) ## the PostgreSQL tests on VERSIONS="13 15 17 18" (as root; 
 	@set -e; for version in $(VERSIONS); do \
 		echo "PostgreSQL $$version"; export POSTGRESQL=$(CACHE)/postgresql-$$version; \
 		sh tests/system/install_postgresql.sh $$POSTGRESQL $$version; \
-		$(PY) -m tests.system -m $(MARKER) $(ARGS); \
+		$(PY) -m tests.system -m "$(or $(MARKER),postgresql)" $(ARGS); \
 	done
 
 fuzz: $(STAMP) ## fuzz every parser with INPUTS=200000 inputs, and a live node

@@ -1,20 +1,22 @@
-"""Every test directory is run by some command, and every system test by exactly one lane."""
+"""Every test directory is run by some command, and every system test by some lane."""
 
 import re
 
 from tests.support import REPOSITORY
-from tests.system.__main__ import FOLDER, NEMESIS, lanes
+from tests.system.__main__ import FOLDER, NEMESIS
+from tests.system.file_queue import FIRST_LANE, LONGEST, files_of_lane
 
 
-def test_every_system_test_is_run_once() -> None:
-    """A file without a lane would never run."""
-    first, second = lanes()
-    folders = [path for path in first + second if not path.endswith(".py")]
-    covered = {*first, *second}
-    files = {str(path) for path in FOLDER.rglob("test_*.py")}
-    assert {f for f in files if f not in covered and not f.startswith(tuple(folders))} == set()
-    assert not set(first) & set(second)
-    assert all((FOLDER / name).exists() for name in first + second)
+def test_the_queue_lists_existing_files_once() -> None:
+    names = [*FIRST_LANE, *LONGEST]
+    assert len(names) == len(set(names))
+    assert [name for name in names if not (FOLDER / name).is_file()] == []
+
+
+def test_only_the_first_lane_may_run_every_file() -> None:
+    files = set(FOLDER.rglob("test_*.py"))
+    assert set(files_of_lane(0, files)) == files
+    assert files - set(files_of_lane(1, files)) == {FOLDER / name for name in FIRST_LANE}
 
 
 def test_every_folder_of_tests_is_run_by_a_command() -> None:

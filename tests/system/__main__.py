@@ -1,19 +1,22 @@
-"""`python -m tests.system [--serial] [pytest's options]`: run the system tests in two lanes.
+"""`python -m tests.system [--lanes N] [pytest's options]`: run the system tests in parallel.
 
-They mostly wait, so two lanes need little more than half the time. Tests that use this machine's
-own network or loopback are in the first lane. `--serial` runs everything in one lane.
+Each lane is a pytest process that takes files from a shared queue (file_queue.py). The tests mostly
+wait, so there is one lane more than there are CPUs. With more, they begin to miss deadlines.
 
-A safety violation in one lane interrupts the other. If the only failures are missed deadlines,
+A safety violation in one lane interrupts the others. If the only failures are missed deadlines,
 those tests run once more at the end, alone, and each is printed. Nothing else retries a test.
 """
 
+import argparse
 import json
+import os
 import signal
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import IO, Final
 
@@ -23,53 +26,15 @@ from tests.system.stall_sampler import STALL_MS, Sampler
 FOLDER: Final = Path(__file__).parent
 NEMESIS: Final = FOLDER.parent / "nemesis"
 """The tests of its parts. Its short run is test_nemesis.py."""
-FIRST: Final = (
-    "checks/test_lifecheck_process.py",
-    "checks/test_ping_targets.py",
-    "checks/test_probes_hang.py",
-    "checks/test_probes_real.py",
-    "checks/test_verdicts.py",
-    "guardian",
-    "install/test_install.py",
-    "install/test_notify.py",
-    "interfaces/test_wd_cli_bytes.py",
-    "network/test_conflict.py",
-    "network/test_gate_cluster.py",
-    "network/test_loss.py",
-    "operations/test_cli.py",
-    "operations/test_demo.py",
-    "operations/test_key_rotation.py",
-    "operations/test_members.py",
-    "operations/test_reload.py",
-    "operations/test_rolling.py",
-    "operations/test_scripts.py",
-    "postgresql/test_cluster.py",
-    "postgresql/test_readiness.py",
-    "postgresql/test_replay.py",
-    "postgresql/test_replication.py",
-    "security/test_bad_input_config.py",
-    "security/test_bad_input_hooks.py",
-    "security/test_bad_input_start.py",
-    "security/test_bad_input_state.py",
-    "two_node",
-)
-"""The first lane: tests in this machine's own network, and more, so that both lanes take equally
-long."""
+LANES_MAX: Final = 6
+"""More lanes would only wait for the longest files."""
 RETRIES_MAX: Final = 12
 """If more tests miss a deadline, load is not the explanation."""
 STEADY_S: Final = 5
 STEADY_WAITS: Final = 24
 FAILED: Final = 1
 NONE_SELECTED: Final = 5
-"""Exit code of a pytest whose options select no test of its lane."""
-
-
-def lanes() -> tuple[list[str], list[str]]:
-    """The test files of both lanes."""
-    first = [FOLDER / name for name in FIRST]
-    files = sorted(FOLDER.rglob("test_*.py"))
-    second = [file for file in files if not any(map(file.is_relative_to, first))]
-    return list(map(str, first)), list(map(str, [*second, NEMESIS]))
+"""Exit code of a pytest whose options select no test."""
 
 
 def start(arguments: Sequence[str], output: IO[str] | None) -> subprocess.Popen[bytes]:
@@ -80,8 +45,12 @@ def start(arguments: Sequence[str], output: IO[str] | None) -> subprocess.Popen[
 
 def run_lanes(arguments: Sequence[Sequence[str]]) -> list[int]:
     """Run one pytest for each lane, until all have exited or one finds a safety violation."""
-    with tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace") as later:
-        running = [start(one, later if n else None) for n, one in enumerate(arguments)]
+    with ExitStack() as stack:
+        buffers = [
+            stack.enter_context(tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace"))
+            for _ in arguments[1:]
+        ]
+        running = list(map(start, arguments, [None, *buffers]))
         try:
             while None in (codes := [lane.poll() for lane in running]) and UNSAFE not in codes:
                 time.sleep(0.1)
@@ -89,8 +58,9 @@ def run_lanes(arguments: Sequence[Sequence[str]]) -> list[int]:
                 lane.send_signal(signal.SIGINT)  # pytest then tears its clusters down
         finally:
             statuses = [lane.wait() for lane in running]
-            later.seek(0)
-            print(later.read(), end="", flush=True)
+            for buffer in buffers:
+                buffer.seek(0)
+                print(buffer.read(), end="", flush=True)
     return statuses
 
 
@@ -104,13 +74,13 @@ def wait_until_steady() -> None:
 
 
 def run(
-    files: Sequence[Sequence[str]],
+    lanes: Sequence[Sequence[str]],
     options: Sequence[str],
     before_retry: Callable[[], None] = wait_until_steady,
 ) -> int:
-    """Run the files of each lane, then retry missed deadlines. Returns the exit status."""
+    """Run each lane with its arguments, then retry missed deadlines. Returns the exit status."""
     with tempfile.TemporaryDirectory() as folder:
-        reports = {Path(folder, str(number)): lane for number, lane in enumerate(files)}
+        reports = {Path(folder, str(number)): lane for number, lane in enumerate(lanes)}
         codes = run_lanes([[*options, f"--failed-to={to}", *lane] for to, lane in reports.items()])
         failed = [json.loads(path.read_bytes()) if path.exists() else {} for path in reports]
     if UNSAFE in codes:
@@ -132,8 +102,17 @@ def run(
 
 
 def main() -> int:
-    options = [word for word in sys.argv[1:] if word != "--serial"]
-    return run([[str(FOLDER)]] if "--serial" in sys.argv else lanes(), options)
+    default = min(len(os.sched_getaffinity(0)) + 1, LANES_MAX)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.system", epilog="Other options go to pytest.", allow_abbrev=False
+    )
+    parser.add_argument("--lanes", type=int, default=default, help="pytest processes (%(default)s)")
+    own, options = parser.parse_known_args()
+    if own.lanes < 1:
+        parser.error("--lanes must be at least 1")
+    with tempfile.TemporaryDirectory() as claims:
+        shared = [str(FOLDER), str(NEMESIS), f"--claims={claims}"]
+        return run([[*shared, f"--lane={lane}"] for lane in range(own.lanes)], options)
 
 
 if __name__ == "__main__":

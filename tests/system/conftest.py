@@ -15,8 +15,8 @@ import pytest
 
 from tests.support import REPOSITORY
 from tests.system.failures import FailureClassifier
+from tests.system.file_queue import FileQueue
 from tests.system.postgresql.servers import Servers
-from tests.system.time_limit import TimeLimit
 from tests.system.versions import VersionSelector
 
 FOLDER = Path(__file__).parent
@@ -29,15 +29,16 @@ NOT_UNDER_MAKE = {k: v for k, v in os.environ.items() if k not in {"MAKEFLAGS", 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Options for the lanes (__main__.py)."""
     parser.addoption("--failed-to", help="file for the tests that failed, as JSON")
-    parser.addoption("--minutes", type=float, help="start no test after this time")
+    parser.addoption("--claims", type=Path, help="directory in which the lanes claim test files")
+    parser.addoption("--lane", type=int, default=0, help="number of this lane")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Register the plug-ins of the system tests."""
     config.pluginmanager.register(FailureClassifier(lambda item: FOLDER in item.path.parents))
     config.pluginmanager.register(VersionSelector())
-    if (minutes := config.getoption("--minutes", None)) is not None:
-        config.pluginmanager.register(TimeLimit(minutes))
+    if claims := config.getoption("--claims", None):
+        config.pluginmanager.register(FileQueue(claims, config.getoption("--lane")))
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

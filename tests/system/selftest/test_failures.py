@@ -15,7 +15,9 @@ from watchdog.cli.demo.interrupt import TooLateError
 
 CONFTEST: Final = """
 from functools import partial
+from pathlib import Path
 from tests.system.failures import FailureClassifier
+from tests.system.file_queue import FileQueue
 from tests.system.stall_sampler import Sampler
 from watchdog.system import cpu_steal as stolen
 
@@ -25,12 +27,14 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     read = partial(stolen.read, "stat")
     config.pluginmanager.register(FailureClassifier(lambda item: True, lambda: Sampler(read)))
+    if Path(".claims").exists():
+        config.pluginmanager.register(FileQueue(Path(".claims"), lane=0))
 """
 HEAD: Final = """
 import time
 from pathlib import Path
 import pytest
-from harness.deadlines import daemon_logs, expect_in_time
+from harness.deadlines import daemon_logs, expect_in_time, until
 from harness.safety import SafetyViolation, expect_rows, guarded
 
 def steal(ms):
@@ -65,6 +69,15 @@ def play(tmp_path, monkeypatch, capfd):
         return code, capfd.readouterr().out, Path("notes").read_text().split()
 
     return run_sources
+
+
+def test_lanes_that_share_a_queue_run_each_file_once(play) -> None:
+    """The first test cannot finish until another lane has run the last file."""
+    Path(".claims").mkdir()
+    waits = "def test_waits():\n    until('', lambda: 'last' in Path('notes').read_text(), 100)\n"
+    last = "def test_last():\n    note('last')\n"
+    code, output, noted = play(waits + NEXT, NEXT, last, options=["."])
+    assert (code, sorted(noted)) == (0, ["last", "next", "next"]), output
 
 
 def test_a_missed_deadline_is_retried_at_the_end_and_printed(play) -> None:
