@@ -51,6 +51,8 @@ class Plant:
     attribute: str
     patch: Callable[[Function], Function]
     scenario: str | None = None
+    first_seed: int = 0
+    """A seed known to find the bug. The search starts there, and continues if it is outdated."""
 
     @contextlib.contextmanager
     def planted(self) -> Iterator[None]:
@@ -501,6 +503,7 @@ PLANTS: Final = (
         "credit",
         _older_incarnation,
         "grants to an older incarnation",
+        first_seed=18,
     ),
     Plant(
         "promise forgotten in IN_NW_TROUBLE",
@@ -509,19 +512,41 @@ PLANTS: Final = (
         _forgets_in_trouble,
         "trouble keeps the promise",
     ),
-    Plant("own weight while another's promise is held", Candidacy, "may_start", _own_weight),
+    Plant(
+        "own weight while another's promise is held",
+        Candidacy,
+        "may_start",
+        _own_weight,
+        first_seed=1,
+    ),
     Plant("blank node skips its sit-out", Voter, "is_sitting_out", _blank_skips),
     Plant("blank node grants beacons", Bootstrap, "__init__", _blank_grants),
     Plant("members digest ignored", Voter, "_is_own_list", _always, "edit met by an old member"),
     Plant(
-        "newly accepted membership obeyed at once", Bootstrap, "_accept_if_moved", _obeyed_at_once
+        "newly accepted membership obeyed at once",
+        Bootstrap,
+        "_accept_if_moved",
+        _obeyed_at_once,
+        first_seed=10,
     ),
     Plant("EXTEND of a round that was not opened", Rounds, "problem", _unopened, "unopened rounds"),
     Plant("promise renewed by an older round", Voter, "_last_granted", _older_round),
     Plant("stale OFF read as an answer", GuardianState, "went_off", _stale_off, "stale off"),
     Plant("the guardian has no deadline", ClaimState, "expire", _no_deadline),
-    Plant("the end of the database server is forgotten", Teardown, "begin", _server_forgotten),
-    Plant("services beside a server are forgotten", Teardown, "begin", _services_forgotten),
+    Plant(
+        "the end of the database server is forgotten",
+        Teardown,
+        "begin",
+        _server_forgotten,
+        first_seed=2,
+    ),
+    Plant(
+        "services beside a server are forgotten",
+        Teardown,
+        "begin",
+        _services_forgotten,
+        first_seed=4,
+    ),
     Plant(
         "a promise too short for `hard`",
         voter_module,
@@ -529,8 +554,14 @@ PLANTS: Final = (
         _covers_nothing,
         "a vote for too long",
     ),
-    Plant("a slower holder gets a short promise", Voter, "length_ms", _own_length),
-    Plant("a longer promise is not saved", StableStore, "holds_promise", _length_not_saved),
+    Plant("a slower holder gets a short promise", Voter, "length_ms", _own_length, first_seed=3),
+    Plant(
+        "a longer promise is not saved",
+        StableStore,
+        "holds_promise",
+        _length_not_saved,
+        first_seed=4,
+    ),
     Plant(
         "a longer promise is forgotten at once",
         StableStore,
@@ -552,8 +583,10 @@ PLANTS: Final = (
         _deaf_to_the_survivor,
         "a quorum lost for good",
     ),
-    Plant("a verdict ends a promise", LocalHealth, "reported", _verdict_ends_promise),
-    Plant("a sick coordinator just stops leading", LocalHealth, "_leave", _sick_is_off),
+    Plant("a verdict ends a promise", LocalHealth, "reported", _verdict_ends_promise, first_seed=4),
+    Plant(
+        "a sick coordinator just stops leading", LocalHealth, "_leave", _sick_is_off, first_seed=5
+    ),
     Plant("promise counted by the faster clock", voter_module, "elapsed_lo", _other_clock),
     Plant(
         "a release forgotten when a connection comes back",

@@ -1,7 +1,7 @@
 """Every planted bug is found. Otherwise the checkers would prove nothing.
 
 Random faults must find it within 2,000 seeds, or else its directed scenario. `pytest -s` prints
-which checker found it, and after how many seeds.
+which checker found it, and with which seed: record that as the `first_seed` of a slow test.
 """
 
 import pytest
@@ -16,14 +16,15 @@ STORY_SEEDS_MAX = 100
 
 def _caught(plant: Plant) -> tuple[str, str] | None:
     """(checker, how), or None if no checker has found the bug."""
-    for seed in range(STORY_SEEDS_MAX if plant.scenario else 0):
+    first = plant.first_seed
+    for seed in range(first, first + STORY_SEEDS_MAX) if plant.scenario else ():
         violation = tell(str(plant.scenario), seed)
         if violation is not None:
-            return violation.checker, f"story {plant.scenario!r}, {seed + 1} seeds"
-    for seed in range(SEEDS_MAX):
+            return violation.checker, f"story {plant.scenario!r}, seed {seed}"
+    for seed in range(first, first + SEEDS_MAX):
         outcome = run_seed(seed)
         if outcome.checker:
-            return outcome.checker, f"ordinary mix, {seed + 1} seeds"
+            return outcome.checker, f"ordinary mix, seed {seed}"
     return None
 
 
