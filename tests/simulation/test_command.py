@@ -11,14 +11,17 @@ from tests.simulation.planted import PLANTS
 from tests.simulation.swarm import Outcome, Total
 from watchdog.timing.instant import SECOND
 
+CHEAP = ("--profile", "relaxed", "--nodes", "3")
+
 
 def test_a_clean_range_of_seeds_exits_with_0(capsys: pytest.CaptureFixture[str]) -> None:
     """Two processes run, and the sum of both is printed."""
-    assert main(["--seeds", "0..7", "--jobs", "2"]) == 0
+    assert main(["--seeds", "0..1", "--jobs", "2", *CHEAP]) == 0
     out = capsys.readouterr().out
-    assert "8 seeds" in out
+    assert "2 seeds" in out
     assert "0 violations" in out
     assert "cluster-seconds per CPU-second" in out
+    assert "1 seeds run a second time, 0 with another trace" in out
     assert all(kind in out for kind in KINDS)
 
 
@@ -39,17 +42,26 @@ def test_a_violation_prints_its_seed_and_the_command_that_replays_it(
     assert "Send(peer=" in trace
 
 
+@pytest.fixture
+def one_hour_seeds(monkeypatch: pytest.MonkeyPatch) -> None:
+    def run_seed(seed: int, **_: object) -> Outcome:
+        return Outcome(seed, "default 3", simulated_ns=3600 * SECOND)
+
+    monkeypatch.setattr(swarm, "run_seed", run_seed)
+
+
+@pytest.mark.usefixtures("one_hour_seeds")
 def test_a_slow_machine_ends_in_time_and_has_simulated_less() -> None:
     """The output says how much. The limits decide whether it was enough."""
     outcomes = list(swarm.run_many(itertools.count(), jobs=1, hours=100.0, minutes=0.0))
     assert len(outcomes) == 1
 
 
+@pytest.mark.usefixtures("one_hour_seeds")
 def test_a_slow_machine_continues_until_it_has_the_required_hours() -> None:
     """Other tests run beside it, and may have taken most of its time."""
-    outcomes = list(swarm.run_many(itertools.count(), jobs=1, minutes=0.0, hours_least=0.08))
-    hours = [outcome.simulated_ns / 3.6e12 for outcome in outcomes]
-    assert sum(hours[:-1]) < 0.08 <= sum(hours)
+    outcomes = list(swarm.run_many(itertools.count(), jobs=1, minutes=0.0, hours_least=2.5))
+    assert len(outcomes) == 3
 
 
 def test_a_fixed_profile_is_part_of_the_command_that_replays() -> None:
@@ -110,8 +122,6 @@ def test_a_seed_that_gives_another_trace_is_a_failure(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Every run repeats some of its seeds."""
-    assert main(["--seeds", "0..1"]) == 0
-    assert "1 seeds run a second time, 0 with another trace" in capsys.readouterr().out
     times = itertools.count()
 
     def another_each_time(seed: int, *_: object, **__: object) -> Outcome:

@@ -4,23 +4,26 @@ import os
 import re
 import subprocess
 import sys
+from functools import cache
 
 import pytest
 
 from tests.simulation.swarm import run_seed
 from tests.support import REPOSITORY
 
+first_run = cache(run_seed)
+
 
 @pytest.mark.parametrize("seed", [0, 2, 20, 26])
 def test_a_seed_run_twice_gives_the_same_trace(seed: int) -> None:
     """Nothing may be left over from one run to the next."""
-    first, second = run_seed(seed), run_seed(seed)
+    first, second = first_run(seed), run_seed(seed)
     assert (first.crc, first.steps, first.faults) == (second.crc, second.steps, second.faults)
 
 
 def test_two_seeds_give_different_traces() -> None:
     """A hash that never changes would make the other tests useless."""
-    assert run_seed(0).crc != run_seed(26).crc
+    assert first_run(0).crc != first_run(26).crc
 
 
 def _hash_with(hash_seed: str) -> str:

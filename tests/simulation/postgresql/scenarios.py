@@ -403,9 +403,12 @@ def primary_exits_as_its_standby_returns(world, alpha, beta):
 
 @scenario("manual")
 def operator_replaces_a_strictly_synchronous_primary(world, alpha, beta):
+    """Alpha's promise has expired, so it may have been made asynchronous since."""
     alpha.machine.lose_power()
-    _expect_refusal(world, beta, "`quorumdog form --without alpha` here")
+    _expect_refusal(world, beta, "`quorumdog form --without alpha` and")
     beta.machine.continue_without(alpha.name)
+    _expect_refusal(world, beta, "run `quorumdog takeover --accept-loss` here")
+    beta.machine.accept_loss()
     world.wait_until(EXPECTATION, lambda: beta.machine.is_serving, FAILOVER_NS)
 
 
