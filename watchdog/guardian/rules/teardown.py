@@ -1,10 +1,10 @@
 """The order and time limits of teardown: releasing VIPs and resources when leadership ends.
 
-The PostgreSQL primary and the services are killed first, because the kernel needs time to free
-their memory. Then the VIPs are removed and the de-escalation hook runs within its timeout;
-`hook-first` swaps these two steps. Finally all remaining hook processes are killed. Failed steps
-are retried every RETRY_NS. Teardown is complete only when the VIPs are verified gone and no hook,
-server or service process is alive (docs/internals/election.md, G3-G6). This module does no I/O.
+The VIPs are removed, the PostgreSQL primary and the services are killed, and the de-escalation hook
+runs within its timeout; `hook-first` removes the VIPs after the hook. Finally all remaining hook
+processes are killed. Failed steps are retried every RETRY_NS. Teardown is complete only when the
+VIPs are verified gone and no hook, server or service process is alive (docs/internals/election.md,
+G3-G6). This module does no I/O.
 """
 
 from enum import Enum
