@@ -172,7 +172,7 @@ def may_be_logged_indirectly(name):
 def _log_calls():
     direct, indirect_events, indirect_fields = defaultdict(set), set(), set()
     for module in product():
-        nodes, named = list(ast.walk(module.tree)), set()
+        nodes, named = module.nodes, set()
         for call in (node for node in nodes if isinstance(node, ast.Call) and node.args):
             if getattr(call.func, "attr", getattr(call.func, "id", "")) not in LOG_METHODS:
                 continue
@@ -196,13 +196,13 @@ def literals(modules):
 
 @cache
 def _literals(module):
-    return {node.value for node in ast.walk(module.tree) if _is_text(node)}
+    return {node.value for node in module.nodes if _is_text(node)}
 
 
 @cache
 def possible_keys():
     """Every word that the product could use as the key of a JSON object."""
-    return set().union(*(_words(ast.walk(module.tree)) for module in product()))
+    return set().union(*(_words(module.nodes) for module in product()))
 
 
 def _words(nodes):

@@ -2,9 +2,11 @@
 
 import ast
 import gc
+import os
+from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +15,9 @@ from tests.support import REPOSITORY
 PRODUCT: Final = ("watchdog", "ipc", "lifecheck")
 PYTHON: Final = (*PRODUCT, "tests", "bench", "harness", "scripts", "packaging")
 FunctionNode = ast.FunctionDef | ast.AsyncFunctionDef
+ImportNode = ast.Import | ast.ImportFrom
+BLOCKS: Final = ("body", "handlers", "cases", "orelse", "finalbody")
+"""The fields of a statement that lead to other statements."""
 
 
 @dataclass(frozen=True)
@@ -23,6 +28,11 @@ class Module:
     name: str
     text: str
     tree: ast.Module
+
+    @cached_property
+    def nodes(self) -> tuple[ast.AST, ...]:
+        """All nodes of the tree. Walking it costs more than parsing it, so it is walked once."""
+        return tuple(ast.walk(self.tree))
 
 
 @dataclass(frozen=True)
@@ -42,16 +52,26 @@ def parse(path: str, text: str) -> Module:
     return Module(path, ".".join(parts), text, ast.parse(text, path))
 
 
-@cache
-def modules(*folders: str) -> tuple[Module, ...]:
-    """Return all Python files in these directories, parsed and sorted by path."""
+def paths(*folders: str) -> list[str]:
+    """Return the paths of all Python files in these directories, sorted."""
     files = sorted(f for folder in folders for f in (REPOSITORY / folder).rglob("*.py"))
+    return list(map(relative, files))
+
+
+@cache
+def module_at(path: str) -> Module:
     gc.disable()  # the syntax trees stay until the end: they need no search for garbage
     try:
-        return tuple(parse(relative(f), f.read_text(encoding="utf-8")) for f in files)
+        return parse(path, (REPOSITORY / path).read_text(encoding="utf-8"))
     finally:
         gc.freeze()
         gc.enable()
+
+
+@cache
+def modules(*folders: str) -> tuple[Module, ...]:
+    """Return all Python files in these directories, parsed and sorted by path."""
+    return tuple(map(module_at, paths(*folders)))
 
 
 def product() -> tuple[Module, ...]:
@@ -64,46 +84,65 @@ def relative(file: Path) -> str:
     return file.relative_to(REPOSITORY).as_posix()
 
 
-def texts() -> Iterator[tuple[str, str]]:
-    """Yield (path, text) of each text file: code, documents, scripts and settings."""
+@cache
+def texts() -> tuple[tuple[str, str], ...]:
+    """Return (path, text) of each text file: code, documents, scripts and settings."""
     kinds = {".py", ".md", ".toml", ".sh", ".conf", ".txt", ".service", ".lock", ".json"}
     names = {"Makefile", "LICENSE"}
-    folders = {"scripts", "packaging", ".ci"}
+    folders = ("scripts/", "packaging/", ".ci/")
+    return tuple(
+        (relative(file), file.read_text(encoding="utf-8"))
+        for file in sorted(_files())
+        if file.suffix in kinds or file.name in names or relative(file).startswith(folders)
+    )
+
+
+def _files() -> Iterator[Path]:
     hidden = {".venv", ".git", ".hypothesis", "__pycache__", "build"}
-    for file in sorted(REPOSITORY.rglob("*")):
-        parts = file.relative_to(REPOSITORY).parts
-        if hidden.intersection(parts) or parts[0].endswith("_cache") or not file.is_file():
-            continue
-        if file.suffix in kinds or file.name in names or parts[0] in folders:
-            yield relative(file), file.read_text(encoding="utf-8")
+    hidden |= {folder.name for folder in REPOSITORY.glob("*_cache")}
+    for parent, folders, names in os.walk(REPOSITORY):
+        folders[:] = set(folders) - hidden
+        yield from filter(Path.is_file, (Path(parent, name) for name in names))
 
 
-def imports(module: Module) -> Iterator[Import]:
-    """Yield all imports of a module, with their line, and whether they are inside a function."""
-    inner = {
-        id(node)
-        for function in ast.walk(module.tree)
-        if isinstance(function, FunctionNode)
-        for node in ast.walk(function)
-    }
-    for node in ast.walk(module.tree):
-        if isinstance(node, ast.Import):
-            for alias in node.names:
-                yield Import(node.lineno, alias.name, id(node) in inner)
-        elif isinstance(node, ast.ImportFrom) and node.module:
-            for alias in node.names:
-                yield Import(node.lineno, f"{node.module}.{alias.name}", id(node) in inner)
+@cache
+def imports(module: Module) -> tuple[Import, ...]:
+    """Return all imports of a module, with their line, and whether they are inside a function."""
+    return tuple(
+        Import(node.lineno, _target(node, alias), inside_function)
+        for node, inside_function in _import_statements(module)
+        for alias in node.names
+    )
 
 
+def _target(node: ImportNode, alias: ast.alias) -> str:
+    return alias.name if isinstance(node, ast.Import) else f"{node.module}.{alias.name}"
+
+
+@cache
+def _import_statements(module: Module) -> list[tuple[ImportNode, bool]]:
+    """Like `ast.walk`, but skips the expressions, which are most of a tree and have no imports."""
+    found, queue = [], deque([(module.tree, False)])
+    while queue:
+        node, inside_function = queue.popleft()
+        if isinstance(node, ast.Import) or (isinstance(node, ast.ImportFrom) and node.module):
+            found.append((node, inside_function))
+        inside_function = inside_function or isinstance(node, FunctionNode)
+        for block in BLOCKS:
+            queue.extend((child, inside_function) for child in getattr(node, block, ()))
+    return found
+
+
+@cache
 def aliases(module: Module) -> dict[str, str]:
     """Return the full name behind each imported local name."""
     found: dict[str, str] = {}
-    for node in ast.walk(module.tree):
+    for node, _ in _import_statements(module):
         if isinstance(node, ast.Import):
             for alias in node.names:
                 local = alias.asname or alias.name.partition(".")[0]
                 found[local] = alias.name if alias.asname else local
-        elif isinstance(node, ast.ImportFrom) and node.module:
+        else:
             for alias in node.names:
                 found[alias.asname or alias.name] = f"{node.module}.{alias.name}"
     return found
@@ -125,12 +164,15 @@ def full_name(node: ast.expr, known: dict[str, str]) -> str:
     return f"{first}.{rest}" if rest else first
 
 
-def calls(module: Module) -> Iterator[tuple[int, str, ast.Call]]:
-    """Yield (line, full name, node) of every call."""
+@cache
+def calls(module: Module) -> tuple[tuple[int, str, ast.Call], ...]:
+    """Return (line, full name, node) of every call."""
     known = aliases(module)
-    for node in ast.walk(module.tree):
-        if isinstance(node, ast.Call):
-            yield node.lineno, full_name(node.func, known), node
+    return tuple(
+        (node.lineno, full_name(node.func, known), node)
+        for node in module.nodes
+        if isinstance(node, ast.Call)
+    )
 
 
 def within(name: str, prefix: str) -> bool:

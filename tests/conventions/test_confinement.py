@@ -156,7 +156,7 @@ def catch_faults(module: Module) -> Iterator[str]:
     """Yield handlers that catch all exceptions in a file without permission."""
     if _allowed(module.path, CATCHERS):
         return
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
         if not isinstance(node, ast.ExceptHandler):
             continue
         caught = node.type.elts if isinstance(node.type, ast.Tuple) else [node.type]
@@ -178,7 +178,7 @@ def step_faults(module: Module) -> Iterator[str]:
 def task_faults(module: Module) -> Iterator[str]:
     """Yield tasks outside of a TaskGroup, including those that ruff's table does not find."""
     known = aliases(module)
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
             name = full_name(node.func, known)
             if name.endswith(("loop.create_task", "asyncio.create_task", "ensure_future")):

@@ -20,9 +20,11 @@ from tests.conventions.sources import (
     aliases,
     full_name,
     imports,
+    module_at,
     modules,
     none,
     parse,
+    paths,
     product,
     within,
 )
@@ -304,7 +306,7 @@ def purity_faults(module: Module) -> Iterator[str]:
         if in_core and top not in CORE_STDLIB:
             yield f"{where}: core imports only {', '.join(CORE_STDLIB)}; not {item.target}"
     known = aliases(module)
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
         if not isinstance(node, ast.Attribute | ast.Name):
             continue
         name = full_name(node, known)
@@ -324,16 +326,16 @@ def simulator_faults(module: Module) -> Iterator[str]:
             yield f"{module.path}:{item.line}: the simulator may not import {item.target}"
 
 
-@pytest.mark.parametrize("module", product(), ids=lambda m: m.path)
-def test_a_module_imports_only_what_the_table_allows(module: Module) -> None:
+@pytest.mark.parametrize("path", paths(*PRODUCT))
+def test_a_module_imports_only_what_the_table_allows(path: str) -> None:
     """Imports point inward, and the guardian stays small."""
-    none(import_faults(module))
+    none(import_faults(module_at(path)))
 
 
-@pytest.mark.parametrize("module", product(), ids=lambda m: m.path)
-def test_a_pure_module_touches_nothing_outside(module: Module) -> None:
+@pytest.mark.parametrize("path", paths(*PRODUCT))
+def test_a_pure_module_touches_nothing_outside(path: str) -> None:
     """Pure code can be simulated for years in minutes."""
-    none(purity_faults(module))
+    none(purity_faults(module_at(path)))
 
 
 def test_product_modules_import_each_other_without_a_cycle() -> None:
@@ -363,10 +365,10 @@ def _visit(name: str, graph: dict[str, set[str]], path: tuple[str, ...], done: s
     done.add(name)
 
 
-@pytest.mark.parametrize("module", modules("tests/simulation"), ids=lambda m: m.path)
-def test_the_simulator_uses_no_real_clock_or_io(module: Module) -> None:
+@pytest.mark.parametrize("path", paths("tests/simulation"))
+def test_the_simulator_uses_no_real_clock_or_io(path: str) -> None:
     """A run depends only on its seed."""
-    none(simulator_faults(module))
+    none(simulator_faults(module_at(path)))
 
 
 @pytest.mark.parametrize(
@@ -416,7 +418,7 @@ def _names(module: str) -> frozenset[str]:
     """The names that a module has after its import, as far as its text shows."""
     found = {
         node.name if isinstance(node, FunctionNode | ast.ClassDef) else node.id
-        for node in ast.walk(_everything()[module].tree)
+        for node in _everything()[module].nodes
         if isinstance(node, FunctionNode | ast.ClassDef)
         or (isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store))
     }

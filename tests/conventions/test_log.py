@@ -68,7 +68,7 @@ def _assigned(nodes: Iterable[ast.AST]) -> dict[str, set[str]]:
 
 def _said(module: Module) -> Iterator[ast.expr]:
     """Yield the event name argument of each log call."""
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
         if not isinstance(node, ast.Call) or not node.args:
             continue
         who = ast.unparse(node.func)
@@ -81,7 +81,7 @@ def _said(module: Module) -> Iterator[ast.expr]:
 
 def names_of(module: Module, known: dict[str, set[str]]) -> set[str]:
     """Return all events that the module logs; `known` has constants of other modules."""
-    own, found = _assigned(ast.walk(module.tree)), set()
+    own, found = _assigned(module.nodes), set()
     for argument in _said(module):
         if isinstance(argument, ast.Constant):
             found.add(str(argument.value))

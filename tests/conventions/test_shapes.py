@@ -30,8 +30,8 @@ def inheritance_faults(module: Module) -> Iterator[str]:
     if module.path in PARENTS_ALLOWED:
         return
     known = aliases(module)
-    own = {node.name for node in ast.walk(module.tree) if isinstance(node, ast.ClassDef)}
-    for node in ast.walk(module.tree):
+    own = {node.name for node in module.nodes if isinstance(node, ast.ClassDef)}
+    for node in module.nodes:
         if not isinstance(node, ast.ClassDef):
             continue
         for base in node.bases:
@@ -46,7 +46,7 @@ def decorator_faults(module: Module) -> Iterator[str]:
     """Yield uses of project-defined decorators. Methods of a click group do not count."""
     known = aliases(module)
     own = {n.name for n in module.tree.body if isinstance(n, ast.FunctionDef)}
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
         if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             continue
         for decorator in node.decorator_list:
@@ -59,7 +59,7 @@ def decorator_faults(module: Module) -> Iterator[str]:
 def match_faults(module: Module) -> Iterator[str]:
     """Yield matches over events, effects, messages or packets that could ignore one silently."""
     known = aliases(module)
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
         if not isinstance(node, ast.Match):
             continue
         arms = [

@@ -50,7 +50,7 @@ COMMON = {
 
 
 def _definitions(module: Module) -> Iterator[tuple[int, str]]:
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
         if isinstance(node, FunctionNode | ast.ClassDef):
             yield node.lineno, node.name
 
