@@ -163,6 +163,7 @@ def test_after_an_outage_of_all_nodes_no_standby_replaces_the_last_primary() -> 
 SEEDS = 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("synchronous", [SynchronousStandbys(), ANY_ONE], ids=["async", "sync"])
 def test_no_guarantee_is_violated_in_random_scenarios(synchronous: SynchronousStandbys) -> None:
     """Machines are lost and come back while a client writes."""
@@ -218,6 +219,7 @@ def always_inherits(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Selection, "is_successor", property(inherits))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "plant", [without_asking, old_primary_is_fit, successor_without_proof, always_inherits]
 )
@@ -233,6 +235,7 @@ def test_random_scenarios_find_a_planted_bug(
     )
 
 
+@pytest.mark.slow
 def test_the_other_keepers_refuse_a_server_that_was_chosen_without_its_timeline(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -1,6 +1,7 @@
 """Three planners with fake agents. Asserts that no service is ever active on two nodes."""
 
 from dataclasses import replace
+from functools import lru_cache
 from typing import Any
 
 from tests.unit.watchdog.core.support import START
@@ -26,6 +27,8 @@ GOALS: dict[str, State] = {
     "promote": "promoted",
     "demote": "running",
 }
+read_payload = lru_cache(maxsize=16)(payload.read)
+"""Most steps repeat the previous payload, and parsing it is a quarter of their cost."""
 
 
 def service(name: str, **more: Any) -> ServicePlan:
@@ -195,7 +198,7 @@ class Cluster:
         planner.decide()
         if f"{name} save" not in self.hanging:
             planner.fencing.saved(planner.fencing.holders)
-        self.payloads[name] = payload.read(
+        self.payloads[name] = read_payload(
             planner.fencing.payload_prefix + summary.payload_of(planner, 0).text
         )
         if name in self.unranked:

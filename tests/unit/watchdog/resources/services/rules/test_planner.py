@@ -129,6 +129,7 @@ def test_a_failed_clone_moves_the_vip_only_if_another_service_needs_it(*, is_nee
     assert bool(cluster.nodes["a"].ineligible) == is_needed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_after_random_faults_everything_runs_once(seed: int) -> None:
     """And never twice in between."""

@@ -422,6 +422,7 @@ def test_beside_postgresql_worse_data_only_makes_a_node_less_suitable():
     assert "more recent data on b" in planner.unsuitable
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(16))
 def test_random_faults_lose_no_write_that_all_replicas_have_confirmed(seed):
     """Without durable writes, one instance that has them all is always left running."""
