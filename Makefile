@@ -9,7 +9,7 @@ STAMP := $(VENV)/.complete
 ROOT := $(filter 0,$(shell id -u))
 HOURS ?= 100
 JOBS ?= 2
-WORKERS ?= 4
+WORKERS ?= 3
 INPUTS ?= 200000
 ARGS ?=
 MARKER ?=
@@ -21,7 +21,11 @@ SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packagin
 .PHONY: help setup demo test long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
 	bench cover install uninstall deb rpm packages soak
 .DEFAULT_GOAL := help
+# Targets run one at a time, even with -j. Only the parts of `check` and `test` run in parallel.
+ifeq ($(filter part-%,$(MAKECMDGOALS)),)
 .NOTPARALLEL:
+endif
+IN_PARALLEL := --no-print-directory --jobs --output-sync=target
 
 help: ## list these commands
 	@sed -n 's/^\([a-z]*\):.*## /\1|/p' $(MAKEFILE_LIST) | awk -F'|' '{printf "make %-10s %s\n", $$1, $$2}'
@@ -45,14 +49,11 @@ demo: $(STAMP) ## three real nodes, faults, measured outages (ARGS=--stay keeps 
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network)
 	@$(VENV)/bin/quorumdog demo $(ARGS)
 
-test: check ## smoke test in minutes: `check`, a simulation, a real cluster for each guarantee
-	$(PY) -m tests.simulation --hours 2 --jobs $(JOBS)
-ifneq ($(ROOT),)
-	@sh packaging/prerequisites.sh $(PYTHON) network
-	$(PY) -m tests.system --lanes 1 -m promise
-else
-	@echo "skipped because they need root: the real clusters that test each guarantee in the README"
-endif
+test: $(STAMP) ## `check`, integration tests, scenarios, a simulation, a real cluster for each guarantee
+	@sh packaging/prerequisites.sh $(PYTHON) check $(if $(ROOT),network)
+	@$(MAKE) $(IN_PARALLEL) part-ruff
+	@$(MAKE) $(IN_PARALLEL) $(CHECK_PARTS) part-integration
+	@$(MAKE) $(IN_PARALLEL) part-scenarios part-simulation part-promises
 
 all: test long ## `test`, then `long`
 
@@ -74,13 +75,55 @@ long: $(STAMP) ## what `test` omits: slow tests, planted bugs, all system tests,
 FAST := tests/conventions tests/unit tests/wire tests/compatibility tests/scenarios tests/integration
 HUNG := -o faulthandler_exit_on_timeout=true
 
-check: $(STAMP) ## formatter, linters, types, shell scripts, fast tests
+check: $(STAMP) ## formatter, linters, types; unit, wire, compatibility and convention tests
 	@sh packaging/prerequisites.sh $(PYTHON) check $(if $(ROOT),network)
+	@$(MAKE) $(IN_PARALLEL) part-ruff
+	@$(MAKE) $(IN_PARALLEL) $(CHECK_PARTS)
+
+# The parts split the tests by directory, because each xdist worker would collect all of them.
+# Parts that only compute are nice, so that they do not delay the tests with real timeouts.
+CHECK_PARTS := part-mypy part-shellcheck part-conventions part-unit-1 part-unit-2
+UNIT_1 := $(addprefix tests/unit/watchdog/,core resources)
+NICE := nice -n 5
+# The seed of the test order is in the command line, so a failed part can be repeated.
+PYTEST = $(PY) -m pytest -q -p no:logging --randomly-seed=$(strip $(shell od -An -N2 -tu2 /dev/urandom)) \
+	-m "not slow" $(HUNG) $(ARGS)
+
+part-ruff::
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/ruff check .
-	$(VENV)/bin/mypy
-	shellcheck -x $(SHELL_FILES)
-	$(PY) -m pytest -q -n $(WORKERS) --dist loadgroup -m "not slow" $(FAST) $(HUNG) $(ARGS)
+
+part-mypy::
+	$(NICE) $(VENV)/bin/mypy
+
+part-shellcheck::
+	$(NICE) shellcheck -x $(SHELL_FILES)
+
+# One process, because the conventions and the compatibility tests share the parsed source tree.
+part-conventions::
+	$(NICE) $(PYTEST) tests/conventions tests/compatibility tests/wire
+
+part-unit-1::
+	$(NICE) $(PYTEST) $(UNIT_1)
+
+part-unit-2::
+	$(NICE) $(PYTEST) tests/unit $(addprefix --ignore=,$(UNIT_1))
+
+part-integration::
+	$(PYTEST) -n $(WORKERS) --dist worksteal tests/integration
+
+part-scenarios::
+	$(NICE) $(PYTEST) tests/scenarios
+
+part-simulation::
+	nice -n 19 $(PY) -m tests.simulation --hours 2 --jobs $(JOBS)
+
+part-promises::
+ifneq ($(ROOT),)
+	$(PY) -m tests.system --lanes 1 -m promise
+else
+	@echo "skipped because they need root: the real clusters that test each guarantee in the README"
+endif
 
 slow: $(STAMP) ## the tests that take more than a second of CPU time, or need real agents
 	@sh packaging/prerequisites.sh $(PYTHON) agents

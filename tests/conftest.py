@@ -46,13 +46,6 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """One worker runs all house tests, because each worker would parse the whole repository."""
-    for item in items:
-        if item.nodeid.startswith("tests/conventions/"):
-            item.add_marker(pytest.mark.xdist_group("conventions"))
-
-
 @pytest.fixture
 def fake_controldata(monkeypatch: pytest.MonkeyPatch) -> None:
     """Take the text in `global/pg_control` for the output of `pg_controldata`."""

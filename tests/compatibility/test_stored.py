@@ -34,7 +34,6 @@ def test_every_stored_file_is_read_completely(cluster):
     )
 
 
-@pytest.mark.xdist_group("house")
 def test_the_files_in_the_data_directory_keep_their_names():
     names = {*stored.READERS, "guardian.primary"} - NOT_IN_DATA_DIR
     none(f"no module names the file {name}" for name in names - surface.literals(product()))

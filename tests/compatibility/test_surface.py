@@ -12,7 +12,7 @@ from tests.support import REPOSITORY
 from watchdog.config import schema
 
 STARTED_BY_0_1_0 = ("watchdog.shell", "watchdog.web", "watchdog.guardian.privileged", "lifecheck")
-pytestmark = [pytest.mark.parametrize("version", stored.VERSIONS), pytest.mark.xdist_group("house")]
+pytestmark = pytest.mark.parametrize("version", stored.VERSIONS)
 
 
 def released(version, kind):
