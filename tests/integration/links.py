@@ -6,6 +6,7 @@ import hashlib
 import random
 import socket
 from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from typing import Final
 
 from tests.integration.plans import plan_for
@@ -156,10 +157,14 @@ def now_ns() -> int:
     return clock.now().boot_ns
 
 
-def nodes(*names: str) -> dict[str, TestNode]:
+def nodes(*names: str, **timing: int) -> dict[str, TestNode]:
     """Members of one cluster on 127.0.0.1, 127.0.0.2, ... in this order."""
     port = free_port()
-    return {name: TestNode(plan_for(name, names, port)) for name in names}
+    plans = {name: plan_for(name, names, port) for name in names}
+    return {
+        name: TestNode(replace(plan, timing=replace(plan.timing, **timing)))
+        for name, plan in plans.items()
+    }
 
 
 async def linked(one: TestNode, other: TestNode) -> None:

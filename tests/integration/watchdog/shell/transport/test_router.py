@@ -4,7 +4,7 @@ import asyncio
 
 from tests.integration.links import TestNode, linked, nodes, now_ns, until
 from watchdog.core.messages import Beacon, Grant, Message, Release, StateRequest, Tenure
-from watchdog.timing.instant import Instant
+from watchdog.timing.instant import SECOND, Instant
 
 TURNS = 20
 
@@ -42,10 +42,10 @@ def frames(node: TestNode, peer: str) -> int:
 
 
 def test_rounds_that_are_answered_over_udp_do_not_use_tcp() -> None:
-    """Only the first round uses both."""
+    """Only the first round uses both. So does one after a stall of `reach`, hence the long one."""
 
     async def story() -> None:
-        pair = nodes("alpha", "beta")
+        pair = nodes("alpha", "beta", reach_ns=60 * SECOND)
         async with pair["alpha"].running() as alpha, pair["beta"].running() as beta:
             await linked(alpha, beta)
             await turn(alpha, beta, 1)
