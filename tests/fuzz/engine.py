@@ -19,6 +19,8 @@ from random import Random
 from types import TracebackType
 from typing import Final, Self
 
+from tests.fuzz.cpu_speed import slowdown
+
 REFUSED: Final = 0
 """Refused by the first check: the input does not look like valid data."""
 PAST: Final = 1
@@ -28,6 +30,7 @@ VALID: Final = 2
 
 BATCH: Final = 50
 TIME_MAX_NS: Final = 5_000_000
+"""Limit of CPU time for one input, on the reference machine of `cpu_speed`."""
 MEMORY_MAX: Final = 256 * 1024
 """Limit of memory in bytes for one input, without the input itself."""
 TRIES: Final = 3
@@ -231,11 +234,13 @@ class Run:
         most_ns = self._target.time_max_ns
         took_ns = self._once(data)
         if took_ns > most_ns:
+            most_ns = int(most_ns * min(slowdown() for _ in range(TRIES)))
+        if took_ns > most_ns:
             gc.collect()
             took_ns = min(took_ns, *(self._once(data) for _ in range(TRIES)))
         self.tally.slowest_ns = max(self.tally.slowest_ns, took_ns)
         if took_ns > most_ns:
-            text = f"{took_ns / 1e6:.1f} ms, {TRIES + 1} times; allowed are {most_ns / 1e6:g}"
+            text = f"{took_ns / 1e6:.1f} ms, {TRIES + 1} times; allowed are {most_ns / 1e6:.1f}"
             self.tally.note(Fault(self._target.name, "slow", "", text, number, data))
 
     def _once(self, data: bytes) -> int:

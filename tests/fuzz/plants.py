@@ -5,7 +5,6 @@ only some of the mutated inputs do.
 """
 
 import contextlib
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from types import ModuleType
@@ -18,6 +17,8 @@ from ipc import framing, requests
 from ipc.framing import FrameReader
 from lifecheck.probes import http
 from tests.fuzz import stateful
+from tests.fuzz.cpu_speed import burn
+from tests.fuzz.engine import TIME_MAX_NS
 from watchdog.child import packets
 from watchdog.config.diagnostics import translate
 from watchdog.core.election.voter import Voter
@@ -111,9 +112,7 @@ def _any_length_is_a_number(right: Function) -> Function:
 def _slow_for_long_words(right: Function) -> Function:
     def parse_status(head: bytes) -> Any:
         if any(len(word) > 2000 for word in head.split()):
-            until_s = time.thread_time() + 0.008
-            while time.thread_time() < until_s:
-                pass
+            burn(4 * TIME_MAX_NS)
         return right(head)
 
     return parse_status

@@ -1,6 +1,5 @@
 """Tests of the fuzzer: inputs are repeatable, all kinds of faults are found, weak runs fail."""
 
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -8,7 +7,19 @@ import pytest
 
 from tests.fuzz import corpus, registry, report
 from tests.fuzz.__main__ import main
-from tests.fuzz.engine import BATCH, PAST, REFUSED, VALID, Fault, Run, Tally, Target, input_of
+from tests.fuzz.cpu_speed import burn
+from tests.fuzz.engine import (
+    BATCH,
+    PAST,
+    REFUSED,
+    TIME_MAX_NS,
+    VALID,
+    Fault,
+    Run,
+    Tally,
+    Target,
+    input_of,
+)
 from tests.fuzz.shrink import shrunk
 
 
@@ -20,13 +31,6 @@ def target(judge: Callable[[bytes], int], past: float = 0.0, valid: float = 0.0)
 def found(judge: Callable[[bytes], int], batches: int = 3) -> Tally:
     """Return the results of a few batches."""
     return Run(target(judge), 7).batches(range(batches))
-
-
-def burn(seconds: float) -> None:
-    """Use CPU time."""
-    until_s = time.thread_time() + seconds
-    while time.thread_time() < until_s:
-        pass
 
 
 def test_inputs_are_reproducible() -> None:
@@ -66,20 +70,28 @@ def test_a_consistently_slow_input_is_a_failure() -> None:
 
     def judge(data: bytes) -> int:
         if data[0] == first:
-            burn(0.007)
+            burn(4 * TIME_MAX_NS)
         return VALID
 
     first = input_of(target(judge), 7, 60)[0]
     tally = found(judge)
     assert [fault.kind for fault in tally.faults] == ["slow"]
     assert tally.faults[0].data[0] == first
-    slow_once = iter([0.02])
+    slow_once = iter([4 * TIME_MAX_NS])
 
     def judge_once(data: bytes) -> int:
         burn(next(slow_once, 0))
         return VALID
 
     assert found(judge_once).faults == []
+
+
+def test_a_slow_machine_does_not_make_an_input_slow() -> None:
+    def judge(data: bytes) -> int:
+        burn(TIME_MAX_NS // 2)
+        return VALID
+
+    assert Run(target(judge), 7).replay([b""]).faults == []
 
 
 def test_an_input_that_needs_much_memory_is_a_failure() -> None:

@@ -145,5 +145,5 @@ def agent_output():
         results.unit_cgroup(results.unit_properties(ended.output))
         return VALID
 
-    # Masking is linear, but the longest inputs have 12 kB and are interpreted three times: 20 ms.
-    return Target("agent-output", make, judge, 90, 90, time_max_ns=100_000_000, share=0.5)
+    # Masking is linear, but the longest inputs have 12 kB and are interpreted three times.
+    return Target("agent-output", make, judge, 90, 90, time_max_ns=40_000_000, share=0.5)
