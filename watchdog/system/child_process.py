@@ -15,6 +15,8 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from watchdog.system import procfs
+
 Starter = Callable[[int], int]
 """Starts a program in a new session, writing to the given descriptor, and returns its pid."""
 UNKNOWN_EXIT: Final = -1000
@@ -29,7 +31,8 @@ class ChildProcess:
     """A running program. The constructor starts it, and raises OSError on failure.
 
     Only the first `head_max` and the last `tail_max` bytes of its output are kept. Unless
-    `spares_group` is set, the rest of its process group is killed when the program exits.
+    `spares_group` is set, the rest of its process group is killed when the program exits, and its
+    whole session when it is released while it still runs.
     """
 
     def __init__(
@@ -69,6 +72,8 @@ class ChildProcess:
         If it has exited but left daemons that hold the pipe open, `hand_over` gets the read end.
         """
         self._kill()
+        if not (self._exited.is_set() or self._spares_group):
+            _kill_session(self._pid)
         for _ in range(LAST_READS_MAX):
             if self._pipe < 0 or not self._read():
                 break
@@ -127,6 +132,18 @@ class ChildProcess:
                 self._kill()
             self.exit_code = os.waitstatus_to_exitcode(os.waitpid(self._pid, 0)[1])
         self.forget()
+
+
+def _kill_session(leader: int) -> None:
+    """Kill the process groups that programs such as timeout(1) created in the session of `leader`.
+
+    `leader` must not be reaped yet, so that no other session can have its ID.
+    """
+    with contextlib.suppress(OSError):  # no descriptor is left to list /proc
+        for pid in procfs.pids():
+            with contextlib.suppress(OSError):
+                if os.getsid(pid) == leader:
+                    os.killpg(os.getpgid(pid), signal.SIGKILL)
 
 
 def reap_orphans() -> None:

@@ -117,6 +117,19 @@ def test_abandoning_a_running_command_kills_its_whole_group() -> None:
     assert children() == before
 
 
+def test_abandoning_a_running_command_kills_the_other_groups_of_its_session() -> None:
+    """timeout(1) moves to a process group of its own, so each run of a hung check would leak."""
+
+    async def story() -> None:
+        child = _sh("timeout 65 sh -c 'echo $$; exec sleep 65'; exit 1")
+        await until(child.output)
+        left = int(child.release())
+        await child.wait()
+        await until(lambda: not _alive(left))
+
+    asyncio.run(story())
+
+
 def test_a_killed_command_that_does_not_exit_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """For example in state D, in which SIGKILL has no effect.
 
