@@ -42,6 +42,7 @@ SPAWNERS = {
     "watchdog/guardian/backstops/sentinel.py": "forks the sentinel, before any thread",
     "watchdog/guardian/history_process.py": "forks the writer of the history, before any thread",
     "watchdog/cli/daemon/run.py": "execs the guardian",
+    "watchdog/cli/common/inherited.py": "restarts a command in a UTF-8 locale",
     "watchdog/cli/checks/hook.py": "`hook test`",
     "watchdog/resources/agents/running.py": "cat, for the output of daemons",
     "watchdog/resources/agents/subreaper.py": "forks an agent, between fork and exec",

@@ -13,6 +13,7 @@ from typing import Any, Final, NoReturn
 
 import click
 
+from watchdog.cli.common import inherited
 from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, SET_HELP
 from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import fail
@@ -55,6 +56,7 @@ def command(
     """
     installation.require_package(EXIT_FAILED)
     installation.require_system_calls()
+    inherited.restart_in_utf8()
     path = Path(file).absolute()
     stamps = stamps_of([str(path)])  # before reading, so that no later edit is missed
     with nonblocking_stderr():
@@ -65,7 +67,8 @@ def command(
             accept_membership=accept_membership,
             record=None if record is None else str(Path(record).absolute()),
         )
-        notices = [text for text in (notice, store_addresses(plan)) if text is not None]
+        found = (notice, store_addresses(plan), inherited.raise_open_files_limit())
+        notices = [text for text in found if text is not None]
         plan["node_process"]["notices"] = notices
         for text in notices:
             click.echo(f"warning: {text}", err=True)
@@ -111,4 +114,5 @@ def become_guardian(plan: Mapping[str, Any]) -> NoReturn:
     os.lseek(descriptor, 0, os.SEEK_SET)
     sys.stderr.flush()
     module = ("-I", "-m", "watchdog.guardian")
-    os.execv(sys.executable, [sys.executable, *module, "--plan-fd", str(descriptor)])
+    argv = [sys.executable, *module, "--plan-fd", str(descriptor)]
+    os.execve(sys.executable, argv, inherited.with_utf8_locale())

@@ -4,6 +4,7 @@ from typing import Any, Final
 
 import click
 
+from watchdog.cli.common import inherited
 from watchdog.cli.common.hints import is_file, list_subcommands
 from watchdog.cli.common.local import CONFIG_FILE, SOCKET_HELP, DaemonSocket, find
 from watchdog.cli.setup import installation
@@ -64,6 +65,7 @@ def command(
         return
     installation.require_package(installation.EXIT_REFUSED)
     installation.require_system_calls()
+    inherited.restart_in_utf8()
     from watchdog.cli.setup.check_file import check_file
     from watchdog.cli.setup.check_result import format_json, format_text
 
@@ -88,6 +90,7 @@ def try_check(
     Exit code: 0 the check would be UP, 1 DOWN, 2 errors or no such check, 3 no file.
     """
     installation.require_system_calls()
+    inherited.restart_in_utf8()
     from watchdog.cli.checks.check_test import run_check
 
     above = _above(ctx)

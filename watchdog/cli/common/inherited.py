@@ -1,0 +1,38 @@
+"""Makes the daemon independent of the locale and the soft limits that it inherits.
+
+Python encodes paths, arguments and environment variables for the locale. The configuration and the
+operators' texts are UTF-8, so another encoding would select the wrong file, or raise an error in
+the guardian when it starts a hook.
+"""
+
+import os
+import resource
+import sys
+from typing import Final
+
+LOCALE: Final = "C.UTF-8"
+OPEN_FILES_MIN: Final = 1024
+"""The guardian has a socket for each of up to 256 VIPs. Hooks expect this usual limit, too."""
+
+
+def with_utf8_locale() -> dict[str, str]:
+    return {**os.environ, "LC_ALL": LOCALE}
+
+
+def restart_in_utf8() -> None:
+    """Execute this command again in the daemon's locale, unless it already uses UTF-8."""
+    if sys.getfilesystemencoding() != "utf-8" and os.environ.get("LC_ALL") != LOCALE:
+        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], with_utf8_locale())
+
+
+def raise_open_files_limit() -> str | None:
+    """Raise a low soft RLIMIT_NOFILE. Return a warning if the hard limit is too low as well."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft < OPEN_FILES_MIN:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(OPEN_FILES_MIN, hard), hard))
+    if hard >= OPEN_FILES_MIN:
+        return None
+    return (
+        f"the limit of open files is {hard}, so the start or a reload may fail; raise it to "
+        f"{OPEN_FILES_MIN} or more (LimitNOFILE=, `ulimit -n`, `docker run --ulimit nofile=`)"
+    )
