@@ -24,3 +24,10 @@ def test_every_folder_of_tests_is_run_by_a_command() -> None:
     tests, makefile = REPOSITORY / "tests", (REPOSITORY / "Makefile").read_text(encoding="utf-8")
     folders = {file.relative_to(tests).parts[0] for file in tests.rglob("test_*.py")}
     assert folders <= {NEMESIS.name, *re.findall(r"\btests[/.]([a-z]+)\b", makefile)}
+
+
+def test_make_test_runs_every_directory_in_which_make_slow_runs_only_the_slow_tests() -> None:
+    makefile = (REPOSITORY / "Makefile").read_text(encoding="utf-8")
+    (directories,) = re.findall(r"^FAST := (.*)$", makefile, re.MULTILINE)
+    arguments = " ".join(re.findall(r"\$\(PYTEST\) (.*)$", makefile, re.MULTILINE))
+    assert set(directories.split()) <= set(arguments.split())
