@@ -1,4 +1,4 @@
-# The suites that .ci/run omits.
+# The suites that .ci/run omits or shortens.
 name: Weekly
 
 on:
@@ -24,6 +24,8 @@ jobs:
           - target: databases
           - target: soak
           - target: cover
+          - target: sim
+          - target: fuzz
           - target: nemesis
           - { target: nemesis, args: --postgresql sync }
           - { target: nemesis, args: --pgbouncer }
