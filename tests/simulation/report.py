@@ -21,6 +21,8 @@ FAULTS_MIN: Final = 50_000
 ESCALATIONS_MIN: Final = 10_000
 LIVENESS_MIN: Final = 500
 EACH_KIND_MIN: Final = 250
+RARE_KINDS_MIN: Final = {"membership edit": 150}
+"""Only ordinary clusters of three nodes have this fault, which gives about 250 in 100 hours."""
 
 
 def command_for(outcome: Outcome, profile: str | None, topology: str | None) -> str:
@@ -87,7 +89,14 @@ def below_floor(total: Total, hours: float | None = None) -> list[str]:
         ("faults", total.faults.total(), FAULTS_MIN),
         ("escalations", total.escalations, ESCALATIONS_MIN),
         ("liveness checks", len(total.liveness), LIVENESS_MIN),
-        *((f"faults of kind {kind!r}", total.faults[kind], EACH_KIND_MIN) for kind in KINDS),
+        *(
+            (
+                f"faults of kind {kind!r}",
+                total.faults[kind],
+                RARE_KINDS_MIN.get(kind, EACH_KIND_MIN),
+            )
+            for kind in KINDS
+        ),
     ]
     return [
         f"only {have} {what}, must be at least {int(least * share)}"
