@@ -857,6 +857,8 @@ def _unknown(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
         lost = sum(e.integer("count") for e in history.entries if e.event == "history_lost")
         if lost:
             texts.append(f"{lost} entries of {history.name}, which could not be written")
+        if _has_omitted_moves(history, context.move):
+            texts.append(f"some moves, too frequent for the history of {history.name}: see its log")
         if history.damaged:
             texts.append(f"{history.damaged} entries of {history.name}, which are damaged")
         if history.newer:
@@ -866,6 +868,15 @@ def _unknown(context: _MoveContext, result: _Cause) -> tuple[str, ...]:
             text = f"exact times: the clock of {history.name} is {_seconds(abs(history.ahead_ms))}"
             texts.append(f"{text} {direction} now")
     return tuple(texts)
+
+
+def _has_omitted_moves(history: NodeHistory, move: Move) -> bool:
+    """Return whether the history's rate limit dropped changes of coordinator around `move`."""
+    return any(
+        entry.integer("held_back") and entry.integer("term") >= move.term
+        for entry in history.entries
+        if entry.event in (WON, CHANGED)
+    )
 
 
 def _is_time_unknown(context: _MoveContext) -> bool:

@@ -375,6 +375,15 @@ def test_what_the_histories_cannot_explain() -> None:
     )
 
 
+def test_moves_that_the_rate_limit_left_out_are_reported() -> None:
+    """The move that is explained may then not be the last one."""
+    cluster = Cluster()
+    cluster.resign("a", 5, "operator", "b")
+    cluster.elect("b", 6, "a", "operator")
+    cluster.c.say("coordinator_changed", coordinator="b", was="a", term=6, held_back=9)
+    assert why(cluster).unknown == ("some moves, too frequent for the history of c: see its log",)
+
+
 def test_an_unknown_reason_is_passed_on() -> None:
     """A later version may have new ones."""
     cluster = Cluster()
