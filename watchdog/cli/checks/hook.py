@@ -15,7 +15,6 @@ from typing import Any, Final, NoReturn
 import click
 
 from watchdog.cli.checks import under_unit
-from watchdog.cli.common import inherited
 from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, loaded_or_exit, refuse
 from watchdog.cli.common.hints import HintingGroup
 from watchdog.cli.common.local import fail
@@ -65,7 +64,6 @@ def test(*, kind: str, file: str, node: str | None, dry_run: bool, here: bool) -
     simulation: the hook really starts or stops its services.
     """
     installation.require_system_calls()
-    inherited.restart_in_utf8()
     loaded = loaded_or_exit(file)
     plan = _plan(loaded, node)
     argv = plan["hooks"][kind]

@@ -11,6 +11,7 @@ from typing import Final, NoReturn
 
 import click
 
+from watchdog.cli.common.inherited import restart_in_utf8
 from watchdog.config.errors import ConfigDiagnostic, ConfigError
 from watchdog.config.load import LoadedConfig, load
 from watchdog.config.options import OPTIONS
@@ -34,6 +35,7 @@ def flags_of(settings: Iterable[str]) -> dict[str, str]:
 
 def loaded_or_exit(file: str, settings: Iterable[str] = ()) -> LoadedConfig:
     """Load and validate the configuration, or print all its errors and exit."""
+    restart_in_utf8()
     try:
         return load(file, env=os.environ, flags=flags_of(settings))
     except ConfigError as error:

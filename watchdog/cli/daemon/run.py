@@ -56,7 +56,6 @@ def command(
     """
     installation.require_package(EXIT_FAILED)
     installation.require_system_calls()
-    inherited.restart_in_utf8()
     path = Path(file).absolute()
     stamps = stamps_of([str(path)])  # before reading, so that no later edit is missed
     with nonblocking_stderr():

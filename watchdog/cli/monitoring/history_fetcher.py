@@ -12,6 +12,7 @@ from typing import Any, Final
 import click
 
 from ipc.client import UnreachableError
+from watchdog.cli.common.inherited import restart_in_utf8
 from watchdog.cli.common.local import DaemonSocket, find, printable
 from watchdog.history.file import NAME, HistoryFile
 from watchdog.history.page import LOCAL_SIZE, HistoryQuery, packed
@@ -48,6 +49,7 @@ class HistoryFetcher:
         from watchdog.config.errors import ConfigError
         from watchdog.config.load import load
 
+        restart_in_utf8()
         config, node, settings = self._options
         try:
             loaded = load(config, env=os.environ, flags=flags_of(settings))

@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple, Unpack
 import click
 
 from ipc.client import RefusedError, UnreachableError, call
-from watchdog.cli.common import hints, inherited
+from watchdog.cli.common import hints
 from watchdog.cli.common.configured import loaded_or_exit, refuse
 from watchdog.cli.common.local import (
     DAEMON_PARAMS,
@@ -59,7 +59,6 @@ def test(name: str | None, *, as_json: bool, **where: Unpack[DaemonOptions]) -> 
     Exit code: 0 passed, 1 failed or the agent cannot be tested, 2 the configuration is invalid.
     """
     installation.require_system_calls()
-    inherited.restart_in_utf8()
     loaded = loaded_or_exit(where["config"], where["settings"])
     config = loaded.config
     if config.cluster.fence is None:

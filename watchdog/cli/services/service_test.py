@@ -12,7 +12,6 @@ from typing import Any
 import click
 
 from ipc.client import RefusedError, UnreachableError, call
-from watchdog.cli.common import inherited
 from watchdog.cli.common.configured import loaded_or_exit, refuse
 from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, find
 from watchdog.cli.setup import installation
@@ -40,7 +39,6 @@ def try_agent(
     socket: str | None,
 ) -> int:
     installation.require_system_calls()
-    inherited.restart_in_utf8()
     loaded = loaded_or_exit(config, settings)
     known, nodes = loaded.config.service, loaded.config.nodes
     if name not in known:

@@ -90,7 +90,6 @@ def try_check(
     Exit code: 0 the check would be UP, 1 DOWN, 2 errors or no such check, 3 no file.
     """
     installation.require_system_calls()
-    inherited.restart_in_utf8()
     from watchdog.cli.checks.check_test import run_check
 
     above = _above(ctx)
