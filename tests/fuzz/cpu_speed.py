@@ -5,6 +5,7 @@ from typing import Final
 
 REFERENCE_NS: Final = 500_000
 """The CPU time of `reference_work` on the machine for which the limits are stated."""
+SLOWDOWN_MAX: Final = 6.0
 
 
 def reference_work() -> int:
@@ -15,7 +16,7 @@ def slowdown() -> float:
     """Return how many times slower than the reference machine this one is now; at least 1."""
     began = time.thread_time_ns()
     reference_work()
-    return max(1.0, (time.thread_time_ns() - began) / REFERENCE_NS)
+    return min(max(1.0, (time.thread_time_ns() - began) / REFERENCE_NS), SLOWDOWN_MAX)
 
 
 def burn(reference_ns: int) -> None:
