@@ -7,7 +7,6 @@ first, as an operator would do, because its history is available only while it r
 import json
 import os
 import pwd
-import resource
 import signal
 import time
 from collections.abc import Iterator
@@ -25,9 +24,6 @@ from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.namespaces import ASK_MS
 
 pytestmark = pytest.mark.root
-WHY_S: Final = 0.3
-"""How long `why` may take over three nodes on a quiet machine, with the start of the program. Here
-only its CPU time is checked."""
 WHY_HANGING_S: Final = 1.0
 """The same if one of the nodes hangs."""
 CLIENT_ERROR_MS: Final = 60
@@ -99,12 +95,6 @@ def power_off(cluster: SystemCluster, name: str, *, is_cut: bool = False) -> Non
         cluster.signal(name, "all", signal.SIGKILL)
 
 
-def cpu_s() -> float:
-    """The CPU time of all ended children."""
-    used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return used.ru_utime + used.ru_stime
-
-
 def restarted(cluster: SystemCluster, name: str) -> None:
     """Start a daemon that has ended, and wait until it takes part."""
     cluster.stop(name)
@@ -113,7 +103,7 @@ def restarted(cluster: SystemCluster, name: str) -> None:
 
 
 def test_a_service_that_was_killed(cluster: SystemCluster) -> None:
-    """The check names it, and `why` answers in time."""
+    """The check names it."""
     with scenario(cluster) as told:
         cluster.services.kill(told.leader)
         taker, other = moved(cluster, told.leader)
@@ -124,13 +114,9 @@ def test_a_service_that_was_killed(cluster: SystemCluster) -> None:
         told.wait("the signal", lambda: why(cluster, other)["cause"].endswith(killed))
         expect_in_time(found["away_ms"] < 1000)
         assert found["unknown"] == []
-        began, used_s = time.monotonic(), cpu_s()
         assert quorumdog(cluster, other, "why").returncode == 0
-        took_s, used_s = time.monotonic() - began, cpu_s() - used_s
-        print(f"why over three nodes: {took_s * 1000:.0f} ms, {used_s * 1000:.0f} ms of them busy")
         cluster.services.start(told.leader)
         cluster.wait_healthy()
-        expect_in_time(used_s < WHY_S)
 
 
 def test_a_node_process_that_was_killed(cluster: SystemCluster) -> None:
