@@ -60,15 +60,13 @@ all: test long ## `test`, then `long`
 # The simulation runs at idle priority, in parallel with the tests, which mostly wait. With
 # autogrouping, its session needs a low priority too (see sched(7)).
 # The first failure of either side stops the other. `set -m` gives the tests a process group for that.
-# THEN holds the arguments of one more make, which the simulation overlaps too.
 IDLY := setsid sh -c 'echo 19 >/proc/self/autogroup; exec chrt --idle 0 "$$@"' idly
 
 long: SHELL := /bin/bash
 long: $(STAMP) ## what `test` omits: slow tests, planted bugs, other system tests, fuzzing, 100 hours
 	@log=$$(mktemp); $(IDLY) $(MAKE) --no-print-directory sim ARGS="--minutes 30" >$$log 2>&1 & \
 		sim=$$!; set -m; \
-		{ $(MAKE) --no-print-directory slow planted system fuzz MARKER="not promise" \
-			$(if $(THEN),&& $(MAKE) --no-print-directory $(THEN)); } </dev/null & \
+		$(MAKE) --no-print-directory slow planted system fuzz MARKER="not promise" </dev/null & \
 		tests=$$!; set +m; \
 		trap '{ kill -- -$$sim; kill -INT -- -$$tests; wait; } 2>/dev/null; cat $$log; rm $$log' EXIT; \
 		trap 'exit 130' INT TERM; \
