@@ -168,12 +168,12 @@ def test_a_writer_error_is_logged_and_the_writer_continues(cluster: SystemCluste
 
 
 def test_every_process_has_a_recognisable_name(cluster: SystemCluster) -> None:
-    for name in cluster.names:
-        pids = own_pids(cluster.cluster.running[name])
-        found = {Path(f"/proc/{pid}/comm").read_text(encoding="ascii").strip() for pid in pids}
-        assert found - {"qd-lifecheck", "qd-web"} == {
-            "quorumdog",
-            "qd-sentinel",
-            "qd-history",
-            "qd-node",
-        }
+    """A process is called `python` while it starts."""
+
+    def process_names(node: str) -> set[str]:
+        pids = own_pids(cluster.cluster.running[node])
+        return {Path(f"/proc/{pid}/comm").read_text(encoding="ascii").strip() for pid in pids}
+
+    cluster.wait_healthy()
+    wanted = {"quorumdog", "qd-sentinel", "qd-history", "qd-node", "qd-lifecheck"}
+    cluster.wait("the names", lambda: all(process_names(n) == wanted for n in cluster.names), 30.0)
