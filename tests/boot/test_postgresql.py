@@ -89,7 +89,10 @@ def test_a_server_changes_its_role_under_its_own_unit(machines: dict[str, System
     assert postmaster(alpha) == before
     assert "server_not_tended" not in alpha.log()  # pg_basebackup has stored /root/.pgpass
 
+    known = len(alpha.log())
     alpha.run("kill", "-KILL", before)
+    alpha.wait("the resignation", lambda: "event=resigns" in alpha.log()[known:])
+    assert (alpha.root / DATA[1:] / "standby.signal").exists()
     beta.wait("a new primary", lambda: insert(2))
     alpha.wait("a standby", lambda: ask(alpha, "select max(n) from rows") == "2")
     alpha.wait("its unit", lambda: postmaster(alpha) not in {"0", before})

@@ -7,7 +7,7 @@ import asyncio
 import json
 import os
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
@@ -25,6 +25,7 @@ from watchdog.resources.postgresql import (
     recovery,
     registration,
     shutdown,
+    standby_signal,
 )
 from watchdog.resources.postgresql.client.protocol import PgErrorResponse
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
@@ -184,6 +185,22 @@ class SimulatedReplication:
         await session.round_trip()
 
 
+class SimulatedMarker:
+    """Has the interface of the keeper's `ExitMarker`."""
+
+    def __init__(self, is_wanted: Callable[[], bool]) -> None:
+        self._is_wanted = is_wanted
+        self._pid = 0
+
+    def watch(self, pid: int) -> None:
+        self._pid = pid
+
+    async def on_exit(self) -> None:
+        if self._pid and self._is_wanted():
+            local_machine().postgres.data.has_standby_signal = True
+        self._pid = 0
+
+
 class SimulatedPath(NamedTuple):
     """A file in the local data directory."""
 
@@ -195,7 +212,7 @@ class SimulatedPath(NamedTuple):
     def exists(self) -> bool:
         """For standby.signal and WAL segments."""
         data = local_machine().postgres.data
-        if self.stem == monitor.SIGNAL:
+        if self.stem == standby_signal.FILE:
             return data.has_standby_signal
         number, start = int(self.stem[:8], 16), int(self.stem[8:], 16) * SEGMENT
         return any(

@@ -6,7 +6,11 @@ from typing import Any, Final
 
 from ipc.requests import parse_verb
 from tests.simulation.postgresql.event_loop import SimulatedLoop, local_machine
-from tests.simulation.postgresql.interfaces import SimulatedReplication, simulated_io
+from tests.simulation.postgresql.interfaces import (
+    SimulatedMarker,
+    SimulatedReplication,
+    simulated_io,
+)
 from watchdog.core import events
 from watchdog.resources.api import KEEPER, ClusterView
 from watchdog.resources.postgresql.controller import ServerController
@@ -15,6 +19,7 @@ from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
 from watchdog.resources.postgresql.rules.record import KeeperRecord
+from watchdog.resources.postgresql.rules.recovery_policy import may_restart_primary
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.process import REPEAT_S, ManagerLink
@@ -96,8 +101,9 @@ class KeeperProcess:
         await asyncio.sleep(machine.rng.uniform(0.05, 0.3) + slowness_s)
         monitor = controller = takeover = None
         if machine.has_server:
+            marker = SimulatedMarker(lambda: not may_restart_primary(validator.cluster))
             registration = PostmasterRegistration(
-                machine.guardian, may_be_promoting=self.stored.promoted_in > 0
+                machine.guardian, marker, may_be_promoting=self.stored.promoted_in > 0
             )
             monitor = ServerMonitor(DATA, USER, registration)
             controller = ServerController(

@@ -83,6 +83,19 @@ def restart_with_replay_backlog(world, alpha, beta, gamma):
 
 
 @scenario()
+def old_primary_is_started_during_the_promotion(world, alpha, *_):
+    """A supervisor or an operator restarts the crashed server before quorumdog does."""
+    alpha.kill()
+    world.wait_until(
+        EXPECTATION,
+        lambda: any(one.instance and one.instance.promotion_requested_ns for one in world.servers),
+        FAILOVER_NS,
+    )
+    alpha.start()
+    world.expect_commits(FAILOVER_NS)
+
+
+@scenario()
 def promotion_outlasts_its_timeout(world, alpha, beta, _):
     """The successor's promotion would complete after another node has taken over."""
     beta.slowness_ns = 50 * SECOND

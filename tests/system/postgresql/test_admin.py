@@ -1,13 +1,16 @@
 """The keeper's actions on a real PostgreSQL server: start, rewind and clone."""
 
 import json
+import os
 import shutil
+import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.system.postgresql.servers import Servers
-from watchdog.resources.postgresql import monitor
+from tests.system.postgresql.servers import PATIENCE_S, Servers
+from watchdog.resources.postgresql import monitor, postmaster, standby_signal
 from watchdog.resources.postgresql.admin.rejoin import NEW, OLD
 from watchdog.resources.postgresql.admin.standby import SIGNAL
 from watchdog.resources.postgresql.files import control_of
@@ -45,6 +48,28 @@ def test_a_killed_primary_becomes_a_standby_again(make_servers: Make) -> None:
     assert servers.work("start", "a", "b") == ""
     servers.wait("a", ROWS, "1")
     assert servers.ask("a", "show cluster_name") == "a"
+
+
+@pytest.mark.parametrize("is_in_time", [True, False], ids=["read", "missed"])
+def test_a_concurrent_start_keeps_standby_signal_only_if_it_has_read_it(is_in_time, make_servers):
+    """After a crash, `pg_control` says "in production" even while a standby is starting."""
+    servers = make_servers()
+    data = servers.data("a")
+    directory = os.open(data, os.O_PATH)
+    if is_in_time:
+        servers.stop("a", "immediate")
+    assert standby_signal.create(directory)
+    shutil.chown(data / SIGNAL, "postgres")
+    with ThreadPoolExecutor() as pool:
+        if is_in_time:
+            pool.submit(servers.start, "a")
+        deadline = time.monotonic() + PATIENCE_S
+        while postmaster.find(data) is None:  # without a pause, to see the start's first moments
+            assert time.monotonic() < deadline
+        assert standby_signal.confirm(data, directory) == is_in_time
+    os.close(directory)
+    assert (data / SIGNAL).exists() == is_in_time
+    assert servers.ask("a", "select pg_is_in_recovery()") == ("t" if is_in_time else "f")
 
 
 @pytest.mark.parametrize("how", ["rewind", "copy"])

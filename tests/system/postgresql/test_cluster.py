@@ -13,6 +13,7 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.databases import Databases
+from harness.deadlines import until
 from harness.safety import expect_rows, expect_safe, guarded
 from watchdog.cli.demo.lab import VIP
 
@@ -77,14 +78,18 @@ def test_the_vip_follows_the_primary_that_an_operator_promotes() -> None:
         assert databases.name_at(VIP) == first
         assert insert(databases, 1)
         databases.fleet.kill(first)
+        cluster.cluster.interrupt.wait("no holder", lambda: not cluster.holding(), 30)
         cluster.pause(2)
         assert cluster.holding() == set()
         databases.ask(cluster.lab.places[second].address, "select pg_promote()")
         wait_for_insert(cluster, databases, 2)
         assert databases.name_at(VIP) == second
         databases.fleet.start(first)
-        cluster.pause(2)
+        cluster.cluster.interrupt.wait(
+            "the old primary", lambda: "an old primary" in str(cluster.status(first)["unfit"]), 30
+        )
         databases.fleet.kill(second)
+        cluster.cluster.interrupt.wait("a release", lambda: second not in cluster.holding(), 30)
         cluster.pause(3)
         expect_safe(first not in cluster.holding(), "the VIP leads to the old primary")
         assert cluster.holding() == set()
@@ -99,7 +104,13 @@ def test_a_standby_takes_over_from_a_killed_primary(synchronous: str) -> None:
         confirmed = {row for row in range(1, 20) if insert(databases, row)}
         assert len(confirmed) == 19
         cluster.mark("the primary is killed")
+        known = len(cluster.log(first))
         databases.fleet.kill(first)
+        cluster.cluster.interrupt.wait(
+            "the resignation", lambda: "event=resigns" in cluster.log(first)[known:], 30
+        )
+        is_marked = (databases.data(first) / "standby.signal").exists()
+        expect_safe(is_marked, "a failover began while the old primary could start as a primary")
         wait_for_insert(cluster, databases, 100)
         holder = databases.name_at(VIP)
         assert holder in others
@@ -113,9 +124,10 @@ def test_a_standby_takes_over_from_a_killed_primary(synchronous: str) -> None:
             30,
         )
         databases.fleet.start(first)
-        cluster.pause(2)
-        assert databases.name_at(VIP) == holder
-        assert databases.ask(cluster.lab.places[first].address, "select pg_is_in_recovery()") == "t"
+        address, question = databases.address(first), "select pg_is_in_recovery()"
+        role = until("the old primary", lambda: databases.try_query(address, question), 90)
+        expect_safe(role == "t", "the old primary was started as a primary")
+        assert databases.query(VIP, "show cluster_name") == holder
 
 
 def test_a_restart_of_the_keeper_leaves_the_primary_alone() -> None:
@@ -196,7 +208,7 @@ def test_failover_is_switched_off_without_a_restart_of_a_server() -> None:
         assert databases.ask(VIP, "select pg_postmaster_start_time()") == started
 
 
-def test_a_restart_of_all_daemons_promotes_nothing() -> None:
+def test_after_a_restart_of_all_daemons_the_last_primary_leads_again() -> None:
     """The primary ends with the last daemon. When it runs again, it gets the VIP again."""
     with site("auto") as (cluster, databases):
         for name in reversed(cluster.names):
@@ -207,7 +219,7 @@ def test_a_restart_of_all_daemons_promotes_nothing() -> None:
         wait_for_insert(cluster, databases, 1)
         assert databases.name_at(VIP) == cluster.names[0]
         places = [cluster.lab.places[name].address for name in cluster.names]
-        recovering = [databases.ask(place, "select pg_is_in_recovery()") for place in places]
+        recovering = [databases.query(place, "select pg_is_in_recovery()") for place in places]
         databases.expect_one_primary()
         assert recovering == ["f", "t", "t"]
 
@@ -217,6 +229,8 @@ def test_after_an_outage_of_everything_only_the_last_primary_leads() -> None:
     with site("auto") as (cluster, databases):
         first, second, third = cluster.names
         assert insert(databases, 1)
+        for name in (second, third):  # or one of them could be promoted before it is lost too
+            cluster.freeze(name)
         for name in cluster.names:
             lose(cluster, databases, name)
         for name in cluster.names:
@@ -224,7 +238,7 @@ def test_after_an_outage_of_everything_only_the_last_primary_leads() -> None:
         for name in (second, third):
             databases.fleet.start(name)
         cluster.pause(5)
-        assert cluster.holding() == set()
+        assert cluster.holding() <= {first}, "its keeper starts the server after 5 s"
         databases.fleet.start(first)
         wait_for_insert(cluster, databases, 2)
         assert databases.name_at(VIP) == first
@@ -236,8 +250,8 @@ def test_an_old_primary_that_is_started_as_a_standby_follows_the_new_one() -> No
         first, *_ = cluster.names
         databases.fleet.kill(first)
         wait_for_insert(cluster, databases, 1)
-        databases.start_as_standby(first)
+        databases.fleet.start(first)
         address = cluster.lab.places[first].address
         cluster.cluster.interrupt.wait(
-            "the old primary", lambda: databases.ask(address, "select max(n) from rows") == "1", 30
+            "the old primary", lambda: databases.ask(address, "select max(n) from rows") == "1", 90
         )

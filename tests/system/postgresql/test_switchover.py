@@ -40,6 +40,19 @@ def test_a_switchover_and_an_orderly_stop_lose_no_row() -> None:
         expect_rows(confirmed | {100, 101}, rows(databases))
 
 
+def test_a_primary_that_is_replaced_during_a_pause_restarts_as_a_standby() -> None:
+    """A pause does not prevent the failover from a node that is cut off."""
+    with site("auto") as (cluster, databases):
+        first = cluster.names[0]
+        assert quorumdog(cluster, first, "pause", "--for", "10m").returncode == 0
+        databases.fleet.kill(first)
+        cluster.pause(1)
+        signal_file = databases.data(first) / "standby.signal"
+        assert not signal_file.exists()
+        cluster.cut(first)
+        cluster.cluster.interrupt.wait("standby.signal", signal_file.exists, 30)
+
+
 def test_during_a_pause_a_restart_of_the_primary_moves_nothing() -> None:
     """It comes back as the primary that it was, and no daemon starts it before its operator."""
     with site("auto") as (cluster, databases):

@@ -21,6 +21,7 @@ from watchdog.resources.postgresql.rules.record import describe_record
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
+from watchdog.resources.postgresql.standby_signal import ExitMarker
 from watchdog.resources.postgresql.state_file import KeeperStateFile
 from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ServerMembers
@@ -52,16 +53,17 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         log.warning("line_damaged", why=error)
     data = node.postgresql.data
     user = _owner_of(data)
-    registration = PostmasterRegistration(guard, may_be_promoting=stored.promoted_in > 0)
-    bound_to = registration if node.postgresql.takes_over else None
-    monitor = ServerMonitor(data, user, bound_to) if data else None
     servers = ServerMembers(node.members)
     state = ClusterState()
-    controller = takeover = None
+    registration = controller = takeover = None
     background: list[BackgroundTask] = []
     if node.postgresql.takes_over:
         saved_wal = DivergedWalLog(Path(data), log)
         admin = AdminRequests(guard, node.run_dir, servers.for_guardian, saved_wal.update)
+        marker = ExitMarker(Path(data), lambda: not (state.may_restart or admin.may_be_rebuilding))
+        registration = PostmasterRegistration(
+            guard, marker, may_be_promoting=stored.promoted_in > 0
+        )
         replication = Replication(node.name, servers.addresses, state)
         vips = [vip.address for vip in plan.vips]
         finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)
@@ -82,6 +84,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
             has_guardian_support=binds_promotions,
             may_fall_back=node.postgresql.synchronous_fallback,
         )
+    monitor = ServerMonitor(data, user, registration) if data else None
     validator = PrimaryValidator(node.name, stored, has_server=bool(data), takeover=takeover)
     log.info("keeper_started", data=data, line=describe_record(stored.line))
     stats_source = _stats_source(plan, user, servers, state, log) if data else None

@@ -1,6 +1,6 @@
 """Changes settings of the running server, without letting a secret appear in its log.
 
-The keeper cannot write to the data directory under systemd, so the server writes all files.
+Under systemd the data directory is read-only for the keeper, so the server writes all files.
 """
 
 import asyncio

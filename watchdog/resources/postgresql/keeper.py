@@ -17,6 +17,7 @@ from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
 from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
 from watchdog.resources.postgresql.rules.record import KeeperRecord, describe_record
+from watchdog.resources.postgresql.rules.recovery_policy import may_restart_primary
 from watchdog.resources.postgresql.rules.server import ServerState
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.state_file import KeeperStateFile
@@ -301,6 +302,7 @@ class Keeper:
         self._report()
         self._state.primary, self._state.peers = self._validator.primary, self._validator.published
         self._state.is_paused = self._validator.cluster.paused
+        self._state.may_restart = may_restart_primary(self._validator.cluster)
         self._state.pair = self._validator.pair_state
         self._may_save.set()
         self._may_act.set()

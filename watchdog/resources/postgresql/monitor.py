@@ -9,7 +9,7 @@ import json
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql import files, postmaster, standby_signal
 from watchdog.resources.postgresql.client.protocol import PgProtocolError
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
@@ -70,8 +70,6 @@ ELSE json_build_object(
 """`received` is null until replay has first run out of local WAL, so it is read before `replayed`.
 A standby that has reconnected may still have its old WAL sender, so those are grouped.
 """
-SIGNAL: Final = "standby.signal"
-"""Every standby has this file."""
 
 
 class ServerMonitor:
@@ -109,7 +107,7 @@ class ServerMonitor:
 
     async def _poll(self) -> ServerState:
         try:
-            running = postmaster.find(self._data)
+            running = await self._find()
         except FileNotFoundError:
             return ServerState(ServerRole.ABSENT, f"there is no {self._data}")
         if running is None:
@@ -124,13 +122,22 @@ class ServerMonitor:
             await self._registration.register(running.pid, is_primary=is_primary)
         return found._replace(why=self._refusal)
 
+    async def _find(self) -> Postmaster | None:
+        """Return the postmaster. A primary counts as down only once it would start as a standby."""
+        running = postmaster.find(self._data)
+        if running is not None or self._registration is None:
+            return running
+        await self._registration.on_exit()
+        return postmaster.find(self._data)
+
     async def _connect(self, running: Postmaster) -> PgSession:
         now = asyncio.get_running_loop().time()
         if self._session is not None and now < self._login_due:
             return self._session
         self._login_due, self._refusal = now + LOGIN_EVERY_S, ""
         if self._session is None:
-            if self._registration is not None and not (self._data / SIGNAL).exists():
+            is_standby = (self._data / standby_signal.FILE).exists()
+            if self._registration is not None and not is_standby:
                 # A primary must be killed when the lease expires, even one that refuses logins.
                 await self._registration.register(running.pid, is_primary=True)
             self._session = await PgSession.log_in(running, self._user)

@@ -15,6 +15,7 @@ FILE: Final = "postmaster.pid"
 LINES: Final = 6
 STOPPING: Final = "stopping"
 WARM_STANDBY: Final = "standby"
+UP: Final = (b"ready", WARM_STANDBY.encode())
 ABSTRACT: Final = "@"
 """Since PostgreSQL 14, the prefix of a socket in the abstract namespace."""
 LOOPBACK: Final = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 not bound
@@ -68,6 +69,13 @@ def find(data: Path) -> Postmaster | None:
         version=version,
         is_warm_standby=state == WARM_STANDBY,
     )
+
+
+def is_up(data: Path) -> bool:
+    """Return True if the server runs and has reached a consistent state. Raises OSError."""
+    with contextlib.suppress(FileNotFoundError):
+        return find(data) is not None and (data / FILE).read_bytes().rstrip().endswith(UP)
+    return False
 
 
 def major_version(data: Path) -> int:

@@ -11,6 +11,7 @@ from typing import Final
 
 from watchdog.child.guardian_client import GuardianClient
 from watchdog.child.packets import PromotionWanted, ServerFound, VipsWanted
+from watchdog.resources.postgresql.standby_signal import ExitMarker
 from watchdog.system import procfs
 
 PROC: Final = Path("/proc")
@@ -20,8 +21,11 @@ CGROUP: Final = "0::"
 class PostmasterRegistration:
     """Reports changes of the postmaster's pid and role to the privileged guardian process."""
 
-    def __init__(self, guard: GuardianClient, *, may_be_promoting: bool = False) -> None:
+    def __init__(
+        self, guard: GuardianClient, marker: ExitMarker, *, may_be_promoting: bool = False
+    ) -> None:
         """Set `may_be_promoting` if this manager may have run `pg_promote()` before a restart."""
+        self._marker = marker
         self._may_be_promoting = may_be_promoting
         self._lock = asyncio.Lock()
         self._guard = guard
@@ -37,6 +41,10 @@ class PostmasterRegistration:
         async with self._lock:
             await self._register(pid, is_primary=is_primary or self._may_be_promoting)
             self._may_be_promoting = False
+
+    async def on_exit(self) -> None:
+        """Make a registered primary, which has exited, start as a standby the next time."""
+        await self._marker.on_exit()
 
     async def may_promote(self, epoch: int) -> bool:
         """Ask the privileged guardian process to hold back the VIPs for a promotion.
@@ -58,6 +66,7 @@ class PostmasterRegistration:
         found = ServerFound(0, pid, is_primary or (is_same and known.is_primary), is_alone)
         if found == known or self._is_left:
             return
+        self._marker.watch(pid if found.is_primary else 0)
         why = await self._guard.ask(found)
         if why and found.is_primary:
             raise OSError(0, f"the guardian cannot bind the server to the lease: {why}")
@@ -66,6 +75,7 @@ class PostmasterRegistration:
     async def leave(self, pid: int) -> None:
         """Unregister the server, so that lease expiry no longer kills it. Raises OSError."""
         self._is_left = True
+        self._marker.watch(0)
         why = await self._guard.ask(ServerFound(0, pid, is_primary=False, is_alone=False))
         if why:
             raise OSError(0, why)

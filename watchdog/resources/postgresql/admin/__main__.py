@@ -58,7 +58,7 @@ class AdminJob:
                     starter.rejoin()
                 case "resume":
                     self._resume(instance)
-            if starting.is_up(instance) and not state.changes.half_done:
+            if postmaster.is_up(instance.data) and not state.changes.half_done:
                 rejoin.remove_leftovers(instance.data)
 
     def write_report(self, text: str) -> None:

@@ -17,7 +17,6 @@ from watchdog.resources.postgresql.admin import (
     installation,
     rejoin,
     standby,
-    starting,
     units,
 )
 from watchdog.resources.postgresql.admin.commands import run
@@ -94,7 +93,7 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
             units.forget_failure(state.changes.unit)
         return
     label = files.backup_label_id(instance.data)
-    is_own_label = label and starting.is_up(instance)  # a restored label is gone once it is up
+    is_own_label = label and postmaster.is_up(instance.data)  # a restored one is gone by then
     state.update(data=str(instance.data), node=node, backup_label=label if is_own_label else "")
     standby.override(instance, {})
     command = binaries.last_start(instance.data, instance.owner.uid)

@@ -3,41 +3,33 @@
 import os
 import signal
 import stat
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql import files, postmaster, standby_signal
 from watchdog.resources.postgresql.admin import durable
 from watchdog.resources.postgresql.admin.installation import CHANGED, Installation
 from watchdog.resources.postgresql.admin.owner import AdminError
 from watchdog.resources.postgresql.rules import archive, settings
-from watchdog.resources.postgresql.rules.control import IN_PRODUCTION, SHUT_DOWN
+from watchdog.resources.postgresql.rules.control import SHUT_DOWN
 
-SIGNAL: Final = "standby.signal"
+SIGNAL: Final = standby_signal.FILE
 BLOCKED: Final = stat.S_IWOTH
 """PostgreSQL refuses to start on a data directory with this mode bit, which grants no access."""
 ONE_START: Final = "  # quorumdog: for one start\n"
-RACE_S: Final = 60.0
-POLL_S: Final = 0.05
 
 
 def mark(data: Path) -> None:
-    """Write `standby.signal` if the server is down. Raises AdminError, OSError.
-
-    A running primary must not have this file, or a backend crash would turn it into a standby. So
-    the file is removed again if the server was started as a primary at the same moment.
-    """
-    if postmaster.find(data) is not None or (data / SIGNAL).exists():
+    """Write `standby.signal` if the server is down. Raises AdminError, OSError."""
+    if postmaster.find(data) is not None:
         return
-    durable.write(data / SIGNAL, "")
-    end = time.monotonic() + RACE_S
-    while postmaster.find(data) is not None and time.monotonic() < end:
-        if files.control_of(data).state == IN_PRODUCTION:
-            (data / SIGNAL).unlink()
+    directory = os.open(data, os.O_PATH | os.O_DIRECTORY)
+    try:
+        if standby_signal.create(directory) and not standby_signal.confirm(data, directory):
             raise AdminError("the server was started as a primary concurrently")
-        time.sleep(POLL_S)
+    finally:
+        os.close(directory)
 
 
 def unmark(data: Path) -> None:

@@ -28,7 +28,6 @@ UP_S: Final = 15.0
 """After this time, a server that is still in recovery counts as started."""
 EXIT_S: Final = 5.0
 POLL_S: Final = 0.01
-UP: Final = ("ready", "standby")
 DPKG_LOCK: Final = Path("/var/lib/dpkg/lock")
 
 
@@ -50,7 +49,7 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
             _wait_for_postmaster(instance, unit, launcher)
             standby.override(instance, {})
             wait_until_up(instance, UP_S)
-            if unit and is_up(instance):
+            if unit and postmaster.is_up(instance.data):
                 launcher.has_exited(EXIT_S)  # so that systemd knows the unit's main process
     except (AdminError, OSError):
         if unit:
@@ -158,16 +157,10 @@ def _wait_for_postmaster(instance: Installation, unit: str, launcher: RunningPro
         time.sleep(POLL_S)
 
 
-def is_up(instance: Installation) -> bool:
-    """Return True if the server runs and has reached a consistent state."""
-    is_running = postmaster.find(instance.data) is not None
-    return is_running and durable.read(instance.data / postmaster.FILE).rstrip().endswith(UP)
-
-
 def wait_until_up(instance: Installation, limit_s: float) -> bool:
     """Wait for a consistent state; False after `limit_s`. Raises AdminError if the server exits."""
     end = time.monotonic() + limit_s
-    while not is_up(instance):
+    while not postmaster.is_up(instance.data):
         if postmaster.find(instance.data) is None:
             raise AdminError(_exited(instance))
         if time.monotonic() > end:

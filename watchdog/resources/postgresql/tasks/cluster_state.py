@@ -25,6 +25,8 @@ class ClusterState:
         self.primary: str | None = None
         """The node whose running primary a quorum has confirmed; None during a failover."""
         self.is_paused = False
+        self.may_restart = False
+        """An operator may restart the local primary, which must come back as a primary."""
         self.pair = PairState()
         self.peers: Mapping[str, Mapping[str, object]] = {}
         """The values that each reachable peer has published. They are not validated."""

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.log.writer import LogWriter
-from watchdog.resources.postgresql import alter_system, files, postmaster
+from watchdog.resources.postgresql import alter_system, files, postmaster, standby_signal
 from watchdog.resources.postgresql.admin_requests import AdminRequests
 from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
@@ -71,6 +71,7 @@ class SettingsReconciler:
         """The last postmaster that was adopted, or 0, and the label of its exclusive backup."""
         streamed = 0
         """The last postmaster that was seen streaming."""
+        was_primary = False
         while True:
             pause_s = POLL_S
             try:
@@ -81,8 +82,11 @@ class SettingsReconciler:
                     streamed = pid
                     if files.unarchived_wal(self._data):
                         adopted = None  # the "adopt" job archives a streaming standby's WAL
-                # During a pause an operator may restart the server, which must come back as it was.
-                if present != adopted and (pid or not self._state.is_paused):
+                if pid:
+                    was_primary = not (self._data / standby_signal.FILE).exists()
+                # An operator may be working on a stopped server during a pause.
+                is_exempt = self._state.may_restart if was_primary else self._state.is_paused
+                if present != adopted and (pid or not is_exempt):
                     await self._admin.run("adopt")
                     adopted = present
                 self._failures.pop("adopt", None)

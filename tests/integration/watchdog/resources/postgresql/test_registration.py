@@ -10,15 +10,24 @@ from watchdog.child.guardian_client import GuardianClient
 from watchdog.resources.postgresql.registration import PostmasterRegistration, has_own_cgroup
 
 
+class FakeMarker:
+    def __init__(self):
+        self.watched = []
+
+    def watch(self, pid):
+        self.watched.append(pid)
+
+
 def test_a_server_is_named_once_and_again_when_it_was_restarted() -> None:
     """A primary stays registered as one: a poll during its promotion may still see a standby."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
-        registration = PostmasterRegistration(guard)
+        registration = PostmasterRegistration(guard, marker := FakeMarker())
         for pid, is_primary in ((70, False), (70, True), (70, True), (70, False), (71, False)):
             await registration.register(pid, is_primary=is_primary)
         said = [(found.ticket, found.pid, found.is_primary) for found in guardian.asked]
         assert said == [(1, 70, False), (2, 70, True), (3, 71, False)]
+        assert marker.watched == [0, 70, 0]
 
     play(story)
 
@@ -27,11 +36,12 @@ def test_a_server_that_shall_run_on_is_not_named_again() -> None:
     """The next poll still shows a primary."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
-        registration = PostmasterRegistration(guard)
+        registration = PostmasterRegistration(guard, marker := FakeMarker())
         await registration.register(70, is_primary=True)
         await registration.leave(70)
         await registration.register(70, is_primary=True)
         assert [found.is_primary for found in guardian.asked] == [True, False]
+        assert marker.watched == [70, 0]
 
     play(story)
 
@@ -40,7 +50,7 @@ def test_a_primary_that_the_guardian_cannot_kill_is_rejected() -> None:
     """A standby is accepted, because it never has to be killed."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
-        registration, guardian.why = PostmasterRegistration(guard), "it has ended"
+        registration, guardian.why = PostmasterRegistration(guard, FakeMarker()), "it has ended"
         await registration.register(70, is_primary=False)
         with pytest.raises(OSError, match="it has ended"):
             await registration.register(70, is_primary=True)

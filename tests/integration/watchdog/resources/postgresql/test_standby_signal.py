@@ -1,0 +1,85 @@
+"""The keeper creates `standby.signal` when a primary exits. `sleep` stands for the postmaster."""
+
+import asyncio
+import os
+import subprocess
+import threading
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from harness.deadlines import until
+from watchdog.resources.postgresql import standby_signal
+from watchdog.resources.postgresql.standby_signal import FILE, ExitMarker
+
+
+@contextmanager
+def watching(data, *, is_wanted=True):
+    """Yield a marker. Its postmaster exits at the end of the block."""
+    marker = ExitMarker(data, lambda: is_wanted)
+    with subprocess.Popen(["/bin/sleep", "60"], cwd=data) as server:
+        try:
+            marker.watch(server.pid)
+            assert is_open(data)
+            yield marker
+        finally:
+            server.kill()
+
+
+async def report_exit(data, *, is_wanted=True):
+    with watching(data, is_wanted=is_wanted) as marker:
+        pass
+    await marker.on_exit()
+
+
+def is_open(directory):
+    return any(os.path.realpath(fd) == str(directory) for fd in Path("/proc/self/fd").iterdir())
+
+
+@pytest.mark.parametrize(("of_directory", "of_file"), [(0o700, 0o600), (0o750, 0o640)])
+def test_the_file_exists_when_the_exit_is_reported(of_directory, of_file, tmp_path, monkeypatch):
+    monkeypatch.setattr(standby_signal, "CREATE_S", 60)
+    tmp_path.chmod(of_directory)
+    asyncio.run(report_exit(tmp_path))
+    assert (tmp_path / FILE).stat().st_mode & 0o777 == of_file
+    until("a closed directory", lambda: not is_open(tmp_path))
+
+
+def test_the_file_is_created_without_a_poll(tmp_path):
+    """The guardian may kill a server to which the keeper has no connection."""
+
+    async def story():
+        with watching(tmp_path):
+            pass
+        return await asyncio.to_thread(until, "the file", (tmp_path / FILE).exists)
+
+    assert asyncio.run(story())
+
+
+def test_during_a_pause_the_directory_is_only_closed(tmp_path):
+    """An operator may restart the primary, or unmount its file system."""
+    asyncio.run(report_exit(tmp_path, is_wanted=False))
+    assert not is_open(tmp_path)
+    assert not (tmp_path / FILE).exists()
+
+
+def test_a_server_that_is_no_longer_watched_is_left_alone(tmp_path):
+    async def story():
+        with watching(tmp_path) as marker:
+            marker.watch(0)
+        await marker.on_exit()
+
+    asyncio.run(story())
+    assert not is_open(tmp_path)
+    assert not (tmp_path / FILE).exists()
+
+
+def test_a_disk_that_hangs_does_not_prevent_the_failover(tmp_path, monkeypatch):
+    responds, create = threading.Event(), standby_signal.create
+    monkeypatch.setattr(standby_signal, "CREATE_S", 0.01)
+    monkeypatch.setattr(standby_signal, "create", lambda fd: responds.wait() and create(fd))
+    asyncio.run(report_exit(tmp_path))
+    assert not (tmp_path / FILE).exists()
+    responds.set()
+    until("the file", (tmp_path / FILE).exists)
