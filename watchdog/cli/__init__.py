@@ -133,6 +133,10 @@ class MainGroup(click.Group):
         """Suggest an alternative if the subcommand does not exist."""
         if args and args[0] not in VERBS and not args[0].startswith("-"):
             _fail_unknown_command(ctx, args[0])
+        if args[:1] == ["run"]:  # before its imports, which take most of the start's time
+            from watchdog.cli.common import inherited
+
+            ctx.with_resource(inherited.sighup_deferred())
         return super().resolve_command(ctx, args)
 
     def format_commands(

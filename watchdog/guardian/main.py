@@ -104,10 +104,10 @@ class Guardian:
     def _install_signals(self) -> int:
         readable, writable = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(writable, warn_on_full_buffer=False)
-        for number in processes.IGNORED:
-            signal.signal(number, signal.SIG_IGN)
-        for number in (*STOPS, signal.SIGCHLD, signal.SIGHUP):
-            signal.signal(number, lambda *_: None)
+        handled = {*STOPS, signal.SIGCHLD, signal.SIGHUP}
+        for number in handled.union(processes.IGNORED):
+            signal.signal(number, (lambda *_: None) if number in handled else signal.SIG_IGN)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, handled)  # `quorumdog run` has blocked SIGHUP
         self._loop.watch(readable, self._on_signal)
         return readable
 

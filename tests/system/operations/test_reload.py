@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -76,6 +77,18 @@ def undisturbed(cluster: SystemCluster) -> Iterator[Scenario]:
         assert not any("crashed" in told.log(name) for name in cluster.names)
 
 
+def test_sighup_during_the_start_causes_a_reload_afterwards() -> None:
+    """Configuration management may start the daemon, change its file, and reload it at once."""
+    with run_cluster(1, start=False) as cluster:
+        (name,) = cluster.names
+        pid, wait = cluster.start(name).pid, cluster.cluster.interrupt.wait
+        maps = Path(f"/proc/{pid}/maps")
+        wait("the validation of the file", lambda: "pydantic_core" in maps.read_text(), 30)
+        os.kill(pid, signal.SIGHUP)
+        wait("the reload", lambda: (cluster.cluster.status(name) or {}).get("last_reload"), 30)
+        assert cluster.status(name)["last_reload"]["ok"]
+
+
 def test_a_faulty_file_and_a_dry_run_change_nothing(three: SystemCluster) -> None:
     """The errors are those of `check`, also if the file is no longer valid TOML."""
     with undisturbed(three) as told:
@@ -99,9 +112,8 @@ def test_a_faulty_file_and_a_dry_run_change_nothing(three: SystemCluster) -> Non
         assert "last reload: failed at " in quorumdog(three, name, "status").stdout
         three.signal(name, "guardian", signal.SIGHUP)
         told.wait("the reload", lambda: three.status(name)["last_reload"]["ok"])
-        history = quorumdog(three, name, "history").stdout
-        assert "reload_failed" in history
-        assert "SIGHUP" in history
+        told.wait("its record", lambda: "SIGHUP" in quorumdog(three, name, "history").stdout)
+        assert "reload_failed" in quorumdog(three, name, "history").stdout
 
 
 def test_only_the_command_shows_the_value_of_a_faulty_option(three: SystemCluster) -> None:

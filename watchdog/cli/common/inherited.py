@@ -1,4 +1,4 @@
-"""Makes the daemon independent of the locale and the soft limits that it inherits.
+"""Makes the daemon independent of the locale, soft limits and signal actions that it inherits.
 
 Python encodes paths, arguments and environment variables for the locale. The configuration and the
 operators' texts are UTF-8, so another encoding would select the wrong file, or raise an error in
@@ -7,7 +7,10 @@ the guardian when it starts a hook.
 
 import os
 import resource
+import signal
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 LOCALE: Final = "C.UTF-8"
@@ -23,6 +26,16 @@ def restart_in_utf8() -> None:
     """Execute this command again in the daemon's locale, unless it already uses UTF-8."""
     if sys.getfilesystemencoding() != "utf-8" and os.environ.get("LC_ALL") != LOCALE:
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], with_utf8_locale())
+
+
+@contextmanager
+def sighup_deferred() -> Iterator[None]:
+    """Block SIGHUP, which would kill a starting daemon. The guardian inherits it, and reloads."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGHUP,))
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 def raise_open_files_limit() -> str | None:
