@@ -29,7 +29,7 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           python: ${{ matrix.python }}
-      - run: sudo env "PATH=$PATH" .ci/run
+      - run: sudo env "PATH=$PATH" PYTHON=python3 .ci/run
 
   postgresql:
     name: PostgreSQL 18
