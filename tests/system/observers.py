@@ -117,8 +117,13 @@ class Scenario:
         return found
 
     def came(self, node: str, since: int) -> HolderChange:
-        """When `node` got its first VIP since then."""
-        return next(c for c in self.changes(since) if c.node == node and c.is_up)
+        """Wait until `node` has got a VIP since then. Return the first such change."""
+
+        def added() -> list[HolderChange]:
+            return [c for c in self.changes(since) if c.node == node and c.is_up]
+
+        self.wait(f"{node} got a VIP", lambda: bool(added()))
+        return added()[0]
 
     def holding(self) -> set[str]:
         """The nodes that hold a VIP now. Machines outside of the cluster do not count."""

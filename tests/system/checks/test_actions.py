@@ -135,7 +135,7 @@ def test_a_failure_that_is_only_reported_never_moves_the_vip(site: CheckedCluste
             shown = quorumdog(cluster, name, "status")
             assert shown.returncode == 1
             assert "/report answered 500" in shown.stdout
-            assert "event=check_down" in told.log(name)
+            told.wait("it is logged", lambda: "event=check_down" in told.log(name))
             nothing_moves(told)
         finally:
             nginx.answers(name)

@@ -86,7 +86,7 @@ def test_node_that_stops_answering_is_reported_dead_and_then_alive(tmp_path: Pat
                 "dead",
                 f"port {port} of {GAMMA} does not answer",
             )
-            assert cluster.nodes[2]["StateName"] == "LOST"
+            until(lambda: cluster.nodes[2]["StateName"] == "LOST")
             with listen(GAMMA, port):
                 until(lambda: len(cluster.verdicts) == 4)
             assert cluster.verdicts[3][:2] == ("gamma", "alive")
@@ -99,7 +99,7 @@ def test_lifecheck_survives_the_daemon_and_reports_everything_again(tmp_path: Pa
     path, cluster = tmp_path / "s", local_cluster()
     with listen(BETA) as beta, lifecheck(path, beta.getsockname()[1]) as process:
         assert process.stderr is not None
-        assert select.select([process.stderr], [], [], 10)[0]
+        expect_in_time(select.select([process.stderr], [], [], 10)[0], "no output within 10 s")
         assert "trying again" in process.stderr.readline()
         for _ in range(2):
             cluster.verdicts.clear()

@@ -72,7 +72,7 @@ def test_a_hung_mount_blocks_neither_the_loop_nor_the_exit(tmp_path: Path) -> No
     found = json.loads(ran.stdout)
     assert set(found) == {"file", "log_growth", "log_match", "disk", "command"}
     for kind, (_, *outcomes, took_s) in found.items():
-        expect_in_time(took_s < 1.0, kind)
+        expect_in_time(took_s < 0.5, kind)  # a longer hang is rounded up to "1 s"
         assert len(outcomes) == 2, (kind, outcomes)
         for ok, detail in outcomes:
             assert not ok

@@ -91,7 +91,7 @@ def test_no_node_leads_while_the_service_works_nowhere(site: CheckedCluster) -> 
         for name in (*told.others, told.leader):
             fleet.kill(name)
         told.wait("nobody leads", lambda: all(_says_why(told, name) for name in cluster.names))
-        assert told.holding() == set()
+        told.wait("the VIPs are removed", lambda: told.holding() == set())
         for name in cluster.names:
             shown = quorumdog(cluster, name, "status")
             assert shown.returncode == 1, shown.stdout

@@ -215,6 +215,11 @@ def test_the_example_moves_the_lead_when_two_nodes_run_it() -> None:
             for name in (second, leader):
                 stack.enter_context(example(cluster, name))
             assert cluster.wait_coordinator(other_than=leader) in (first, second)
+            until(
+                cluster,
+                "it sees the move",
+                lambda: cluster.status(leader)["last_move"]["to"] != leader,
+            )
             moved = cluster.status(leader)["last_move"]
             assert (moved["from"], moved["reason"]) == (leader, "called_dead")
             assert told.holders() == 1

@@ -32,6 +32,11 @@ def _off_by_hard(told: Scenario, since: int) -> None:
     expect_in_time(gone.t - since <= timing(told.cluster).hard_ms * MS)
 
 
+def _wait_logged_standby(told: Scenario) -> None:
+    """A background thread writes the log, so it may lag behind `status`."""
+    told.wait("STANDBY in the log", lambda: told.states(told.leader)[-1:] == ["STANDBY"])
+
+
 @pytest.mark.promise
 def test_a_killed_node_process_sends_an_exit_release_and_the_next_node_takes_over(
     three: SystemCluster,
@@ -53,7 +58,7 @@ def test_a_killed_node_process_sends_an_exit_release_and_the_next_node_takes_ove
         assert max(downs) < min(ups), "on before the other was off"
         expect_in_time(told.came(following, killed).t - killed < timing(three).promise_ms * MS)
         assert three.node_pid(told.leader) != pid
-        assert told.states(told.leader)[-1] == "STANDBY"
+        _wait_logged_standby(told)
 
 
 def test_a_frozen_node_process_releases_by_the_hard_deadline_and_rejoins_quietly(
@@ -144,6 +149,7 @@ def test_a_pulled_cable_is_in_nw_trouble_and_comes_back_by_loading(three: System
         finally:
             three.lab.set_carrier(told.leader, up=True)
         assert three.wait_healthy() == following
+        _wait_logged_standby(told)
         came = told.states(told.leader)
         trouble = came.index("IN_NW_TROUBLE")
         assert came[trouble + 1] == "LOADING"

@@ -88,7 +88,7 @@ def test_a_stopped_guardian_leaves_no_vip_after_the_hard_deadline(
         stopped = now_ns()
         try:
             expect_in_time(told.wait_gone(told.leader, told.begin).t - stopped < _hard_ns(told))
-            assert _sentinel_acted(told)
+            told.wait("the sentinel's alarm", lambda: _sentinel_acted(told))
             following = cluster.wait_coordinator(other_than=told.leader)
         finally:
             cluster.thaw(told.leader, what)

@@ -23,8 +23,8 @@ def test_slow_disks_delay_a_switchover_and_a_failover_but_prevent_neither() -> N
         done = quorumdog(cluster, first, "switchover", target, "--wait")
         assert done.returncode == 0, done.stderr
         assert cluster.wait_coordinator(other_than=first) == target
-        removed_ns = min(c.t for c in cluster.changes() if c.node == first and not c.is_up)
         cluster.wait("the address event", lambda: cluster.holding() == {target}, 10)
+        removed_ns = min(c.t for c in cluster.changes() if c.node == first and not c.is_up)
         added_ns = min(c.t for c in cluster.changes() if c.node == target and c.is_up)
         outage_ms = (added_ns - removed_ns) // 1_000_000
         expect_in_time(outage_ms < SYNC_MS, f"the outage of {outage_ms} ms includes a sync")

@@ -60,16 +60,17 @@ def test_two_coordinators_that_meet_both_step_down_and_one_is_reelected(has_udp:
             cluster.block(*LEADERS)
             cluster.block(*reversed(LEADERS))
             told.wait("two coordinators at once", lambda: _are_both_on(cluster))
-            cluster.pause(0.1)
-            assert told.holding() == set(LEADERS), "the bug is what it is said to be"
+            told.wait("the bug causes two holders", lambda: told.holding() == set(LEADERS))
             cluster.unblock(*LEADERS)
             cluster.unblock(*reversed(LEADERS))
             told.wait(
                 "both alarm",
                 lambda: all("name=SPLIT_BRAIN" in told.log(name) for name in LEADERS),
             )
-            for name in LEADERS:
-                assert "why=split_brain" in told.log(name), "the guardian was told to go off"
+            told.wait(
+                "both guardians are told to go off",
+                lambda: all("why=split_brain" in told.log(name) for name in LEADERS),
+            )
             following = cluster.wait_coordinator()
             told.wait("one holder", lambda: told.holding() == {following})
             told.wait("the witness has heard", lambda: "SPLIT_BRAIN" in told.log(LIAR))

@@ -60,8 +60,10 @@ def test_a_switchover_can_be_requested_on_any_node_and_awaited(witnessed: System
         other = next(name for name in told.others if name != WITNESS)
         _accepted(told, WITNESS, "--to", other, "--reason", "maintenance", "--wait")
         assert witnessed.wait_healthy() == other
-        for name in witnessed.names:
-            assert witnessed.status(name)["last_move"]["to"] == other
+        told.wait(
+            "every node sees the move",
+            lambda: all(witnessed.status(n)["last_move"]["to"] == other for n in witnessed.names),
+        )
         assert witnessed.status(told.leader)["last_move"]["reason"] == "maintenance"
         _accepted(told, told.leader, "--wait")
         assert witnessed.wait_healthy() == told.leader
@@ -78,7 +80,7 @@ def test_a_witness_never_leads_but_makes_a_quorum_with_one_node(
         witnessed.kill(other)
         told.wait_gone(other, told.begin)
         assert witnessed.wait_coordinator() == other
-        assert told.holding() == {other}
+        told.wait("the address event", lambda: told.holding() == {other})
         assert "COORDINATOR" not in told.states(WITNESS)
         witnessed.start(told.leader)
         assert witnessed.wait_healthy() == other
@@ -94,7 +96,7 @@ def test_in_a_partitioned_pair_the_tie_breaker_continues() -> None:
         since = now_ns()
         assert cluster.wait_coordinator(other_than="beta") == "alpha"
         expect_in_time(told.wait_gone("beta", since).t - since <= timing(cluster).hard_ms * MS)
-        assert cluster.status("beta")["state"] == "WAITING_FOR_QUORUM"
+        told.wait("no quorum", lambda: cluster.status("beta")["state"] == "WAITING_FOR_QUORUM")
         cluster.heal("beta")
         assert cluster.wait_healthy() == "alpha"
         told.stays_calm("alpha")

@@ -178,9 +178,15 @@ def test_killed_lifecheck_is_started_again_and_moves_nothing(minute: SuspectedCl
     """On the coordinator. For a moment its health is unknown, and nothing moves."""
     cluster, leader = minute.cluster, minute.leader
     before = cluster.lifecheck_pid(leader)
+
+    def is_missed() -> bool:
+        body = cluster.status(leader)  # by a second request, the next lifecheck may have reported
+        is_warned = any("does not run here" in warning for warning in body["warnings"])
+        assert not is_warned or body["lifecheck"]["verdict"] is None
+        return is_warned
+
     os.kill(before, signal.SIGKILL)
-    until(cluster, "it is missed", lambda: minute.warned(leader, "does not run here"))
-    assert cluster.status(leader)["lifecheck"]["verdict"] is None
+    until(cluster, "it is missed", is_missed)
     until(cluster, "it is back", lambda: minute.answers(leader))
     assert cluster.lifecheck_pid(leader) != before
     cluster.pause(DEADTIME_S)
@@ -297,7 +303,7 @@ def test_registered_client_that_never_reads_is_dropped(minute: SuspectedCluster)
                 assert len(other.nodes) > 1
             ended = select.poll()
             ended.register(deaf, select.POLLRDHUP)
-            assert ended.poll(PATIENCE_S * 1000), "it was kept for ever"
+            expect_in_time(ended.poll(PATIENCE_S * 1000), "it was kept for ever")
         assert _rss_kib(cluster.node_pid(leader)) - before < 16 * 1024
 
 
@@ -313,6 +319,10 @@ def test_with_on_loss_release_a_lost_lifecheck_moves_the_lead() -> None:
         for _ in range(KILLS):
             until(cluster, "there is one", lambda: _kill_lifecheck(cluster, told.leader))
         assert cluster.wait_coordinator(other_than=told.leader) != told.leader
+        told.wait(
+            "it sees the move",
+            lambda: cluster.status(told.leader)["last_move"]["to"] != told.leader,
+        )
         moved = cluster.status(told.leader)["last_move"]
         assert "the lifecheck is gone" in moved["reason"]
         until(cluster, "it may lead", lambda: row(cluster, told.leader, told.leader)["eligible"])

@@ -109,7 +109,7 @@ class Node:
 
     def _next(self, end: float, wanted: str) -> ToNode:
         ready = select.select([self.link], [], [], max(0, end - time.monotonic()))[0]
-        assert ready, f"no {wanted} in time; heard {self.other}"
+        expect_in_time(ready, f"no {wanted} in time; heard {self.other}")
         data = self.link.recv(65536)
         assert data, f"the guardian hung up instead of {wanted}; heard {self.other}"
         return unpack_to_node(data)

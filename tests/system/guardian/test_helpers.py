@@ -69,6 +69,7 @@ def test_a_helper_may_not_take_the_guardians_class_by_itself(bench: Bench) -> No
         resource.setrlimit(resource.RLIMIT_RTPRIO, before)
     bench.node().greet()
     (pid,) = pids_of(bench.folder / "web.pids")
+    bench.wait_logged(f"helper=web pid={pid}")  # the guardian lowers the limit after the spawn
     limits = Path(f"/proc/{pid}/limits").read_text()
     assert limits.split("Max realtime priority")[1].split()[:2] == ["0", "0"]
 
@@ -119,7 +120,9 @@ def test_a_helper_that_ignores_sigterm_delays_no_stop(bench: Bench) -> None:
     assert bench.process
     bench.process.terminate()
     wait_for("the VIP is off", lambda: not bench.has_vip(), 0.9)
-    assert is_alive(pid), "it was not waited for"
+    was_alive = is_alive(pid)
+    expect_in_time(time.monotonic() - began < 1, "the helper's SIGKILL is already due")
+    assert was_alive, "it was not waited for"
     assert bench.process.wait(5) == 0
     expect_in_time(time.monotonic() - began < 2)
     assert not is_alive(pid)
@@ -197,15 +200,16 @@ def test_a_lifecheck_that_breaks_the_protocol_is_killed_and_started_again(
 
 def test_a_lifecheck_that_disconnects_but_keeps_running_is_killed(bench: Bench) -> None:
     """A short delay is normal, because its socket closes before the process has ended."""
-    text = "exec 4>&-\n[ -e $0.twice ] && exec sleep 60\n: > $0.twice\n"
+    # The first process exits, the second disconnects and keeps running, the third stays connected.
+    text = "[ $(wc -l < $0.pids) -ge 3 ] && exec sleep 60\n"
+    text += "exec 4>&-\n[ -e $0.twice ] && exec sleep 60\n: > $0.twice\n"
     bench.helpers["lifecheck"] = program(bench, "lifecheck", text)
     node = start(bench)
     node.escalate(epoch=1)
     node.keep_on(epoch=1, seconds=1.8)
-    for _ in range(50):  # a busy machine starts the programs later
-        if len(pids_of(bench.folder / "lifecheck.pids")) < 3:
-            node.keep_on(epoch=1, seconds=0.1)
-    assert len(pids_of(bench.folder / "lifecheck.pids")) == 3
+    pids = bench.folder / "lifecheck.pids"
+    node.keep_on_until(1, "the third lifecheck", lambda: pids.exists() and len(pids_of(pids)) >= 3)
+    assert len(pids_of(pids)) == 3
     assert bench.log.read_text().count("event=helper_killed") == 1
     bench.wait_logged("closed its end of the socketpair and went on")
 

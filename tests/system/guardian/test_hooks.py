@@ -19,8 +19,7 @@ from watchdog.child.packets import (
     ReadyChecked,
 )
 
-DEESC_MS = 200
-TIMING = {"deesc": DEESC_MS, "drop": 50, "slack": 100, "escalation_timeout": 600}
+TIMING = {"deesc": 200, "drop": 50, "slack": 100, "escalation_timeout": 600}
 PATIENT_TIMING = TIMING | {"soft": 9000, "hard": 15_000, "deesc": 5000, "escalation_timeout": 5000}
 """For tests in which neither the lease nor the time limit of a hook may expire."""
 
@@ -58,7 +57,8 @@ def test_hooks_get_the_documented_data_and_run_in_order(bench: Bench) -> None:
     text = f'cat >> {out}\nenv >> {out}.env\necho "$1" >> {out}.args\necho said\n'
     text += f"ls /proc/self/fd > {out}.fds; umask > {out}.umask; pwd >> {out}.umask\n"
     argv = hook(bench, "told.sh", text)
-    node = start(bench, escalation=argv, de_escalation=argv)
+    timing = PATIENT_TIMING | {"deesc": 3000}
+    node = start(bench, timing, escalation=argv, de_escalation=argv)
     node.escalate(epoch=11)
     assert node.hear(HookEnded).ok
     deescalate(node)
@@ -68,7 +68,7 @@ def test_hooks_get_the_documented_data_and_run_in_order(bench: Bench) -> None:
         "escalation", 11, "alpha", "bench",
     )  # fmt: skip
     assert (down["event"], down["reason"]) == ("de_escalation", "asked by the test")
-    assert 0 < down["deadline_ms"] <= DEESC_MS
+    assert 0 < down["deadline_ms"] <= timing["deesc"]
     environment = Path(f"{out}.env").read_text()
     assert "QUORUMDOG_VIPS=10.77.0.100/24 fd77::100/64" in environment
     assert "HOME=" not in environment
@@ -86,13 +86,14 @@ ip route replace {route} via 10.77.0.2 src {VIP} || exit 1
 setsid sleep 60 & echo $! >> {pids}
 [ $QUORUMDOG_REASON = elected ]"""
     changed = hook(bench, "changed", f'echo "$QUORUMDOG_EVENT" >> {told}\n')
-    node = start(bench, escalation=hook(bench, "up", text), state_change=changed)
+    node = start(bench, PATIENT_TIMING, escalation=hook(bench, "up", text), state_change=changed)
     node.escalate(epoch=1)
     assert node.hear(HookEnded).ok
     ip("-n", bench.inside, "addr", "del", f"{VIP}/24", "dev", "v0")
     wait_for("the VIP is back", bench.has_all_vips)
     wait_for("the route is back", lambda: route in ip("-n", bench.inside, "route"))
     wait_for("its failure is said", lambda: bench.logged("hook_not_repeated"))
+    wait_for("the state_change hook", lambda: "vip_put_back" in told.read_text().splitlines())
     node.keep_on(epoch=1, seconds=0.3)
     assert sorted(told.read_text().splitlines()) == [
         "escalation elected", "escalation vip_put_back", "vip_put_back",
@@ -133,7 +134,7 @@ def test_a_hook_that_may_not_run_fails_the_escalation_by_name(
 
 def test_hooks_run_as_their_user(bench: Bench) -> None:
     """`hooks.user`: most hooks do not need root, because the guardian moves the VIPs."""
-    node = start(bench, escalation=["/usr/bin/id", "-un"], user="nobody")
+    node = start(bench, PATIENT_TIMING, escalation=["/usr/bin/id", "-un"], user="nobody")
     node.escalate(epoch=1)
     assert node.hear(HookEnded).ok
     wait_for("it said so", lambda: bench.logged("text=nobody"))
@@ -148,7 +149,8 @@ def test_a_hook_user_that_does_not_exist_is_named(bench: Bench) -> None:
 
 def test_a_hook_that_fails_is_reported_with_its_code(bench: Bench) -> None:
     """The node process resigns because of it; the guardian only reports."""
-    node = start(bench, escalation=hook(bench, "bad", "echo no such table >&2\nexit 3\n"))
+    argv = hook(bench, "bad", "echo no such table >&2\nexit 3\n")
+    node = start(bench, PATIENT_TIMING, escalation=argv)
     node.escalate(epoch=1)
     ended = node.hear(HookEnded)
     assert (ended.ok, ended.detail) == (False, "exit code 3")
@@ -174,7 +176,7 @@ def test_a_hanging_de_escalation_hook_prevents_the_exit_release(bench: Bench) ->
     listener = bench.will_listener()
     pid = bench.folder / "pid"
     argv = hook(bench, "hang", f"echo $$ > {pid}\nsleep 60\n")
-    node = start(bench, de_escalation=argv)
+    node = start(bench, PATIENT_TIMING | {"deesc": 1000}, de_escalation=argv)
     node.arm_will(b"will")
     node.escalate(epoch=1)
     os.kill(node.pid, 9)
@@ -190,7 +192,7 @@ def test_a_hanging_de_escalation_hook_prevents_the_exit_release(bench: Bench) ->
 
 def test_a_failing_de_escalation_hook_is_reported_as_off_but_failed(bench: Bench) -> None:
     """First OffFailed, so that no RELEASE follows; then Off, because nothing is on."""
-    node = start(bench, de_escalation=hook(bench, "bad", "exit 1\n"))
+    node = start(bench, PATIENT_TIMING, de_escalation=hook(bench, "bad", "exit 1\n"))
     node.escalate(epoch=1)
     deescalate(node)
     assert node.hear(OffFailed).why == "exit code 1"
@@ -206,7 +208,7 @@ def test_the_vip_is_removed_before_the_hook_or_after_it_on_request(bench: Bench)
     argv = hook(bench, "look", text)
     for order, seen in (("vip-first", "without"), ("hook-first", "with")):
         out.unlink(missing_ok=True)
-        node = start(bench, {**TIMING, "deesc": 350}, de_escalation=argv, order=order)
+        node = start(bench, PATIENT_TIMING, de_escalation=argv, order=order)
         node.escalate(epoch=1 if order == "vip-first" else 2)
         deescalate(node)
         node.hear(Off)
@@ -243,7 +245,7 @@ def test_a_daemon_that_left_its_parents_is_killed_with_the_rest(
     pid = bench.folder / "pid"
     text = f"setsid sh -c 'sleep 60 & echo $! > {pid}' &\nwait\nsleep 0.1\n"
     bench.hides_cgroups = not has_cgroup
-    node = start(bench, escalation=hook(bench, "daemon", text))
+    node = start(bench, PATIENT_TIMING, escalation=hook(bench, "daemon", text))
     node.escalate(epoch=1)
     assert node.hear(HookEnded).ok
     assert alive(pid)

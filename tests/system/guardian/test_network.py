@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
+from harness.deadlines import expect_in_time
 from tests.system.guardian.bench import VIP, VIP6, Bench, Node, in_namespace, ip, wait_for
 from watchdog.child.packets import AbortConnections, Deescalate, Off, ProbeFinished, ProbeVip
 from watchdog.guardian.network import arp
@@ -55,7 +56,7 @@ def test_the_vips_are_announced_when_they_are_added(bench: Bench) -> None:
             claim = arp.parse_claim(sniffer.recv(2048))
             if claim:
                 wanted.discard(claim.packed)
-        assert not wanted
+        expect_in_time(not wanted, f"not announced within 5 s: {wanted}")
     finally:
         sniffer.close()
 

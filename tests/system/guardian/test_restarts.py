@@ -12,7 +12,7 @@ import pytest
 
 from tests.system.guardian.bench import Bench, is_alive, wait_for
 from tests.system.guardian.scripted import Relayed, check, pids_of, seen_for, start
-from tests.system.guardian.test_hooks import deescalate, hook
+from tests.system.guardian.test_hooks import PATIENT_TIMING, deescalate, hook
 from watchdog.child.packets import HookEnded, Off
 
 SERVICE: Final = "setsid env -i sh -c 'echo $$ >> {file}; exec sleep 60' &\nsleep 0.1\n"
@@ -79,10 +79,13 @@ def test_a_hanging_restart_action_is_killed_at_its_timeout(bench: Bench, relayed
 
 def test_restart_actions_are_serialized_and_rate_limited(bench: Bench, relayed: Relayed) -> None:
     """The guardian has its own count, which also holds after a restart of lifecheck."""
-    start(bench, check("db", hook(bench, "slow", "sleep 0.3\n"), restarts=2))
+    go = bench.folder / "go"
+    slow = hook(bench, "slow", f"until [ -e {go} ]; do sleep 0.05; done\n")
+    start(bench, check("db", slow, restarts=2, timeout_ms=10_000))
     helper = relayed.next()
     first, second = helper.ask("db"), helper.ask("db")
     assert helper.hear() == (second, False, "it runs already")
+    go.touch()
     assert helper.hear() == (first, True, "exit code 0")
     assert helper.restart("db").ok
     os.kill(helper.pid, signal.SIGKILL)
@@ -114,7 +117,7 @@ def test_a_service_that_counts_always_outlives_the_tenure(
     bench.hides_cgroups = not has_cgroup
     up = hook(bench, "up", SERVICE.format(file=hooked))
     again = hook(bench, "again", SERVICE.format(file=service))
-    node = start(bench, check("db", again), hooks={"escalation": up})
+    node = start(bench, check("db", again), hooks={"escalation": up}, timing_ms=PATIENT_TIMING)
     helper = relayed.next()
     node.escalate(epoch=1)
     assert node.hear(HookEnded).ok
@@ -136,7 +139,7 @@ def test_an_action_of_an_escalated_check_runs_only_while_escalated(
     service = bench.folder / "service"
     bench.hides_cgroups = not has_cgroup
     argv = hook(bench, "again", SERVICE.format(file=service))
-    node = start(bench, check("db", argv, when="escalated"))
+    node = start(bench, check("db", argv, when="escalated"), timing_ms=PATIENT_TIMING)
     helper = relayed.next()
     refused = helper.restart("db")
     assert (refused.ok, "does not hold the VIPs" in refused.detail) == (False, True)
@@ -181,6 +184,7 @@ def test_a_running_action_is_dead_before_the_de_escalation_hook_starts(
         bench,
         check("db", hook(bench, "again", action), when="escalated"),
         hooks={"de_escalation": hook(bench, "down", down)},
+        timing_ms=PATIENT_TIMING,
     )
     helper = relayed.next()
     node.escalate(epoch=1)
