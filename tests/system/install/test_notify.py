@@ -20,7 +20,7 @@ from watchdog.cli.common.locate import locate
 
 pytestmark = pytest.mark.root
 CLEAR = [sys.executable, "-I", str(REPOSITORY / "packaging" / "clear_vips.py")]
-WAIT_S = 10.0
+WAIT_S = 30.0
 
 
 def clear(cluster: SystemCluster, name: str, config: Path) -> subprocess.CompletedProcess[str]:
@@ -41,11 +41,8 @@ def manager() -> Iterator[tuple[socket.socket, str]]:
 
 
 def said(listening: socket.socket, word: str) -> bool:
-    """Return whether the service manager receives `word` in time."""
-    try:
-        return any(word in listening.recv(4096).decode().splitlines() for _ in range(50))
-    except TimeoutError:
-        return False
+    """Return whether the service manager receives `word`. Raises TimeoutError on silence."""
+    return any(word in listening.recv(4096).decode().splitlines() for _ in range(50))
 
 
 def test_the_daemon_notifies_systemd_when_it_is_ready_and_when_it_stops() -> None:

@@ -36,6 +36,8 @@ def cluster() -> Iterator[SystemCluster]:
     """Three nodes, each with a health port."""
     with run_cluster(3, tables=TABLES) as made:
         leader = made.wait_healthy()
+        for name in made.names:
+            made.wait(f"the port of {name}", lambda at=name: ask(made, at, "/livez").code, 30)
         made.cluster.interrupt.wait("the health ports", lambda: leaders(made) == {leader}, 20)
         yield made
 
@@ -74,7 +76,7 @@ def test_each_path_reports_the_role_of_the_node(cluster: SystemCluster) -> None:
 def test_leader_follows_a_switchover(cluster: SystemCluster) -> None:
     """Two nodes may answer "yes" for as long as an answer can be old, and no longer."""
     with scenario(cluster) as told, watching(cluster, "/leader") as watch:
-        cluster.pause(0.3)
+        told.wait("the leader says so", lambda: bool(watch.yes(told.leader)))
         cluster.mark("switchover")
         told.wait(
             "switchover accepted",
@@ -82,6 +84,7 @@ def test_leader_follows_a_switchover(cluster: SystemCluster) -> None:
         )
         taker = cluster.wait_coordinator(other_than=told.leader)
         told.wait("the new leader alone", lambda: leaders(cluster) == {taker})
+        told.wait("the watch has seen it", lambda: bool(watch.yes(taker)))
         cluster.pause(0.3)
     assert watch.yes(told.leader)
     assert watch.yes(taker)
@@ -94,10 +97,10 @@ def test_leader_follows_a_switchover(cluster: SystemCluster) -> None:
 def test_a_stopped_node_leads_no_longer_than_its_lease(cluster: SystemCluster, what: str) -> None:
     """There is no "yes" after its VIPs are gone, and the port still answers."""
     with scenario(cluster) as told, watching(cluster, "/leader") as watch:
-        cluster.pause(0.3)
+        told.wait("the leader says so", lambda: bool(watch.yes(told.leader)))
         cluster.freeze(told.leader, what)
         taker = cluster.wait_coordinator(other_than=told.leader)
-        told.wait("the taker says so", lambda: ask(cluster, taker, "/leader").code == 200)
+        told.wait("the taker says so", lambda: bool(watch.yes(taker)))
         if what == "both":
             cluster.thaw(told.leader, what)
         gone = told.wait_gone(told.leader, told.begin)

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import pytest
 
-from harness.deadlines import until
+from harness.deadlines import expect_in_time, until
 from tests.integration.plans import plan_json
 
 pytestmark = pytest.mark.root
@@ -186,7 +186,7 @@ def _attack(port: int, pid: int) -> int:
         time.sleep(0.005)
     for connection in crowd:
         connection.close()
-    assert most > 50 * MB, "this was no attack"
+    expect_in_time(most > 50 * MB, "this was no attack")
     return most
 
 

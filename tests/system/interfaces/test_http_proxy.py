@@ -157,6 +157,7 @@ def test_clients_reach_the_next_coordinator_after_a_death(
     """The node process is killed. Its health port reports at once that it does not answer."""
     with scenario(cluster) as told, running(cluster, tmp_path) as proxy:
         told.wait("the proxy knows the coordinator", lambda: proxy.query() == told.leader)
+        told.wait("one server is up", lambda: proxy.up() == {told.leader})
         cluster.kill(told.leader)
         taker = cluster.wait_coordinator(other_than=told.leader)
         seconds, answers = followed(proxy, taker)
@@ -178,8 +179,8 @@ def test_the_agent_check_follows_a_switchover(cluster: SystemCluster, tmp_path: 
         taker = cluster.wait_coordinator(other_than=told.leader)
         told.wait("the proxy has followed", lambda: proxy.up("by_agent") == {taker})
         assert {proxy.query(FRONT_BY_AGENT) for _ in range(20)} == {taker}
-        said = proxy.servers("by_agent")[told.leader]["last_agt"]
-        assert f"the coordinator is {taker}" in said
+        reason = f"the coordinator is {taker}"
+        told.wait(reason, lambda: reason in proxy.servers("by_agent")[told.leader]["last_agt"])
         cluster.wait_healthy()
 
 

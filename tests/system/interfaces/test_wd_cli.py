@@ -203,7 +203,9 @@ def test_with_a_key_requests_without_it_are_refused(cluster: SystemCluster) -> N
                 if key != KEY:
                     assert said(cluster, name, KEY) == {}, key
                     continue
-                until(cluster, "heard", lambda: leader in said(cluster, name, KEY)["inform"])
+                until(
+                    cluster, "heard", lambda: leader in said(cluster, name, KEY).get("inform", {})
+                )
                 assert wd_cli(cluster, name, "-I", "ALIVE", "-N", leader, key=key).code == 0
                 until(cluster, "taken back", lambda: said(cluster, name, KEY) == {})
             assert wd_cli(cluster, name, "-i", "-a", "-k", KEY).code == 0

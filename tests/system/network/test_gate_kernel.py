@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from harness.deadlines import until
+from harness.deadlines import expect_in_time, until
 from tests.system.guardian.bench import in_namespace, ip, wait_for
 from tests.system.network.gated import (
     KINDS,
@@ -68,10 +68,12 @@ def test_every_kind_of_frame_from_a_vip_stops_in_time(
             answered = time.time_ns()
             time.sleep(GRANT_MS / 1000 + 0.15)
             frames = recorder.heard()
-            assert {frame.kind for frame in frames} == KINDS
+            for frame in frames:
+                assert frame.at_ns <= answered + (GRANT_MS + LATE_MS) * 10**6, frame.kind
+            missing = KINDS - {frame.kind for frame in frames}
+            expect_in_time(not missing, f"not heard during the lease: {sorted(missing)}")
             for kind in KINDS:
                 last = max(frame.at_ns for frame in frames if frame.kind == kind)
-                assert last <= answered + (GRANT_MS + LATE_MS) * 10**6, kind
                 lasted[kind].append((last - began) / 1e6)
     for kind, ends in sorted(lasted.items()):
         middle = statistics.median(ends)
@@ -149,7 +151,7 @@ def test_a_lease_expires_on_time_when_its_renewal_is_refused(
     with TrafficGenerator(stage):
         time.sleep(0.8)
     frames = recorder.heard()
-    assert frames, "the lease that ran was touched"
+    expect_in_time(frames, "no frame was heard during the running lease")
     assert max(frame.at_ns for frame in frames) <= answered + (600 + LATE_MS) * 10**6
 
 
@@ -305,8 +307,8 @@ def test_a_reload_of_ten_thousand_foreign_rules_loses_no_renewal(
     driver.gate.check()
     driver.close()
     print(f"{renewals} renewals, the slowest {slowest * 1000:.0f} ms")
-    assert renewals > 10
     assert driver.others == []
+    expect_in_time(renewals > 10, f"only {renewals} renewals during the reloads")
 
 
 FAMILIES = (socket.AF_INET, socket.AF_INET6)

@@ -63,6 +63,15 @@ def wait_links_up(cluster: SystemCluster) -> None:
     cluster.wait("both links up", are_up, 20)
 
 
+def wait_connected(cluster: SystemCluster, at: str, *, second: bool) -> None:
+    """Wait until the connection uses this link. The alarm about the other one may come first."""
+
+    def is_connected() -> bool:
+        return [link["connected"] for link in links(cluster, at)] == [not second, second]
+
+    cluster.wait("the connection on the working link", is_connected, 20)
+
+
 def alarm(cluster: SystemCluster, at: str) -> str:
     return next((one["text"] for one in cluster.status(at)["alarms"] if one["name"] == ALARM), "")
 
@@ -116,7 +125,7 @@ def test_a_silent_fault_of_either_link_raises_an_alarm_and_moves_nothing(
         for ways, second in (([there, back], True), ([there], False), ([back], True)):
             repair = drop(cluster, *ways, second=second)
             wait_alarms(cluster, second=second)
-            assert [link["connected"] for link in links(cluster, leader)] == [second, not second]
+            wait_connected(cluster, leader, second=not second)
             repair()
             cluster.wait("no alarm", lambda: not any(alarm(cluster, at) for at in PAIR), 20)
         reconnect()
@@ -187,7 +196,7 @@ def test_the_exit_release_and_a_new_process_need_only_the_second_link(
     assert cluster.wait_coordinator(other_than=leader) == standby
     cluster.wait("a new process", lambda: cluster.cluster.status(leader), 20)
     wait_alarms(cluster, second=False)
-    assert [link["connected"] for link in links(cluster, leader)] == [False, True]
+    wait_connected(cluster, leader, second=True)
     repair()
 
 

@@ -78,11 +78,11 @@ def test_a_hanging_disk_does_not_delay_the_exit_of_a_node_process(cluster: Syste
             cluster.wait_coordinator(other_than=told.leader)
             expect_in_time(time.monotonic() - began < OUTAGE_S)
             cluster.wait_healthy()  # only the next node process can say that its disk is slow
-            found = explained(cluster, told.others[0])
-            assert any("its disk is too slow" in text for text in found["unknown"]), found
+            slow = f"{told.leader}: its disk is too slow"
+            told.wait(slow, lambda: slow in str(explained(cluster, told.others[0])["unknown"]))
         cluster.wait_healthy()
-        found = explained(cluster, told.others[0])
-        assert found["cause"] == f"on {told.leader}, the node process was killed by SIGKILL"
+        cause = f"on {told.leader}, the node process was killed by SIGKILL"
+        told.wait(cause, lambda: explained(cluster, told.others[0])["cause"] == cause)
 
 
 @contextmanager
@@ -137,10 +137,10 @@ def test_the_last_entries_of_a_daemon_are_written(cluster: SystemCluster) -> Non
     """They record the clean shutdown."""
     with scenario(cluster) as told:
         assert cluster.stop(told.leader) == 0
-        written = stored(cluster, told.leader)
+        # The guardian does not wait long for its history process.
+        told.wait("the last entry", lambda: '"guardian_ended"' in stored(cluster, told.leader))
         cluster.start(told.leader)
         cluster.wait_healthy()
-        assert '"guardian_ended"' in written
 
 
 def test_a_writer_error_is_logged_and_the_writer_continues(cluster: SystemCluster) -> None:

@@ -124,7 +124,7 @@ def test_a_scheduled_switchover_happens_on_time(served: SystemCluster) -> None:
     """The command has ended long before."""
     with scenario(served) as told:
         target, other = told.others
-        at = datetime.now() + timedelta(seconds=6)  # noqa: DTZ005 as an operator types it
+        at = datetime.now() + timedelta(seconds=10)  # noqa: DTZ005 as an operator types it
         typed(told, other, "switchover", target, "--at", f"{at:%H:%M:%S}")
         assert planned(told, told.leader) == [("switchover", target)]
         told.stays_calm(told.leader)

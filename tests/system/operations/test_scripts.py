@@ -102,6 +102,9 @@ def test_the_scripts_move_address_and_service_three_times(hooked: SystemCluster)
         third = hooked.wait_coordinator(other_than=first)
         told.wait("the third has both", lambda: _is_only(hooked, third))
         assert hooked.wait_healthy() == third
+        told.wait(
+            "the third told of its lead", lambda: _states(hooked, third)[-1:] == ["COORDINATOR"]
+        )
         _check_note(hooked, third)
         told.wait(
             "the killed one told of its return", lambda: _states(hooked, first)[-1] == "STANDBY"

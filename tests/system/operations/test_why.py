@@ -17,11 +17,12 @@ from typing import Any, Final
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from harness.deadlines import expect_in_time
+from harness.deadlines import expect_in_time, until
 from tests.system.observers import scenario
 from tests.system.operator_actions import is_back, quorumdog
 from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.namespaces import ASK_MS
+from watchdog.shell.handlers.history import BUSY, SILENT
 
 pytestmark = pytest.mark.root
 WHY_HANGING_S: Final = 1.0
@@ -63,12 +64,25 @@ def home(cluster: SystemCluster, name: str) -> Path:
     return cluster.cluster.folder / name
 
 
-def why(cluster: SystemCluster, at: str, *words: str) -> dict[str, Any]:
-    """Return the machine-readable output of `why`."""
-    done = quorumdog(cluster, at, "why", "--json", *words)
-    assert done.stdout, done.stderr
-    found: dict[str, Any] = json.loads(done.stdout)
-    return found
+def why(cluster: SystemCluster, at: str, *words: str, silent: str = "") -> dict[str, Any]:
+    """Return the machine-readable output of `why`.
+
+    It omits a history that takes half a second, so ask again if any node but `silent` was late.
+    """
+    late = {
+        f"what happened on {name}: {error}"
+        for name in cluster.names
+        if name != silent
+        for error in (BUSY, SILENT)
+    }
+
+    def ask() -> dict[str, Any] | None:
+        done = quorumdog(cluster, at, "why", "--json", *words)
+        assert done.stdout, done.stderr
+        found: dict[str, Any] = json.loads(done.stdout)
+        return found if late.isdisjoint(found["unknown"]) else None
+
+    return until("the histories arrive in time", ask, 30)
 
 
 def moved(cluster: SystemCluster, leader: str) -> tuple[str, str]:
@@ -147,7 +161,8 @@ def test_a_machine_without_power(fresh: SystemCluster) -> None:
     with scenario(fresh, most=None) as told:
         power_off(fresh, told.leader, is_cut=True)
         _, other = moved(fresh, told.leader)
-        assert why(fresh, other)["cause"].startswith(f"{told.leader} stopped responding")
+        found = why(fresh, other, silent=told.leader)
+        assert found["cause"].startswith(f"{told.leader} stopped responding")
         fresh.heal(told.leader)
         restarted(fresh, told.leader)
         # The clock of its kernel has not begun again; the unit test has that case.
@@ -241,7 +256,7 @@ def test_a_machine_starved_of_cpu(cluster: SystemCluster) -> None:
         cluster.freeze(told.leader, "both")
         _, other = moved(cluster, told.leader)
         began = time.monotonic()
-        silent = why(cluster, other)
+        silent = why(cluster, other, silent=told.leader)
         took_s = time.monotonic() - began
         print(f"why over three nodes of which one hangs: {took_s * 1000:.0f} ms")
         cluster.thaw(told.leader, "both")
@@ -320,7 +335,7 @@ def test_the_outage_figure_matches_what_a_client_saw(
         taker, other = moved(cluster, leader)
         told.wait("an answer", lambda: cluster.outages()[-1].after == taker)
         seen_ms = (cluster.outages()[-1].gap_ns or 0) / 1e6
-        early = why(cluster, other)
+        early = why(cluster, other, silent=leader if fault == "cut" else "")
         if fault == "cut":
             cluster.heal(leader)
         elif fault == "service":

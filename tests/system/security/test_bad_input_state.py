@@ -280,7 +280,9 @@ def test_a_full_disk_keeps_no_node_out(testbed: SecurityTestbed) -> None:
         with steady(testbed, may_confirm=True):
             testbed.start(SUBJECT)
             until("charlie is back", lambda: testbed.is_whole(SUBJECT))
-            assert "free some space" in str(testbed.status(SUBJECT)["warnings"])
+            until(
+                "the warning", lambda: "free some space" in str(testbed.told(SUBJECT)["warnings"])
+            )
             assert testbed.stop(SUBJECT) == 0
     finally:
         labs.run(["umount", "-l", str(data)])

@@ -21,6 +21,7 @@ from watchdog.cli.demo.observer_loop import inside
 pytestmark = pytest.mark.root
 PORT: Final = 7000
 WAIT_S: Final = 0.3
+PATIENCE_S: Final = 20.0
 LATE: Final = TooLateError("waited 20 s")
 
 
@@ -81,14 +82,12 @@ def test_an_overlap_is_seen_however_short() -> None:
         cluster.lab.add_address("alpha", vip)
         cluster.lab.remove_address("alpha", vip)
         cluster.lab.add_address("beta", vip)
-        cluster.pause(0.1)
+        cluster.wait("beta holds", lambda: cluster.holding() == {"beta"}, PATIENCE_S)
         cluster.expect_one_holder()
-        assert cluster.holding() == {"beta"}
         cluster.lab.add_address("alpha", vip)
         cluster.lab.remove_address("beta", vip)
-        cluster.pause(0.1)
+        cluster.wait("alpha holds", lambda: cluster.holding() == {"alpha"}, PATIENCE_S)
         assert cluster.holders().nodes == ("alpha", "beta")
-        assert cluster.holding() == {"alpha"}
 
 
 def test_two_holders_are_reported_also_after_another_failure() -> None:
@@ -125,7 +124,7 @@ def test_a_cluster_forms_and_its_processes_are_found_and_frozen() -> None:
     """Guardian and node process are distinguished. A frozen node must not delay the end."""
     with run_cluster(3) as cluster:
         leader = cluster.wait_healthy()
-        assert cluster.holding() == {leader}
+        cluster.wait("the leader holds", lambda: cluster.holding() == {leader}, PATIENCE_S)
         assert cluster.guardian_pid(leader) != cluster.node_pid(leader)
         other = next(name for name in cluster.names if name != leader)
         cluster.freeze(other, "both")

@@ -219,6 +219,8 @@ def test_dummy_stateful_an_init_script_and_a_program_under_an_operator() -> None
         wait_restart(lab, first, "init", starts=3)
         kill(lab, first, "/run/nginx.pid")
         lab.serving(other_than=first)
+        lab.wait(lambda: lab.row(second, "init").get("state") == "running")
+        lab.wait(lambda: lab.row(second, "role").get("state") == "promoted")
         assert (page(lab), roles()) == (second, ["slave", "master"])
         assert not state(first, "Dummy-dummy").exists()
         assert "fail count 2" in " ".join(quorumdog(lab.cluster, second, "service").stdout.split())

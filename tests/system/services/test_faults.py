@@ -177,7 +177,7 @@ def test_a_service_that_survives_its_stop_starts_on_no_other_node(lab: Managed) 
     lab.wait(lambda: old in lab.view(new)["waiting"] and lab.status(new)["coordinator"] != old)
     assert "SERVICE_STOP_FAILED" in _alarms(lab, old)
     lab.wait(lambda: "OFF_FAILED" in _alarms(lab, old))
-    assert lab.status(new)["last_move"]["reason_code"] == "silent"
+    lab.wait(lambda: (lab.status(new).get("last_move") or {}).get("reason_code") == "silent")
     assert not any(line.endswith("starts") for line in lab.events())
     lab.file(old, "app.immortal").unlink()
     lab.serving(old)
