@@ -108,12 +108,6 @@ class Databases:
         """Run a program on a node, as the owner of the data."""
         run_as_owner(*argv, enter=self._hosts.lab.command(name, []))
 
-    def start_as_standby(self, name: str) -> None:
-        """Start a former primary so that it follows another one."""
-        self.instance(name).configure("", "standby.signal")
-        self.fleet.start(name)
-        self.fleet.wait(name)
-
     def name_at(self, address: str) -> str:
         """The name of the server that answers there."""
         return Path(self.ask(address, "show cluster_name")).name

@@ -24,14 +24,23 @@ running() { # running PIDFILE: true if the process runs; sets pid
     [ -n "$pid" ] && [ -n "$start" ] && [ "$(started "$pid")" = "$start" ]
 }
 
+can_run() { # can_run COMMAND: a builtin or an executable file
+    program=$(command -v "$1") || return 1
+    case $program in */*) [ -x "$program" ] ;; esac
+}
+
 run_start() {
     file=$1
     shift
     running "$file" && return 0
+    can_run "$1" || {
+        echo "service.sh: cannot run $1: it does not exist or is not executable" >&2
+        exit 1
+    }
     "$@" < /dev/null > /dev/null 2>&1 &
     pid=$!
     echo "$pid $(started "$pid")" > "$file"
-    # A command that could not be started has exited by now.
+    # A command that rejects its arguments has usually exited by now.
     sleep 0.05
     running "$file" || {
         echo "service.sh: $1 ended at once" >&2

@@ -90,7 +90,8 @@ def events(
     got: list[dict[str, object]] = []
     while missing := set(wanted) - {str(body["Event"]) for body in got}:
         push = push_line.wait(max(0.0, end_s - time.monotonic()))
-        assert push is not None, f"no {missing}, only {[body['Event'] for body in got]}"
+        if push is None:
+            raise TimeoutError(f"no {missing}, only {[body['Event'] for body in got]}")
         if push.kind == "4":
             got.append(push.body)
     return got

@@ -117,7 +117,7 @@ def test_the_service_script_reports_a_service_that_cannot_run(tmp_path: Path) ->
     """An escalation without the service must fail."""
     done = run("service.sh", "escalation", "run", str(tmp_path / "pid"), "/nonexistent")
     assert done.returncode == 1
-    assert "ended at once" in done.stderr
+    assert "cannot run /nonexistent" in done.stderr
     assert run("service.sh", "escalation").returncode == 2
     assert run("service.sh", "escalation", "other", "x").returncode == 2
 
