@@ -32,7 +32,7 @@ class Recorder:
 
     def __getattr__(self, name):
         async def record(*arguments, **_):
-            self.calls[name] = arguments[-1]
+            self.calls[name] = arguments[-1] if arguments else None
 
         return record
 
