@@ -29,3 +29,11 @@ def readable(seconds: float, *files: int | HasFileno) -> bool:
     for file in files:
         poll.register(file, select.POLLIN)
     return bool(poll.poll(seconds * 1000))
+
+
+def open_to_other_users(folder: Path) -> None:
+    """Let every user enter one of pytest's temporary directories."""
+    folder.chmod(0o755)
+    for parent in folder.parents:
+        if parent.is_relative_to("/tmp") and parent != Path("/tmp"):
+            parent.chmod(parent.stat().st_mode | 0o011)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import open_to_other_users
 from tests.system.guardian.bench import VIP, VIP6, Bench, ip, is_alive, wait_for
 from tests.system.guardian.test_hooks import PATIENT_TIMING, TIMING, hook
 from watchdog.child.packets import HookEnded
@@ -191,6 +192,8 @@ def test_the_node_drops_to_its_user_when_that_user_can_read_the_code(bench: Benc
 
     A node that does not start is worse.
     """
+    open_to_other_users(bench.folder)
+    (bench.folder / "relay").chmod(0o666)
     bench.start(user="nobody", data_dir="/run/quorumdog-test/data", run_dir="/run/quorumdog-test")
     try:
         node = bench.node()

@@ -12,6 +12,7 @@ from typing import Final
 
 from harness.deadlines import until
 from harness.postgresql import Instance, make_directory, postgresql, psql, run_as_owner
+from tests.support import open_to_other_users
 from tests.system.versions import major_version
 from watchdog.resources.postgresql import postmaster
 
@@ -37,10 +38,7 @@ class Servers:
         self.folder = folder
         self.port = _free_port()
         self._more = more
-        folder.chmod(0o755)
-        for parent in folder.parents:
-            if parent.is_relative_to("/tmp") and parent != Path("/tmp"):
-                parent.chmod(parent.stat().st_mode | 0o011)
+        open_to_other_users(folder)
         for name in ("a", "b"):
             make_directory(self._home(name), 0o755)
         if major_version() >= 18 and "-k" not in options:
