@@ -71,7 +71,7 @@ def state(machine: Systemd, unit: str) -> str:
 def cgroups(machine: Systemd, pattern: str) -> list[str]:
     """The cgroup of each process whose command line matches."""
     return machine.run(
-        "sh", "-c", f"for p in $(pgrep -f '{pattern}'); do tail -1 /proc/$p/cgroup; done"
+        "sh", "-c", f"for p in $(pgrep -f '{pattern}'); do tail -1 /proc/$p/cgroup || :; done"
     ).split()
 
 
