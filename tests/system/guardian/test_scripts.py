@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.deadlines import until
+from harness.deadlines import expect_in_time, until
 from tests.support import REPOSITORY
 from tests.system.guardian.bench import Bench, ip, is_alive
 from tests.system.guardian.test_hooks import PATIENT_TIMING
@@ -118,6 +118,9 @@ def test_the_service_script_reports_a_service_that_cannot_run(tmp_path: Path) ->
     done = run("service.sh", "escalation", "run", str(tmp_path / "pid"), "/nonexistent")
     assert done.returncode == 1
     assert "cannot run /nonexistent" in done.stderr
+    done = run("service.sh", "escalation", "run", str(tmp_path / "pid"), "false")
+    expect_in_time(done.returncode == 1, "`false` was still running after 50 ms")
+    assert "ended at once" in done.stderr
     assert run("service.sh", "escalation").returncode == 2
     assert run("service.sh", "escalation", "other", "x").returncode == 2
 
