@@ -16,6 +16,7 @@ from harness.databases import Databases
 from harness.deadlines import until
 from harness.safety import expect_rows, expect_safe, guarded
 from watchdog.cli.demo.lab import VIP
+from watchdog.resources.postgresql import postmaster
 
 pytestmark = pytest.mark.root
 TABLE = '[postgresql]\ndata = "{home}/pg"\nfailover = "%s"\n'
@@ -238,7 +239,9 @@ def test_after_an_outage_of_everything_only_the_last_primary_leads() -> None:
         for name in (second, third):
             databases.fleet.start(name)
         cluster.pause(5)
-        assert cluster.holding() <= {first}, "its keeper starts the server after 5 s"
+        holders = cluster.holding()
+        is_started = postmaster.find(databases.data(first)) is not None  # by its keeper, after 5 s
+        assert holders == set() or (holders == {first} and is_started)
         databases.fleet.start(first)
         wait_for_insert(cluster, databases, 2)
         assert databases.name_at(VIP) == first
