@@ -162,6 +162,7 @@ def test_a_process_whose_main_thread_has_exited_counts_as_alive(names: Names) ->
 
 @ACCELERATED
 @pytest.mark.root
+@pytest.mark.slow  # it resets the pid counter of the whole machine, so no test may run beside it
 def test_a_reused_pid_is_a_different_process(names: Names) -> None:
     """This may happen before the watch notices the death.
 
