@@ -15,24 +15,31 @@ from watchdog.wire import codec, fields, frames, limits, seal, session, transpor
 from watchdog.wire.layouts import LAYOUTS, REQUIRED, MessageLayout
 
 PAGE: Final = (REPOSITORY / "docs/internals/protocol.md").read_text(encoding="utf-8")
-SECTION: Final = re.compile(r"^### (\d+) (\w+)\n(.*?)(?=^##)", re.MULTILINE | re.DOTALL)
-ROW: Final = re.compile(r"^\| `(\w+)` \| (.+?) \| (.+?) \|$", re.MULTILINE)
-SECTIONS: Final = {name: (int(number), text) for number, name, text in SECTION.findall(PAGE)}
+LISTING: Final = PAGE.partition("## Messages")[2].split("```")[1]
+ENTRY: Final = re.compile(r"^ ?(\d+) (\w+)(.*(?:\n {3}.*)*)", re.MULTILINE)
+MESSAGES: Final = {name: (int(number), text) for number, name, text in ENTRY.findall(LISTING)}
 
 
 def test_the_page_has_every_message_and_no_other() -> None:
     """In the order of their numbers."""
-    listed = [(number, name) for name, (number, _) in SECTIONS.items()]
+    listed = [(number, name) for name, (number, _) in MESSAGES.items()]
     assert listed == [(layout.number, layout.name) for layout in LAYOUTS]
     assert PAGE.startswith(f"# The peer protocol, version {PROTOCOL}\n")
 
 
 @pytest.mark.parametrize("layout", LAYOUTS, ids=lambda layout: layout.name)
-def test_the_table_of_a_message_is_its_layout(layout: MessageLayout) -> None:
+def test_the_listed_fields_of_a_message_are_its_layout(layout: MessageLayout) -> None:
     """The same keys and kinds, and the same fields that may be missing."""
-    rows = ROW.findall(SECTIONS[layout.name][1])
-    written = [(key, kind, "may be missing" in meaning) for key, kind, meaning in rows]
-    assert written == [(key, kind.word, d is not REQUIRED) for key, kind, d in layout.fields]
+    assert MESSAGES[layout.name][1].split() == [
+        f"{key}{'' if default is REQUIRED else '?'}:{notation(kind.word)}"
+        for key, kind, default in layout.fields
+    ]
+
+
+def notation(kind: str) -> str:
+    """A kind as the page writes it: `array of [name, text], nil` is `[name,text][]|nil`."""
+    short = re.sub(r"array of (\[.*\]|\w+)", r"\1[]", kind)
+    return short.replace(", nil", "|nil").replace(" ", "")
 
 
 def kinds_used() -> Iterator[str]:

@@ -2,7 +2,7 @@
 
 The sender is the name in the connection's certificate, not a field. A `Tenure` is one continuous
 claim to leadership by one run of a node's process; a vote counts only for that claim.
-docs/internals/protocol.md specifies the meaning and encoding of each message.
+docs/internals/protocol.md specifies their encoding.
 """
 
 from dataclasses import dataclass, field

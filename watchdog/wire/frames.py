@@ -10,7 +10,7 @@ from watchdog.wire.errors import ProtocolError
 
 LENGTH_SIZE: Final = 4
 FRAME_SIZE_MAX: Final = 65536
-"""Maximum payload size in bytes, about three times the size of the longest message."""
+"""Maximum payload size in bytes."""
 
 
 def pack(payload: bytes) -> bytes:

@@ -28,6 +28,7 @@ from tests.system.security.attackers import (
 from tests.system.security.refusal_checks import CLOSED_S, refused
 from tests.system.security.testbed import CLUSTER, NodeSettings, SecurityTestbed, make_key, opened
 from watchdog.cli.demo.cluster import PORT
+from watchdog.core.messages import MaintenanceEntry
 
 pytestmark = pytest.mark.root
 
@@ -38,8 +39,9 @@ OUTSIDER: Final = "mallory"
 def message_keys() -> set[str]:
     """Every key of every message, from the protocol's page. Short ones could occur by chance."""
     page = (REPOSITORY / "docs/internals/protocol.md").read_text(encoding="utf-8")
-    tables = page[page.index("## Messages") : page.index("## Limits")]
-    return {key for key in re.findall(r"^\| `(\w+)` \|", tables, re.MULTILINE) if len(key) > 4}
+    listing = page.partition("## Messages")[2].split("```")[1]
+    keys = {*re.findall(r"(\w+)\??:", listing), *MaintenanceEntry._fields}
+    return {key for key in keys if len(key) > 4}
 
 
 SECRETS: Final = {*MEMBERS, CLUSTER, "STANDBY", "COORDINATOR", *message_keys()}

@@ -52,7 +52,9 @@ def announcements(mac: bytes, packed: bytes, *, is_router: bool = False) -> list
     """Build the broadcast frames that announce address `packed` at hardware address `mac`.
 
     An IPv6 host deletes its default routes through an address that is advertised without the router
-    flag (RFC 4861, 7.2.5), so `is_router` must be set if the interface forwards.
+    flag (RFC 4861, 7.2.5), so `is_router` must be set if the interface forwards. The target of
+    an ARP reply is the broadcast address, because switches that inspect ARP compare it with the
+    frame's.
     """
     if len(packed) == 4:
         return [
