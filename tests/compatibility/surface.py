@@ -154,7 +154,8 @@ def _parameters(path, function):
 def log():
     """Log events, and the fields of the calls that name their event in a literal."""
     page = (REPOSITORY / "docs/reference/log.md").read_text(encoding="utf-8")
-    events = set(re.findall(r"^\| `([A-Za-z_]+)` \|", page, re.MULTILINE)) & literals(product())
+    cells = re.findall(r"^\| (`[^|]+`) \|", page, re.MULTILINE)
+    events = set(re.findall(r"`([A-Za-z_]+)`", " ".join(cells))) & literals(product())
     yield from events
     for event, fields in _log_calls()[0].items():
         if event in events:

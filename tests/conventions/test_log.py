@@ -104,7 +104,8 @@ def _names() -> set[str]:
 
 def _explained() -> list[str]:
     text = (REPOSITORY / "docs/reference/log.md").read_text(encoding="utf-8")
-    return re.findall(r"^\| `([A-Za-z_]+)` \|", text, re.MULTILINE)
+    cells = re.findall(r"^\| (`[^|]+`) \|", text, re.MULTILINE)
+    return re.findall(r"`([A-Za-z_]+)`", " ".join(cells))
 
 
 def test_the_log_reference_matches_the_code() -> None:

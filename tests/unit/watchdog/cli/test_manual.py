@@ -32,9 +32,15 @@ def test_every_option_of_the_schema_has_an_entry_with_its_type_and_default():
     page = pages.configuration_page(
         (REPOSITORY / "docs/reference/configuration.md").read_text("utf-8")
     )
-    tags = re.findall(r"^\.TP\n\\fB(?:\w+\.)?(\w+)\\fR = (.*)", page, re.MULTILINE)
-    assert len(tags) == len(OPTIONS)
-    for option in OPTIONS.values():
+    tags = [
+        (name, kind)
+        for names, kind in re.findall(r"^\.TP\n(\\fB.*\\fR) = (.*)", page, re.MULTILINE)
+        for name in re.findall(r"\\fB(?:\w+\.)?(\w+)\\fR", names)
+    ]
+    timers = re.findall(r"^\.TP\n\\fB(\w+)\\fR\nmeaning: .*; default: \d", page, re.MULTILINE)
+    assert sorted(timers) == sorted(path[1] for path in OPTIONS if path[0] == "timing")
+    assert len(tags) + len(timers) == len(OPTIONS)
+    for option in (option for path, option in OPTIONS.items() if path[0] != "timing"):
         default = f" (default: {roff.bold(option.default)})" if option.default else ""
         note = " (required)" if option.required else default
         name = next(part for part in reversed(option.path) if part != ANY)

@@ -11,18 +11,25 @@ from watchdog.config.timing import PROFILES, in_ms, timing_for
 
 PAGE = (REPOSITORY / "docs/reference/configuration.md").read_text(encoding="utf-8")
 TABLES = {"nodes": "nodes", "vip.NAME": "vip", "service.NAME": "service", "check.NAME": "check"}
+PROBE_KINDS = next(o.kind for o in OPTIONS.values() if o.path[-1] == "kind").split(" | ")
 
 
 def documented() -> Iterator[tuple[str, str, str, str]]:
     """Yield (table, option, kind, default) for each row of the page."""
     for section in re.split(r"^#+ ", PAGE, flags=re.MULTILINE):
-        heading = re.match(r"`\[([a-zA-Z.]+)\]`(?: of kind `(\w+)`)?", section)
+        heading = re.match(r"`\[([a-zA-Z.]+)\]`(: kinds of probes)?", section)
         if heading is None:
             continue
-        table, kind = TABLES.get(heading[1], heading[1]), f"{heading[2]}." if heading[2] else ""
-        for row in re.findall(r"^\| `([\w.]+)` \|(.*)\|$", section, re.MULTILINE):
-            cells = re.split(r"(?<!\\)\|", row[1])
-            yield table, kind + row[0], cells[0].strip().replace("\\|", "|"), cells[1].strip()
+        table, prefix = TABLES.get(heading[1], heading[1]), ""
+        for row in re.findall(r"^\| (`.*)\|$", section, re.MULTILINE):
+            names, *cells = (cell.strip() for cell in re.split(r"(?<!\\)\|", row))
+            for name in re.findall(r"`([\w.]+)`", names):
+                if heading[2] and name in PROBE_KINDS:
+                    prefix = f"{name}."
+                if table == "timing":  # its columns are the values of the profiles
+                    yield table, name, "pair of durations" if "-" in cells[1] else "duration", "-"
+                else:
+                    yield table, prefix + name, cells[0].replace("\\|", "|"), cells[1]
 
 
 def row_of(option: Option) -> tuple[str, str, str, str]:
@@ -42,23 +49,27 @@ def test_page_documents_no_option_that_does_not_exist() -> None:
     assert sorted(documented()) == sorted(row_of(option) for option in OPTIONS.values())
 
 
-def profile_rows() -> dict[str, list[str]]:
-    """Return the table of profiles on the page: name -> cells, and "profile" -> headings."""
-    rows = re.findall(r"^\| ([a-zH-]+) \|((?: [\w-]+ \|){16})$", PAGE, re.MULTILINE)
-    return {name: [cell.strip() for cell in cells.split("|")[:-1]] for name, cells in rows}
+def profile_columns() -> dict[str, dict[str, str]]:
+    """Return the table of `[timing]` on the page: profile -> option -> cell."""
+    section = PAGE.partition("### `[timing]`")[2].partition("\n#")[0]
+    lines = re.findall(r"^\| (.*) \|$", section, re.MULTILINE)
+    options, _meanings, *columns = zip(*(line.split(" | ") for line in lines), strict=True)
+    names = [option.strip("`") for option in options[1:]]
+    return {profile: dict(zip(names, cells, strict=True)) for profile, *cells in columns}
 
 
-@pytest.mark.parametrize("row", [n for n in profile_rows() if n != "profile"])
-def test_documented_profile_equals_the_code(row: str) -> None:
+@pytest.mark.parametrize("hook", [False, True])
+@pytest.mark.parametrize("profile", PROFILES)
+def test_documented_profile_equals_the_code(profile: str, hook: bool) -> None:
     """Users calculate with the numbers on the page."""
-    headings, cells = profile_rows()["profile"], profile_rows()[row]
-    ms = in_ms(timing_for(row.removesuffix("-H"), hook=row.endswith("-H")))
+    ms = in_ms(timing_for(profile, hook=hook))
     shown = {**ms, "retry": f"{ms['retry_min']}-{ms['retry_max']}"}
-    assert cells == [str(shown[name]) for name in headings]
+    for name, cell in profile_columns()[profile].items():
+        assert cell.split()[-1 if hook else 0].strip("()") == str(shown[name]), name
 
 
 def test_every_profile_is_documented() -> None:
-    assert {name.removesuffix("-H") for name in profile_rows()} - {"profile"} == set(PROFILES)
+    assert set(profile_columns()) == set(PROFILES)
 
 
 def test_timing_options_are_the_numbers_of_the_table() -> None:
