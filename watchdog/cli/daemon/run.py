@@ -54,6 +54,8 @@ def command(
     Exit code: 0 stopped on request, 2 invalid configuration or membership, 3 the configuration file
     cannot be read, 1 any other failure.
     """
+    _require_open_files(vip_count=0)  # the validation itself needs some
+    limit_warning = inherited.raise_open_files_limit()
     installation.require_package(EXIT_FAILED)
     installation.require_system_calls()
     path = Path(file).absolute()
@@ -66,7 +68,8 @@ def command(
             accept_membership=accept_membership,
             record=None if record is None else str(Path(record).absolute()),
         )
-        found = (notice, store_addresses(plan), inherited.raise_open_files_limit())
+        _require_open_files(vip_count=len(plan["vips"]))
+        found = (notice, store_addresses(plan), limit_warning)
         notices = [text for text in found if text is not None]
         plan["node_process"]["notices"] = notices
         for text in notices:
@@ -75,6 +78,12 @@ def command(
         stamps |= stamps_of(secret_files(plan["source"]["options"], os.environ))
         plan["watched_files"] = list(stamps.items())
     become_guardian(plan)
+
+
+def _require_open_files(*, vip_count: int) -> None:
+    """Not part of the preflight, because `check` does not run with the daemon's limits."""
+    if error := inherited.open_files_error(vip_count):
+        fail(EXIT_REFUSED, error)
 
 
 def store_addresses(plan: Mapping[str, Any]) -> str | None:
