@@ -34,7 +34,7 @@ BATCH_MAX: Final = 256
 SYNC_MS: Final = 1000
 PATIENCE_MS: Final = 500
 """Page requests older than this are dropped, because their sender has already timed out."""
-LOCK_BUSY: Final = "the previous daemon's history process is still blocked on the disk"
+LOCK_BUSY: Final = "the previous daemon's history process has not exited yet"
 NO_PAGE: Final = HistoryPage(b"", 0)
 
 

@@ -77,8 +77,8 @@ def test_a_hanging_disk_does_not_delay_the_exit_of_a_node_process(cluster: Syste
             cluster.kill(told.leader)
             cluster.wait_coordinator(other_than=told.leader)
             expect_in_time(time.monotonic() - began < OUTAGE_S)
-            cluster.wait_healthy()  # only the next node process can say that its disk is slow
-            slow = f"{told.leader}: its disk is too slow"
+            cluster.wait_healthy()  # only the next node process can report the late history
+            slow = f"{told.leader}: its history process did not answer"
             told.wait(slow, lambda: slow in str(explained(cluster, told.others[0])["unknown"]))
         cluster.wait_healthy()
         cause = f"on {told.leader}, the node process was killed by SIGKILL"

@@ -80,7 +80,7 @@ def _replay(recording: Recording, *, shows_all: bool) -> None:
     seconds = (last.boot_ns - start.now.boot_ns) / MS / 1000
     click.echo(f"{count} steps in {seconds:.1f} s: the replay matches the recording")
     if not recording.is_complete:
-        click.echo("the recording is incomplete: the disk was full or too slow", err=True)
+        click.echo("the recording is incomplete: a write failed or was too slow", err=True)
 
 
 def _is_notable(step: ReplayedStep) -> bool:

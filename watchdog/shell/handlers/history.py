@@ -30,7 +30,7 @@ from watchdog.timing import clock
 
 PAGE_TIMEOUT_S: Final = 0.45
 """Timeout for reading one page of history; a little shorter than the requesting node's."""
-BUSY: Final = "its disk is too slow to read its history now"
+BUSY: Final = "its history process did not answer in time (busy CPU or slow disk): try again"
 NOT_THERE: Final = "its process is not running: restart the daemon"
 
 PageCallback = Callable[[HistoryPage | str], None]

@@ -185,6 +185,22 @@ def test_answers_to_an_earlier_node_process_are_ignored() -> None:
         asyncio.run(scene(ours, theirs))
 
 
+def test_a_late_history_process_is_not_reported_as_a_slow_disk() -> None:
+    """Only the missing reply is known. A process that gets no CPU time is just as late."""
+
+    async def scene(ours: socket.socket) -> HistoryPage | str:
+        link, answer = HistoryLink(ours), asyncio.get_running_loop().create_future()
+        link.open()
+        link.ask(HistoryQuery(), answer.set_result)
+        return await answer
+
+    ours, theirs = pair()
+    with ours, theirs:
+        error = asyncio.run(scene(ours))
+    assert error.startswith("its history process did not answer in time")
+    assert "CPU" in error
+
+
 def test_a_stalled_history_process_only_fails_the_request() -> None:
     """Its disk hangs, and the socket is full."""
 
