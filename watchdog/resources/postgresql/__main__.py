@@ -60,7 +60,9 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
     if node.postgresql.takes_over:
         saved_wal = DivergedWalLog(Path(data), log)
         admin = AdminRequests(guard, node.run_dir, servers.for_guardian, saved_wal.update)
-        marker = ExitMarker(Path(data), lambda: not (state.may_restart or admin.may_be_rebuilding))
+        marker = ExitMarker(
+            Path(data), lambda: not (state.may_restart or admin.may_be_rebuilding), state
+        )
         registration = PostmasterRegistration(
             guard, marker, may_be_promoting=stored.promoted_in > 0
         )

@@ -15,6 +15,7 @@ from typing import Final
 
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.rules.control import IN_PRODUCTION
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 
 FILE: Final = "standby.signal"
 CREATE_S: Final = 1.0
@@ -23,6 +24,13 @@ START_S: Final = 60.0
 """How long to wait for the role of a server that was started while the file was created."""
 POLL_S: Final = 0.05
 MESSAGES_S: Final = 0.001
+SOURCE: Final = "standby_signal"
+NOT_OPENED: Final = (
+    "cannot open the data directory through /proc/{pid}/cwd: {why}. If this primary crashes, "
+    "standby.signal is created late, and an immediate restart can cause two primaries. Run the "
+    "server with its owner's primary group and without capabilities, check the SELinux or "
+    "AppArmor log, then restart it"
+)
 
 
 class ExitMarker:
@@ -33,8 +41,9 @@ class ExitMarker:
     postmaster's working directory, which is in the server's mount namespace.
     """
 
-    def __init__(self, data: Path, is_wanted: Callable[[], bool]) -> None:
+    def __init__(self, data: Path, is_wanted: Callable[[], bool], state: ClusterState) -> None:
         self._data = data
+        self._state = state
         self._is_wanted = is_wanted
         self._watched: tuple[int, int] | None = None
         """A pidfd of the postmaster, and its data directory."""
@@ -46,8 +55,16 @@ class ExitMarker:
             os.close(directory)
         if not pid:
             return
-        # After an OSError the postmaster is gone, and only the admin program can create the file.
-        with suppress(OSError), ExitStack() as on_error:
+        # After an error, only the admin program can create the file.
+        try:
+            self._start_watching(pid)
+        except ProcessLookupError:
+            pass  # the postmaster has already exited
+        except OSError as error:
+            self._state.set_advice(SOURCE, [NOT_OPENED.format(pid=pid, why=error.strerror)])
+
+    def _start_watching(self, pid: int) -> None:
+        with ExitStack() as on_error:
             pidfd = os.pidfd_open(pid)
             on_error.callback(os.close, pidfd)
             self._watched = pidfd, os.open(f"/proc/{pid}/cwd", os.O_PATH | os.O_DIRECTORY)
@@ -63,6 +80,7 @@ class ExitMarker:
 
     def _stop_watching(self) -> int | None:
         """Return the open data directory, which keeps its file system from being unmounted."""
+        self._state.set_advice(SOURCE, ())
         if self._watched is None:
             return None
         (pidfd, directory), self._watched = self._watched, None

@@ -1,6 +1,7 @@
 """The keeper creates `standby.signal` when a primary exits. `sleep` stands for the postmaster."""
 
 import asyncio
+import errno
 import os
 import subprocess
 import threading
@@ -12,12 +13,13 @@ import pytest
 from harness.deadlines import until
 from watchdog.resources.postgresql import standby_signal
 from watchdog.resources.postgresql.standby_signal import FILE, ExitMarker
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 
 
 @contextmanager
 def watching(data, *, is_wanted=True):
     """Yield a marker. Its postmaster exits at the end of the block."""
-    marker = ExitMarker(data, lambda: is_wanted)
+    marker = ExitMarker(data, lambda: is_wanted, ClusterState())
     with subprocess.Popen(["/bin/sleep", "60"], cwd=data) as server:
         try:
             marker.watch(server.pid)
@@ -83,3 +85,39 @@ def test_a_disk_that_hangs_does_not_prevent_the_failover(tmp_path, monkeypatch):
     assert not (tmp_path / FILE).exists()
     responds.set()
     until("the file", (tmp_path / FILE).exists)
+
+
+@pytest.mark.parametrize("end", ["exit", "unwatch", "retry"])
+def test_a_directory_that_cannot_be_opened_is_a_warning_while_it_lasts(end, tmp_path, monkeypatch):
+    """The kernel denies /proc/PID/cwd if, for example, the server runs with another group."""
+
+    def deny(path, _flags):
+        raise OSError(errno.EACCES, os.strerror(errno.EACCES), path)
+
+    async def story(server):
+        marker = ExitMarker(tmp_path, lambda: True, state := ClusterState())
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "open", deny)
+            marker.watch(server.pid)
+        (warning,) = state.advice
+        assert f"/proc/{server.pid}/cwd: Permission denied" in warning
+        assert FILE in warning
+        if end == "exit":
+            await marker.on_exit()
+        else:
+            marker.watch(server.pid if end == "retry" else 0)
+        assert not state.advice
+        marker.watch(0)
+
+    with subprocess.Popen(["/bin/sleep", "60"], cwd=tmp_path) as server:
+        try:
+            asyncio.run(story(server))
+        finally:
+            server.kill()
+
+
+def test_a_postmaster_that_has_already_exited_is_no_warning(tmp_path):
+    with subprocess.Popen(["/bin/true"]) as server:
+        pass
+    ExitMarker(tmp_path, lambda: True, state := ClusterState()).watch(server.pid)
+    assert not state.advice
