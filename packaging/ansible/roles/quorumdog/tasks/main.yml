@@ -7,6 +7,9 @@
     fail_msg: Set quorumdog_package (a .deb or .rpm file), quorumdog_config and quorumdog_authkey.
     quiet: true
 
+- name: Refuse an upgrade that must be manual
+  ansible.builtin.import_tasks: check_upgrade.yml
+
 - name: Install the package, which restarts nothing
   ansible.builtin.import_tasks: install.yml
 
@@ -22,7 +25,7 @@
 - name: Install the configuration
   ansible.builtin.template:
     src: "{{ quorumdog_config }}"
-    dest: /etc/quorumdog/quorumdog.conf
+    dest: "{{ quorumdog_config_file }}"
     mode: "0600"
     validate: quorumdog check --config %s
   diff: false # it may contain passwords
@@ -46,7 +49,7 @@
   ansible.builtin.shell: |
     set -e
     started=$(systemctl show --timestamp=unix --value -p ExecMainStartTimestamp quorumdog)
-    installed=$(stat -c %Z /usr/lib/quorumdog/bin/quorumdog)
+    installed=$(stat -c %Z {{ quorumdog_bin_dir }}/quorumdog)
     echo $((installed > ${started#@}))
   register: quorumdog_outdated
   changed_when: false
