@@ -11,7 +11,7 @@ from watchdog.core.members.roster import LostReason
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.resources import payload_of
 from watchdog.core.states import State
-from watchdog.core.two_node.report import two_node_status
+from watchdog.core.two_node.report import two_node_status, why_isolated
 from watchdog.resources.api import RUNNER, ClusterView, PeerFence, PeerView
 from watchdog.status import legacy
 from watchdog.status.reasons import ELSEWHERE_CODES, NO_REASON, Reason, ReasonCode
@@ -162,6 +162,7 @@ def cluster_view(
         vote_since_ms=vote.since_ns // MS,
         incarnation=parts.ctx.inc[:8].hex(),
         peer_exited=bool(pair_peer) and roster.lost_reason(pair_peer, now) is LostReason.GONE,
+        isolated=bool(pair_peer and why_isolated(parts)),
     )
 
 

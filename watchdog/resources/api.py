@@ -110,6 +110,8 @@ class ClusterView(NamedTuple):
     """Identifies the node process."""
     peer_exited: bool = False
     """The last known node process of `pair_peer` has announced its exit."""
+    isolated: bool = False
+    """In a pair: this node has no network, or no gateway answers. Used only in messages."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

@@ -288,6 +288,7 @@ class TwoNodeStatus(TypedDict):
     waiting: str
     """Why this node does not take over from its absent peer; "" unless it is waiting."""
     takeover_command: str | None
+    """None unless it is waiting, and also while it has no network or no gateway answers."""
 
 
 class ElectionStatus(TypedDict):

@@ -7,6 +7,8 @@ from watchdog.status.reply import StatusReply
 VIP_ANSWERS: Final = "the VIP still answers"
 """Part of the reason for waiting, while the unreachable peer seems to hold the VIPs."""
 FIREWALL_HINT: Final = "firewall rules and routes between the nodes, and the daemon on {peer}"
+ISOLATED_HINT: Final = "{peer} may be running, so do not take over: repair this node's network"
+"""Replaces the takeover command on a node that has no network or no gateway."""
 
 
 def mode_in_effect(body: StatusReply) -> str:
@@ -29,14 +31,15 @@ def summary(body: StatusReply) -> str:
 
 
 def takeover_advice(body: StatusReply) -> list[str]:
-    """Return why this node waits for its peer, and the command that ends the wait; or []."""
+    """Return why this node waits for its peer, and how to end the wait; or []."""
     pair = body["two_node"]
-    if pair is None or not pair["takeover_command"]:
+    if pair is None or not pair["waiting"]:
         return []
     peer, waiting = pair["peer"], pair["waiting"]
     if VIP_ANSWERS in waiting:
         waiting += f", so {peer} is probably running. Check the {FIREWALL_HINT.format(peer=peer)}"
-    return [
-        f"waiting for {peer}: {waiting}",
-        f"if {peer} is off, take over with: {pair['takeover_command']}",
-    ]
+    if command := pair["takeover_command"]:
+        remedy = f"if {peer} is off, take over with: {command}"
+    else:
+        remedy = ISOLATED_HINT.format(peer=peer)
+    return [f"waiting for {peer}: {waiting}", remedy]

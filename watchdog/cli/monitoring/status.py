@@ -528,6 +528,9 @@ def _first_start_of_pair(body: StatusReply) -> Iterator[str]:
     if row is None or row["reachable"] or body["memory"] != "amnesiac" or _answering(body):
         return
     yield f"a new node of a pair must meet its peer once: start quorumdog on {peer}"
+    if body["uplink"]:
+        yield two_node.ISOLATED_HINT.format(peer=peer)
+        return
     yield (
         f"if {peer} is off and will be for a while, run `quorumdog form --without {peer}`, and "
         f"once it runs, `quorumdog node replace {peer}={row['address']}`"

@@ -7,6 +7,7 @@ from typing import Final
 
 from watchdog.core.components import NodeComponents
 from watchdog.core.messages import Hello
+from watchdog.core.two_node.gateway_readiness import GATEWAY_SILENT
 from watchdog.status.reply import TwoNodeStatus
 from watchdog.timing.instant import Instant
 
@@ -28,15 +29,24 @@ def two_node_status(parts: NodeComponents, awaited: str, now: Instant) -> TwoNod
     peer, hello = parts.roster.pair_peer, _peer_hello(parts, now)
     holder = parts.ctx.me if vote.is_held else peer if hello and hello.deciding else None
     is_waiting = bool(vote.mode and not (holder or hello or parts.coordinator()))
+    isolation = why_isolated(parts)
+    may_take_over = is_waiting and not isolation
     return {
         "configured": configured or OFF,
         "mode": vote.mode or OFF,
         "reason": "" if vote.mode == configured else _why_not_configured_mode(parts, now),
         "peer": peer,
         "deciding_vote": holder,
-        "waiting": (awaited or _why_waiting(parts)) if is_waiting else "",
-        "takeover_command": f"quorumdog form --without {peer}" if is_waiting else None,
+        "waiting": (isolation or awaited or _why_waiting(parts)) if is_waiting else "",
+        "takeover_command": f"quorumdog form --without {peer}" if may_take_over else None,
     }
+
+
+def why_isolated(parts: NodeComponents) -> str:
+    """Return the evidence that this node is cut off, so that its peer may be running; or ""."""
+    if not parts.eligibility.has_uplink:
+        return "this node has no network"
+    return "no gateway answers" if GATEWAY_SILENT in parts.out.alarms else ""
 
 
 def _peer_hello(parts: NodeComponents, now: Instant) -> Hello | None:
@@ -74,8 +84,6 @@ def _why_not_configured_mode(parts: NodeComponents, now: Instant) -> str:
 
 def _why_waiting(parts: NodeComponents) -> str:
     peer, vote = parts.roster.pair_peer, parts.deciding_vote
-    if not parts.eligibility.has_uplink:
-        return "this node has no network"
     if vote.is_mode("fence") or vote.is_mode("gateway"):
         return "this node is not ready to take over"
     return f"this node cannot tell whether {peer} is off or only unreachable"

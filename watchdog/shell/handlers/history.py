@@ -26,6 +26,7 @@ from watchdog.history.page import (
     read_reply,
 )
 from watchdog.history.sink import FLAGS
+from watchdog.status.two_node import ISOLATED_HINT
 from watchdog.timing import clock
 
 PAGE_TIMEOUT_S: Final = 0.45
@@ -212,6 +213,8 @@ def _waiting(core: CoreStatus) -> str:
     pair = core["two_node"]
     if pair is None or not pair["waiting"]:
         return ""
+    if not pair["takeover_command"]:
+        return f"{pair['waiting']}; {ISOLATED_HINT.format(peer=pair['peer'])}"
     return f"{pair['waiting']}; if {pair['peer']} is off, run `{pair['takeover_command']}`"
 
 

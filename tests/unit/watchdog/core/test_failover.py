@@ -124,6 +124,26 @@ def test_the_standby_of_a_manual_pair_takes_over_by_the_command_that_it_prints()
     assert not cluster.status("b")["two_node"]["waiting"]
 
 
+@pytest.mark.parametrize(
+    ("mode", "fault", "repair", "why"),
+    [
+        ("manual", "uplink b down", "uplink b up", "this node has no network"),
+        ("gateway", "uplink b down", "", "this node has no network"),
+        ("gateway", "gateway down", "", "no gateway answers"),
+    ],
+)
+def test_an_isolated_node_offers_no_takeover_command(mode, fault, repair, why) -> None:
+    cluster = SelfTestedCluster(f"nodes 2; vip; two-node {mode}")
+    cluster.do(f"partition a | b; {fault}; tick 6s")
+    pair = cluster.status("b")["two_node"]
+    assert (pair["waiting"], pair["takeover_command"]) == (why, None)
+    assert cluster.story.machine("b").node.cluster_view().isolated
+    if repair:
+        cluster.do(f"{repair}; tick 10s")
+        assert cluster.status("b")["two_node"]["takeover_command"]
+        assert not cluster.story.machine("b").node.cluster_view().isolated
+
+
 @pytest.mark.parametrize("code", ["disk_failing", "disk_hung"])
 def test_a_node_that_cannot_write_is_not_counted(code) -> None:
     cluster = SelfTestedCluster(WITNESSED)

@@ -11,6 +11,7 @@ from watchdog.resources.api import ClusterView
 from watchdog.resources.postgresql.rules.pair_note import PairNote
 from watchdog.resources.postgresql.rules.record import PrimaryRecord, is_same
 from watchdog.resources.postgresql.rules.view import KeeperView
+from watchdog.status.two_node import ISOLATED_HINT
 
 SLACK_MS: Final = 5_000
 """For the age of a token, and for the delays of both keepers."""
@@ -32,10 +33,13 @@ class TakeoverTimes(NamedTuple):
         return self.silence_ms + SLACK_MS + (fence_ms if mode == "fence" else 0)
 
 
-def commands_for(cluster: ClusterView, peer: str) -> str:
-    """Return the commands with which this node replaces `peer`, although commits may be lost."""
+def takeover_remedy(cluster: ClusterView, peer: str) -> str:
+    """Return how this node replaces `peer`, although commits may be lost."""
+    if cluster.isolated:
+        return ISOLATED_HINT.format(peer=peer)
     form = f"`quorumdog form --without {peer}`"
-    return ACCEPT_LOSS if cluster.vote_source else f"{form} and {ACCEPT_LOSS}"
+    commands = ACCEPT_LOSS if cluster.vote_source else f"{form} and {ACCEPT_LOSS}"
+    return f"If {peer} is lost, run {commands} here"
 
 
 def loss_text(cluster: ClusterView, writer: str, amount: str) -> str:
@@ -97,7 +101,6 @@ class PairProof:
         """
         view, cluster = self._view, self._view.cluster
         peer = cluster.pair_peer or record.node
-        form = f"`quorumdog form --without {peer}`"
         if self.is_peer_alone:
             why = "it has accepted writes without this standby"
             return f"waits for {record.node}: {why}. If its server is lost, run {ACCEPT_LOSS} here"
@@ -114,10 +117,12 @@ class PairProof:
         elif cluster.vote_source == "operator":
             return ""
         elif not cluster.vote_source:
-            return f"waits for {peer}: if it is down, run {form} here"
+            form = f"if it is down, run `quorumdog form --without {peer}` here"
+            remedy = ISOLATED_HINT.format(peer=peer) if cluster.isolated else form
+            return f"waits for {peer}: {remedy}"
         else:
             why = "its settings may have changed since they last met"
-        return f"waits for {peer}: {why}. If {peer} is lost, run {commands_for(cluster, peer)} here"
+        return f"waits for {peer}: {why}. {takeover_remedy(cluster, peer)}"
 
     def _note_for(self, record: PrimaryRecord) -> PairNote | None:
         if self._promise is None or not is_same(record, self._promise[0]):

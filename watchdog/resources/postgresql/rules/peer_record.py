@@ -5,7 +5,7 @@ a higher epoch, which replaces that of the peer. `pair_proof` does the same for 
 """
 
 from watchdog.resources.api import ClusterView
-from watchdog.resources.postgresql.rules.pair_proof import commands_for
+from watchdog.resources.postgresql.rules.pair_proof import takeover_remedy
 from watchdog.resources.postgresql.rules.payload import NO_RECORD
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
 
@@ -36,4 +36,4 @@ class PeerRecord:
         why = f"waits for {peer}: {peer} may have been promoted since this server last led"
         if cluster.others:
             return f"{why}, and its keeper has not reported yet"
-        return f"{why}. If {peer} is lost, run {commands_for(cluster, peer)} here"
+        return f"{why}. {takeover_remedy(cluster, peer)}"

@@ -141,6 +141,29 @@ def test_a_lost_quorum_shows_a_recovery_hint() -> None:
     assert "if the missing nodes are permanently down, see `quorumdog form --help`" in text
 
 
+def lone_node_of_a_pair(pair: dict[str, Any], **core: Any) -> str:
+    nodes = core_status()["nodes"]
+    nodes[1] |= {"reachable": False, "state": None}
+    pair = {"configured": "gateway", "mode": "gateway", "reason": "", "peer": "beta"} | pair
+    pair = {"deciding_vote": None, "waiting": "", "takeover_command": None} | pair
+    quorum = {"have": 1, "need": 2, "ok": False}
+    return render(body(two_node=pair, nodes=nodes, quorum=quorum, coordinator=None, **core))
+
+
+def test_a_node_without_its_gateway_is_told_not_to_take_over() -> None:
+    text = lone_node_of_a_pair({"waiting": "no gateway answers"})
+    assert "waiting for beta: no gateway answers\nbeta may be running" in text
+    assert "quorumdog form" not in text
+
+
+@pytest.mark.parametrize("uplink", ["", "eth0 has no carrier"])
+def test_a_new_node_of_a_pair_is_offered_to_start_alone_only_with_a_network(uplink: str) -> None:
+    new = {"memory": "amnesiac", "waiting_for": ["beta"], "uplink": uplink}
+    text = lone_node_of_a_pair({"mode": "off"}, **new)
+    assert "must meet its peer once" in text
+    assert ("form --without" in text) is not bool(uplink)
+
+
 def test_a_cleared_alarm_is_shown_as_past() -> None:
     """Upgrades wait for exit code 0, but operators still want to know what happened."""
     past = {"name": "VIP_WAS_GONE", "text": "put back"}

@@ -195,6 +195,14 @@ def test_an_expired_promise_needs_the_loss_accepted_unless_any_loss_is_allowed()
     assert obstacle(PROMISE, lag_max=None, vote_source="fence", vote_since_ms=50_000) != ""
 
 
+@pytest.mark.parametrize(("node", "lag_max"), [("a", 1000), ("b", 1000), ("b", None)])
+def test_an_isolated_node_is_not_told_to_take_over(node: str, lag_max: int | None) -> None:
+    assert "form --without" in obstacle(PROMISE, node=node, lag_max=lag_max)
+    text = obstacle(PROMISE, node=node, lag_max=lag_max, isolated=True)
+    assert "quorumdog" not in text
+    assert "this node's network" in text
+
+
 @pytest.mark.parametrize("source", ["operator", "peer_exit", "grant"])
 def test_a_former_primary_needs_an_echo_from_after_its_vote(source: str) -> None:
     note = PairNote(echo=Token("B", 5000))
