@@ -43,7 +43,10 @@ class Weights:
         return self._weights.get(name, 0)
 
     def sum(self, names: Collection[str]) -> int:
-        return sum(self._weights.get(name, 0) for name in names)
+        total = 0
+        for name in names:
+            total += self._weights.get(name, 0)
+        return total
 
     def has_quorum(self, names: Collection[str]) -> bool:
         """Return True if `names` have more than half of all weight, or half and the tie-breaker."""

@@ -105,6 +105,11 @@ class GuardianState:
         self.off_failed = why
         return True
 
+    @property
+    def is_asked(self) -> bool:
+        """True while the guardian owes a reply."""
+        return self._unanswered_since is not None
+
     def unanswered_ns(self, now: Instant) -> int:
         """Return how long the privileged process has left a request unanswered, or 0."""
         return elapsed_hi(now, self._unanswered_since) if self._unanswered_since else 0

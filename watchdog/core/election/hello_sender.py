@@ -196,7 +196,12 @@ class HelloSender:
         if facts != self._sent:
             self._sent = facts
             self._send_to_all(now)
-        elif now.boot_ns >= self._next_ns - 2 * self._grace_ns:
+        else:
+            self.repeat(now)
+
+    def repeat(self, now: Instant) -> None:
+        """Send the status message, which has not changed, to the peers for which it is due."""
+        if now.boot_ns >= self._next_ns - 2 * self._grace_ns:
             self._count += 1
             self._next_ns = self._next_due_ns(now)
             if self._count % ALWAYS_EVERY == 0:

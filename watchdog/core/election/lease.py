@@ -113,6 +113,8 @@ class Lease:
 
         Return True if this extends the lease.
         """
+        if self.is_granted:
+            return False
         rounds = list(self._grants.items())
         if (own := self._own_round()) is not None:
             rounds += [(me, own) for me in self.with_own(())]

@@ -236,6 +236,11 @@ class StableStore:
         records = (self.durable, self._started)
         return all(record and record.max_promise_ms >= promise_ms for record in records)
 
+    @property
+    def is_settled(self) -> bool:
+        """True if every change is on disk."""
+        return not self._is_dirty and self._in_flight is None and self.failed_at is None
+
     def is_bad(self, now: Instant) -> bool:
         """Return True if a disk write has failed or timed out."""
         if self.failed_at is not None:

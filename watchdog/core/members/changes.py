@@ -127,9 +127,13 @@ class MemberChanges:
 
     # --- the steps of a change
 
+    @property
+    def is_in_progress(self) -> bool:
+        return bool(self._pending or self._forwarded or self._parts.roster.is_changing)
+
     def tick(self, now: Instant) -> None:
         """Advance or time out a membership change. This runs often enough without its own timer."""
-        if not (self._pending or self._forwarded or self._parts.roster.is_changing):
+        if not self.is_in_progress:
             self._cancel_unfinished(now)
             return
         leadership, order = self._parts.active, self._pending

@@ -1,0 +1,139 @@
+"""Recognizes the steps in which a settled cluster only renews its lease.
+
+Nearly all steps of a node are of this kind, and checking every component in each of them is
+expensive. An *idle* step still processes expired leases and promises, applies the voter's rule and
+asserts the invariants. It omits only the search for other work that has become due.
+
+An idle period begins when two complete steps on routine events have found no such work. It ends
+with any other event or effect, a change of the reachable peers, or the next deadline of a
+component. Work that has no deadline of its own is found at most IDLE_MAX_NS late.
+"""
+
+from typing import Final
+
+from watchdog.child.packets import Extend, OpenRound, RoundOpened
+from watchdog.core.components import NodeComponents
+from watchdog.core.effects import Send
+from watchdog.core.election.leadership import Leadership, LeadershipPhase
+from watchdog.core.events import Event, MessageReceived, Ticked
+from watchdog.core.members.changes import MemberChanges
+from watchdog.core.messages import Beacon, Grant, Hello, Tenure
+from watchdog.core.states import State
+from watchdog.timing.instant import SECOND, Instant
+
+IDLE_MAX_NS: Final = SECOND
+_ROUTINE_MESSAGES: Final = (Beacon, Grant, Hello)
+
+
+class IdlePeriod:
+    def __init__(self, parts: NodeComponents, members: MemberChanges) -> None:
+        self._parts = parts
+        self._members = members
+        self._until_ns = 0
+        self._was_quiet = False
+        self._tenure: Tenure | None = None
+        self._leadership: Leadership | None = None
+        self._unreachable: tuple[str, ...] = ()
+        self.deadline_ns: int | None = None
+        """The next deadline that does not belong to the renewals, as of the start of the period."""
+
+    @property
+    def has_begun(self) -> bool:
+        return self._until_ns != 0
+
+    def is_routine(self, event: Event) -> bool:
+        """Return True if `event` is a timer, or part of a renewal that reports nothing new."""
+        if type(event) is not MessageReceived:
+            return type(event) is Ticked or type(event) is RoundOpened
+        message = event.message
+        if type(message) is Grant:
+            return not message.is_vote
+        if type(message) is Beacon:
+            last = self._parts.resources.followed
+            return last is not None and _claim_of(message) == _claim_of(last)
+        peer = self._parts.roster.peers.get(event.peer)
+        if peer is None or not (peer.is_linked and peer.is_ranked):
+            return False
+        return message is peer.hello or message == peer.hello
+
+    def continues(self, now: Instant) -> bool:
+        """Return True if the period lasts, after a routine event has been handled."""
+        parts = self._parts
+        return (
+            now.boot_ns < self._until_ns
+            and (promise := parts.voter.promise) is not None
+            and promise.tenure == self._tenure
+            and parts.active is self._leadership
+            and parts.roster.unreachable(now) == self._unreachable
+            and self._has_routine_effects()
+        )
+
+    def is_confirmed(self, now: Instant, *, is_routine: bool) -> bool:
+        """End the period after a complete step. Return True if the next one may begin.
+
+        One quiet step is not enough: it may have changed something that the next one acts on.
+        """
+        was_quiet = self._was_quiet and not self.has_begun
+        self._until_ns = 0
+        self._was_quiet = (
+            is_routine
+            and self._has_routine_effects()
+            and self._is_settled()
+            and not self._watches_renewals(now)
+        )
+        return was_quiet and self._was_quiet
+
+    def begin(self, now: Instant, deadline_ns: int | None) -> None:
+        promise = self._parts.voter.promise
+        assert promise is not None, "an idle node without a promise"
+        self._tenure, self._leadership = promise.tenure, self._parts.leadership
+        self._unreachable = self._parts.roster.unreachable(now)
+        self.deadline_ns, self._until_ns = deadline_ns, now.boot_ns + IDLE_MAX_NS
+        if deadline_ns is not None:
+            self._until_ns = min(self._until_ns, deadline_ns)
+
+    def _is_settled(self) -> bool:
+        parts = self._parts
+        if parts.leadership is not None:
+            is_on = parts.leadership.phase is LeadershipPhase.ESCALATED
+            return is_on and parts.eligibility.is_healthy and not parts.eligibility.elsewhere
+        is_following = parts.state.now is State.STANDBY and parts.voter.follows() is not None
+        return is_following and not parts.guardian.is_asked
+
+    def _watches_renewals(self, now: Instant) -> bool:
+        """Return True if something is in progress that each renewal, or time alone, may advance."""
+        parts, eligibility = self._parts, self._parts.eligibility
+        return bool(
+            parts.ctx.settings.two_node
+            or parts.deciding_vote.mode
+            or self._members.is_in_progress
+            or parts.handover.offer
+            or parts.handover.votes.named
+            or self._may_fail_back(now)
+            or parts.preparation.plan
+            or not parts.store.is_settled
+            or parts.voter.is_sitting_out(now)
+            or eligibility.is_stopping
+            or eligibility.is_vetoed
+            or eligibility.handicap
+            or any(peer.hello and peer.hello.stopping for peer in parts.roster.peers.values())
+        )
+
+    def _may_fail_back(self, now: Instant) -> bool:
+        parts = self._parts
+        if parts.leadership is None or not parts.ctx.settings.failback:
+            return False
+        return bool(parts.roster.better_than(parts.eligibility.order(now), now))
+
+    def _has_routine_effects(self) -> bool:
+        for effect in self._parts.out.effects:
+            if type(effect) is Send:
+                if type(effect.message) not in _ROUTINE_MESSAGES:
+                    return False
+            elif type(effect) is not OpenRound and type(effect) is not Extend:
+                return False
+        return True
+
+
+def _claim_of(beacon: Beacon) -> tuple[object, ...]:
+    return beacon.tenure, beacon.term, beacon.epoch, beacon.hard_ms, beacon.digest
