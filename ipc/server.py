@@ -215,9 +215,13 @@ class Server:
             await asyncio.wait([sender])
 
     async def _serve_requests(self, session: _Session, client: Client, outbox: Outbox) -> None:
+        last: tuple[Frame, Request | Reply] | None = None
         # Requests still buffered from a disconnected client are discarded.
         while not outbox.dropped and (frame := await self._next_frame(session)) is not None:
-            parsed = await self._parse_in_turn(frame, session)
+            # A health check sends the same report every second.
+            if last is None or frame != last[0] or isinstance(last[1], Reply):
+                last = frame, await self._parse_in_turn(frame, session)
+            parsed = last[1]
             if isinstance(parsed, Register):
                 parsed = bad("this connection is registered already")
             await outbox.answer(await self._reply(client, parsed))

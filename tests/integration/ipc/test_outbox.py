@@ -289,3 +289,19 @@ def test_wrong_key_on_a_later_frame_is_refused(tmp_path: Path) -> None:
             assert refused == ("6", "authentication failed: invalid KEY")
 
     serving(path, story, key=b"k")
+
+
+def test_a_repeated_request_is_handled_again_and_a_repeated_wrong_key_counted(tmp_path) -> None:
+    path = tmp_path / "s"
+
+    async def story(server: Server) -> None:
+        with RawClient(path) as client:
+            await register(client, b'{"IPCAuthKey":"k"}')
+            kinds = []
+            for key in "kkxxk":
+                client.send("3", json.dumps({"NodeID": -1, "IPCAuthKey": key}).encode())
+                kinds.append((await asyncio.to_thread(client.read)).kind)
+            assert kinds == list("44664")
+            assert server.counts.turned_away["wrong_key"] == 2
+
+    serving(path, story, key=b"k")
