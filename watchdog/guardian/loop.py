@@ -70,7 +70,7 @@ class EventLoop:
 
     def call_in(self, delay_ns: int, callback: Callback) -> None:
         assert len(self._calls) < CALLS_MAX, "too many timers"
-        at_ns = clock.now().boot_ns + delay_ns
+        at_ns = clock.boot_ns() + delay_ns
         heapq.heappush(self._calls, (at_ns, next(self._order), callback))
 
     def turn(self, deadline_ns: int | None, after_each: Callback) -> None:
@@ -80,7 +80,7 @@ class EventLoop:
         self._timer.arm(min(instants) if instants else None)
         ready = [fd for fd, _ in self._poll.poll()]
         after_each()  # expired deadlines come first
-        now = clock.now().boot_ns
+        now = clock.boot_ns()
         while self._calls and self._calls[0][0] <= now:
             heapq.heappop(self._calls)[2]()
             after_each()

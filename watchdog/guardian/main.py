@@ -66,7 +66,7 @@ class Guardian:
         self._signals = self._install_signals()
         self.tag = directories.group_tag_of(plan.node.data_dir)
         self.machine = Machine(plan, self._loop, log, self._inputs.append, self.tag)
-        self._meter = cpu_steal.StealMeter(plan.timing.slack_ns // 2, clock.now().boot_ns)
+        self._meter = cpu_steal.StealMeter(plan.timing.slack_ns // 2, clock.boot_ns())
         self._log = log
 
     def run(self, deadline: Deadline, prepared: StartupState) -> act.ExitGuardian:
@@ -86,7 +86,7 @@ class Guardian:
         assert self._deadline, "pumping before the start"
         due = self._deadline.next_deadline
         if not self._inputs and due is not None:
-            now_ns = clock.now().boot_ns
+            now_ns = clock.boot_ns()
             stall = self._meter.sample(now_ns, now_ns - due)
             if stall:
                 late_ms, stolen_ms = stall

@@ -17,6 +17,11 @@ def now() -> Instant:
     )
 
 
+def boot_ns() -> int:
+    """Return CLOCK_BOOTTIME in nanoseconds."""
+    return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+
+
 def now_ms() -> int:
     """Return CLOCK_BOOTTIME, which keeps counting during a suspend, in whole milliseconds."""
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // MS

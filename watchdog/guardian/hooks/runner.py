@@ -152,7 +152,7 @@ class HookRunner:
 
     def _is_rest_killed(self) -> bool:
         """Scan /proc, at a limited rate, and kill hook orphans. Return True if there were none."""
-        now_ns = clock.now().boot_ns
+        now_ns = clock.boot_ns()
         if now_ns >= self._scan_ns:
             self._scan_ns = now_ns + SCAN_GAP_NS
             return self._group.kill_the_rest()

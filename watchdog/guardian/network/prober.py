@@ -129,7 +129,7 @@ class VipProber:
         if self._jobs.is_busy:
             return
         suspects = self._suspects(self._vips.take_own_claims())
-        now_ns = clock.now().boot_ns
+        now_ns = clock.boot_ns()
         if not suspects or self._plan().takeover:
             self._report_cache([])
         elif now_ns >= self._self_test_due_ns:

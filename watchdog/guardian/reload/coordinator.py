@@ -137,7 +137,7 @@ class ReloadCoordinator:
         if self._run or not self._wanted:
             return
         is_dry = next(iter(self._wanted))
-        run = self._run = _Run(self._wanted.pop(is_dry), is_dry, clock.now().boot_ns)
+        run = self._run = _Run(self._wanted.pop(is_dry), is_dry, clock.boot_ns())
         if self._is_stopping:
             self._refuse(run, "the daemon is being stopped")
             return

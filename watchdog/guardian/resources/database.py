@@ -197,7 +197,7 @@ class ProcessKiller:
 
     def _search(self) -> Iterator[tuple[int, int]]:
         """Yield (pid, start) of terminal-less processes with cwd PGDATA that predate the kill."""
-        now_ns = clock.now().boot_ns
+        now_ns = clock.boot_ns()
         server = self._server
         if not server.directory or now_ns - self._searched_ns < SEARCH_GAP_NS:
             return
@@ -298,4 +298,4 @@ def _has_terminal(pid: int) -> bool:
 
 
 def _ticks() -> int:
-    return clock.now().boot_ns * TICKS // SECOND
+    return clock.boot_ns() * TICKS // SECOND

@@ -138,7 +138,7 @@ class ServiceGroups:
             return False
         if path.startswith(self.root) or not os.path.isdir(path):
             return True
-        now_ns = clock.now().boot_ns
+        now_ns = clock.boot_ns()
         return now_ns - self._empty_ns.setdefault(path, now_ns) >= UNIT_QUIET_NS
 
     def _target(self, link: str) -> str:

@@ -194,7 +194,7 @@ class ClaimState:
         claim = self._claim
         if not claim or (packet.no, packet.epoch) != (claim.no, claim.epoch):
             return False
-        newer = replace(claim, round=packet.round, s=packet.s)
+        newer = claim.renewed(packet.round, packet.s)
         problem = self._problem(newer)
         if problem:
             self.out.append(act.WriteLog("extend_refused", problem))

@@ -4,7 +4,7 @@ The deadlines to begin and finish releasing the VIPs come from the guardian's ow
 because the node process is not trusted with them.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from watchdog.guardian.rules.due import Due
@@ -124,10 +124,14 @@ class Claim:
     s: Instant
     soft_ns: int
     hard_ns: int
+    soft: Due = field(init=False, repr=False, compare=False)
+    """The end of the lease. It is stored because every step reads it several times."""
 
-    @property
-    def soft(self) -> Due:
-        return Due(self.s, self.soft_ns)
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "soft", Due(self.s, self.soft_ns))
+
+    def renewed(self, round_no: int, s: Instant) -> "Claim":
+        return Claim(self.n, self.no, self.epoch, round_no, s, self.soft_ns, self.hard_ns)
 
     def problem(self, now: Instant, policy: Policy) -> str:
         """Return why the lease's start time or duration is unacceptable now, or ""."""
