@@ -3,6 +3,7 @@
 import errno
 import os
 import stat
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from watchdog.core.events import Event, MessageReceived
@@ -126,3 +127,6 @@ class FakeInbox:
     def put_peer(self, event: MessageReceived) -> bool:
         self.events.append(event)
         return True
+
+    def fill(self, read: Callable[[], None]) -> None:
+        read()

@@ -81,6 +81,9 @@ class FakeCore:
         self.events.append(event)
         return True
 
+    def fill(self, read: Callable[[], None]) -> None:
+        read()
+
     def messages(self, peer: str) -> list[MessageReceived]:
         """The messages of `peer`, in order."""
         received = [event for event in self.events if isinstance(event, MessageReceived)]

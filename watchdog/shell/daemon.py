@@ -28,7 +28,6 @@ from watchdog.core.events import (
     Event,
     MaintenanceLoaded,
     MessageReceived,
-    Ticked,
     UplinkChanged,
 )
 from watchdog.core.members.membership import Membership
@@ -82,9 +81,6 @@ from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 from watchdog.wire import seal
 
-SLEEP_MIN_S: Final = 0.0005
-SLEEP_MAX_S: Final = 1.0
-"""Longest sleep between runs of the election logic, which must detect a system suspend."""
 CLOSE_TIMEOUT_S: Final = 0.5
 EXIT_RESTART: Final = 1
 """The exit code after which the guardian starts a new node process."""
@@ -126,25 +122,25 @@ class NodeDaemon:
         self._log = log
         self._inbox = Inbox()
         self._inc = secrets.token_bytes(INC_SIZE)
-        self._refusals = RefusalCounter(_boot_ns, self._log_refusal)
+        self._refusals = RefusalCounter(clock.boot_ns, self._log_refusal)
         self._storage = Storage(
             Path(plan.node.data_dir), plan.node.cluster_id, plan.node.name, self._inbox
         )
         self._maintenance_file = MaintenanceFile(
             Path(plan.node.data_dir), plan.node.cluster_id, plan.node.name
         )
-        self._paths = DatagramPaths(plan, inputs.authkey, self._inc, _boot_ns)
+        self._paths = DatagramPaths(plan, inputs.authkey, self._inc, clock.boot_ns)
         self._peers = Peers(
             plan,
             identity.for_plan(plan, inputs.authkey),
             self._inbox,
             self._refusals,
             secrets.SystemRandom(),
-            _boot_ns,
+            clock.boot_ns,
             self._paths,
         )
         self._datagrams = Datagrams(
-            plan, inputs.authkey, self._inbox, self._refusals, self._paths, _boot_ns
+            plan, inputs.authkey, self._inbox, self._refusals, self._paths, clock.boot_ns
         )
         vip_interfaces = {vip.name: vip.interface for vip in plan.vips}
         self._uplink = InterfaceWatch(
@@ -152,7 +148,7 @@ class NodeDaemon:
         )
         self._peers.local_address = lambda: self._uplink.local_address
         self._links = RedundantLinks(
-            plan, self._peers, self._datagrams, self._paths, self._inbox, _boot_ns
+            plan, self._peers, self._datagrams, self._paths, self._inbox, clock.boot_ns
         )
         self._links.local_problem = self._uplink.problem_of
         self._uplink.on_link_restored = self._peers.wake
@@ -160,7 +156,7 @@ class NodeDaemon:
             self._links,
             self._inbox,
             log,
-            _boot_ns,
+            clock.boot_ns,
             plan=lambda: self._plan,
             core=self._core_status,
             is_handing_over=self._is_handing_over,
@@ -177,7 +173,7 @@ class NodeDaemon:
             overdue_managers=self._lifecheck.overdue_managers,
         )
         self._history = HistoryLink(inputs.questions)
-        routes = MessageRouter(self._peers, self._datagrams, self._paths, _boot_ns)
+        routes = MessageRouter(self._peers, self._datagrams, self._paths, clock.boot_ns)
         history = self._history_handler = HistoryHandler(
             plan.node.name,
             self._history,
@@ -225,17 +221,15 @@ class NodeDaemon:
             answering=self._peers.answering,
         )
         self._clones = CloneMonitor(
-            plan.node.name, self._peers, self._inbox, _boot_ns, self._restart_superseded
+            plan.node.name, self._peers, self._inbox, clock.boot_ns, self._restart_superseded
         )
-        self._is_superseded = False
         self._moves = MoveTracker()
         self._damage = self._unrecorded = ""
-        self._fatal_error: Exception | None = None
         self._start = self._load()
         # This must reach the core before any message from a peer.
         self._inbox.put_local(MaintenanceLoaded(self._maintenance_file.load()))
         self._lag_monitor = LoopLagMonitor(
-            StealMeter(plan.timing.slack_ns // 2, _boot_ns()), log, _boot_ns
+            StealMeter(plan.timing.slack_ns // 2, clock.boot_ns()), log, clock.boot_ns
         )
         self._election = ElectionLoop(self._start, self._inbox, self._lag_monitor)
         self._recorder = None if plan.node.record is None else self._record(Path(plan.node.record))
@@ -302,7 +296,7 @@ class NodeDaemon:
                         name="control file",
                     ),
                 ]
-                code = await self._run_election()
+                code = await self._election.run()
                 for worker in workers:
                     worker.cancel()
                 if code == 0:
@@ -361,7 +355,7 @@ class NodeDaemon:
             services=self._lifecheck.resources.services,
             stalls=self._lag_monitor.stats(),
             key=key,
-            now_s=_boot_ns() / SECOND,
+            now_s=clock.boot_ns() / SECOND,
             wall_ms=clock.wall_ms(),
             warnings=[*self._warnings(), *self._lifecheck.warnings(), *keys.warnings(key)],
             keeper_warnings=self._lifecheck.keeper_warnings(),
@@ -396,20 +390,7 @@ class NodeDaemon:
             self._log.warning("socket_failed", why=str(error))
             return
         what = str(context.get("message"))
-        self._fatal_error = error if isinstance(error, Exception) else RuntimeError(what)
-        self._inbox.put_local(Ticked())
-
-    async def _run_election(self) -> int:
-        while True:
-            if self._fatal_error is not None:
-                raise self._fatal_error
-            if (code := self._election.turn()) is not None:
-                return code
-            if self._is_superseded:
-                return EXIT_RESTART
-            deadline_ns = self._election.deadline_ns
-            left_s = (deadline_ns - clock.now().boot_ns) / SECOND
-            await self._inbox.wait(min(max(left_s, SLEEP_MIN_S), SLEEP_MAX_S), deadline_ns)
+        self._election.end(error if isinstance(error, Exception) else RuntimeError(what))
 
     def _after_step(self, event: Event, _outcome: tuple[Effect, ...]) -> None:
         self._subscribers.notify()
@@ -509,10 +490,9 @@ class NodeDaemon:
 
     def _restart_superseded(self) -> None:
         """Restart this process, which peers reject in favour of a clone, unless it has the VIPs."""
-        if not self._is_superseded and not self._summary().is_on:
+        if not self._summary().is_on:
             self._log.warning("superseded", why="the other instance of this node is gone")
-            self._is_superseded = True
-            self._inbox.put_local(Ticked())
+            self._election.end(EXIT_RESTART)
 
     def _use_members(self, membership: Membership) -> None:
         if not membership.is_stored:
@@ -562,7 +542,7 @@ class NodeDaemon:
             why = "the start-up log gives the reason (event=privileges_kept)"
             found.append(f"the node process runs as root; {why}")
         if self._recorder is not None and self._recorder.has_failed:
-            why = "the disk is full or too slow"
+            why = "a write failed or was too slow"
             found.append(f"the recording {self._plan.node.record} is incomplete: {why}")
         if self._unrecorded:
             found.append(self._unrecorded)
@@ -599,7 +579,3 @@ def read_ipc_key(path: str | None) -> bytes | None:
     except OSError as error:
         why = f"cannot read the key {path} ([ipc] authkey_file): {error.strerror}"
         raise NodeStartError(f"{why}; the daemon's user must be able to read it") from error
-
-
-def _boot_ns() -> int:
-    return clock.now().boot_ns

@@ -4,6 +4,8 @@ Each step reads the clock once. All effects of a step are executed, in order, be
 is handled. This module makes no decisions.
 """
 
+import asyncio
+import os
 from collections.abc import Callable
 from typing import Final
 
@@ -14,11 +16,16 @@ from watchdog.log.writer import LogWriter
 from watchdog.shell.effect_executor import EffectExecutor
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.recorder import Recorder
+from watchdog.system import libc
 from watchdog.system.cpu_steal import StealMeter
 from watchdog.timing import clock
+from watchdog.timing.instant import MS, SECOND
 
 BURST: Final = 64
 """Maximum number of events handled before the sockets are read again."""
+SLEEP_MIN_NS: Final = MS // 2
+"""A timer that is always due must not monopolize the CPU at real-time priority."""
+SLEEP_MAX_NS: Final = SECOND
 
 
 class LoopLagMonitor:
@@ -48,7 +55,7 @@ class LoopLagMonitor:
 
 
 class ElectionLoop:
-    """Drives the election state machine. Call `begin` once, then `turn` repeatedly."""
+    """Drives the election state machine. Call `begin` once, then `run`."""
 
     def __init__(self, start: RecordedStart, inbox: Inbox, lag_monitor: LoopLagMonitor) -> None:
         self.node = start.node()
@@ -59,6 +66,9 @@ class ElectionLoop:
         self._executor: EffectExecutor | None = None
         self._recorder: Recorder | None = None
         self._after_step: Callable[[Event, tuple[Effect, ...]], None] = lambda *_: None
+        self._exit: asyncio.Future[int] | None = None
+        self._timer = -1
+        self._armed_ns = 0
 
     def begin(
         self,
@@ -68,11 +78,59 @@ class ElectionLoop:
     ) -> None:
         self._executor, self._recorder, self._after_step = executor, recorder, after_step
 
+    async def run(self) -> int:
+        """Handle events and timers in callbacks of the event loop; return the exit code.
+
+        The timer follows CLOCK_BOOTTIME, so it fires immediately after a suspend.
+        """
+        loop = asyncio.get_running_loop()
+        self._exit, self._timer = loop.create_future(), libc.timerfd_create()
+        try:
+            loop.add_reader(self._timer, self._on_timer)
+            self.inbox.listen(self._on_ready)
+            self._on_ready()
+            return await self._exit
+        finally:
+            loop.remove_reader(self._timer)
+            os.close(self._timer)
+
+    def end(self, outcome: int | Exception) -> None:
+        """Make `run` return this exit code, or raise this exception. No further step is made."""
+        assert self._exit is not None, "end() called before run()"
+        if self._exit.done():
+            return
+        if isinstance(outcome, Exception):
+            self._exit.set_exception(outcome)
+        else:
+            self._exit.set_result(outcome)
+
+    def _on_timer(self) -> None:
+        self._armed_ns = 0  # setting the timer again also makes it unreadable
+        self._on_ready()
+
+    def _on_ready(self) -> None:
+        if self._exit is None or self._exit.done():
+            return
+        try:
+            if (code := self.turn()) is not None:
+                self.end(code)
+                return
+            self._arm()
+        except Exception as error:  # noqa: BLE001 `run` raises it
+            self.end(error)
+        self.inbox.notify()
+
+    def _arm(self) -> None:
+        if self.deadline_ns != self._armed_ns:
+            self._armed_ns, now_ns = self.deadline_ns, clock.boot_ns()
+            at_ns = min(max(self.deadline_ns, now_ns + SLEEP_MIN_NS), now_ns + SLEEP_MAX_NS)
+            libc.timerfd_settime(self._timer, at_ns)
+
     def turn(self) -> int | None:
         """Handle due timers and queued events. Return an exit code, or None to keep running."""
         assert self._executor is not None, "turn() called before begin()"
         for _ in range(BURST):
-            is_due = self.deadline_ns <= clock.now().boot_ns
+            is_due = self.deadline_ns <= clock.boot_ns()
             event = self._lag_monitor.tick(self.deadline_ns) if is_due else self.inbox.take()
             if event is None:
                 break
@@ -93,4 +151,5 @@ class ElectionLoop:
         assert self._executor is not None
         for effect in outcome:
             self._executor.perform(effect)
-        self._after_step(event, outcome)
+        if not self.node.was_idle:
+            self._after_step(event, outcome)

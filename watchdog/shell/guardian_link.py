@@ -37,7 +37,7 @@ class GuardianLink:
     def open(self) -> None:
         """Start reading packets from the socket. Call this once, on the running event loop."""
         self._is_open = True
-        asyncio.get_running_loop().add_reader(self._connection, self._receive)
+        asyncio.get_running_loop().add_reader(self._connection, self._inbox.fill, self._receive)
 
     def send(self, packet: packets.ToGuardian) -> None:
         """Send `packet`, or queue it if the socket is full. Do nothing if the link is closed."""

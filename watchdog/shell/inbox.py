@@ -7,6 +7,7 @@ are queued, which is safe because the protocol retransmits everything that matte
 
 import asyncio
 from collections import Counter, deque
+from collections.abc import Callable
 from typing import Final
 
 from watchdog.core.events import Event, LinkClosed, LinkOpened, MessageReceived
@@ -24,9 +25,8 @@ class Inbox:
         self._events: deque[Event] = deque()
         self._waiting: Counter[str] = Counter()
         self._per_peer_max = per_peer_max
-        self._waiter: asyncio.Future[None] | None = None
-        self._timer: asyncio.TimerHandle | None = None
-        self._until_ns: int | None = None
+        self._listener: Callable[[], None] | None = None
+        self._is_scheduled = False
         self.dropped: Counter[str] = Counter()
 
     @property
@@ -36,7 +36,7 @@ class Inbox:
     def put_local(self, event: Event) -> None:
         assert len(self._events) - self._waiting.total() < LOCAL_MAX, "too many local events"
         self._events.append(event)
-        self._wake()
+        self.notify()
 
     def put_peer(self, event: MessageReceived) -> bool:
         """Queue a peer's message, or drop it and return False if that peer's quota is full."""
@@ -45,7 +45,7 @@ class Inbox:
             return False
         self._waiting[event.peer] += 1
         self._events.append(event)
-        self._wake()
+        self.notify()
         return True
 
     def forget(self, peer: str) -> None:
@@ -63,30 +63,30 @@ class Inbox:
             self._waiting[event.peer] -= 1
         return event
 
-    async def wait(self, timeout_s: float, until_ns: int | None = None) -> None:
-        """Wait for an event, for at most `timeout_s` seconds. Always yield to other tasks.
+    def listen(self, listener: Callable[[], None]) -> None:
+        """Have the event loop call `listener` after events were queued."""
+        self._listener = listener
 
-        `until_ns` is the deadline from which the timeout was computed. If it has not changed since
-        the last call, the old timer is kept.
+    def fill(self, read: Callable[[], None]) -> None:
+        """Call `read`, and pass the events that it queues to the listener at once.
+
+        This saves an iteration of the event loop. The listener must not be running.
         """
-        if self._events:
-            await asyncio.sleep(0)
-            return
-        loop = asyncio.get_running_loop()
-        self._waiter = loop.create_future()
-        if self._timer is None or until_ns is None or until_ns != self._until_ns:
-            if self._timer is not None:
-                self._timer.cancel()
-            self._timer, self._until_ns = loop.call_later(timeout_s, self._on_timer), until_ns
+        was_scheduled, self._is_scheduled = self._is_scheduled, True
         try:
-            await self._waiter
+            read()
         finally:
-            self._waiter = None
+            self._is_scheduled = was_scheduled
+            if self._events and self._listener is not None:
+                self._listener()
 
-    def _on_timer(self) -> None:
-        self._timer = None
-        self._wake()
+    def notify(self) -> None:
+        """If events are queued, call the listener in the next iteration of the event loop."""
+        if self._events and self._listener is not None and not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._call_listener)
 
-    def _wake(self) -> None:
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)
+    def _call_listener(self) -> None:
+        self._is_scheduled = False
+        if self._listener is not None:
+            self._listener()

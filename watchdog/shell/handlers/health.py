@@ -117,7 +117,7 @@ class HealthRegistry:
         self._fresh_until_s = 0.0
         self.was_started = False
         """Whether any health-checking client has reported to this process."""
-        self._began_ns = clock.now().boot_ns
+        self._began_ns = clock.boot_ns()
         self._has_builtin_reported = False
         self._runner_reported = asyncio.Event()
         managers = filter(None, (self.resources.keeper, self.resources.runner))
@@ -131,11 +131,11 @@ class HealthRegistry:
     def apply_plan(self, plan: Plan) -> None:
         """Switch to a reloaded configuration, keeping all health reports."""
         if plan.node.lifecheck.is_expected and not self._plan.node.lifecheck.is_expected:
-            self._began_ns, self._has_builtin_reported = clock.now().boot_ns, False
+            self._began_ns, self._has_builtin_reported = clock.boot_ns(), False
         self._plan, self._fresh_until_s = plan, 0.0
         self.resources.apply_plan(plan.node)
         if runner := self.resources.runner:
-            self._due_ns.setdefault(runner, clock.now().boot_ns + int(START_S * SECOND))
+            self._due_ns.setdefault(runner, clock.boot_ns() + int(START_S * SECOND))
 
     # --- registrations
 
@@ -291,7 +291,7 @@ class HealthRegistry:
 
     def _heard(self, source: HealthClient) -> None:
         if source.id in self._due_ns:
-            self._due_ns[source.id] = clock.now().boot_ns + int(MANAGER_SILENT_S * SECOND)
+            self._due_ns[source.id] = clock.boot_ns() + int(MANAGER_SILENT_S * SECOND)
 
     def _extend(self, source: HealthClient, valid_ms: int) -> None:
         self._heard(source)
@@ -445,7 +445,7 @@ class HealthRegistry:
 
     @property
     def _is_starting(self) -> bool:
-        is_recent = clock.now().boot_ns - self._began_ns < START_S * SECOND
+        is_recent = clock.boot_ns() - self._began_ns < START_S * SECOND
         return (
             self._plan.node.lifecheck.is_expected and is_recent and not self._has_builtin_reported
         )
@@ -506,7 +506,7 @@ class HealthRegistry:
 
     def overdue_managers(self) -> list[FailoverCode]:
         """Return a failover problem for each resource manager whose report is overdue."""
-        now_ns, runner = clock.now().boot_ns, self.resources.runner
+        now_ns, runner = clock.boot_ns(), self.resources.runner
         return [
             FailoverCode.RUNNER_DOWN if name == runner else FailoverCode.KEEPER_DOWN
             for name, due_ns in self._due_ns.items()
@@ -515,7 +515,7 @@ class HealthRegistry:
 
     def _manager_warnings(self) -> list[str]:
         runner = self.resources.runner
-        if clock.now().boot_ns - self._began_ns < START_S * SECOND:
+        if clock.boot_ns() - self._began_ns < START_S * SECOND:
             return []
         found = [NO_RUNNER] if runner and not self._current(runner) else []
         return found + self.keeper_warnings()

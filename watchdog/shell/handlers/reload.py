@@ -63,7 +63,7 @@ class ReloadHandler:
         if request.file not in (None, node.file):
             return ok(about)
         finished: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
-        self._waiting[finished] = request.dry_run, clock.now().boot_ns
+        self._waiting[finished] = request.dry_run, clock.boot_ns()
         self._feed.notify(DRY_RUN if request.dry_run else RELOAD, client.uid)
         try:
             outcome = await finished

@@ -93,10 +93,10 @@ class DiskProbe:
     def _write(self) -> int:
         if self._fd is None:
             self._fd = _open_nameless(self._directory)
-        began_ns = clock.now().boot_ns
+        began_ns = clock.boot_ns()
         self._disk.write(self._fd, began_ns.to_bytes(BLOCK_SIZE), 0)
         self._disk.sync(self._fd)
-        return (clock.now().boot_ns - began_ns) // MS
+        return (clock.boot_ns() - began_ns) // MS
 
     def _close(self) -> None:
         if self._fd is not None:

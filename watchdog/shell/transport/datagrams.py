@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 from watchdog.core.events import MessageReceived
@@ -80,7 +81,7 @@ class Datagrams:
             self.open()
         assert self._socket is not None
         loop = asyncio.get_running_loop()
-        loop.add_reader(self._socket, self._read, self._socket)
+        self._watch(self._socket)
         try:
             await loop.create_future()  # everything happens in `_read`
         finally:
@@ -94,7 +95,7 @@ class Datagrams:
         loop = asyncio.get_running_loop()
         with bound_socket(address, self._plan.node.port, socket.SOCK_DGRAM) as sock:
             self._second_socket = sock
-            loop.add_reader(sock, self._read, sock)
+            self._watch(sock)
             try:
                 yield
             finally:
@@ -158,6 +159,9 @@ class Datagrams:
 
     # --- receiving
 
+    def _watch(self, sock: socket.socket) -> None:
+        asyncio.get_running_loop().add_reader(sock, self._inbox.fill, partial(self._read, sock))
+
     def _read(self, sock: socket.socket) -> None:
         for _ in range(READ_BATCH):
             try:
@@ -177,7 +181,7 @@ class Datagrams:
 
     def _resume(self, sock: socket.socket) -> None:
         if sock in (self._socket, self._second_socket):
-            asyncio.get_running_loop().add_reader(sock, self._read, sock)
+            self._watch(sock)
 
     def receive(self, datagram: bytes, address: str) -> None:
         if session.is_round(datagram):

@@ -4,6 +4,7 @@ import asyncio
 import socket
 from collections.abc import Awaitable, Callable
 
+from tests.integration.watchdog.shell.support import wait_for_event
 from watchdog.child import packets
 from watchdog.child.packets import Off, Welcome
 from watchdog.core.events import Event, GuardianLost
@@ -46,7 +47,7 @@ class Stage:
 
     async def next_event(self) -> Event | None:
         """The next event in the inbox."""
-        await self.inbox.wait(5)
+        await wait_for_event(self.inbox, 5)
         return self.inbox.take()
 
     def close(self) -> None:
@@ -106,7 +107,7 @@ def test_the_guardians_exit_is_reported_once() -> None:
         stage.link.send(packets.CheckReady(1))
         assert await stage.next_event() == GuardianLost()
         stage.link.send(packets.CheckReady(2))
-        await stage.inbox.wait(0.05)
+        await wait_for_event(stage.inbox, 0.05)
         assert stage.inbox.take() is None
 
     play(story)

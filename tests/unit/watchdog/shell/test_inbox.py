@@ -1,41 +1,12 @@
 """The inbox keeps the order, loses no local event, and limits the messages of each peer."""
 
 import asyncio
-import selectors
-from collections.abc import Callable, Coroutine
+
+import pytest
 
 from watchdog.core.events import LinkOpened, MessageReceived, Ticked
 from watchdog.core.messages import StateRequest
 from watchdog.shell.inbox import Inbox
-
-
-class Skipping(selectors.DefaultSelector):
-    """Moves the clock of its loop forward by each timeout, instead of waiting."""
-
-    now_s = 0.0
-
-    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        """Returns what is ready. Fails if a real loop would sleep for ever."""
-        assert timeout is not None, "no event and no timer is left to wake the loop"
-        self.now_s += timeout
-        return super().select(0)
-
-
-def seconds_of(story: Callable[[], Coroutine[None, None, None]]) -> float:
-    """Run the story, and return how long it took by the simulated clock.
-
-    So the result does not depend on the load of this machine, and an hour takes no time.
-    """
-    selector = Skipping()
-
-    def loop() -> asyncio.SelectorEventLoop:
-        made = asyncio.SelectorEventLoop(selector)
-        made.time = lambda: selector.now_s
-        return made
-
-    with asyncio.Runner(loop_factory=loop) as runner:
-        runner.run(story())
-        return selector.now_s
 
 
 def message(peer: str, rid: int = 0) -> MessageReceived:
@@ -72,70 +43,48 @@ def test_taking_a_message_makes_room_for_the_next() -> None:
     assert not inbox.dropped
 
 
-def test_sleeper_wakes_for_an_event() -> None:
-    """The daemon's loop sleeps here. A missed event would cost a whole beacon interval."""
+def test_the_listener_is_called_once_for_the_events_of_one_iteration() -> None:
+    """A missed event would cost a whole beacon interval."""
 
     async def story() -> None:
-        inbox = Inbox()
-        asyncio.get_running_loop().call_soon(inbox.put_local, Ticked())
-        await inbox.wait(3600)
-        assert inbox.take() == Ticked()
+        inbox, calls = Inbox(), []
+        inbox.listen(lambda: calls.append((inbox.take(), inbox.take())))
+        for _ in range(2):
+            inbox.put_local(Ticked())
+            inbox.put_peer(message("beta"))
+            assert not calls
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+            assert calls == [(Ticked(), message("beta"))]
+            calls.clear()
 
-    assert seconds_of(story) == 0
+    asyncio.run(story())
 
 
-def test_wait_ends_at_the_timeout_and_does_not_sleep_if_an_event_is_queued() -> None:
-    """One case without an event, and one with an event before the sleep."""
-
+def test_fill_passes_the_events_on_before_it_returns_and_only_then() -> None:
     async def story() -> None:
-        inbox = Inbox()
-        await inbox.wait(2)
-        assert inbox.take() is None
+        inbox, calls = Inbox(), []
+        inbox.listen(lambda: calls.append(inbox.take()))
+        inbox.fill(lambda: None)
+        inbox.fill(lambda: inbox.put_local(Ticked()))
+        assert calls == [Ticked()]
+        await asyncio.sleep(0)
+        assert calls == [Ticked()]
+
+    asyncio.run(story())
+
+
+def test_an_event_is_not_lost_if_reading_fails_after_it() -> None:
+    inbox, calls = Inbox(), []
+    inbox.listen(lambda: calls.append(inbox.take()))
+
+    def read() -> None:
         inbox.put_local(Ticked())
-        await inbox.wait(3600)
+        raise ConnectionResetError
 
-    assert seconds_of(story) == 2
-
-
-def test_a_deadline_that_stayed_keeps_its_timer() -> None:
-    """Most events on a coordinator do not change its deadline."""
-
-    async def story() -> None:
-        inbox = Inbox()
-        asyncio.get_running_loop().call_soon(inbox.put_local, Ticked())
-        await inbox.wait(2, until_ns=7)
-        assert inbox.take() == Ticked()
-        await inbox.wait(3600, until_ns=7)
-        assert inbox.take() is None
-
-    assert seconds_of(story) == 2
-
-
-def test_an_earlier_deadline_takes_the_place_of_a_later_one() -> None:
-    """Otherwise a leader could send its beacon an hour late."""
-
-    async def story() -> None:
-        inbox = Inbox()
-        asyncio.get_running_loop().call_soon(inbox.put_local, Ticked())
-        await inbox.wait(3600, until_ns=7)
-        inbox.take()
-        await inbox.wait(2, until_ns=6)
-
-    assert seconds_of(story) == 2
-
-
-def test_a_timer_that_fired_between_two_waits_is_set_again() -> None:
-    """The timer may fire while events are handled, before the deadline has passed."""
-
-    async def story() -> None:
-        inbox = Inbox()
-        asyncio.get_running_loop().call_soon(inbox.put_local, Ticked())
-        await inbox.wait(1, until_ns=7)
-        await asyncio.sleep(2)
-        inbox.take()
-        await inbox.wait(3, until_ns=7)
-
-    assert seconds_of(story) == 5
+    with pytest.raises(ConnectionResetError):
+        inbox.fill(read)
+    assert calls == [Ticked()]
 
 
 def test_the_events_of_a_replaced_machine_are_dropped() -> None:

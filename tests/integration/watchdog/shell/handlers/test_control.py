@@ -35,6 +35,7 @@ from ipc.messages import (
     Variable,
     ok,
 )
+from tests.integration.watchdog.shell.support import wait_for_event
 from tests.unit.watchdog.shell import samples
 from tests.unit.watchdog.shell.channels import FakeChannel
 from watchdog.core import events as ev
@@ -102,7 +103,7 @@ class Stage:
 
     async def command(self) -> CommandReceived:
         """The command that the core got."""
-        await self.inbox.wait(5)
+        await wait_for_event(self.inbox, 5)
         event = self.inbox.take()
         assert isinstance(event, CommandReceived)
         return event

@@ -15,6 +15,7 @@ from tests.integration.health_registry_stage import (
     report,
     text,
 )
+from tests.integration.watchdog.shell.support import wait_for_event
 from watchdog.core import events as ev
 from watchdog.core.events import LifecheckLost, LifecheckReported, StandingReported
 from watchdog.plan.model import LifecheckPlan, PostgresqlPlan
@@ -132,7 +133,7 @@ def test_verdicts_expire_without_reports_and_return_with_the_next_one() -> None:
         stage.registry.report(client, report(valid_ms=20))
         stage.registry.report(client, report(valid_ms=30))
         stage.events()
-        await stage.inbox.wait(5)
+        await wait_for_event(stage.inbox, 5)
         assert stage.events() == [LifecheckLost("lifecheck", "it has not reported for 0.03 s")]
         assert stage.registry.health().own == (None, "")
         assert "has not reported for too long" in stage.registry.warnings()[0]

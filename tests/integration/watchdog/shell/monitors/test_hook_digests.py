@@ -3,6 +3,7 @@
 import asyncio
 from pathlib import Path
 
+from tests.integration.watchdog.shell.support import wait_for_event
 from watchdog.core.events import HooksSeen
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors import hook_digests
@@ -19,7 +20,7 @@ def test_a_change_of_a_hook_is_reported_once(tmp_path: Path, monkeypatch) -> Non
     async def next_event() -> HooksSeen:
         async with asyncio.timeout(20):
             while (event := inbox.take()) is None:
-                await inbox.wait(1)
+                await wait_for_event(inbox, 1)
         assert isinstance(event, HooksSeen)
         return event
 

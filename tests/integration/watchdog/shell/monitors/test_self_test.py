@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.watchdog.shell.support import wait_for_event
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors import self_test
 from watchdog.shell.monitors.self_test import DiskProbe, DiskSample, SelfTest, SelfTestHistory
@@ -109,7 +110,7 @@ def test_a_hung_disk_is_reported_without_blocking_the_event_loop(data, monkeypat
     async def next_codes():
         async with asyncio.timeout(20):
             while (event := inbox.take()) is None:
-                await inbox.wait(1)
+                await wait_for_event(inbox, 1)
         return [code for code, _ in event.findings]
 
     async def story() -> None:
