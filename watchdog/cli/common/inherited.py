@@ -16,10 +16,8 @@ from typing import Final
 LOCALE: Final = "C.UTF-8"
 OPEN_FILES_MIN: Final = 1024
 """The guardian has a socket for each of up to 256 VIPs. Hooks expect this usual limit, too."""
-OPEN_FILES_BASE: Final = 96
-"""Without helpers, the guardian keeps about 40 files open and the node process about 50."""
-OPEN_FILES_PER_VIP: Final = 2
-"""Its reservation, and a packet socket if it is the only VIP on its interface."""
+OPEN_FILES_BASE: Final = 60
+"""The guardian keeps about 40 files open, and one more for each VIP; the node process about 50."""
 _RAISE_LIMIT: Final = (
     f"raise it to {OPEN_FILES_MIN} or more (LimitNOFILE=, `ulimit -n`, "
     "`docker run --ulimit nofile=`)"
@@ -59,6 +57,6 @@ def raise_open_files_limit() -> str | None:
 def open_files_error(vip_count: int) -> str | None:
     """Return an error if the hard RLIMIT_NOFILE is too low to start with that many VIPs."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if hard >= OPEN_FILES_BASE + OPEN_FILES_PER_VIP * vip_count:
+    if hard >= OPEN_FILES_BASE + vip_count:
         return None
     return f"the hard limit of open files is {hard}, which is too low to start; {_RAISE_LIMIT}"
