@@ -89,6 +89,7 @@ STEPPERS = {
 CATCHERS = {
     "watchdog/shell/daemon.py": "the daemon's edge",
     "watchdog/shell/__main__.py": "the daemon's edge",
+    "watchdog/shell/election_loop.py": "passes an exception from a callback to the daemon",
     "watchdog/guardian/main.py": "the daemon's edge",
     "watchdog/guardian/__main__.py": "the daemon's edge",
     "watchdog/guardian/backstops/sentinel_loop.py": "the edge of the sentinel, which never returns",

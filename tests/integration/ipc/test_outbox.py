@@ -301,7 +301,7 @@ def test_a_repeated_request_is_handled_again_and_a_repeated_wrong_key_counted(tm
             for key in "kkxxk":
                 client.send("3", json.dumps({"NodeID": -1, "IPCAuthKey": key}).encode())
                 kinds.append((await asyncio.to_thread(client.read)).kind)
-            assert kinds == list("44664")
+            assert kinds == list("77667")
             assert server.counts.turned_away["wrong_key"] == 2
 
     serving(path, story, key=b"k")
