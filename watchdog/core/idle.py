@@ -83,7 +83,7 @@ class IdlePeriod:
         )
         return was_quiet and self._was_quiet
 
-    def begin(self, now: Instant, deadline_ns: int | None) -> None:
+    def start_at(self, now: Instant, deadline_ns: int | None) -> None:
         promise = self._parts.voter.promise
         assert promise is not None, "an idle node without a promise"
         self._tenure, self._leadership = promise.tenure, self._parts.leadership
