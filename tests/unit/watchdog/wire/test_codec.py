@@ -7,12 +7,18 @@ from typing import Any, cast
 import msgpack
 import pytest
 
-from tests.wire.samples import BARE, FULL, GROWN, INC, TENURE
+from ipc.requests import NOTE_MAX
+from tests.wire.samples import BARE, FULL, GROWN, INC, TENURE, largest_store
+from watchdog.core.election.hello_sender import ALARMS_SENT_MAX, UNFIT_SENT_MAX
+from watchdog.core.health.findings import FINDINGS_MAX, TEXT_BYTES_MAX
+from watchdog.core.maintenance import split_for_0_2
+from watchdog.core.members.membership import MemberEntry, Membership
 from watchdog.core.messages import Beacon, Hello, Message, StateRequest, Tenure, Vote
+from watchdog.core.resources import SHORT_NOTE_SIZE, pieces
 from watchdog.wire import codec
 from watchdog.wire.codec import HELLOS_MAX, decode, decode_numbered, encode, pack
 from watchdog.wire.errors import ProtocolError
-from watchdog.wire.fields import DURATION_MS_MAX
+from watchdog.wire.fields import BY_SIZE_MAX, DURATION_MS_MAX, REASON_SIZE_MAX
 from watchdog.wire.frames import FRAME_SIZE_MAX
 from watchdog.wire.layouts import LAYOUTS, REQUIRED
 from watchdog.wire.limits import SHORT_SIZE
@@ -191,17 +197,36 @@ def test_a_long_payload_is_counted_before_it_is_built() -> None:
     assert "more than 1024 elements" in refusal(envelope)
 
 
-def test_the_largest_hello_fits_a_frame() -> None:
-    """Sixteen members with the longest names, texts and digests, and four bytes per character."""
+def test_the_largest_hello_with_ascii_texts_fits_a_frame() -> None:
+    """Every list is as long as a node sends it, and both resource managers use all their space."""
     names = tuple(f"{i:063d}" for i in range(16))
+    seats = tuple(MemberEntry(name, "ffff:" * 7 + "ffff", 65535, 65535) for name in names)
+    work, commands = split_for_0_2(largest_store())
+    note = "x" * NOTE_MAX
     hello = replace(
         next(message for message in FULL if isinstance(message, Hello)),
+        leader=names[0],
+        successor=names[0],
+        stored_for=names[0],
         verdicts=names,
-        alarms=("\U0001f415" * 256,) * 16,
+        left_out=names,
+        unreachable=names,
+        may_exit=names,
+        alarms=("A" * 32,) * ALARMS_SENT_MAX,
+        unfit="x" * UNFIT_SENT_MAX,
+        findings=(("x" * 32, "x" * TEXT_BYTES_MAX),) * FINDINGS_MAX,
         config_digests=tuple((name, bytes(32)) for name in names),
+        claimants=(bytes(22),) * 16,
+        foreign=(bytes(22),) * 16,
+        membership=Membership(1, 2**61, 1, seats, seats),
+        work=tuple(x._replace(by="x" * BY_SIZE_MAX, reason="x" * REASON_SIZE_MAX) for x in work),
+        commands=tuple(x._replace(by="", reason="") for x in commands),
+        note=note[:SHORT_NOTE_SIZE],
+        note_rest=pieces(note[SHORT_NOTE_SIZE:]),
+        runner_note=pieces(note),
     )
-    packed = encode(hello)
-    assert len(packed) < FRAME_SIZE_MAX // 3
+    packed = encode(hello, 2**64 - 1)
+    assert len(packed) <= FRAME_SIZE_MAX
     assert decode(packed, "beta") == hello
 
 
