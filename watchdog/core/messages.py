@@ -48,6 +48,7 @@ class Hello:
     """A node's status, sent to its peers every heartbeat interval and at once after a change."""
 
     inc: bytes
+    """The sender's current incarnation. Messages of any other are ignored from now on."""
     cluster_id: bytes
     proto: int
     digest: bytes
@@ -58,11 +59,15 @@ class Hello:
     witness: bool
     eligible: bool
     standing_down: bool
+    """The sender has just resigned, so it ranks behind the other candidates."""
     quorum_connected: bool
+    """The sender reaches a quorum."""
     state: str
     leader: str | None
     term: int
+    """The sender's term. Receivers do not adopt it from this message."""
     healthy: bool
+    """The verdict of the sender's health sources on the sender itself."""
     verdicts: tuple[str, ...] = ()
     """The members that a health source on the sender reports dead."""
     alarms: tuple[str, ...] = ()
@@ -198,6 +203,7 @@ class Grant:
     round: int
     sent: Instant
     voter_inc: bytes
+    """The grant counts only if this is the voter's current incarnation."""
     is_vote: bool
     stored: bytes | None = None
     """The digest of the member list on the voter's disk; None if it is the configured list."""
@@ -254,6 +260,7 @@ class ResignRequest:
 
     rid: int
     target: str | None
+    """The successor; None lets the leader choose the best node."""
     reason: str
     by_verdict: bool
 
@@ -273,6 +280,7 @@ class StateRequest:
 
     rid: int
     seq: int
+    """The number of the sender's last durable state record; 0 if it has none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -300,7 +308,7 @@ class HistoryRequest:
     until_ms: int
     """Only entries up to this time of the peer's wall clock, ms since 1970; 0: all."""
     moves: bool = False
-    """Only entries that show a move of the VIPs."""
+    """Only entries that show a move of the VIPs (`history.page.MOVES`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -323,6 +331,7 @@ class WorkRequest:
 
     rid: int
     work: MaintenanceEntry
+    """The leader sets `stamp`, `author` and `age_ms`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -331,7 +340,9 @@ class KeyState:
 
     used: bytes
     new: bytes | None
+    """A key that the sender accepts, but does not use yet."""
     old: bytes | None
+    """A key that the sender no longer uses, but still accepts."""
     retired: bytes | None
     """The ID of the most recently retired key."""
     proofs: tuple[bytes, ...]
@@ -358,6 +369,7 @@ class MembersRequest:
     rid: int
     base: Seats
     seats: Seats
+    """The leader sets `joining`."""
     by: str
 
 
@@ -392,7 +404,7 @@ class TickleRequest:
     connections: bytes
     remaining: int | None = None
     """If set, the connections are still open, and the receiver stores them in case the sender dies.
-    The value is the number of batches that follow in this list."""
+    The value is the number of batches that follow in this list. Such a request gets no reply."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ of the promoted instance from the time that its post-promote notification return
 
 An instance is *live* until it stops. After a restart it has only what it had saved, which for
 Redis may be an old snapshot.
+A generation counts as *saved* after a clean stop, or after one to two minutes.
 """
 
 from collections.abc import Mapping
