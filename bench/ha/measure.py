@@ -1,18 +1,15 @@
 """`make bench ARGS='--only "postgres ha"'`: measure the time without a committed INSERT.
 
 Three kinds of fault are injected repeatedly. After each, the cluster recovers until both standbys
-stream and it reports itself healthy. quorumdog is measured first. The Patroni clusters mostly wait,
-so they run concurrently, but only one at a time has load and a fault, for up to `ALONE_S`.
+stream and it reports itself healthy. One cluster runs at a time.
 """
 
 import shutil
 import statistics
 import subprocess
 import tempfile
-import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
@@ -24,16 +21,13 @@ from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError
 
-REPS: Final = 5
+REPS: Final = 3
 BUFFERS_MIB: Final = 2048
 FAULTS: Final = ("server killed", "silent machine", "switchover")
 READY_S: Final = 90.0
 WITHIN_S: Final = 60.0
 CALM_S: Final = 1.0
 """How long the load runs on a whole cluster before each fault."""
-ALONE_S: Final = 5.0
-BEGINS_S: Final = 480.0
-"""A cluster begins no fault later than that."""
 CLUSTERS_MAX: Final = 3
 
 
@@ -65,69 +59,40 @@ class Variant(NamedTuple):
     make: Callable[[DatabaseTestbed], Peer]
     packages: Sequence[str]
     says: str
-    copies: int = 1
-    """Clusters that share the work."""
 
 
-def _patroni(name: str, settings: patroni.Settings, copies: int) -> Variant:
+def _patroni(name: str, settings: patroni.Settings) -> Variant:
     says = f"Patroni {patroni.VERSION}: " + ", ".join(
         f"{key} {value}" for key, value in settings._asdict().items()
     )
     make = partial(patroni.Patroni, settings=settings)
-    return Variant("patroni", name, make, patroni.Patroni.packages, says, copies)
+    return Variant("patroni", name, make, patroni.Patroni.packages, says)
 
 
 OURS: Final = Variant(
     "quorumdog", "default", partial(quorumdog.Quorumdog, timing="default"), (), "timing default"
 )
-WAVES: Final = (
-    (OURS,),
-    (_patroni("default", patroni.DEFAULT, 3), _patroni("tuned", patroni.TUNED, 2)),
-)
-"""What runs at the same time."""
-
-
-class Work:
-    """The pending faults and the results of one variant, shared by its clusters."""
-
-    def __init__(self, variant: Variant, reps: int) -> None:
-        self.variant = variant
-        self.tasks = [fault for _ in range(reps) for fault in FAULTS]
-        self.until = time.monotonic() + BEGINS_S
-        self.row: dict[str, Any] = {
-            "peer": variant.peer,
-            "variant": variant.name,
-            "settings": variant.says,
-            "versions": {name: _version(name) for name in variant.packages},
-            "faults": {fault: [] for fault in FAULTS},
-            "problems": [],
-        }
-
-    def is_on(self) -> bool:
-        """Return whether faults remain and there is time to start one."""
-        return bool(self.tasks) and time.monotonic() < self.until
+VARIANTS: Final = (OURS, _patroni("default", patroni.DEFAULT), _patroni("tuned", patroni.TUNED))
 
 
 def measure(
     reps: int, buffers_mib: int, wanted: frozenset[str] = frozenset(), release: str = ""
 ) -> dict[str, Any]:
     """Measure all variants, or those of the selected peers. `release` adds an older commit."""
-    waves = [[one for one in wave if not wanted or one.peer in wanted] for wave in WAVES]
+    variants = [one for one in VARIANTS if not wanted or one.peer in wanted]
     if release:
         make = partial(quorumdog.Quorumdog, timing="default", release=release)
-        waves.insert(1, [OURS._replace(name=release, make=make)])
-    require([one for wave in waves for one in wave])
+        variants.insert(1, OURS._replace(name=release, make=make))
+    require(variants)
     if not wanted or "patroni" in wanted:
         patroni.install()
     interrupt = Interrupt()
     folder = Path(tempfile.mkdtemp(prefix="quorumdog-ha-template-", dir=FOLDER))
     folder.chmod(0o755)
-    rows: list[dict[str, Any]] = []
     try:
         template = folder / "pg"
         make_template(template, buffers_mib)
-        for wave in waves:
-            rows += _wave([Work(one, reps) for one in wave], reps, template, interrupt)
+        rows = [_measure_variant(one, reps, template, interrupt) for one in variants]
         interrupt.check()
     finally:
         interrupt.release()
@@ -140,19 +105,6 @@ def measure(
         "holders_most": 1,
         "rows": rows,
     }
-
-
-def _wave(
-    works: Sequence[Work], reps: int, template: Path, interrupt: Interrupt
-) -> list[dict[str, Any]]:
-    jobs = [work for work in works for _ in range(min(work.variant.copies, reps))]
-    alone = threading.Lock()
-    with ThreadPoolExecutor(max(1, len(jobs))) as pool:
-        list(pool.map(lambda work: _clusters(work, template, alone, interrupt), jobs))
-    for work in works:
-        if work.tasks:
-            work.row["problems"].append(f"{len(work.tasks)} faults were not done: too late")
-    return [work.row for work in works]
 
 
 def require(variants: Sequence[Variant]) -> None:
@@ -173,55 +125,53 @@ def _version(package: str) -> str:
     return version if status == "installed" else ""
 
 
-def _clusters(work: Work, template: Path, alone: threading.Lock, interrupt: Interrupt) -> None:
-    """Run clusters one after another, replacing any that does not recover."""
-    began = time.monotonic()
-    for _ in range(CLUSTERS_MAX):
-        if not work.is_on():
-            break
+def _measure_variant(
+    variant: Variant, reps: int, template: Path, interrupt: Interrupt
+) -> dict[str, Any]:
+    """Inject each fault `reps` times, replacing a cluster that does not recover."""
+    began, pending = time.monotonic(), [*FAULTS] * reps
+    results: dict[str, list[dict[str, Any]]] = {fault: [] for fault in FAULTS}
+    problems: list[str] = []
+    while pending and len(problems) < CLUSTERS_MAX:
         with opened(interrupt) as site:
-            peer = work.variant.make(site)
+            peer = variant.make(site)
             try:
                 site.copy(template)
-                _faults(work, site, peer, alone)
+                peer.start()
+                site.write_to(peer.hosts)
+                while pending:
+                    results[pending[0]].append(_fault(site, peer, pending[0]))
+                    del pending[0]
             except (LabError, TooLateError) as error:
-                work.row["problems"].append(str(error))
+                problems.append(str(error))
             finally:
                 peer.stop()
-    work.row["seconds"] = round(time.monotonic() - began, 1)
+    if pending:
+        problems.append(f"{len(pending)} faults were not injected")
+    return {
+        "peer": variant.peer,
+        "variant": variant.name,
+        "settings": variant.says,
+        "versions": {name: _version(name) for name in variant.packages},
+        "faults": results,
+        "problems": problems,
+        "seconds": round(time.monotonic() - began, 1),
+    }
 
 
-def _faults(work: Work, site: DatabaseTestbed, peer: Peer, alone: threading.Lock) -> None:
-    """Break one cluster, for as long as there are faults."""
-    peer.start()
-    site.write_to(peer.hosts)
-    while work.is_on():
-        fault = work.tasks.pop(0)
-        try:
-            work.row["faults"][fault].append(_fault(site, peer, fault, alone))
-        except (LabError, TooLateError):
-            work.tasks.append(fault)
-            raise
-
-
-def _fault(site: DatabaseTestbed, peer: Peer, fault: str, alone: threading.Lock) -> dict[str, Any]:
+def _fault(site: DatabaseTestbed, peer: Peer, fault: str) -> dict[str, Any]:
     """Wait until the cluster is healthy, inject one fault, and undo it."""
     waited = time.monotonic()
     site.wait("whole cluster", lambda: site.has_followers() and peer.is_ready(), READY_S)
     ready_s = round(time.monotonic() - waited, 1)
-    with alone:
-        old = site.primary()
+    old = site.primary()
+    try:
         with site.busy(old):
             site.interrupt.pause(CALM_S)
-            at_ns = _break(site, peer, fault, old)
-            outage = _outage(site, fault, old, at_ns, ALONE_S)
-    try:
-        outage = outage or _outage(site, fault, old, at_ns, WITHIN_S)
+            outage = _outage(site, fault, old, _break(site, peer, fault, old))
     finally:
         if fault == "silent machine":
             site.lab.heal(old)
-    if outage is None:
-        raise TooLateError(f"no INSERT within {WITHIN_S:g} s after: {fault}")
     return {
         "from": old,
         "to": site.node_of(outage.by),
@@ -242,10 +192,8 @@ def _break(site: DatabaseTestbed, peer: Peer, fault: str, old: str) -> int:
     return at_ns
 
 
-def _outage(
-    site: DatabaseTestbed, fault: str, old: str, at_ns: int, within_s: float
-) -> Outage | None:
-    """Wait for the next committed INSERT."""
+def _outage(site: DatabaseTestbed, fault: str, old: str, at_ns: int) -> Outage:
+    """Wait for the next committed INSERT. Raises TooLateError."""
     found: list[Outage] = []
 
     def is_over() -> bool:
@@ -257,10 +205,7 @@ def _outage(
         found.extend([outage] if outage else [])
         return outage is not None
 
-    try:
-        site.wait(f"an INSERT after: {fault}", is_over, within_s)
-    except TooLateError:
-        return None
+    site.wait(f"an INSERT after: {fault}", is_over, WITHIN_S)
     return found[-1]
 
 
