@@ -36,6 +36,8 @@ STAMP_MAX: Final = 2**62
 """Entries with a higher timestamp are ignored, so that later ones still fit into 64 bits."""
 WORK_MAX: Final = 16
 """The most maintenance entries that can be active, and that version 0.2.0 can read."""
+BY_BYTES_MAX: Final = 128
+REASON_BYTES_MAX: Final = 400
 REFRESH_NS: Final = 60 * SECOND
 """How often the commands' ages are sent to the peers and written to disk again."""
 NEVER_NS: Final = 2**63
@@ -245,6 +247,12 @@ def split_for_0_2(entries: Sequence[MaintenanceEntry]) -> tuple[Entries, Entries
     """
     readable = [work for work in entries if work.kind not in SERVICE_KINDS][:WORK_MAX]
     return tuple(readable), tuple(work for work in entries if work not in readable)
+
+
+def with_short_texts(work: MaintenanceEntry) -> MaintenanceEntry:
+    """Truncate texts of multibyte characters, so that WORK_MAX entries always fit into a HELLO."""
+    by, reason = work.by.encode()[:BY_BYTES_MAX], work.reason.encode()[:REASON_BYTES_MAX]
+    return work._replace(by=by.decode(errors="ignore"), reason=reason.decode(errors="ignore"))
 
 
 def attribution(work: MaintenanceEntry) -> str:

@@ -13,7 +13,7 @@ FRAME_SIZE_MAX: Final = 65536
 """Maximum payload size in bytes.
 
 Only a HELLO comes close. With every list full and 16 KiB from each resource manager, it has about
-55 KiB. It exceeds the limit if, in addition, the operator commands have long non-ASCII texts.
+60 KiB.
 """
 
 

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.departures import stop_limit_ms
 from watchdog.core.health.findings import Findings, own_findings
-from watchdog.core.maintenance import split_for_0_2
+from watchdog.core.maintenance import split_for_0_2, with_short_texts
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
 from watchdog.core.resources import SHORT_NOTE_SIZE, pieces
@@ -164,7 +164,7 @@ class HelloSender:
             note=announced.payloads[0][:SHORT_NOTE_SIZE],
             note_rest=pieces(announced.payloads[0][SHORT_NOTE_SIZE:]),
             runner_note=pieces(announced.payloads[1]),
-            work=work,
+            work=tuple(map(with_short_texts, work)),
             commands=commands,
             successor=announced.successor,
             stored_for=announced.stored_for,

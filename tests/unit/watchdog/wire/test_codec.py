@@ -11,7 +11,7 @@ from ipc.requests import NOTE_MAX
 from tests.wire.samples import BARE, FULL, GROWN, INC, TENURE, largest_store
 from watchdog.core.election.hello_sender import ALARMS_SENT_MAX, UNFIT_SENT_MAX
 from watchdog.core.health.findings import FINDINGS_MAX, TEXT_BYTES_MAX
-from watchdog.core.maintenance import split_for_0_2
+from watchdog.core.maintenance import split_for_0_2, with_short_texts
 from watchdog.core.members.membership import MemberEntry, Membership
 from watchdog.core.messages import Beacon, Hello, Message, StateRequest, Tenure, Vote
 from watchdog.core.resources import SHORT_NOTE_SIZE, pieces
@@ -202,7 +202,8 @@ def test_the_largest_hello_with_ascii_texts_fits_a_frame() -> None:
     names = tuple(f"{i:063d}" for i in range(16))
     seats = tuple(MemberEntry(name, "ffff:" * 7 + "ffff", 65535, 65535) for name in names)
     work, commands = split_for_0_2(largest_store())
-    note = "x" * NOTE_MAX
+    note, wide = "x" * NOTE_MAX, "\U0001f527"
+    wordy = [x._replace(by=wide * BY_SIZE_MAX, reason=wide * REASON_SIZE_MAX) for x in work]
     hello = replace(
         next(message for message in FULL if isinstance(message, Hello)),
         leader=names[0],
@@ -213,13 +214,13 @@ def test_the_largest_hello_with_ascii_texts_fits_a_frame() -> None:
         unreachable=names,
         may_exit=names,
         alarms=("A" * 32,) * ALARMS_SENT_MAX,
-        unfit="x" * UNFIT_SENT_MAX,
+        unfit=wide * UNFIT_SENT_MAX,
         findings=(("x" * 32, "x" * TEXT_BYTES_MAX),) * FINDINGS_MAX,
         config_digests=tuple((name, bytes(32)) for name in names),
         claimants=(bytes(22),) * 16,
         foreign=(bytes(22),) * 16,
         membership=Membership(1, 2**61, 1, seats, seats),
-        work=tuple(x._replace(by="x" * BY_SIZE_MAX, reason="x" * REASON_SIZE_MAX) for x in work),
+        work=tuple(map(with_short_texts, wordy)),
         commands=tuple(x._replace(by="", reason="") for x in commands),
         note=note[:SHORT_NOTE_SIZE],
         note_rest=pieces(note[SHORT_NOTE_SIZE:]),

@@ -14,7 +14,7 @@ from tests.unit.watchdog.core.support import (
 )
 from watchdog.core import events as ev
 from watchdog.core.election.hello_sender import ALARMS_SENT_MAX
-from watchdog.core.messages import PROTOCOL, Hello
+from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
 from watchdog.core.settings import LENT_MAX_MS
 
 
@@ -147,3 +147,13 @@ def test_only_a_follower_that_skips_hellos_may_be_silent_for_longer() -> None:
         assert rig.parts.roster.is_reachable("c", rig.now) == is_reachable
         rig.advance(10)
         assert not rig.parts.roster.is_reachable("c", rig.now)
+
+
+def test_only_reasons_of_very_wide_characters_are_truncated() -> None:
+    """Sixteen of them could make a HELLO exceed the largest frame."""
+    rig = leader()
+    reasons = {"b": "\u044f" * 200, "c": "\U0001f527" * 200}
+    entries = [MaintenanceEntry("drain", n, 1, "a", 60_000, 0, "root", reasons[n]) for n in "bc"]
+    rig.hear("b", hello("b", work=tuple(entries)))
+    sent_reasons = {work.node: work.reason for work in rig.node.hello().work}
+    assert sent_reasons == {"b": reasons["b"], "c": reasons["c"][:100]}
