@@ -7,7 +7,7 @@ node only knows that the former coordinator became unreachable.
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from watchdog.core.messages import Beacon, Message, Release, Vote
+from watchdog.core.messages import Beacon, Message, Release, Tenure, Vote
 from watchdog.core.status import CoreStatus
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
@@ -51,6 +51,8 @@ class MoveTracker:
 
     def observe(self, peer: str, message: Message) -> None:
         """Note the epoch of a heartbeat, and the message with which the coordinator steps down."""
+        if isinstance(message, Beacon | Vote) and self._is_delayed(peer, message.tenure):
+            return
         if isinstance(message, Beacon):
             self._beacons[peer] = message
         elif isinstance(message, Vote):
@@ -60,6 +62,10 @@ class MoveTracker:
             beacon = self._beacons.get(peer)
             if beacon is not None and (beacon.tenure, beacon.epoch) == (message.tenure, self.epoch):
                 self._release = message
+
+    def _is_delayed(self, peer: str, tenure: Tenure) -> bool:
+        last = self._beacons.get(peer)
+        return last is not None and last.tenure.inc == tenure.inc and last.tenure.no > tenure.no
 
     def confirmed(self, followed: str | None, local: str) -> str | None:
         """Return `followed`, the node we support, if it is `local` or sent a heartbeat; or None."""

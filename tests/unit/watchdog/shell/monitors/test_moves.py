@@ -86,6 +86,13 @@ def test_a_vote_for_a_candidate_is_not_a_change_of_coordinator() -> None:
     assert moves.confirmed("beta", "alpha") is None
 
 
+def test_a_delayed_vote_request_of_an_earlier_candidacy_ends_no_tenure() -> None:
+    moves = MoveTracker()
+    follow(moves, Tenure("beta", b"x", 2), 5, led_by("beta"))
+    moves.observe("beta", Vote(4, Tenure("beta", b"x", 1), 1, Instant(0, 0), 1000, b""))
+    assert moves.confirmed("beta", "alpha") == "beta"
+
+
 def test_a_tenure_without_vips_does_not_get_the_reason_of_an_earlier_one() -> None:
     moves, tenure, core = MoveTracker(), Tenure("beta", b"x", 2), led_by("beta", "beta: old")
     follow(moves, tenure, 5, core)
