@@ -16,6 +16,7 @@ from typing import Final
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.rules.control import IN_PRODUCTION
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+from watchdog.system import procfs
 
 FILE: Final = "standby.signal"
 CREATE_S: Final = 1.0
@@ -61,7 +62,8 @@ class ExitMarker:
         except ProcessLookupError:
             pass  # the postmaster has already exited
         except OSError as error:
-            self._state.set_advice(SOURCE, [NOT_OPENED.format(pid=pid, why=error.strerror)])
+            if not procfs.is_exiting(pid):  # a zombie has no working directory
+                self._state.set_advice(SOURCE, [NOT_OPENED.format(pid=pid, why=error.strerror)])
 
     def _start_watching(self, pid: int) -> None:
         with ExitStack() as on_error:

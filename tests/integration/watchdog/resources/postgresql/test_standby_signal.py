@@ -121,3 +121,10 @@ def test_a_postmaster_that_has_already_exited_is_no_warning(tmp_path):
         pass
     ExitMarker(tmp_path, lambda: True, state := ClusterState()).watch(server.pid)
     assert not state.advice
+
+
+def test_a_postmaster_that_is_a_zombie_is_no_warning(tmp_path):
+    with subprocess.Popen(["/bin/true"]) as server:
+        os.waitid(os.P_PID, server.pid, os.WEXITED | os.WNOWAIT)
+        ExitMarker(tmp_path, lambda: True, state := ClusterState()).watch(server.pid)
+    assert not state.advice
