@@ -7,7 +7,10 @@ from watchdog.status.reply import StatusReply
 VIP_ANSWERS: Final = "the VIP still answers"
 """Part of the reason for waiting, while the unreachable peer seems to hold the VIPs."""
 FIREWALL_HINT: Final = "firewall rules and routes between the nodes, and the daemon on {peer}"
-ISOLATED_HINT: Final = "{peer} may be running, so do not take over: repair this node's network"
+ISOLATED_HINT: Final = (
+    "{peer} may be running: repair this node's network, and take over by hand (docs/two-node.md) "
+    "only after verifying that {peer} is off"
+)
 """Replaces the takeover command on a node that has no network or no gateway."""
 
 
