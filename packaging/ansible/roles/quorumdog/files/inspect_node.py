@@ -17,9 +17,13 @@ TIMEOUT_S: Final = 60
 
 
 def output_of(*argv: str | Path, stdin: str = "") -> str:
-    done = subprocess.run(
-        argv, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
-    )
+    """Return the program's output; "" if it cannot be run, which `quorumdog check` reports."""
+    try:
+        done = subprocess.run(
+            argv, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
     return done.stdout
 
 
