@@ -83,7 +83,7 @@ def command(
 def _require_open_files(*, vip_count: int) -> None:
     """Not part of the preflight, because `check` does not run with the daemon's limits."""
     if error := inherited.open_files_error(vip_count):
-        fail(EXIT_REFUSED, error)
+        fail(EXIT_FAILED, error)
 
 
 def store_addresses(plan: Mapping[str, Any]) -> str | None:

@@ -61,7 +61,7 @@ def test_a_low_hard_limit_of_open_files_causes_a_warning(tmp_path: Path) -> None
 def test_an_insufficient_hard_limit_is_refused_in_one_line(tmp_path, limit, vips) -> None:
     table = '[vip.v{0}]\naddress = "192.0.2.{0}/24"\ninterface = "absent0"\n'
     done = start(tmp_path, limit, limit, "".join(table.format(n + 1) for n in range(vips)))
-    assert (done.returncode, done.stdout) == (2, ""), done.stderr
+    assert (done.returncode, done.stdout) == (1, ""), done.stderr
     (line,) = [line for line in done.stderr.splitlines() if "open files" in line]
     assert line.startswith(f"quorumdog: the hard limit of open files is {limit}, ")
     assert "LimitNOFILE=" in line
