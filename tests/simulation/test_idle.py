@@ -29,7 +29,7 @@ def test_a_complete_step_finds_no_other_work_during_an_idle_period(seed, monkeyp
         found.update(type(e.message if type(e) is Send else e).__name__ for e in effects[before:])
         assert node._hello_sender._sent == announced
         assert node._work_next_ns(now) == node._idle.deadline_ns
-        if node._parts.guardian.is_asked and node._parts.leadership is None:
+        if node._parts.guardian.awaits_reply and node._parts.leadership is None:
             node._idle.is_confirmed(now, is_routine=False)
 
     def checked_step(node, now, event):

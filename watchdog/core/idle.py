@@ -6,7 +6,7 @@ asserts the invariants. It omits only the search for other work that has become 
 
 An idle period begins when two complete steps on routine events have found no such work. It ends
 with any other event or effect, a change of the reachable peers, or the next deadline of a
-component. Work that has no deadline of its own is found at most IDLE_MAX_NS late.
+component. Work that has no deadline of its own is found by the first step after IDLE_MAX_NS.
 """
 
 from typing import Final
@@ -38,7 +38,7 @@ class IdlePeriod:
         """The next deadline that does not belong to the renewals, as of the start of the period."""
 
     @property
-    def has_begun(self) -> bool:
+    def is_active(self) -> bool:
         return self._until_ns != 0
 
     def is_routine(self, event: Event) -> bool:
@@ -73,7 +73,7 @@ class IdlePeriod:
 
         One quiet step is not enough: it may have changed something that the next one acts on.
         """
-        was_quiet = self._was_quiet and not self.has_begun
+        was_quiet = self._was_quiet and not self.is_active
         self._until_ns = 0
         self._was_quiet = (
             is_routine
@@ -98,7 +98,7 @@ class IdlePeriod:
             is_on = parts.leadership.phase is LeadershipPhase.ESCALATED
             return is_on and parts.eligibility.is_healthy and not parts.eligibility.elsewhere
         is_following = parts.state.now is State.STANDBY and parts.voter.follows() is not None
-        return is_following and not parts.guardian.is_asked
+        return is_following and not parts.guardian.awaits_reply
 
     def _watches_renewals(self, now: Instant) -> bool:
         """Return True if something is in progress that each renewal, or time alone, may advance."""

@@ -390,7 +390,7 @@ class NodeDaemon:
             self._log.warning("socket_failed", why=str(error))
             return
         what = str(context.get("message"))
-        self._election.end(error if isinstance(error, Exception) else RuntimeError(what))
+        self._election.stop(error if isinstance(error, Exception) else RuntimeError(what))
 
     def _after_step(self, event: Event, _outcome: tuple[Effect, ...]) -> None:
         self._subscribers.notify()
@@ -492,7 +492,7 @@ class NodeDaemon:
         """Restart this process, which peers reject in favour of a clone, unless it has the VIPs."""
         if not self._summary().is_on:
             self._log.warning("superseded", why="the other instance of this node is gone")
-            self._election.end(EXIT_RESTART)
+            self._election.stop(EXIT_RESTART)
 
     def _use_members(self, membership: Membership) -> None:
         if not membership.is_stored:

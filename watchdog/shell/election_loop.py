@@ -94,9 +94,9 @@ class ElectionLoop:
             loop.remove_reader(self._timer)
             os.close(self._timer)
 
-    def end(self, outcome: int | Exception) -> None:
+    def stop(self, outcome: int | Exception) -> None:
         """Make `run` return this exit code, or raise this exception. No further step is made."""
-        assert self._exit is not None, "end() called before run()"
+        assert self._exit is not None, "stop() called before run()"
         if self._exit.done():
             return
         if isinstance(outcome, Exception):
@@ -113,11 +113,11 @@ class ElectionLoop:
             return
         try:
             if (code := self.turn()) is not None:
-                self.end(code)
+                self.stop(code)
                 return
             self._arm()
         except Exception as error:  # noqa: BLE001 `run` raises it
-            self.end(error)
+            self.stop(error)
         self.inbox.notify()
 
     def _arm(self) -> None:

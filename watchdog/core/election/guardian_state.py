@@ -106,7 +106,7 @@ class GuardianState:
         return True
 
     @property
-    def is_asked(self) -> bool:
+    def awaits_reply(self) -> bool:
         """True while the guardian owes a reply."""
         return self._unanswered_since is not None
 

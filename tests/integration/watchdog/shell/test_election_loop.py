@@ -145,7 +145,7 @@ def test_an_exception_in_a_step_ends_the_loop(error: Exception) -> None:
 
 
 def test_the_first_outcome_ends_the_loop() -> None:
-    assert run(FakeNode(), lambda loop: (loop.end(1), loop.end(RuntimeError()))) == 1
+    assert run(FakeNode(), lambda loop: (loop.stop(1), loop.stop(RuntimeError()))) == 1
 
 
 def test_an_idle_step_is_not_observed() -> None:
