@@ -30,6 +30,15 @@ def export(commit: str, directory: Path) -> None:
     subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
 
 
+def compile_packages(directory: Path) -> None:
+    """Write the product's bytecode, as an installation does.
+
+    Unprivileged child processes cannot write it, and would compile their modules at each start.
+    """
+    for package in PACKAGES:
+        compileall.compile_dir(directory / package, quiet=1)
+
+
 def use_release(daemons: DemoCluster, commit: str) -> None:
     """Install `commit` in a virtual environment, and run all daemons and commands from there."""
     environment = daemons.folder / "venv"
@@ -37,7 +46,7 @@ def use_release(daemons: DemoCluster, commit: str) -> None:
     (libraries,) = environment.glob("lib/*/site-packages")
     (libraries / "dependencies.pth").write_text(sysconfig.get_path("purelib"), encoding="utf-8")
     export(commit, libraries)
-    compileall.compile_dir(libraries, quiet=1)  # unprivileged children cannot write bytecode
+    compile_packages(libraries)
     command, python = daemons.command, str(environment / "bin/python")
 
     def released(name: str, *arguments: str) -> list[str]:
@@ -53,6 +62,7 @@ class ReleasedNodes:
         self._directory = cluster.folder
         self.source = cluster.folder / "release"
         export(commit, self.source)
+        compile_packages(self.source)
         for name in cluster.names:
             environment = self._environment(name)
             venv.create(environment, symlinks=True)
