@@ -42,9 +42,9 @@ from watchdog.guardian.rules.helper_supervisor import (
     HelperAction,
     HelperSupervisor,
 )
-from watchdog.guardian.storage import ledger
 from watchdog.guardian.storage.sealed_memory import SealedPlan
 from watchdog.plan.model import Plan
+from watchdog.system.own_file import open_own
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND, Instant
 
@@ -213,7 +213,7 @@ class Helper:
             file = KEEPER_STATE
         parts += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
         parts += ["--memory-fd", str(MEMORY_FD), "--history-fd", str(HISTORY_FD)]
-        memory = ledger.open_own(os.path.join(setup.data_dir, file))
+        memory = open_own(os.path.join(setup.data_dir, file))
         try:
             plan = setup.plan.whole if self.name == RUNNER else setup.plan.public
             handles = {PLAN_FD: plan, GUARD_FD: link, MEMORY_FD: memory}

@@ -8,7 +8,6 @@ import _thread
 import contextlib
 import errno
 import os
-import stat
 import struct
 from collections.abc import Callable
 from typing import Final
@@ -18,6 +17,7 @@ from watchdog.guardian.resources.service_groups import PREFIX
 from watchdog.guardian.rules.actions import LedgerRecord, LedgerSaved
 from watchdog.guardian.storage.directories import group_tag_of
 from watchdog.system import file_errors, slot_format
+from watchdog.system.own_file import open_own, read_own
 from watchdog.system.slot_file import SlotFile
 
 FILE: Final = "guardian.ledger"
@@ -176,20 +176,6 @@ def split_targets(stored: str) -> tuple[str, str]:
     return server, next((line for line in lines if line.startswith(PREFIX)), "")
 
 
-def read_own(path: str, size_max: int) -> str:
-    """Return a file's content, or "" if it is missing or others could have written it."""
-    try:
-        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK)
-    except OSError:
-        return ""
-    try:
-        if _distrust_reason(os.fstat(fd)):
-            return ""
-        return os.pread(fd, size_max, 0).decode("utf-8", "replace").rstrip("\0")
-    finally:
-        os.close(fd)
-
-
 def write_server(path: str, server: str) -> None:
     """Overwrite the file that names the PostgreSQL server and services to kill. Raises OSError."""
     fd = open_own(path)
@@ -197,34 +183,6 @@ def write_server(path: str, server: str) -> None:
         os.pwrite(fd, server.encode().ljust(SERVER_SIZE, b"\0"), 0)
     finally:
         os.close(fd)
-
-
-def open_own(path: str) -> int:
-    """Open or create a file that only the guardian may write. Raises OSError."""
-    flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
-    fd = os.open(path, flags, 0o600)
-    problem = _distrust_reason(os.fstat(fd))
-    if problem:
-        os.close(fd)
-        raise OSError(errno.EPERM, problem)
-    return fd
-
-
-def _distrust_reason(status: os.stat_result) -> str:
-    """Return why a file may have been written by another user, or "" if it can be trusted."""
-    if not stat.S_ISREG(status.st_mode):
-        return "it is not a regular file; move it away"
-    if status.st_uid != os.geteuid():
-        owner, mine = status.st_uid, os.geteuid()
-        return f"it belongs to uid {owner}, not to {mine}; verify the file, then chown it back"
-    if status.st_mode & 0o022:
-        mode = stat.S_IMODE(status.st_mode)
-        return f"its mode {mode:04o} lets others change it; chmod 600 it, if it is what you expect"
-    if status.st_nlink != 1:
-        return (
-            f"it has {status.st_nlink} hard links, so it may alias another file; remove this link"
-        )
-    return ""
 
 
 def _explain(error: OSError) -> str:

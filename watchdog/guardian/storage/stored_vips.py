@@ -12,8 +12,9 @@ from typing import Final
 
 from watchdog.guardian.network.vip import VipSet, packed_of
 from watchdog.guardian.programs import processes
-from watchdog.guardian.storage import ledger, locks
+from watchdog.guardian.storage import locks
 from watchdog.plan.model import VIP_LIST_SIZE_MAX, VipPlan
+from watchdog.system.own_file import open_own, read_own
 
 FILE: Final = "guardian.vips"
 SIZE_MAX: Final = VIP_LIST_SIZE_MAX
@@ -23,7 +24,7 @@ def write(data_dir: str, vips: tuple[VipPlan, ...]) -> str:
     """Replace the stored VIP list atomically. Return an error message, or ""."""
     path = os.path.join(data_dir, FILE)
     try:
-        with open(ledger.open_own(path + ".new"), "w", encoding="ascii") as file:
+        with open(open_own(path + ".new"), "w", encoding="ascii") as file:
             file.truncate()
             json.dump({"boot": processes.boot_id(), "vips": vips}, file)
         os.rename(path + ".new", path)
@@ -35,7 +36,7 @@ def write(data_dir: str, vips: tuple[VipPlan, ...]) -> str:
 def read(data_dir: str) -> tuple[VipPlan, ...] | None:
     """Return the stored VIPs, or None if the file is missing, untrusted or from an earlier boot."""
     try:
-        stored = json.loads(ledger.read_own(os.path.join(data_dir, FILE), SIZE_MAX))
+        stored = json.loads(read_own(os.path.join(data_dir, FILE), SIZE_MAX))
         vips = tuple(VipPlan(*row) for row in stored["vips"])
         return vips if stored["boot"] == processes.boot_id() and all(map(packed_of, vips)) else None
     except (OSError, ValueError, TypeError, KeyError):

@@ -13,6 +13,7 @@ from watchdog.resources.api import KEEPER
 from watchdog.resources.postgresql.admin_requests import AdminRequests
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.diverged_wal import DivergedWalLog
+from watchdog.resources.postgresql.exit_marker import ExitMarker
 from watchdog.resources.postgresql.keeper import BackgroundTask, Keeper
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
@@ -21,7 +22,6 @@ from watchdog.resources.postgresql.rules.record import describe_record
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
-from watchdog.resources.postgresql.standby_signal import ExitMarker
 from watchdog.resources.postgresql.state_file import KeeperStateFile
 from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ServerMembers

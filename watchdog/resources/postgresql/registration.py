@@ -11,7 +11,7 @@ from typing import Final
 
 from watchdog.child.guardian_client import GuardianClient
 from watchdog.child.packets import PromotionWanted, ServerFound, VipsWanted
-from watchdog.resources.postgresql.standby_signal import ExitMarker
+from watchdog.resources.postgresql.exit_marker import ExitMarker
 from watchdog.system import procfs
 
 PROC: Final = Path("/proc")

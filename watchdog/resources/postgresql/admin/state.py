@@ -11,8 +11,8 @@ import time
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
-from watchdog.guardian.storage.ledger import open_own
 from watchdog.resources.postgresql.admin.owner import AdminError, as_root
+from watchdog.system.own_file import open_own
 
 FILE: Final = "guardian.server"
 """The name of the file, in quorumdog's `data_dir`."""

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from harness.deadlines import until
-from watchdog.resources.postgresql import standby_signal
-from watchdog.resources.postgresql.standby_signal import FILE, ExitMarker
+from watchdog.resources.postgresql import exit_marker, standby_signal
+from watchdog.resources.postgresql.exit_marker import ExitMarker
+from watchdog.resources.postgresql.standby_signal import FILE
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 
 
@@ -41,7 +42,7 @@ def is_open(directory):
 
 @pytest.mark.parametrize(("of_directory", "of_file"), [(0o700, 0o600), (0o750, 0o640)])
 def test_the_file_exists_when_the_exit_is_reported(of_directory, of_file, tmp_path, monkeypatch):
-    monkeypatch.setattr(standby_signal, "CREATE_S", 60)
+    monkeypatch.setattr(exit_marker, "CREATE_S", 60)
     tmp_path.chmod(of_directory)
     asyncio.run(report_exit(tmp_path))
     assert (tmp_path / FILE).stat().st_mode & 0o777 == of_file
@@ -79,7 +80,7 @@ def test_a_server_that_is_no_longer_watched_is_left_alone(tmp_path):
 
 def test_a_disk_that_hangs_does_not_prevent_the_failover(tmp_path, monkeypatch):
     responds, create = threading.Event(), standby_signal.create
-    monkeypatch.setattr(standby_signal, "CREATE_S", 0.01)
+    monkeypatch.setattr(exit_marker, "CREATE_S", 0.01)
     monkeypatch.setattr(standby_signal, "create", lambda fd: responds.wait() and create(fd))
     asyncio.run(report_exit(tmp_path))
     assert not (tmp_path / FILE).exists()
