@@ -1,4 +1,4 @@
-"""The long-lived processes do not load large modules that they have no use for."""
+"""Processes that run long or start often do not load large modules that they have no use for."""
 
 import subprocess
 import sys
@@ -9,6 +9,8 @@ UNWANTED = {
     "watchdog.guardian.main": ("_hashlib", "_ssl", "asyncio", "pathlib", "argparse"),
     "lifecheck.__main__": ("argparse",),
     "watchdog.shell.__main__": ("argparse", "shutil"),
+    "watchdog.resources.postgresql.admin.__main__": ("asyncio", "watchdog.guardian.rules"),
+    "watchdog.cli.setup.preflight": ("cryptography", "watchdog.core.messages"),
 }
 
 

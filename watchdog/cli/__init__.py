@@ -4,6 +4,7 @@ A subcommand's module is imported only when it runs, so that `status` does not l
 cryptography. The table holds the short help texts, so `--help` imports no subcommand.
 """
 
+import gc
 import importlib
 import os
 import sys
@@ -137,6 +138,8 @@ class MainGroup(click.Group):
             from watchdog.cli.common import inherited
 
             ctx.with_resource(inherited.sighup_deferred())
+            gc.disable()  # the exec frees all memory
+            ctx.call_on_close(gc.enable)
         return super().resolve_command(ctx, args)
 
     def format_commands(

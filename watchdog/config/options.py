@@ -188,6 +188,8 @@ SECRETS: Final = frozenset(
 def variable_for(name: str) -> str:
     """Fix the underscores in the name of a QUORUMDOG__ variable; "" if it matches no option."""
     words = "_".join(filter(None, name.removeprefix(PREFIX.rstrip("_")).lower().split("_")))
+    if not words.startswith((*TABLES, *NAMED)):  # true of most of the environment
+        return ""
     for path in OPTIONS:
         before, user, after = "_".join(path).partition(ANY)
         chosen = words[len(before) : len(words) - len(after)]

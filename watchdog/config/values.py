@@ -15,7 +15,9 @@ from pydantic_core import PydanticCustomError
 
 from watchdog.timing import duration
 
-STRICT: Final = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
+STRICT: Final = ConfigDict(
+    extra="forbid", strict=True, frozen=True, hide_input_in_errors=True, defer_build=True
+)
 ERROR: Final = "quorumdog"
 DURATION_MAX_MS: Final = 24 * 60 * 60 * 1000
 ARGS_MAX: Final = 32

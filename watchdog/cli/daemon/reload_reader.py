@@ -9,6 +9,7 @@ a report to descriptor 5.
 import contextlib
 import errno
 import fcntl
+import gc
 import json
 import os
 import pwd
@@ -233,4 +234,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # the collections at exit need not examine the imported modules
     main()

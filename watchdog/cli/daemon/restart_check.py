@@ -6,6 +6,7 @@ an alarm that any client of the control socket can read. An error in the configu
 quote a password, so the report gives only its location.
 """
 
+import gc
 import json
 import os
 from collections.abc import Mapping
@@ -111,4 +112,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # the collections at exit need not examine the imported modules
     main()

@@ -10,7 +10,6 @@ from typing import Any, Final
 from watchdog.config.local.membership import Stored
 from watchdog.core.members.membership import Membership
 from watchdog.system import slot_format
-from watchdog.wire.record import RecordError, unpack_record
 
 FILE_NAME: Final = "state"
 
@@ -46,6 +45,8 @@ def read_stored_state(plan: Mapping[str, Any]) -> StoredState:
         return StoredState(foreign=f"{file} is not this node's: {loaded.detail}")
     if loaded.payload is None:
         return StoredState()
+    from watchdog.wire.record import RecordError, unpack_record  # slow to import
+
     try:
         record = unpack_record(loaded.payload)
     except RecordError as error:

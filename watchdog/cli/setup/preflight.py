@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.cli.keys.stored_key import keys_of
 from watchdog.cli.members.stored import StoredState, read_stored_state
 from watchdog.cli.setup import data_files, in_use
 from watchdog.cli.setup.privileges import (
@@ -51,7 +50,6 @@ from watchdog.guardian.programs.children import account_for
 from watchdog.guardian.storage import locks
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 from watchdog.wire import authkey
-from watchdog.wire.keyring import KeyringError, RetiredKeyError
 
 EXIT_LOCKED: Final = 1
 WOULD_NOT_START: Final = "the daemon would not start"
@@ -132,6 +130,11 @@ def _key(report: ConfigReport) -> None:
 
 
 def _rotated_key(report: ConfigReport) -> None:
+    if not os.path.lexists(Path(report.config.cluster.data_dir, authkey.RING_FILE)):
+        return
+    from watchdog.cli.keys.stored_key import keys_of  # slow to import, and rarely needed
+    from watchdog.wire.keyring import KeyringError, RetiredKeyError
+
     path, file = ("cluster", "authkey_file"), report.config.cluster.authkey_file
     try:
         keys = keys_of(report.config)
