@@ -11,7 +11,8 @@ A field annotated with `PlainOption` also declares an option of the configuratio
 # ruff: noqa: ANN401
 
 import dataclasses
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
+from functools import cache
 from types import UnionType
 from typing import Annotated, Any, Final, NamedTuple, TypeVar, Union, cast, get_args, get_origin
 
@@ -54,15 +55,24 @@ class PlanField(NamedTuple):
         return self.option is not None and INLINE not in self.annotations
 
 
-def fields_of(cls: Any) -> Iterator[PlanField]:
-    for field in dataclasses.fields(cls):
-        kind, *extra = get_args(field.type) if get_origin(field.type) is Annotated else [field.type]
-        source = next((item for item in extra if isinstance(item, PlanKey)), PlanKey(field.name))
-        option = next((item for item in extra if isinstance(item, PlainOption)), None)
-        option = option and option._replace(key=option.key or field.name.removesuffix("_ms"))
-        factory = field.default_factory
-        default = field.default if factory is dataclasses.MISSING else factory()
-        yield PlanField(field.name, kind, default, tuple(extra), source, option)
+def fields_of(cls: Any) -> tuple[PlanField, ...]:
+    """Describe the fields of a dataclass, or of an instance of one."""
+    return _fields_of_class(cls if isinstance(cls, type) else type(cls))
+
+
+@cache
+def _fields_of_class(cls: Any) -> tuple[PlanField, ...]:
+    return tuple(map(_plan_field, dataclasses.fields(cls)))
+
+
+def _plan_field(field: dataclasses.Field[Any]) -> PlanField:
+    kind, *extra = get_args(field.type) if get_origin(field.type) is Annotated else [field.type]
+    source = next((item for item in extra if isinstance(item, PlanKey)), PlanKey(field.name))
+    option = next((item for item in extra if isinstance(item, PlainOption)), None)
+    option = option and option._replace(key=option.key or field.name.removesuffix("_ms"))
+    factory = field.default_factory
+    default = field.default if factory is dataclasses.MISSING else factory()
+    return PlanField(field.name, kind, default, tuple(extra), source, option)
 
 
 def encode(table: Any) -> dict[str, Any]:
