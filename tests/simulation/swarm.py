@@ -116,8 +116,8 @@ def run_many(
     with contextlib.ExitStack() as stack:
         results: Iterator[Outcome] = map(run, seeds)
         if jobs > 1:
-            workers = ProcessPoolExecutor(jobs, None, gc.set_threshold, COLLECT_EVERY)
-            pool = stack.enter_context(workers)
+            pool = ProcessPoolExecutor(jobs, None, gc.set_threshold, COLLECT_EVERY)
+            stack.callback(pool.shutdown, cancel_futures=True)  # their results would be discarded
             results = _in_batches(pool, run, seeds, 8 * jobs)
         for outcome in results:
             yield outcome
