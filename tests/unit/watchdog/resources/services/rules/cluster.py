@@ -27,7 +27,10 @@ GOALS: dict[str, State] = {
     "promote": "promoted",
     "demote": "running",
 }
-read_payload = lru_cache(maxsize=16)(payload.read)
+ROUNDS = 30
+IDLE_ROUNDS = 2
+"""A change takes one round to reach the peers, and their reaction takes one more to show."""
+read_payload = lru_cache(maxsize=256)(payload.read)
 """Most steps repeat the previous payload, and parsing it is a quarter of their cost."""
 
 
@@ -154,12 +157,38 @@ class Cluster:
         self.nodes[node].services[name].monitor_now()
 
     def settle(self, after_ms: int = 0) -> list[str]:
-        """Let time pass and all nodes act. Returns the actions."""
+        """Let time pass and all nodes act for `ROUNDS` rounds. Returns the actions.
+
+        Once the cluster is idle, the clock skips to the last round, in which timers may expire.
+        """
         self.now += after_ms
         self.done = []
-        for name in NAMES * 30:
-            self.step(name)
+        round_ms = len({*NAMES} - self.away - self.silent)
+        last_round_ms = self.now + (ROUNDS - 1) * round_ms
+        self._run_until_idle(ROUNDS - 1)
+        self.now = last_round_ms
+        if self._run_round():
+            self._run_until_idle(ROUNDS - 1)
         return self.done
+
+    def _run_until_idle(self, rounds_max: int) -> None:
+        idle_rounds = 0
+        for _ in range(rounds_max):
+            idle_rounds = 0 if self._run_round() else idle_rounds + 1
+            if idle_rounds == IDLE_ROUNDS:
+                return
+
+    def _run_round(self) -> bool:
+        """Step every node. Return True if anything has changed."""
+        before = self._snapshot()
+        for name in NAMES:
+            self.step(name)
+        return self._snapshot() != before
+
+    def _snapshot(self):
+        jobs = [x.job for planner in self.nodes.values() for x in planner.services.values()]
+        commands = [store.services for store in self.stores.values()]
+        return jobs, commands, dict(self.payloads), len(self.done), len(self.reloading)
 
     def step(self, name: str) -> None:
         """Complete a node's jobs, and run its planner."""
