@@ -20,7 +20,7 @@ BLOCKS: Final = ("body", "handlers", "cases", "orelse", "finalbody")
 """The fields of a statement that lead to other statements."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Module:
     """A parsed file: `path` is relative to the repository, `name` is the name for imports."""
 
@@ -32,7 +32,15 @@ class Module:
     @cached_property
     def nodes(self) -> tuple[ast.AST, ...]:
         """All nodes of the tree. Walking it costs more than parsing it, so it is walked once."""
-        return tuple(ast.walk(self.tree))
+        nodes: list[ast.AST] = [self.tree]
+        for node in nodes:  # the same as `ast.walk`, without its three levels of generators
+            for field in node._fields:
+                value = getattr(node, field, None)
+                if isinstance(value, list):
+                    nodes += [item for item in value if isinstance(item, ast.AST)]
+                elif isinstance(value, ast.AST):
+                    nodes.append(value)
+        return tuple(nodes)
 
 
 @dataclass(frozen=True)
@@ -129,7 +137,8 @@ def _import_statements(module: Module) -> list[tuple[ImportNode, bool]]:
             found.append((node, inside_function))
         inside_function = inside_function or isinstance(node, FunctionNode)
         for block in BLOCKS:
-            queue.extend((child, inside_function) for child in getattr(node, block, ()))
+            if children := getattr(node, block, None):
+                queue.extend((child, inside_function) for child in children)
     return found
 
 

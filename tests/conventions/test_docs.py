@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import click
@@ -16,7 +17,7 @@ from watchdog.cli import main
 COMMAND = re.compile(r"quorumdog(?: --config \S+)? ([a-z]+)\b")
 LINK = re.compile(r"\]\((?!https?:|mailto:|#)([^)#\s]+)")
 PLACE = re.compile(r"\]\((?!https?:)([^)#\s]*)#([^)\s]+)\)")
-SECTION = re.compile(r'\b(docs/[a-z/-]+\.md), "([^"]+)"')
+SECTION = re.compile(r'(docs/(?<!\wdocs/)[a-z/-]+\.md),\s+"([^"]+)"')
 HEADING = re.compile(r"^#+ (?:[\d.]+ )?(.+)$", re.MULTILINE)
 PATH = re.compile(r"`((?:tests|watchdog|docs|scripts|packaging|bench)/[\w./-]+\.\w+)`")
 FENCE_ONLY = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
@@ -46,6 +47,7 @@ def test_links_lead_to_files_that_exist() -> None:
     )
 
 
+@cache
 def anchors(document: Path) -> set[str]:
     """Return the anchors of all headings in a document, as GitHub creates them."""
     text = FENCE_ONLY.sub("", document.read_text(encoding="utf-8"))
@@ -75,7 +77,8 @@ def test_files_that_a_document_names_exist() -> None:
 
 def section_faults(path: str, text: str) -> Iterator[str]:
     """Yield references to a section (page, then title in quotes) that does not exist."""
-    for page, section in SECTION.findall(" ".join(text.split())):
+    for page, title in SECTION.findall(text):
+        section = re.sub(r"\s+", " ", title)
         file = REPOSITORY / page
         headings = HEADING.findall(file.read_text(encoding="utf-8")) if file.exists() else []
         if not any(heading.startswith(section) for heading in headings):

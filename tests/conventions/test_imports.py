@@ -416,10 +416,11 @@ def test_the_import_check_allows_inward_imports() -> None:
 @cache
 def _names(module: str) -> frozenset[str]:
     """The names that a module has after its import, as far as its text shows."""
+    definition = FunctionNode | ast.ClassDef
     found = {
-        node.name if isinstance(node, FunctionNode | ast.ClassDef) else node.id
+        node.name if isinstance(node, definition) else node.id
         for node in _everything()[module].nodes
-        if isinstance(node, FunctionNode | ast.ClassDef)
+        if isinstance(node, definition)
         or (isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store))
     }
     return frozenset(found | set(aliases(_everything()[module])))

@@ -11,10 +11,11 @@ THIS_FILE = "tests/conventions/test_words.py"
 LEFTOVERS = {
     r"TODO|FIXME|XXX|HACK": "finish it or open an issue",
     r"breakpoint\(\)|pdb\.set_trace": "a debugging session was left in",
-    r"(?<![\w/])(\.\./)*shared/(design|reference|hooks)": "a path outside this repository",
-    r"(?<![\w/.])/(home|w[o]rk|mnt)/\w+": "a path of one machine",
+    r"shared/(?<!\wshared/)(design|reference|hooks)": "a path outside this repository",
+    r"/(?<![\w/.]/)(home|w[o]rk|mnt)/\w+": "a path of one machine",
     r"<<<<<<< |>>>>>>> ": "an unfinished merge",
 }
+"""Each pattern begins with literal text, which `re` finds much faster than a lookbehind."""
 
 
 def leftover_faults(path: str, text: str) -> Iterator[str]:
