@@ -86,8 +86,9 @@ CHECK_PARTS := part-mypy part-shellcheck part-conventions part-unit-1 part-unit-
 UNIT_1 := $(addprefix tests/unit/watchdog/,core resources)
 NICE := nice -n 5
 # The seed of the test order is in the command line, so a failed part can be repeated.
+# Nothing uses the global generator of `random`, so it is not reseeded for each test.
 PYTEST = $(PY) -m pytest -q -p no:logging --randomly-seed=$(strip $(shell od -An -N2 -tu2 /dev/urandom)) \
-	-m "not slow" $(HUNG) $(ARGS)
+	--randomly-dont-reset-seed -m "not slow" $(HUNG) $(ARGS)
 
 part-ruff::
 	$(VENV)/bin/ruff format --check .

@@ -40,10 +40,16 @@ def _no_leftovers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         assert not left, f"the tests have left {left}"
 
 
+def pytest_collection() -> None:
+    """Importing the tests creates many long-lived objects and little garbage."""
+    gc.disable()
+
+
 def pytest_collection_finish() -> None:
     """What exists now lives until the end: the collector need not look at it again."""
     gc.collect()
     gc.freeze()
+    gc.enable()
 
 
 @pytest.fixture
