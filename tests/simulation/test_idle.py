@@ -1,4 +1,4 @@
-"""An idle step omits no work that a complete step would have done, apart from housekeeping."""
+"""An idle step omits no work that a complete step would have done."""
 
 from collections import Counter
 
@@ -12,8 +12,6 @@ from watchdog.core.status import summary
 
 RENEWAL = {"Hello", "OpenRound", "ProbeVip"}
 """What an idle step sends, too."""
-HOUSEKEEPING = {"CheckReady"}
-"""The periodic self-check of a standby, which has no deadline."""
 
 
 @pytest.mark.parametrize("seed", [0, 1, 2, FIRST_SEED])
@@ -29,8 +27,7 @@ def test_a_complete_step_finds_no_other_work_during_an_idle_period(seed, monkeyp
         found.update(type(e.message if type(e) is Send else e).__name__ for e in effects[before:])
         assert node._hello_sender._sent == announced
         assert node._work_next_ns(now) == node._idle.deadline_ns
-        if node._parts.guardian.awaits_reply and node._parts.leadership is None:
-            node._idle.is_confirmed(now, is_routine=False)
+        assert node._parts.store.is_settled
 
     def checked_step(node, now, event):
         views = node.summary(), node.cluster_view()
@@ -44,4 +41,4 @@ def test_a_complete_step_finds_no_other_work_during_an_idle_period(seed, monkeyp
     outcome = run_seed(seed, None, None, None)
     assert outcome.text == ""
     assert found["OpenRound"] > 0
-    assert found.keys() <= RENEWAL | HOUSEKEEPING
+    assert found.keys() <= RENEWAL

@@ -16,6 +16,7 @@ from watchdog.core.components import NodeComponents
 from watchdog.core.effects import Send
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.events import Event, MessageReceived, Ticked
+from watchdog.core.handlers.guardian import GuardianHandler
 from watchdog.core.members.changes import MemberChanges
 from watchdog.core.messages import Beacon, Grant, Hello, Tenure
 from watchdog.core.states import State
@@ -26,9 +27,12 @@ _ROUTINE_MESSAGES: Final = (Beacon, Grant, Hello)
 
 
 class IdlePeriod:
-    def __init__(self, parts: NodeComponents, members: MemberChanges) -> None:
+    def __init__(
+        self, parts: NodeComponents, members: MemberChanges, guardian: GuardianHandler
+    ) -> None:
         self._parts = parts
         self._members = members
+        self._guardian = guardian
         self._until_ns = 0
         self._was_quiet = False
         self._tenure: Tenure | None = None
@@ -91,6 +95,8 @@ class IdlePeriod:
         self.deadline_ns, self._until_ns = deadline_ns, now.boot_ns + IDLE_MAX_NS
         if deadline_ns is not None:
             self._until_ns = min(self._until_ns, deadline_ns)
+        if self._guardian.self_check_ns > now.boot_ns:
+            self._until_ns = min(self._until_ns, self._guardian.self_check_ns)
 
     def _is_settled(self) -> bool:
         parts = self._parts
@@ -112,6 +118,7 @@ class IdlePeriod:
             or self._may_fail_back(now)
             or parts.preparation.plan
             or not parts.store.is_settled
+            or parts.store.max_promise_ms > parts.voter.required_sitout_ms
             or parts.voter.is_sitting_out(now)
             or eligibility.is_stopping
             or eligibility.is_vetoed

@@ -103,10 +103,15 @@ class GuardianHandler:
 
     # --- standby: could this node acquire the VIPs?
 
+    @property
+    def self_check_ns(self) -> int:
+        """The BOOTTIME from which the next self-check is due."""
+        return self._checked_ns + SELF_CHECK_GAP_NS
+
     def tick(self, now: Instant) -> None:
         """On a non-leader, ask the privileged process every 5 s whether it could add the VIPs."""
         parts = self._parts
-        is_due = now.boot_ns - self._checked_ns >= SELF_CHECK_GAP_NS
+        is_due = now.boot_ns >= self.self_check_ns
         if not is_due or parts.leadership is not None or parts.roster.me.witness:
             return
         if parts.guardian.is_connected and parts.guardian.is_off:
