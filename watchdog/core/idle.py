@@ -4,9 +4,9 @@ Nearly all steps of a node are of this kind, and checking every component in eac
 expensive. An *idle* step still processes expired leases and promises, applies the voter's rule and
 asserts the invariants. It omits only the search for other work that has become due.
 
-An idle period begins when two complete steps on routine events have found no such work. It ends
-with any other event or effect, a change of the reachable peers, or the next deadline of a
-component. Work that has no deadline of its own is found by the first step after IDLE_MAX_NS.
+An idle period begins when two complete steps on routine events have found no such work, and no
+component has a deadline soon. It ends with any other event or effect, with a change of the
+reachable peers, or after IDLE_MAX_NS.
 """
 
 from typing import Final
@@ -88,14 +88,15 @@ class IdlePeriod:
         return was_quiet and self._was_quiet
 
     def start_at(self, now: Instant, deadline_ns: int | None) -> None:
+        """Start a period, unless a component has a deadline in it."""
         promise = self._parts.voter.promise
         assert promise is not None, "an idle node without a promise"
         self._tenure, self._leadership = promise.tenure, self._parts.leadership
         self._unreachable = self._parts.roster.unreachable(now)
         self.deadline_ns, self._until_ns = deadline_ns, now.boot_ns + IDLE_MAX_NS
-        if deadline_ns is not None:
-            self._until_ns = min(self._until_ns, deadline_ns)
-        if self._guardian.self_check_ns > now.boot_ns:
+        if deadline_ns is not None and deadline_ns <= self._until_ns:
+            self._until_ns = 0
+        elif self._guardian.self_check_ns > now.boot_ns:
             self._until_ns = min(self._until_ns, self._guardian.self_check_ns)
 
     def _is_settled(self) -> bool:
