@@ -2,13 +2,15 @@
 
 import pytest
 
-from tests.unit.watchdog.core.rig import Rig, all_of, leader, standby
-from tests.unit.watchdog.core.support import READY, beacon, fit_parts, sent
+from tests.unit.watchdog.core.rig import Rig, all_of, elected, leader, notes, phase, standby
+from tests.unit.watchdog.core.support import BEACON_MS, READY, beacon, fit_parts, sent, settings
 from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
+from watchdog.core.election.departures import PROMOTION_WAIT_NS
 from watchdog.core.messages import Release
 from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.timing.instant import MS
 
 
 def test_resigning_without_a_tenure_changes_nothing() -> None:
@@ -70,3 +72,31 @@ def test_the_process_ends_once() -> None:
     parts.exit(1, "one")
     parts.exit(0, "two")
     assert all_of(list(parts.out.drain()), fx.Exit) == [fx.Exit(1, "one")]
+
+
+def test_a_stop_does_not_replace_the_reason_of_a_resignation_in_progress() -> None:
+    rig = leader()
+    rig.parts.resign(Reason.of(ReasonCode.LEASE_LOST), rig.now)
+    rig.parts.leave_for_stop(Reason.of(ReasonCode.STOP), rig.now)
+    assert rig.parts.last_end == ("a", Reason.of(ReasonCode.LEASE_LOST))
+
+
+def stopped_while_promoting() -> Rig:
+    rig = elected(Rig(settings(consent_wait_ns=2 * PROMOTION_WAIT_NS)), packets.Escalate)
+    rig.step(ev.CommandReceived(1, ev.Command.STOP))
+    assert phase(rig) == "escalating"
+    return rig
+
+
+def test_a_stopping_coordinator_resigns_once_its_promotion_has_finished() -> None:
+    rig = stopped_while_promoting()
+    rig.step(packets.Escalated(all_of(rig.log, packets.Escalate)[-1].n))
+    assert [note["reason"] for note in notes(rig, "resigns")] == ["stop"]
+
+
+def test_a_stopping_coordinator_waits_a_bounded_time_for_its_promotion() -> None:
+    rig = stopped_while_promoting()
+    rig.advance(PROMOTION_WAIT_NS / MS - 1)
+    assert phase(rig) == "escalating"
+    rig.advance(BEACON_MS)
+    assert [note["reason"] for note in notes(rig, "resigns")] == ["stop"]

@@ -18,3 +18,11 @@ def test_other_messages_do_not_replace_a_hello() -> None:
     parts = fit_parts()
     parts.ctx.send("b", Release(Tenure("a", b"", 1), 1, None, gone=False), READY)
     assert parts.roster.peers["b"].sent_ns == 0
+
+
+def test_nothing_is_sent_to_a_node_that_is_no_longer_a_member() -> None:
+    parts = fit_parts()
+    membership = parts.roster.membership
+    parts.roster.use(membership._replace(number=1, seats=membership.seats[:2]))
+    parts.ctx.send("c", beacon("a"), READY)
+    assert parts.out.drain() == ()

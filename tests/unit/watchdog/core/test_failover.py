@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.scenarios.story import Story
+from tests.unit.watchdog.core.support import unchanged
 from watchdog.child.packets import ReadyChecked, Warned
 from watchdog.core import events
 from watchdog.core.failover import Workloads, assess, voting_quorum
@@ -296,3 +297,29 @@ def test_a_standby_that_lacks_a_service_of_the_coordinator_is_no_candidate() -> 
     verdict = assess(status, workloads)
     assert verdict["candidates"] == ["c"]
     assert [(x["node"], x["code"]) for x in verdict["problems"]] == [("b", "services_missing")]
+
+
+def test_the_verdict_is_unknown_until_the_only_candidate_has_run_its_check() -> None:
+    cluster = SelfTestedCluster(WITNESSED)
+    given = cluster.story.machine("b").node._parts.ctx.settings
+    cluster.post("b", replace(unchanged(given), follows_service=True))
+    verdict = cluster.verdict()
+    assert (verdict["state"], verdict["problems"][0]["code"]) == ("unknown", "starting")
+    cluster.post("b", events.StandingReported(events.LIFECHECK, 0, "", elsewhere=""))
+    assert cluster.line() == "ready (b)"
+
+
+def test_a_failed_service_blocks_a_candidate_only_if_it_is_vetoed() -> None:
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.finds("b", "service_failed")
+    assert cluster.line() == "ready (b)"
+    cluster.do("veto b banned; tick 20ms")
+    assert cluster.line() == "NOT READY: a service has failed on b: why"
+
+
+def test_an_arp_cache_that_a_standby_has_seen_blocks_nothing() -> None:
+    cluster = SelfTestedCluster(THREE)
+    cluster.post("b", Warned("arp_cache", "a switch answers"))
+    (problem,) = cluster.verdict()["problems"]
+    assert (problem["code"], problem["blocking"]) == ("arp_cache", False)
+    assert cluster.line() == "ready (b, c)"

@@ -134,3 +134,8 @@ def test_members_accept_each_other_in_any_order_of_events(seed: int) -> None:
         rings[node] = advanced(rings[node], list(known[node].values()))
         assert all(rings[one].used in rings[other].accepted for one, other in wires)
     assert set(rings.values()) == {KeyRing(rings["a"].used, old=OLD)}
+
+
+def test_the_number_of_a_key_is_the_first_64_bits_of_its_id() -> None:
+    """Processes of different releases exchange it."""
+    assert Key(bytes(range(1, 17)), b"secret").number == 0x0102030405060708

@@ -297,3 +297,14 @@ def test_the_second_file_does_not_confirm_the_age_in_the_first():
     for _ in range(2):
         maintenance.learn(order(), START, is_from_disk=True)
     assert maintenance.announced == ()
+
+
+def test_a_stored_switchover_that_becomes_due_after_the_start_is_executed() -> None:
+    """It waits until no peer can correct its age any more."""
+    maintenance = Maintenance("a")
+    maintenance.learn(order(SWITCHOVER, age_ms=MINUTE_MS - 1000), START, is_from_disk=True)
+    maintenance.take_changes()
+    maintenance.expire(after(CONFIRMED_NS / MS - 1))
+    assert maintenance.take_changes() == []
+    maintenance.expire(after(CONFIRMED_NS / MS))
+    assert [change.is_due for change in maintenance.take_changes()] == [True]

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
-from tests.unit.watchdog.core.rig import Rig, leader, notes, phase, standby
+from tests.unit.watchdog.core.rig import Rig, elected, leader, notes, phase, standby
 from tests.unit.watchdog.core.support import sent, settings, unchanged
 from watchdog.core import events as ev
 from watchdog.core.effects import Effect
@@ -84,3 +84,12 @@ def test_the_first_service_stops_a_standby_until_its_runner_reports() -> None:
     assert waiting.node.status()["unfit"].startswith("not here")
     waiting.step(ev.StandingReported("keeper", 0, "", ""))
     assert waiting.node.status()["unfit"] == ""
+
+
+def test_the_first_service_does_not_let_a_new_coordinator_skip_its_keeper() -> None:
+    rig = Rig(settings(has_keeper=True, consent_wait_ns=5 * SECOND))
+    rig.step(ev.StandingReported("keeper", 0, "", ""))
+    reload(elected(rig), has_services=True)
+    rig.advance(1000)
+    assert phase(rig) == "elected"
+    assert rig.parts.ctx.settings.has_two_managers

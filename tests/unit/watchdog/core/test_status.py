@@ -198,3 +198,12 @@ def test_the_keeper_gets_the_epoch_until_the_leader_resigns() -> None:
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "x"))
     rig.advance(100)
     assert rig.node.cluster_view().epoch == 0
+
+
+def test_the_hardware_watchdog_is_armed_only_while_the_node_holds_the_vips() -> None:
+    rig = Rig()
+    assert rig.node.status()["watchdog"] == "off"
+    rig.step(packets.Welcome(0, off_clean=True, watchdog=True))
+    assert rig.node.status()["watchdog"] == "ready"
+    rig.advance(3000)
+    assert rig.node.status()["watchdog"] == "armed"

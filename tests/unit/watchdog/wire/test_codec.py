@@ -299,3 +299,17 @@ def test_the_hello_cache_is_bounded() -> None:
         before = len(codec._memory.hellos)
         assert decode(encode(HELLO), f"peer{number}") == HELLO
         assert len(codec._memory.hellos) == before
+
+
+def test_a_hello_whose_seq_is_a_signed_integer_is_decoded_but_not_cached() -> None:
+    """Otherwise a message without a body would match it."""
+    head, body = pack(HELLO)
+    assert decode_numbered(head + b"\xd0\x05" + body, "beta") == (5, HELLO)
+    with pytest.raises(ProtocolError):
+        decode(head + b"\x05", "beta")
+
+
+def test_a_decoding_error_that_no_field_explains_is_not_blamed_on_the_peer() -> None:
+    layout, _, body = codec._decode_envelope(encode(BEACON), "beta")
+    with pytest.raises(AssertionError, match="can be read now"):
+        codec._raise_field_error(layout, body, "beta")

@@ -1,6 +1,7 @@
 """Planned work as bytes."""
 
 import zlib
+from random import Random
 
 import msgpack
 import pytest
@@ -11,6 +12,7 @@ from watchdog.system import slot_format
 from watchdog.wire.fields import read_work
 from watchdog.wire.maintenance import (
     COMMANDS,
+    SIZE_MAX,
     MaintenanceRecordError,
     pack_commands,
     pack_work,
@@ -98,3 +100,20 @@ def test_only_valid_service_commands_of_the_runner_enter_the_store():
     invalid = [DRAIN, stop._replace(stamp=-1), stop._replace(by="\ud800"), stop._replace(node="A")]
     assert read_service_commands([*map(list, invalid), 7, list(stop)]) == (stop,)
     assert read_service_commands(None) == ()
+
+
+def test_the_last_entries_are_dropped_if_the_list_does_not_fit_even_without_texts():
+    rng, bare = Random(1), DRAIN._replace(by="", reason="")
+    names = [f"n{rng.randbytes(31).hex()}" for _ in range(121)]
+    entries = tuple(bare._replace(node=names[i], author=names[-i - 1]) for i in range(60))
+    packed = pack_commands(entries, NOW_MS)
+    found = unpack_commands(packed, NOW_MS)
+    assert len(packed) <= SIZE_MAX
+    assert CAPACITY["drain"] < len(found) < len(entries)
+    assert found == entries[: len(found)]
+
+
+@pytest.mark.parametrize("value", [b"", "", 0, {}])
+def test_the_commands_of_a_peer_must_be_an_array(value):
+    with pytest.raises(ValueError, match="an array of pieces"):
+        COMMANDS.read(value)

@@ -27,6 +27,7 @@ from watchdog.child.packets import Welcome
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import BLOCKED
 from watchdog.core.election.bootstrap import CLOCKS, OTHER_LIST, ROLLED_BACK, RecoveryState
+from watchdog.core.members.membership import Membership
 from watchdog.core.messages import StateReply, StateRequest
 from watchdog.core.settings import LENT_MAX_MS
 
@@ -459,3 +460,13 @@ def test_a_node_that_accepted_is_not_below_the_guardians_epoch() -> None:
     told(parts, "b", amnesiac=True)
     parts.bootstrap.tick(after(LATE_MS + PROMISE_MS))
     assert (parts.store.term, parts.store.voted_for) == (50, BLOCKED)
+
+
+def test_after_an_online_change_an_answer_with_another_list_is_ignored_silently() -> None:
+    """One of the two nodes will adopt the list of the other."""
+    parts = blank()
+    parts.roster.use(Membership(0, 7, 1, parts.roster.membership.seats))
+    for name in "bc":
+        assert told(parts, name, digest=OTHER_DIGEST) is RecoveryState.AMNESIAC
+    assert OTHER_LIST not in parts.out.alarms
+    assert told(parts, "c", digest=parts.roster.digest) is RecoveryState.INTACT

@@ -10,6 +10,7 @@ from tests.unit.watchdog.core.support import (
     PROMISE_MS,
     READY,
     TIMING,
+    beacon,
     fit_parts,
     grant_to,
     hear_all,
@@ -22,6 +23,7 @@ from tests.unit.watchdog.core.support import (
     sent,
     settings,
     tenure,
+    vote,
 )
 from watchdog.child.packets import OpenRound
 from watchdog.core.components import NodeComponents
@@ -472,3 +474,20 @@ def test_the_next_step_is_due_at_the_start_the_round_or_the_end() -> None:
     parts.candidacy.tick(ready(TIMING.beacon_ns / MS))
     parts.candidacy.round_opened(1, 2, ready(TIMING.beacon_ns / MS))
     assert parts.candidacy.next_ns(ready(210)) == ready(TIMING.vote_wait_ns / MS).boot_ns
+
+
+def test_a_candidate_that_has_asked_for_votes_yields_to_a_leader_but_keeps_its_vote() -> None:
+    """A peer may have seen that vote."""
+    parts = standing(fit_parts())
+    parts.candidacy.yield_to(vote("b"), READY)
+    assert parts.candidacy.ballot is not None
+    parts.candidacy.yield_to(beacon("b"), READY)
+    assert parts.candidacy.ballot is None
+    assert (parts.store.term, parts.store.voted_for) == (8, "a")
+
+
+def test_a_candidate_does_not_yield_to_a_late_heartbeat_of_a_released_tenure() -> None:
+    parts = fit_parts()
+    parts.voter.release(release("b"), READY)
+    standing(parts).candidacy.yield_to(beacon("b"), READY)
+    assert parts.candidacy.ballot is not None

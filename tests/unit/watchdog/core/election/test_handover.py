@@ -12,6 +12,7 @@ from tests.unit.watchdog.core.rig import (
     alarms,
     all_of,
     leader,
+    notes,
     phase,
     standby,
     state,
@@ -30,7 +31,12 @@ from tests.unit.watchdog.core.support import (
 from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
-from watchdog.core.election.handover import FAILBACK_DELAY_MAX_NS, RELEASE_COPIES
+from watchdog.core.election.handover import (
+    FAILBACK_DELAY_MAX_NS,
+    RELEASE_COPIES,
+    RELEASE_GAP_NS,
+    TransferOffer,
+)
 from watchdog.core.messages import (
     Nack,
     PreVote,
@@ -41,6 +47,7 @@ from watchdog.core.messages import (
     Vote,
 )
 from watchdog.core.settings import covering_ms
+from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND
 
 
@@ -424,3 +431,39 @@ def test_no_handover_to_a_node_whose_hard_bound_is_not_covered_either() -> None:
     rig.advance(BEACON_MS)
     rig.hear("c", Nack(8, leading=False, reason="promise"))
     assert [peer for peer, _ in sent(rig.log, Transfer)] == ["b"]
+
+
+def accepted_by_b(command: ev.Command) -> Rig:
+    """A coordinator whose offer b has accepted. The voters have not stored their votes yet."""
+    rig = leader()
+    rig.said_by = {name: {"stored_for": ""} for name in "bc"}
+    rig.advance(BEACON_MS)
+    rig.step(ev.CommandReceived(1, command, "b"))
+    assert (phase(rig), rig.node.hello().successor) == ("escalated", "b")
+    return rig
+
+
+def test_a_duplicate_acceptance_neither_cancels_nor_prolongs_the_handover() -> None:
+    rig = accepted_by_b(ev.Command.SWITCHOVER)
+    deadline_ns = rig.parts.handover.next_ns()
+    rig.advance(100)
+    rig.hear("b", Ready(tenure("a"), ok=True, reason=""))
+    assert rig.parts.handover.next_ns() == deadline_ns
+    assert replies(rig) == [(1, True, "handing over to b")]
+
+
+@pytest.mark.parametrize(("command", "term"), [(ev.Command.SWITCHOVER, 10), (ev.Command.STOP, 8)])
+def test_a_cancelled_handover_causes_a_reelection_unless_the_daemon_stops(command, term) -> None:
+    rig = accepted_by_b(command)
+    rig.hear("b", Ready(tenure("a"), ok=False, reason="no hook"))
+    assert notes(rig, "transfer_refused") == [{"to": "b", "reason": "is not ready: no hook"}]
+    assert rig.parts.store.term == term
+
+
+@pytest.mark.parametrize("left_ns", [RELEASE_GAP_NS - 1, RELEASE_GAP_NS + 1])
+def test_the_next_timer_is_the_earlier_of_a_repeated_release_and_a_new_offer(left_ns) -> None:
+    rig = leader()
+    ask(rig)
+    offer = TransferOffer("c", Reason.of(ReasonCode.STOP), until_ns=rig.now.boot_ns + left_ns)
+    rig.parts.handover.offer = offer
+    assert rig.parts.handover.next_ns() == rig.now.boot_ns + min(left_ns, RELEASE_GAP_NS)

@@ -511,3 +511,18 @@ def test_only_peers_that_have_not_voted_are_asked_again() -> None:
     assert [peer for peer, _ in sent(rig.log[start:], Vote)] == ["c", "d", "e"]
     rig.hear("c", grant_to(asked["c"], "c"))
     assert rig.parts.leadership.term == 21
+
+
+def test_the_vote_of_a_removed_member_does_not_count_for_a_reelection() -> None:
+    """A new member could reuse its name."""
+    rig = leader(settings(names="abcde"))
+    rig.unanswered.add(Vote)
+    reelection(rig)
+    rig.advance(10)
+    asked = {peer: v for peer, v in sent(rig.log, Vote) if v.term == 21}
+    rig.hear("b", grant_to(asked["b"], "b"))
+    rig.parts.leadership.forget("b")
+    rig.hear("c", grant_to(asked["c"], "c"))
+    assert rig.parts.leadership.term == 8
+    rig.hear("d", grant_to(asked["d"], "d"))
+    assert rig.parts.leadership.term == 21

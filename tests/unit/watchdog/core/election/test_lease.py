@@ -16,6 +16,7 @@ from tests.unit.watchdog.core.support import (
     tenure,
 )
 from watchdog.core.components import NodeComponents
+from watchdog.core.election.guardian_state import LeaseRound
 from watchdog.core.election.lease import ROUNDS_MAX, VOTERS_NAMED_MAX, Lease
 from watchdog.core.messages import Grant, Tenure
 from watchdog.timing.instant import MS, Instant
@@ -257,3 +258,14 @@ def test_of_many_voters_only_some_are_named() -> None:
     said = Lease(parts.ctx, MINE).why_lost(ready(900))
     assert said.count("granted none") == VOTERS_NAMED_MAX
     assert said.endswith("; 4 more")
+
+
+def test_a_gateway_confirms_only_a_heartbeat_of_this_lease() -> None:
+    """An earlier tenure has used the same round numbers."""
+    parts, lease = lease_of("ab")
+    parts.roster.set_tie_breaker(is_me=True, needs_gateway=True)
+    number = sent_at(lease, 10)
+    lease.confirm(LeaseRound(number, ready(5)))
+    assert start_of(lease) is None
+    lease.confirm(LeaseRound(number, ready(10)))
+    assert start_of(lease) == ready(10)

@@ -1,11 +1,19 @@
 """A planned resignation waits until what runs on the node has stopped cleanly."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from tests.unit.watchdog.core.rig import Rig, alarms, all_of, leader, notes, phase, standby
-from tests.unit.watchdog.core.support import BEACON_MS, PROMISE_MS, sent, settings, tenure
+from tests.unit.watchdog.core.support import (
+    BEACON_MS,
+    PROMISE_MS,
+    sent,
+    settings,
+    tenure,
+    unchanged,
+)
 from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
@@ -278,3 +286,13 @@ def test_a_pause_does_not_end_the_preparation_of_a_switchover() -> None:
     ask(rig)
     pause(rig)
     assert rig.node.cluster_view().preparation == 1
+
+
+def test_a_reload_with_a_longer_limit_gives_a_pending_handover_more_time() -> None:
+    rig = working(preparation_ns=SECOND)
+    ask(rig)
+    rig.step(replace(unchanged(rig.settings), preparation_ns=3 * SECOND))
+    rig.advance(2999)
+    assert HANDOVER_FAILED not in alarms(rig)
+    rig.advance(1)
+    assert alarms(rig)[HANDOVER_FAILED].endswith("not done within 3 s")

@@ -314,3 +314,19 @@ def test_a_slow_write_raises_the_time_limit_to_five_minutes_at_most_and_for_as_l
     assert store.stretched(30_000 * MS) == 300_000 * MS
     store.forget_slow_writes(after(309_000))
     assert store.stretched(30_000 * MS) == 30_000 * MS
+
+
+@pytest.mark.parametrize(("voted_for", "term"), [("b", 7), ("a", 6)])
+def test_only_the_own_vote_of_the_current_term_can_be_withdrawn(voted_for: str, term: int) -> None:
+    store = ledger_of(record(term=7, voted_for=voted_for))
+    store.withdraw_own_vote(term)
+    assert (store.term, store.voted_for) == (7, voted_for)
+    assert store.next_save(START) is None
+
+
+def test_a_second_report_of_a_finished_write_is_not_timed() -> None:
+    store = ledger_of()
+    store.touch()
+    store.saved(store.next_save(START).ticket)
+    store.time_write(after(9_000))
+    assert store.slow_write_ns == 0

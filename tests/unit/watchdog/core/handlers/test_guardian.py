@@ -400,3 +400,12 @@ def test_a_second_claim_waits_for_the_probe_that_runs() -> None:
     for _ in range(3):
         rig.step(packets.Warned("vip_claimed", "02:00"))
     assert len(all_of(rig.log[-10:], packets.ProbeVip)) <= 1
+
+
+def test_a_refused_renewal_does_not_end_the_tenure_and_the_next_one_is_requested() -> None:
+    """The guardian reports separately if it has released the VIPs."""
+    rig = leader()
+    refused = all_of(rig.log, packets.Extend)[-1]
+    assert rig.step(packets.ExtendRefused(refused.n)) == []
+    (renewal,) = all_of(rig.advance(BEACON_MS), packets.Extend)
+    assert (renewal.no, renewal.round) == (refused.no, refused.round + 1)

@@ -30,7 +30,11 @@ from watchdog.core.components import SPLIT_BRAIN
 from watchdog.core.handlers.peers import PLAUSIBLE_MAX
 from watchdog.core.messages import (
     GONE_NO,
+    CheckReply,
+    CheckRequest,
     Grant,
+    HistoryReply,
+    HistoryRequest,
     Message,
     Nack,
     PreVote,
@@ -593,3 +597,23 @@ def test_a_long_reason_of_the_lifecheck_fits_ready() -> None:
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "x" * 1000))
     rig.hear("b", Transfer(tenure("b")))
     check_bytes(rig)
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        HistoryRequest(1, 0, 0),
+        HistoryReply(1, 0, 0, ()),
+        CheckRequest(1, "web", (), 0),
+        CheckReply(1, "ok", ""),
+    ],
+    ids=lambda m: type(m).__name__,
+)
+def test_a_message_for_the_shell_only_shows_that_its_sender_is_alive(message: Message) -> None:
+    rig = leader()
+    rig.cut.add("b")
+    rig.advance(PROMISE_MS)
+    assert not rig.parts.roster.is_reachable("b", rig.now)
+    effects = rig.hear("b", message)
+    assert rig.parts.roster.is_reachable("b", rig.now)
+    assert all_of(effects, fx.Send) == []

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.unit.watchdog.core.cluster import Cluster
+from tests.unit.watchdog.core.two_node.pair import Pair
 from watchdog.core.events import MessageReceived, ResourceReported
 from watchdog.core.members.changes import BUSY, NO_LEADER, OUTDATED, UNCONFIRMED
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, header, write
@@ -175,3 +176,26 @@ def test_services_without_a_fence_do_not_delay_a_change() -> None:
     cluster = Cluster()
     cluster.story.machine("a").post(ResourceReported('{"waiting":"until the app has started"}', 0))
     cluster.do("tick 100ms; members a a b; tick 1s; expect-voters a a b")
+
+
+@pytest.mark.parametrize(
+    ("has_two_managers", "words"),
+    [
+        (False, "the service runner of b has not stored where services may run; the members"),
+        (True, "is the primary, or its service runner has not stored where services may run"),
+    ],
+)
+def test_a_timeout_reports_which_resource_manager_lacks_its_record(has_two_managers, words) -> None:
+    cluster = Cluster()
+    ctx = cluster.node("a")._parts.ctx
+    ctx.use(replace(ctx.settings, has_services=True, has_two_managers=has_two_managers))
+    cluster.story.machine("a").post(ResourceReported("holders f1 9 {}", 0, "holders f1"))
+    assert words in cluster.do("tick 100ms; members a a b; tick 12s; expect-voters a a b c")
+
+
+def test_a_change_that_would_void_the_deciding_vote_needs_the_absent_peer() -> None:
+    """The joint list is not a pair, so the coordinator would lose its lease."""
+    pair = Pair("manual")
+    said = pair.do("crash b; tick 1s; tie-breaker a; members a a b; tick 12s")
+    assert "this change needs b, which is absent; the members were not changed" in said
+    pair.do("expect-one-coordinator a; expect-epoch a same")

@@ -1,6 +1,15 @@
 """Every node comes to the newest list of members, and no file or old node takes it back."""
 
+from dataclasses import replace
+
+import pytest
+
 from tests.unit.watchdog.core.cluster import Cluster
+from tests.unit.watchdog.core.rig import Rig, leader, notes, phase, standby
+from tests.unit.watchdog.core.support import CLUSTER, hello, members, record, sent, settings
+from watchdog.core.members.membership import Membership, members_digest, votes_of
+from watchdog.core.messages import Hello
+from watchdog.core.settings import LEFT_OUT_STEP
 
 
 def grown(before: str = "tick 1ms") -> Cluster:
@@ -110,3 +119,42 @@ def test_a_second_survivor_leads_above_every_epoch_of_the_lost_nodes() -> None:
     cluster.do("switchover b; tick 3s; switchover c; tick 3s; expect-epoch c higher")
     cluster.do("crash a; crash b; crash c; kill d; kill e; tick 4s; leave-out d a b c; tick 6s")
     cluster.do("expect-epoch e higher")
+
+
+def seats(names: str = "abc", **changes):
+    return tuple(member.seat for member in members(names, **changes))
+
+
+@pytest.mark.parametrize(("term", "resigns"), [(8, False), (9, True)])
+def test_a_list_with_the_same_votes_ends_a_tenure_only_if_its_term_is_higher(term, resigns) -> None:
+    given = settings(digest=members_digest(CLUSTER, votes_of(seats())))
+    rig = Rig(given, replace(record(), digest=given.digest))
+    rig.said_by = {name: {"digest": given.digest} for name in "bc"}
+    rig.advance(3000)
+    assert (phase(rig), rig.node.status()["term"]) == ("escalated", 8)
+    theirs = Membership(1, term, 0, seats())
+    rig.hear("b", hello("b", digest=given.digest, membership=theirs))
+    assert rig.node.membership == theirs
+    assert bool(notes(rig, "resigns")) is resigns
+
+
+def test_a_coordinator_overrides_the_uncommitted_first_change_of_an_earlier_one() -> None:
+    rig = leader()
+    rig.hear("b", hello("b", membership=Membership(0, 7, 1, seats("bc"), before=seats())))
+    assert rig.node.membership == Membership(0, 8, 1, seats())
+    assert phase(rig) == "escalated"
+
+
+@pytest.mark.parametrize(("weight", "names"), [(0, "abcd"), (1, "abc")])
+def test_a_survivor_adopts_a_missed_list_unless_it_restores_a_removed_vote(weight, names) -> None:
+    rig = Rig(settings(members=members(b={"weight": 0})), record(term=7 + LEFT_OUT_STEP))
+    rig.hear("c", hello("c", membership=Membership(0, 7, 1, seats("abcd", b={"weight": weight}))))
+    assert rig.node.membership.seats == seats(names, b={"weight": 0})
+
+
+def test_a_peer_that_reports_its_own_removal_gets_one_last_status_message() -> None:
+    rig, without_c = standby(), Membership(0, 7, 1, seats("ab"))
+    effects = rig.hear("c", hello("c", membership=without_c))
+    assert [row["name"] for row in rig.node.status()["nodes"]] == ["a", "b"]
+    assert [said.membership for peer, said in sent(effects, Hello) if peer == "c"] == [without_c]
+    assert "c" not in dict(sent(rig.advance(500), Hello))

@@ -8,6 +8,7 @@ import pytest
 from tests.unit.watchdog.core.rig import Rig, alarms, leader, standby
 from tests.unit.watchdog.core.support import (
     CLUSTER,
+    PROMISE_MS,
     beacon,
     hello,
     inc_of,
@@ -18,6 +19,8 @@ from tests.unit.watchdog.core.support import (
 from watchdog.core import events as ev
 from watchdog.core.effects import BLOCKED, CommandReply, Deescalate, Exit, Save
 from watchdog.core.members.membership import members_digest
+from watchdog.core.messages import StateRequest
+from watchdog.core.settings import LENT_MAX_MS
 from watchdog.status.reasons import ReasonCode
 
 ALONE = (("a", 1), ("b", 0), ("c", 0))
@@ -179,3 +182,42 @@ def test_the_end_of_a_tenure_is_awaited_without_a_timer() -> None:
     assert removal.next_ns() is None
     rig.parts.end_without_release(rig.now)
     assert removal.next_ns() == rig.now.boot_ns - 1
+
+
+def test_a_node_that_follows_a_coordinator_refuses_the_command() -> None:
+    rig = standby()
+    rig.hear("b", beacon("b"))
+    leave_out(rig, "c")
+    assert made(rig, CommandReply) == [CommandReply(7, False, "b leads: the cluster needs no help")]
+
+
+def test_a_witness_cannot_remove_the_votes_of_all_nodes_that_can_lead() -> None:
+    rig = Rig(settings(members=members(a={"witness": True})))
+    for name in "bc":
+        rig.step(ev.LinkClosed(name, inc_of(name), "gone"))
+    leave_out(rig, "b", "c")
+    (reply,) = made(rig, CommandReply)
+    assert not reply.ok
+    assert "only witnesses would have a vote" in reply.text
+
+
+def test_a_node_without_state_adopts_the_list_after_its_sit_out_with_the_longest_promise() -> None:
+    """Its earlier promises are unknown, and its next process will trust the stored record."""
+    rig = Rig(amnesiac=True)
+    rig.unanswered.add(StateRequest)
+    rig.hear("c", shrunk("a", "b"))
+    rig.advance(PROMISE_MS + 1)
+    assert not made(rig, Save)
+    rig.hear("c", shrunk("a", "b"))
+    (save,) = made(rig, Save)
+    assert save.record.members == (("a", 0), ("b", 0), ("c", 1))
+    assert save.record.max_promise_ms == LENT_MAX_MS
+
+
+def test_a_standby_is_ineligible_while_a_node_without_a_vote_leads() -> None:
+    rig = standby(settings(members=members(b={"weight": 0})))
+    rig.hear("b", beacon("b", digest=b"1" * 32))
+    assert rig.node.status()["unfit"] == "b leads by another list of members"
+    assert "SPLIT_BRAIN" not in alarms(rig)
+    rig.advance(PROMISE_MS)
+    assert rig.node.status()["unfit"] == ""

@@ -1,0 +1,41 @@
+"""How a coordinator gets the deciding vote, and loses it to a second coordinator."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.unit.watchdog.core.rig import alarms, notes, phase
+from tests.unit.watchdog.core.support import beacon, grant_to, sent
+from tests.unit.watchdog.core.two_node.pair import pair_leader
+from watchdog.core.components import SPLIT_BRAIN
+from watchdog.core.messages import Beacon, Nack
+
+
+def granted(own: str, theirs: str):
+    """Return a coordinator in the mode `own` that has received a grant in the mode `theirs`."""
+    rig = pair_leader(own)
+    rig.hear("b", replace(grant_to(sent(rig.log, Beacon)[-1][1], "b"), two_node=theirs))
+    return rig
+
+
+@pytest.mark.parametrize(
+    ("own", "theirs", "is_held"),
+    [("manual", "manual", True), ("manual", "fence", False), ("", "manual", False)],
+)
+def test_a_grant_passes_on_the_vote_only_if_both_nodes_use_one_mode(own, theirs, is_held) -> None:
+    assert granted(own, theirs).parts.deciding_vote.is_held is is_held
+
+
+def test_a_coordinator_yields_to_a_later_one_without_making_it_resign_too() -> None:
+    rig = granted("manual", "manual")
+    effects = rig.hear("b", Nack(1008, leading=True, reason="term"))
+    assert alarms(rig)[SPLIT_BRAIN] == "b leads too, from term 1008: this node resigns"
+    assert (rig.node.coordinator(), rig.parts.deciding_vote.is_held) == (None, False)
+    assert sent(effects, Nack) == []
+
+
+def test_of_two_coordinators_in_one_term_the_first_by_name_stays() -> None:
+    rig = granted("manual", "manual")
+    rig.hear("b", beacon("b", term=8))
+    assert (phase(rig), notes(rig, "resigns")) == ("escalated", [])
+    assert rig.parts.deciding_vote.is_held
