@@ -5,7 +5,7 @@ from typing import Final
 import msgpack
 
 from tests.fuzz.mutate import Sample, Span
-from watchdog.wire.limits import _read_token
+from watchdog.wire.limits import _SCALARS, _read_token
 
 INC: Final = bytes(range(16))
 _INTEGERS: Final = sorted(
@@ -112,7 +112,8 @@ def parts_of(packed: bytes) -> tuple[Span, ...]:
     spans: list[Span] = []
 
     def walk(at: int) -> int:
-        token = _read_token(packed, at)
+        size = _SCALARS.get(packed[at])
+        token = _read_token(packed, at) if size is None else (at + 1 + size, 0)
         assert token is not None
         end, items = token
         for _ in range(items):

@@ -63,11 +63,9 @@ def check_limits(payload: bytes) -> None:
 
 
 def _read_token(payload: bytes, at: int) -> tuple[int, int] | None:
-    """Return (offset of the next token, number of child items), or None if it is not msgpack."""
+    """Return (offset of the next token, child items) of a blob or container; otherwise None."""
     first = payload[at]
     at += 1
-    if (size := _SCALARS.get(first)) is not None:
-        return at + size, 0
     if (items := _FIXED.get(first)) is not None:
         return at, items
     if (blob := _BLOBS.get(first)) is not None:
