@@ -50,6 +50,8 @@ class Bootstrap:
         self._first_asked_ns = now.boot_ns
         self._has_waited_longest = False
         """Whether every lease that this node may have supported before it started has expired."""
+        self._asked_since: dict[str, Instant] = {}
+        """When each connected peer was first sent the current request."""
         self._is_written = False
         self._is_counted = False
         self._asked_ns = now.boot_ns
@@ -151,6 +153,8 @@ class Bootstrap:
             self._restart_query()
             self._first_asked_ns = now.boot_ns
         self._asked_ns = now.boot_ns
+        linked = (name for name, peer in self._ctx.roster.peers.items() if peer.is_linked)
+        self._asked_since = {name: self._asked_since.get(name, now) for name in linked}
         request = StateRequest(self._rid, self._ctx.store.durable_seq)
         self._ctx.broadcast(request, now)
         self._recover_if_possible(now)
@@ -166,6 +170,7 @@ class Bootstrap:
         self._answers.clear()
         self._answered_by.clear()
         self._with_other_list.clear()
+        self._asked_since.clear()
 
     def next_ns(self, now: Instant) -> int | None:
         """Return the BOOTTIME at which to ask the peers for their election state, if any."""
@@ -252,7 +257,9 @@ class Bootstrap:
         self._ctx.out.alarm(OTHER_LIST, text)
 
     def _compare_clocks(self, peer: str, reply: StateReply, now: Instant) -> None:
-        spread_ms = abs(reply.wall_ms - self.unix_ms(now))
+        """Raise an alarm for a difference that the delay of the reply cannot explain."""
+        asked_ms = self.unix_ms(self._asked_since.get(peer, now))
+        spread_ms = max(reply.wall_ms - self.unix_ms(now), asked_ms - reply.wall_ms)
         if spread_ms > WALL_SPREAD_MAX_MS:
             text = f"the wall clock of {peer} differs by {spread_ms / 1000:.1f} s"
             self._ctx.out.alarm(CLOCKS, text)

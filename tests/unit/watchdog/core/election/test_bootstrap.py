@@ -293,12 +293,24 @@ def test_a_blank_member_with_another_list_does_not_matter() -> None:
     assert told(parts, "b", term=9) is RecoveryState.INTACT
 
 
-@pytest.mark.parametrize(("spread_ms", "alarm"), [(2000, False), (2001, True), (-2001, True)])
+@pytest.mark.parametrize(("spread_ms", "alarm"), [(2000, False), (2001, True), (-2201, True)])
 def test_wall_clocks_far_apart_are_an_alarm(spread_ms: int, alarm: bool) -> None:
-    """The first term comes from them."""
+    """The first term comes from them. The reply may be 200 ms old."""
     parts = blank()
     told(parts, "b", wall_ms=WALL_MS + round(LATE_MS) + spread_ms)
     assert (CLOCKS in parts.out.alarms) is alarm
+
+
+@pytest.mark.parametrize("has_reconnected", [False, True])
+def test_a_delayed_reply_is_not_taken_for_a_wrong_clock(has_reconnected: bool) -> None:
+    """But a peer that has just connected cannot have written its reply long ago."""
+    parts = blank()
+    parts.roster.peers["b"].is_linked = not has_reconnected
+    parts.bootstrap.tick(after(OVER_MS + 1000))
+    parts.roster.peers["b"].is_linked = True
+    parts.bootstrap.tick(after(OVER_MS + 5000))
+    told(parts, "b", OVER_MS + 5001, wall_ms=WALL_MS + round(OVER_MS))
+    assert (CLOCKS in parts.out.alarms) is has_reconnected
 
 
 # --- intact state
