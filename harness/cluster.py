@@ -109,6 +109,9 @@ class SystemCluster(Hosts):
         guardian, node = self.guardian_pid(name), self.node_pid(name)
         whole = {"both": (guardian, node), "all": (sentinel, guardian, node)}
         parts = {"guardian": (guardian,), "node": (node,), "sentinel": (sentinel,)}
+        if what == "all" and number == signal.SIGKILL:
+            for pid in whole[what]:  # otherwise one may react to the death of another
+                os.kill(pid, signal.SIGSTOP)
         for pid in {**parts, **whole}[what]:
             os.kill(pid, number)
 
