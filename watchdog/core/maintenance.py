@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from watchdog.core.messages import Hello, MaintenanceEntry
+from watchdog.core.messages import Hello, MaintenanceEntry, truncated
 from watchdog.timing.instant import MS, SECOND, Instant
 
 DRAIN: Final = "drain"
@@ -251,8 +251,9 @@ def split_for_0_2(entries: Sequence[MaintenanceEntry]) -> tuple[Entries, Entries
 
 def with_short_texts(work: MaintenanceEntry) -> MaintenanceEntry:
     """Truncate texts of multibyte characters, so that WORK_MAX entries always fit into a HELLO."""
-    by, reason = work.by.encode()[:BY_BYTES_MAX], work.reason.encode()[:REASON_BYTES_MAX]
-    return work._replace(by=by.decode(errors="ignore"), reason=reason.decode(errors="ignore"))
+    return work._replace(
+        by=truncated(work.by, BY_BYTES_MAX), reason=truncated(work.reason, REASON_BYTES_MAX)
+    )
 
 
 def attribution(work: MaintenanceEntry) -> str:

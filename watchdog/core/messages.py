@@ -440,3 +440,8 @@ Message = (
     | TickleRequest
     | TickleReply
 )
+
+
+def truncated(text: str, bytes_max: int) -> str:
+    """Return `text`, cut at a character boundary so that it fits into `bytes_max` of UTF-8."""
+    return text.encode(errors="replace")[:bytes_max].decode(errors="ignore")

@@ -9,6 +9,7 @@ from typing import Final
 from watchdog.core.components import NodeComponents
 from watchdog.core.events import SelfTested
 from watchdog.core.health.sources import NOT_SEEN
+from watchdog.core.messages import truncated
 from watchdog.status import legacy
 from watchdog.status.failover import ALARM_CODES, WITHOUT_ALARM, FailoverCode
 from watchdog.status.reasons import ReasonCode
@@ -47,7 +48,9 @@ def own_findings(parts: NodeComponents, now: Instant) -> Findings | None:
         for name, code in ALARM_CODES.items()
         if name in alarms and code not in codes
     ]
-    return tuple((str(code), _shortened(text)) for code, text in found[:FINDINGS_MAX])
+    return tuple(
+        (str(code), truncated(text, TEXT_BYTES_MAX)) for code, text in found[:FINDINGS_MAX]
+    )
 
 
 def _workload_finding(parts: NodeComponents, now: Instant) -> tuple[str, str] | None:
@@ -65,7 +68,3 @@ def _workload_finding(parts: NodeComponents, now: Instant) -> tuple[str, str] | 
     if promotes and why and why.code is ReasonCode.POSTGRESQL:
         return FailoverCode.NOT_FOLLOWING, legacy.detail(why.text)
     return None
-
-
-def _shortened(text: str) -> str:
-    return text.encode(errors="replace")[:TEXT_BYTES_MAX].decode(errors="ignore")
