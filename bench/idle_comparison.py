@@ -4,7 +4,6 @@ The CPU time of the same code varies by 30 % from one minute to the next, so all
 once and are measured over the same interval.
 """
 
-import compileall
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
@@ -17,7 +16,7 @@ from bench.peers.testbed import PeerTestbed, open_testbed
 from harness.cluster import run_cluster
 from harness.hosts import NODES
 from harness.processes import REPOSITORY
-from harness.release import PACKAGES, V0_2_0
+from harness.release import V0_2_0, compile_packages
 from watchdog.cli.demo.interrupt import Interrupt
 
 START_S: Final = 120.0
@@ -33,8 +32,7 @@ def measure(seconds: float, release: str) -> dict[str, Any]:
         "default": {},
         "relaxed": {"timing": "relaxed"},
     }
-    for package in PACKAGES:  # as for the release: compiling at start-up leaves memory behind
-        compileall.compile_dir(REPOSITORY / package, quiet=1)
+    compile_packages(REPOSITORY)  # as for the release: compiling at start-up leaves memory behind
     interrupt = Interrupt()
     with ExitStack() as stack:
         stack.callback(interrupt.release)
