@@ -26,6 +26,7 @@ BURST: Final = 64
 SLEEP_MIN_NS: Final = MS // 2
 """A timer that is always due must not monopolize the CPU at real-time priority."""
 SLEEP_MAX_NS: Final = SECOND
+"""The deadline is checked again at least this often."""
 
 
 class LoopLagMonitor:
