@@ -301,6 +301,13 @@ def test_wall_clocks_far_apart_are_an_alarm(spread_ms: int, alarm: bool) -> None
     assert (CLOCKS in parts.out.alarms) is alarm
 
 
+@pytest.mark.parametrize(("behind_ms", "alarm"), [(2000, False), (2001, True)])
+def test_an_immediate_reply_shows_a_clock_that_is_behind(behind_ms: int, alarm: bool) -> None:
+    parts = blank()
+    told(parts, "b", OVER_MS, wall_ms=WALL_MS + round(OVER_MS) - behind_ms)
+    assert (CLOCKS in parts.out.alarms) is alarm
+
+
 @pytest.mark.parametrize("has_reconnected", [False, True])
 def test_a_delayed_reply_is_not_taken_for_a_wrong_clock(has_reconnected: bool) -> None:
     """But a peer that has just connected cannot have written its reply long ago."""
