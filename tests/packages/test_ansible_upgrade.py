@@ -98,3 +98,16 @@ def test_other_upgrades_proceed(version, status, agent, tmp_path):
     output = play(tmp_path)
     assert "Copy the package" in output, output
     assert not list(tmp_path.glob("old/*.ran"))
+
+
+@pytest.mark.parametrize(
+    ("version", "status", "refusals"), [("0.2.0", OLD_STATUS, 2), ("0.3.0", NEW_STATUS, 0)]
+)
+def test_an_agent_that_cannot_be_run_stops_only_an_upgrade_from_0_2(
+    version, status, refusals, tmp_path
+):
+    install(tmp_path / "old", version, status, "fence_switch")
+    (tmp_path / "old/fence_switch").chmod(0o644)
+    output = play(tmp_path)
+    assert output.count(REFUSAL) == refusals, output
+    assert ("Copy the package" in output) is (not refusals)

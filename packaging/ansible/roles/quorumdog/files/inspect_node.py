@@ -17,13 +17,9 @@ TIMEOUT_S: Final = 60
 
 
 def output_of(*argv: str | Path, stdin: str = "") -> str:
-    """Return the program's output; "" if it cannot be run, which `quorumdog check` reports."""
-    try:
-        done = subprocess.run(
-            argv, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired):
-        return ""
+    done = subprocess.run(
+        argv, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
+    )
     return done.stdout
 
 
@@ -48,7 +44,10 @@ def has_storage_fencing(config: Path) -> bool:
     uses_library = b"from fencing import" in content or b"import fencing" in content
     if not (b"<resource-agent" in content or (uses_library and b"show_docs(" in content)):
         return False  # any other program may fence a node whenever it is run
-    return needs_unfencing(output_of(agent, "-o", "metadata", stdin="action=metadata\n"))
+    try:
+        return needs_unfencing(output_of(agent, "-o", "metadata", stdin="action=metadata\n"))
+    except (OSError, subprocess.TimeoutExpired):
+        return True  # it may be a storage agent
 
 
 def needs_unfencing(metadata: str) -> bool:

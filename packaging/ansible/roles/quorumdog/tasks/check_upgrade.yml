@@ -28,4 +28,5 @@
       FENCE_UNUSABLE and the run would stop halfway. Nothing was changed. Install the package on
       every node, restart the daemons by hand, standbys first, and run `quorumdog switchover` once
       (CHANGELOG.md, "Upgrading from 0.2.0"). Then run this playbook again.
+      A fence agent that cannot be run also causes this refusal.
     quiet: true
