@@ -62,6 +62,19 @@ def hello(inc: bytes, seq: int = 1) -> Hello:
     )
 
 
+class DialCountingPeers(Peers):
+    """Counts the dials in progress, which have no connection yet but may cross an existing one."""
+
+    dials = 0
+
+    async def _dial(self, link, only=None):
+        self.dials += 1
+        try:
+            return await super()._dial(link, only)
+        finally:
+            self.dials -= 1
+
+
 class FakeCore:
     """An inbox that stores every event, and sends HELLO when a link opens, as the core does."""
 
@@ -113,7 +126,7 @@ class TestNode:
             authkey, CLUSTER, CLUSTER_ID, name or plan.node.name, members
         )
         self.paths = DatagramPaths(plan, authkey, self.core.inc, now_ns)
-        self.peers = Peers(
+        self.peers = DialCountingPeers(
             plan, self.identity, self.core, self.refusals, random.Random(1), now_ns, self.paths
         )
         self.datagrams = Datagrams(plan, authkey, self.core, self.refusals, self.paths, now_ns)
@@ -178,7 +191,7 @@ async def linked(one: TestNode, other: TestNode) -> None:
             link = node.peers._links[peer.plan.node.name]
             if link.current is None or link.pending or node.peers._unauthenticated:
                 return False
-        return True
+        return not one.peers.dials and not other.peers.dials
 
     await until(is_settled)
 

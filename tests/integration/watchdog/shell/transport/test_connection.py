@@ -113,8 +113,7 @@ def test_a_frame_that_is_not_finished_in_time_ends_the_link(
         async with pair["alpha"].running() as alpha, pair["beta"].running() as beta:
             await linked(alpha, beta)
             sender = current(beta, "alpha")
-            # So long that a late HELLO of beta cannot complete it.
-            for byte in b"\x00\x00\xff\xffhalf of it":
+            for byte in b"\x00\x00\x01\x00half of it":
                 sender._write(bytes([byte]))
             await until(lambda: alpha.refusals.count(RefusalKind.PROTOCOL) == 1)
             assert alpha.core.closed("beta")[0].why == "a frame was not finished"
