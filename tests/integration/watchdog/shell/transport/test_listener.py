@@ -129,8 +129,10 @@ def test_an_unfinished_handshake_is_counted_and_a_port_scan_is_not() -> None:
     asyncio.run(story())
 
 
-def test_a_thousand_idle_connections_do_no_harm_to_a_live_peer() -> None:
+def test_a_thousand_idle_connections_do_no_harm_to_a_live_peer(monkeypatch) -> None:
     """At most four per address are accepted. Messages keep flowing, and a lost link reconnects."""
+    # No idle connection times out and frees its place, however slowly the crowd connects.
+    monkeypatch.setattr(connection, "HANDSHAKE_TIMEOUT_S", 3600.0)
 
     async def story() -> None:
         pair = nodes("alpha", "beta")
