@@ -1,6 +1,7 @@
 """The files of the history: bounded, usable after a torn write, a full disk or damage."""
 
 import errno
+import gc
 import os
 import time
 from pathlib import Path
@@ -162,6 +163,7 @@ def test_the_newest_page_of_100_000_entries_is_found_quickly(tmp_path: Path) -> 
     file = HistoryFile(tmp_path, 1 << 30)
     for start in range(0, 100_000, 10_000):
         file.append([packed(str(n), at_ms=n * 1000) for n in range(start, start + 10_000)])
+    gc.collect()  # otherwise the garbage of earlier tests may be collected during the query
     began = time.process_time()
     assert texts(file, HistoryQuery(65_536))[-1] == "99999"
     assert time.process_time() - began < 0.05
