@@ -150,8 +150,12 @@ def test_a_thousand_idle_connections_do_no_harm_to_a_live_peer(monkeypatch) -> N
                         beta.say("alpha", StateRequest(number, 1))
                 await until(lambda: alpha.refusals.count(RefusalKind.TOO_MANY) >= CROWD - 64)
                 assert alpha.peers._admission.total <= 64
+                await until(lambda: alpha.core.said("beta", StateRequest(CROWD - 50, 1)))
+                link = alpha.peers._links["beta"]
+                lost = link.current
                 alpha.peers.close("beta", "to see it return through the crowd")
-                await linked(alpha, beta)
+                await until(lambda: link.current not in (None, lost))
+            await linked(alpha, beta)
             said = [event.message for event in alpha.core.messages("beta")]
             assert [m.rid for m in said if isinstance(m, StateRequest)] == [*range(0, CROWD, 50)]
 
