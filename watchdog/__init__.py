@@ -4,4 +4,4 @@ Rooms: `core` decides, `wire` translates, `shell` talks, `guardian` acts on the 
 ARCHITECTURE.md has the map and the words.
 """
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
