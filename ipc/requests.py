@@ -3,9 +3,13 @@
 Every input yields a request dataclass or a BadRequestError. Unknown fields are ignored and known
 ones are validated. Unprintable characters in a reason are replaced rather than rejected, so that a
 health verdict is never lost because of its text.
+
+`COMMANDS`, at the end, declares each command once, and all its guards follow from that entry.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from enum import Enum
 from typing import Final, cast
 
 from ipc.framing import Frame, parse_body
@@ -42,7 +46,7 @@ from ipc.messages import (
     Verb,
     Verdict,
 )
-from ipc.spelling import refuse_dry_run, refuse_misspelt
+from ipc.spelling import DRY_RUN, refuse_dry_run, refuse_misspelt
 from ipc.words import (
     ALIVE_STATUS,
     DEAD_STATUS,
@@ -60,43 +64,6 @@ from ipc.words import (
 SERVED: Final = frozenset((REGISTER, STATUS_CHANGE, NODE_LIST, VARIABLE, NATIVE))
 INTERNAL: Final = frozenset("dfrci")
 """Request types that pgpool uses between its own processes; they are rejected here."""
-VERBS: Final = (
-    "status, ping, history, form, leave_out, switchover, plan_switchover, drain, pause, resume, "
-    "reload, change_members, service, "
-    "inform, report, answer, check_set, check_reset, check_set_all, check_reset_all, "
-    "takeover, key_rotate, key_retire, key_saved"
-)
-FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
-    "form": (),
-    "key_rotate": (),
-    "key_retire": ("force",),
-    "key_saved": ("fingerprint",),
-    "reload": ("dry_run", "node", "file"),
-    "change_members": (
-        "add",
-        "remove",
-        "replace",
-        "witness",
-        "tie_breaker",
-        "no_tie_breaker",
-        "dry_run",
-        "by",
-    ),
-    "switchover": ("to", "reason", "dry_run"),
-    "plan_switchover": ("to", "in_ms", "cancel", "reason", "by"),
-    "drain": ("node", "for_ms", "forever", "off", "reason", "by"),
-    "pause": ("for_ms", "forever", "reason", "by"),
-    "resume": ("by",),
-    "inform": ("node", "verdict", "message"),
-    "report": ("own", "peers", "valid_ms", "mute"),  # `mute` is accepted and ignored
-    "service": ("action", "name", "by", "reason"),
-    "check_set": ("name", "settings"),
-    "check_reset": ("name",),
-    "check_set_all": ("name", "settings"),
-    "check_reset_all": ("name",),
-    "takeover": ("accept_loss",),
-}
-"""The fields of each command that changes state; used to detect misspelt fields."""
 OWN_FIELDS: Final = (
     "verdict", "reason", "epoch", "veto", "handicap", "elsewhere", "note", "consent",
     "preparation",
@@ -113,6 +80,29 @@ VALID_MAX_MS: Final = 3_600_000
 WORK_MIN_MS: Final = 1_000
 WORK_MAX_MS: Final = 31 * 24 * 3_600_000
 DEFAULT_NAME: Final = "client"
+
+
+class Access(Enum):
+    """The permission that a request needs. Every request above READ changes state."""
+
+    READ = "read"
+    REPORT = "report"
+    ADMIN = "admin"
+
+
+@dataclass(frozen=True, slots=True)
+class CommandSpec:
+    access: Access
+    result: type[Verb]
+    fields: tuple[str, ...]
+    """`parse` receives no other field. A dry run is refused unless `dry_run` is among them."""
+    parse: Callable[[Mapping[str, object]], Verb]
+
+
+def required_access(request: Request) -> Access:
+    if isinstance(request, Native):
+        return _ACCESS[type(request.verb)]
+    return Access.READ if isinstance(request, NodeList | Variable | Register) else Access.REPORT
 
 
 def body_of(frame: Frame) -> dict[str, object]:
@@ -148,78 +138,54 @@ def parse_request(kind: str, body: dict[str, object]) -> Request:
 def parse_verb(body: Mapping[str, object]) -> Verb:
     """Validate a quorumdog command and return it as a dataclass. Raises BadRequestError."""
     verb = find(body, "verb")
-    if isinstance(verb, str) and verb in FIELDS:
-        refuse_misspelt(body, FIELDS[verb])
-        if "dry_run" not in FIELDS[verb]:
+    if not isinstance(verb, str) or verb not in COMMANDS:
+        problem = "no verb given" if verb is None else "unknown verb"
+        raise BadRequestError(f"{problem}; known verbs: {VERBS}")
+    command = COMMANDS[verb]
+    if command.access is not Access.READ:
+        refuse_misspelt(body, command.fields)
+        if DRY_RUN not in command.fields:
             refuse_dry_run(verb, body)
-    match verb:
-        case "status":
-            return Status()
-        case "ping":
-            return Ping()
-        case "history":
-            before = _int(body, "before", 0, EPOCH_MAX, default=0)
-            until_ms = _int(body, "until_ms", 0, EPOCH_MAX, default=0)
-            return History(_text(body, "node"), before, until_ms, _flag(body, "moves"))
-        case "key_rotate":
-            return KeyCommand("rotate")
-        case "key_retire":
-            return KeyCommand("retire", force=_flag(body, "force"))
-        case "key_saved":
-            return KeyCommand("saved", fingerprint=_name(body, "fingerprint"))
-        case "reload":
-            file = _text(body, "file", PATH_MAX)
-            return Reload(_flag(body, "dry_run"), _text(body, "node"), file)
-        case "form":
-            return Form()
-        case "leave_out":
-            return LeaveOut(_names(body, "nodes"))
-        case "change_members":
-            return _change_members(body)
-        case "switchover":
-            reason = _text(body, "reason") or "operator"
-            return Switchover(_text(body, "to"), reason, _flag(body, "dry_run"))
-        case "plan_switchover":
-            reason, by = _text(body, "reason") or "", _text(body, "by") or ""
-            if _flag(body, "cancel"):
-                return PlanWork("switchover", None, 0, by=by)
-            in_ms = _int(body, "in_ms", WORK_MIN_MS, WORK_MAX_MS)
-            return PlanWork("switchover", _text(body, "to"), in_ms, reason, by)
-        case "drain":
-            node = _name(body, "node")
-            if _flag(body, "off"):
-                return PlanWork("drain", node, 0, by=_text(body, "by") or "")
-            return PlanWork("drain", node, *_maintenance_fields(body))
-        case "pause":
-            return PlanWork("pause", None, *_maintenance_fields(body))
-        case "resume":
-            return PlanWork("pause", None, 0, by=_text(body, "by") or "")
-        case "inform":
-            return _inform(body)
-        case "report":
-            return _report(body)
-        case "answer":
-            rid = _int(body, "rid", 0, EPOCH_MAX)
-            return Answer(rid, _flag(body, "ok"), dict(_object(body, "body")))
-        case "service":
-            return _service(body)
-        case "check_set":
-            return CheckSet(_name(body, "name"), _settings(body))
-        case "check_reset":
-            return CheckReset(_name(body, "name"))
-        case "check_set_all":
-            return CheckEverywhere(_name(body, "name"), _settings(body))
-        case "check_reset_all":
-            return CheckEverywhere(_name(body, "name"), {})
-        case "takeover":
-            return TakeOver(_flag(body, "accept_loss"))
-        case None:
-            raise BadRequestError(f"no verb given; known verbs: {VERBS}")
-        case _:
-            raise BadRequestError(f"unknown verb; known verbs: {VERBS}")
+    parsed = command.parse({field: find(body, field) for field in command.fields})
+    assert type(parsed) is command.result, "the permission is looked up by this type"
+    return parsed
+
+
+def _history(body: Mapping[str, object]) -> History:
+    before = _int(body, "before", 0, EPOCH_MAX, default=0)
+    until_ms = _int(body, "until_ms", 0, EPOCH_MAX, default=0)
+    return History(_text(body, "node"), before, until_ms, _flag(body, "moves"))
+
+
+def _reload(body: Mapping[str, object]) -> Reload:
+    return Reload(_flag(body, DRY_RUN), _text(body, "node"), _text(body, "file", PATH_MAX))
+
+
+def _switchover(body: Mapping[str, object]) -> Switchover:
+    return Switchover(_text(body, "to"), _text(body, "reason") or "operator", _flag(body, DRY_RUN))
+
+
+def _plan_switchover(body: Mapping[str, object]) -> PlanWork:
+    reason, by = _text(body, "reason") or "", _text(body, "by") or ""
+    if _flag(body, "cancel"):
+        return PlanWork("switchover", None, 0, by=by)
+    in_ms = _int(body, "in_ms", WORK_MIN_MS, WORK_MAX_MS)
+    return PlanWork("switchover", _text(body, "to"), in_ms, reason, by)
+
+
+def _drain(body: Mapping[str, object]) -> PlanWork:
+    node = _name(body, "node")
+    if _flag(body, "off"):
+        return PlanWork("drain", node, 0, by=_text(body, "by") or "")
+    return PlanWork("drain", node, *_maintenance_fields(body))
+
+
+def _answer(body: Mapping[str, object]) -> Answer:
+    return Answer(_int(body, "rid", 0, EPOCH_MAX), _flag(body, "ok"), dict(_object(body, "body")))
 
 
 def _status_change(body: Mapping[str, object]) -> StatusChange:
+    refuse_dry_run("a node status change", body)
     node_id = _int(body, "NodeID", -INT_MAX - 1, INT_MAX)
     status = _int(body, "NodeStatus", -INT_MAX - 1, INT_MAX)
     if status not in (DEAD_STATUS, ALIVE_STATUS, STARTED_STATUS):
@@ -415,3 +381,90 @@ def _clean(text: str) -> str:
     """Truncate `text` to 200 characters, and replace any that could forge a log line."""
     cut = text[:TEXT_MAX]
     return "".join(c if c.isprintable() else " " for c in cut).strip()
+
+
+COMMANDS: Final[Mapping[str, CommandSpec]] = {
+    "status": CommandSpec(Access.READ, Status, (), lambda _: Status()),
+    "ping": CommandSpec(Access.READ, Ping, (), lambda _: Ping()),
+    "history": CommandSpec(Access.READ, History, ("node", "before", "until_ms", "moves"), _history),
+    "form": CommandSpec(Access.ADMIN, Form, (), lambda _: Form()),
+    "leave_out": CommandSpec(
+        Access.ADMIN, LeaveOut, ("nodes",), lambda body: LeaveOut(_names(body, "nodes"))
+    ),
+    "switchover": CommandSpec(Access.ADMIN, Switchover, ("to", "reason", DRY_RUN), _switchover),
+    "plan_switchover": CommandSpec(
+        Access.ADMIN, PlanWork, ("to", "in_ms", "cancel", "reason", "by"), _plan_switchover
+    ),
+    "drain": CommandSpec(
+        Access.ADMIN, PlanWork, ("node", "for_ms", "forever", "off", "reason", "by"), _drain
+    ),
+    "pause": CommandSpec(
+        Access.ADMIN,
+        PlanWork,
+        ("for_ms", "forever", "reason", "by"),
+        lambda body: PlanWork("pause", None, *_maintenance_fields(body)),
+    ),
+    "resume": CommandSpec(
+        Access.ADMIN,
+        PlanWork,
+        ("by",),
+        lambda body: PlanWork("pause", None, 0, by=_text(body, "by") or ""),
+    ),
+    "reload": CommandSpec(Access.ADMIN, Reload, (DRY_RUN, "node", "file"), _reload),
+    "change_members": CommandSpec(
+        Access.ADMIN,
+        ChangeMembers,
+        ("add", "remove", "replace", "witness", "tie_breaker", "no_tie_breaker", DRY_RUN, "by"),
+        _change_members,
+    ),
+    "service": CommandSpec(
+        Access.ADMIN, ServiceOrder, ("action", "name", "by", "reason"), _service
+    ),
+    "inform": CommandSpec(Access.REPORT, Inform, ("node", "verdict", "message"), _inform),
+    # `mute` is accepted and ignored.
+    "report": CommandSpec(Access.REPORT, Report, ("own", "peers", "valid_ms", "mute"), _report),
+    "answer": CommandSpec(Access.REPORT, Answer, ("rid", "ok", "body"), _answer),
+    "check_set": CommandSpec(
+        Access.ADMIN,
+        CheckSet,
+        ("name", "settings"),
+        lambda body: CheckSet(_name(body, "name"), _settings(body)),
+    ),
+    "check_reset": CommandSpec(
+        Access.ADMIN, CheckReset, ("name",), lambda body: CheckReset(_name(body, "name"))
+    ),
+    "check_set_all": CommandSpec(
+        Access.ADMIN,
+        CheckEverywhere,
+        ("name", "settings"),
+        lambda body: CheckEverywhere(_name(body, "name"), _settings(body)),
+    ),
+    "check_reset_all": CommandSpec(
+        Access.ADMIN,
+        CheckEverywhere,
+        ("name",),
+        lambda body: CheckEverywhere(_name(body, "name"), {}),
+    ),
+    "takeover": CommandSpec(
+        Access.ADMIN, TakeOver, ("accept_loss",), lambda body: TakeOver(_flag(body, "accept_loss"))
+    ),
+    "key_rotate": CommandSpec(Access.ADMIN, KeyCommand, (), lambda _: KeyCommand("rotate")),
+    "key_retire": CommandSpec(
+        Access.ADMIN,
+        KeyCommand,
+        ("force",),
+        lambda body: KeyCommand("retire", force=_flag(body, "force")),
+    ),
+    "key_saved": CommandSpec(
+        Access.ADMIN,
+        KeyCommand,
+        ("fingerprint",),
+        lambda body: KeyCommand("saved", fingerprint=_name(body, "fingerprint")),
+    ),
+}
+VERBS: Final = ", ".join(COMMANDS)
+FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
+    verb: command.fields for verb, command in COMMANDS.items() if command.access is not Access.READ
+}
+"""The fields of each command that changes state."""
+_ACCESS: Final = {command.result: command.access for command in COMMANDS.values()}

@@ -1,9 +1,11 @@
 """Misspelt fields are refused: if they were ignored, something else would happen."""
 
+from typing import get_args
+
 import pytest
 
-from ipc.messages import BadRequestError, Switchover
-from ipc.requests import FIELDS, OWN_FIELDS, parse_verb
+from ipc.messages import BadRequestError, Switchover, Verb
+from ipc.requests import COMMANDS, FIELDS, OWN_FIELDS, parse_request, parse_verb
 from ipc.spelling import refuse_misspelt
 
 WHOLE: dict[str, dict[str, object]] = {
@@ -26,6 +28,23 @@ WHOLE: dict[str, dict[str, object]] = {
     "check_set_all": {"name": "db", "settings": {"fails": "5"}},
     "check_reset_all": {"name": "db"},
     "check_reset": {"name": "db"},
+    "leave_out": {"nodes": ["b", "c"]},
+    "answer": {"rid": 1, "ok": True, "body": {}},
+    "reload": {"dry_run": False, "node": "a", "file": "/etc/a.conf"},
+    "service": {"action": "stop", "name": "db", "by": "root", "reason": "x"},
+    "change_members": {
+        "add": {},
+        "remove": ["c"],
+        "replace": {},
+        "witness": False,
+        "tie_breaker": "a",
+        "no_tie_breaker": False,
+        "dry_run": False,
+        "by": "root",
+    },
+    "key_rotate": {},
+    "key_retire": {"force": True},
+    "key_saved": {"fingerprint": "ab"},
     "takeover": {"accept_loss": True},
 }
 """Each verb that changes something, with all its fields."""
@@ -76,9 +95,9 @@ def test_a_typo_inside_a_report_is_refused(field: str) -> None:
         parse_verb({"verb": "report", "own": own})
 
 
-@pytest.mark.parametrize("verb", [verb for verb in WHOLE if verb != "switchover"])
+@pytest.mark.parametrize("verb", [verb for verb in WHOLE if "dry_run" not in WHOLE[verb]])
 def test_a_dry_run_of_a_command_without_one_is_refused(verb: str) -> None:
-    """Only a switchover has a dry run; other verbs must not really run instead."""
+    """It must not really run instead."""
     for key in ("dry_run", "dry-run", "dryrn", "simulate"):
         with pytest.raises(BadRequestError, match=f"{verb} has no dry_run; nothing was done"):
             parse_verb({"verb": verb, **WHOLE[verb], key: True})
@@ -106,3 +125,23 @@ def test_other_unknown_keys_are_ignored() -> None:
     assert parse_verb({"verb": "switchover", "ts": 1}) == Switchover(
         None, "operator", dry_run=False
     )
+
+
+def test_every_command_is_declared_and_only_queries_are_unguarded() -> None:
+    assert {command.result for command in COMMANDS.values()} == set(get_args(Verb))
+    assert COMMANDS.keys() - {"status", "ping", "history"} == FIELDS.keys() == WHOLE.keys()
+
+
+def test_commands_of_one_type_need_the_same_permission() -> None:
+    pairs = {(command.result, command.access) for command in COMMANDS.values()}
+    assert len(pairs) == len(dict(pairs))
+
+
+@pytest.mark.parametrize("verb", [verb for verb in WHOLE if "dry_run" in WHOLE[verb]])
+def test_a_declared_dry_run_reaches_the_handler(verb: str) -> None:
+    assert parse_verb({"verb": verb, **WHOLE[verb], "dry_run": True}).dry_run
+
+
+def test_a_dry_run_of_a_pgpool_status_change_is_refused() -> None:
+    with pytest.raises(BadRequestError, match="has no dry_run"):
+        parse_request("2", {"NodeID": 1, "NodeStatus": 1, "dry_run": True})

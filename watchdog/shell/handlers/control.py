@@ -43,6 +43,7 @@ from ipc.messages import (
     bad,
     ok,
 )
+from ipc.requests import Access, required_access
 from ipc.words import BAD, DEAD_STATUS, OK, STARTED_STATUS
 from watchdog.core.events import Command, CommandReceived
 from watchdog.core.maintenance import FOREVER_MS
@@ -55,7 +56,7 @@ from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.member_edit import EditError, prepare
 from watchdog.shell.handlers.subscribers import Subscribers
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.transport.connection import HANDSHAKE_TIMED_OUT
+from watchdog.shell.transport.link import SignOfLife
 from watchdog.shell.views import pgpool
 from watchdog.timing import clock
 from watchdog.wire.fields import BY_SIZE_MAX
@@ -68,9 +69,6 @@ REFUSAL_GAP_S: Final = 1.0
 """Minimum interval between log lines about refused commands."""
 
 Readings = Callable[[], dict[str, object]]
-Change = (
-    Form | LeaveOut | Switchover | PlanWork | CheckSet | CheckReset | CheckEverywhere | TakeOver
-)
 
 
 class ControlHandler:
@@ -87,13 +85,13 @@ class ControlHandler:
         history: Callable[[History], Awaitable[Reply]],
         keys: Callable[[KeyCommand, int], Awaitable[Reply]],
         reload: Callable[[Client, Reload], Awaitable[Reply]],
-        answering: Callable[[Collection[str]], Awaitable[Mapping[str, str]]],
+        answering: Callable[[Collection[str]], Awaitable[Mapping[str, SignOfLife]]],
     ) -> None:
         """Store the callbacks that requests are delegated to.
 
         `status` returns the body of a `status` reply, and `core` the election state. `checks` and
         `keys` also receive the client's UID. `answering` returns those of the given peers that run
-        but cannot be connected to, each with the error.
+        but cannot be connected to.
         """
         self._plan = plan
         self._inbox = inbox
@@ -117,6 +115,11 @@ class ControlHandler:
     # --- called by the server
 
     async def handle(self, client: Client, request: Request) -> Reply:
+        access = required_access(request)
+        if access is Access.ADMIN and not self._may_administer(client):
+            return self._refuse(client, request, "admin_uids")
+        if access is Access.REPORT and not self._may_report(client):
+            return self._refuse(client, request, "report_uids")
         match request:
             case Native(verb):
                 return await self._verb(client, verb)
@@ -163,69 +166,21 @@ class ControlHandler:
                 await self._lifecheck.refresh()
                 return ok(self._status())
             case KeyCommand():
-                if not self._may_administer(client):
-                    return self._refuse(client, f"key_{verb.action}", "admin_uids")
                 return await self._keys(verb, client.uid)
             case Reload():
-                if not self._may_administer(client):
-                    return self._refuse(client, "reload", "admin_uids")
                 return await self._reload(client, verb)
             case History():
                 return await self._history(verb)
             case ServiceOrder():
-                if not self._may_administer(client):
-                    return self._refuse(client, "service", "admin_uids")
                 return await self._lifecheck.order_service(client, verb)
             case ChangeMembers():
                 return await self._change_members(client, verb)
-            case Inform() | Report() | Answer():
-                return self._verdict(client, verb)
-            case Form() | LeaveOut() | Switchover() | PlanWork() | CheckSet() | CheckReset():
-                return await self._command(client, verb)
-            case TakeOver() | CheckEverywhere():
-                return await self._command(client, verb)
-            case _:
-                assert_never(verb)
-
-    def _variable(self, name: str) -> Reply:
-        found = pgpool.variable(self._plan, self._core(), name)
-        if found is None:
-            return bad("unknown variable requested")
-        return ok({"ValueDataType": found.kind, "ValueData": found.value})
-
-    def _status_change(self, client: Client, change: StatusChange) -> Reply:
-        if not self._may_report(client):
-            return self._refuse(client, "status_change", "report_uids")
-        members = self._plan.node.members
-        if not 0 <= change.node_id < len(members):
-            known = ", ".join(f"{number} {m.name}" for number, m in enumerate(members))
-            return bad(f"no node has the id {change.node_id}; the nodes are: {known}")
-        name = members[change.node_id].name
-        if change.status == STARTED_STATUS:
-            self._lifecheck.was_started = True
-            return ok()
-        is_dead = change.status == DEAD_STATUS
-        inform = Inform(name, "dead" if is_dead else "alive", change.message)
-        reply = self._lifecheck.inform(client, inform)
-        return ok() if reply.kind == OK else reply
-
-    def _verdict(self, client: Client, verb: Inform | Report | Answer) -> Reply:
-        if not self._may_report(client):
-            return self._refuse(client, type(verb).__name__.lower(), "report_uids")
-        match verb:
             case Inform():
                 return self._lifecheck.inform(client, verb)
             case Report():
                 return self._lifecheck.report(client, verb)
             case Answer():
                 return self._lifecheck.answer(client, verb)
-            case _:
-                assert_never(verb)
-
-    async def _command(self, client: Client, verb: Change) -> Reply:
-        if not self._may_administer(client):
-            return self._refuse(client, type(verb).__name__.lower(), "admin_uids")
-        match verb:
             case Form():
                 return await self._command_core(client, Command.FORM)
             case LeaveOut(nodes):
@@ -245,14 +200,34 @@ class ControlHandler:
             case _:
                 assert_never(verb)
 
+    def _variable(self, name: str) -> Reply:
+        found = pgpool.variable(self._plan, self._core(), name)
+        if found is None:
+            return bad("unknown variable requested")
+        return ok({"ValueDataType": found.kind, "ValueData": found.value})
+
+    def _status_change(self, client: Client, change: StatusChange) -> Reply:
+        members = self._plan.node.members
+        if not 0 <= change.node_id < len(members):
+            known = ", ".join(f"{number} {m.name}" for number, m in enumerate(members))
+            return bad(f"no node has the id {change.node_id}; the nodes are: {known}")
+        name = members[change.node_id].name
+        if change.status == STARTED_STATUS:
+            self._lifecheck.was_started = True
+            return ok()
+        is_dead = change.status == DEAD_STATUS
+        inform = Inform(name, "dead" if is_dead else "alive", change.message)
+        reply = self._lifecheck.inform(client, inform)
+        return ok() if reply.kind == OK else reply
+
     async def _leave_out(self, client: Client, nodes: tuple[str, ...]) -> Reply:
         # The core refuses for connected nodes, but knows nothing of failed handshakes.
         running = await self._answering(nodes)
         if (pair := self._core()["two_node"]) and pair["mode"] != "off":
             # The takeover outlasts the deciding vote of a frozen peer, whose kernel still connects.
-            running = {name: why for name, why in running.items() if HANDSHAKE_TIMED_OUT not in why}
+            running = {name: sign for name, sign in running.items() if not sign.is_frozen}
         if running:
-            listed = "; ".join(f"{name} ({why})" for name, why in sorted(running.items()))
+            listed = "; ".join(f"{name} ({sign.error})" for name, sign in sorted(running.items()))
             return bad(
                 f"these nodes answer, and so are not down: {listed}. Correct that cause so that "
                 'this node can rejoin (docs/runbook.md, "A node does not join"), or shut them '
@@ -283,8 +258,6 @@ class ControlHandler:
         return await self._command_core(client, Command.PLAN, verb.node, verb.reason, work=work)
 
     async def _change_members(self, client: Client, verb: ChangeMembers) -> Reply:
-        if not self._may_administer(client):
-            return self._refuse(client, "change_members", "admin_uids")
         try:
             change, body = prepare(verb, self._plan, self._core())
         except EditError as error:
@@ -352,13 +325,27 @@ class ControlHandler:
         is_keeper = node.postgresql is not None and client.uid == node.postgresql.uid
         return self._may_administer(client) or is_keeper or client.uid in node.ipc.report_uids
 
-    def _refuse(self, client: Client, verb: str, option: str) -> Reply:
+    def _refuse(self, client: Client, request: Request, option: str) -> Reply:
         now_s = asyncio.get_running_loop().time()
         if now_s - self._refused_s >= REFUSAL_GAP_S:
             self._refused_s = now_s
-            self._log.warning("command_refused", verb=verb, uid=client.uid)
+            self._log.warning("command_refused", verb=_request_name(request), uid=client.uid)
         may = "only read and report" if self._may_report(client) else "only read"
         return bad(f"uid {client.uid} may {may} here: use root, or add it to [ipc] {option}")
+
+
+def _request_name(request: Request) -> str:
+    match request.verb if isinstance(request, Native) else request:
+        case KeyCommand(action):
+            return f"key_{action}"
+        case ServiceOrder():
+            return "service"
+        case ChangeMembers():
+            return "change_members"
+        case StatusChange():
+            return "status_change"
+        case other:
+            return type(other).__name__.lower()
 
 
 def _log_name(work: MaintenanceEntry) -> str:

@@ -25,7 +25,6 @@ DISMISS_S: Final = 0.5
 UNSENT_SIZE_MAX: Final = 16_384
 """The TCP_NOTSENT_LOWAT value. Further data stays queued, where newer heartbeats replace older."""
 CLOSED_BY_PEER: Final = "closed by the peer"
-HANDSHAKE_TIMED_OUT: Final = "the TLS handshake timed out"
 RESET_BY_PEER: Final = "connection reset by the peer"
 
 
@@ -165,7 +164,7 @@ class Connection(asyncio.BufferedProtocol):
         # With a limit of 0, asyncio pauses us as soon as the kernel's buffer is full. Later frames
         # then wait in our send queue instead of asyncio's buffer.
         self._transport.set_write_buffer_limits(high=0)
-        timed_out = CloseReason(HANDSHAKE_TIMED_OUT, RefusalKind.HANDSHAKE_TIMEOUT)
+        timed_out = CloseReason("the TLS handshake timed out", RefusalKind.HANDSHAKE_TIMEOUT)
         self._set_timer(HANDSHAKE_TIMEOUT_S, timed_out)
         if self.is_dialled:
             self._channel.start()

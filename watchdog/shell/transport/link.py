@@ -108,6 +108,15 @@ class Backoff:
         self._delay_ns = DELAY_MIN_NS
 
 
+@dataclass(frozen=True, slots=True)
+class SignOfLife:
+    """Evidence that the machine of a disconnected peer is running."""
+
+    error: str
+    is_frozen: bool
+    """Its kernel accepts connections, but its daemon has sent nothing in either direction."""
+
+
 class LinkStats(TypedDict):
     """TCP statistics of one peer, for `status`. `error` explains why it is not connected."""
 
@@ -153,6 +162,7 @@ class PeerLink:
         self.dials = 0
         """The number of outgoing connections that have failed or ended."""
         self._was_answered = False
+        self._was_heard = False
         self._refused_ns: int | None = None
         self.idle = asyncio.Event()
         self.idle.set()
@@ -176,19 +186,24 @@ class PeerLink:
         else:
             self.idle.clear()
 
-    def dial_ended(self, *, was_answered: bool) -> None:
-        """Count a finished connection attempt; `was_answered` if the peer accepted it at first."""
+    def dial_ended(self, *, was_answered: bool, was_heard: bool = False) -> None:
+        """Count a finished connection attempt.
+
+        `was_answered` if the peer accepted it at first, and `was_heard` if it also sent data.
+        """
         self.dials += 1
-        self._was_answered = was_answered
+        self._was_answered, self._was_heard = was_answered, was_heard
 
     def refused_incoming(self, now_ns: int) -> None:
         """Record that a daemon at the peer's address has connected and was refused."""
         self._refused_ns = now_ns
 
-    def answers(self, now_ns: int) -> bool:
-        """Return whether the peer's daemon responds but cannot connect, as with a wrong key."""
+    def sign_of_life(self, now_ns: int) -> SignOfLife | None:
+        """Return None unless the peer responds but cannot connect, as with a wrong key."""
         is_calling = self._refused_ns is not None and now_ns - self._refused_ns < REDIAL_NS
-        return self.current is None and (self._was_answered or is_calling)
+        if self.current is not None or not (self._was_answered or is_calling):
+            return None
+        return SignOfLife(self.error, is_frozen=not (self._was_heard or is_calling))
 
     def has_lasted(self, now_ns: int) -> bool:
         """Return whether the connection has lasted long enough to show that we are accepted."""
@@ -234,7 +249,7 @@ class PeerLink:
         opener = None if current is None else (self.us if current.is_dialled else self.name)
         return LinkStats(
             connected=current is not None,
-            answers=self.answers(now_ns),
+            answers=self.sign_of_life(now_ns) is not None,
             since_s=None if current is None else round((now_ns - current.up_ns) / SECOND, 1),
             opened_by=opener,
             rtt_ms=None if rtt_us is None else round(rtt_us / 1000, 3),

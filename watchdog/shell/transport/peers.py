@@ -47,6 +47,7 @@ from watchdog.shell.transport.link import (
     Backoff,
     LinkStats,
     PeerLink,
+    SignOfLife,
     arbitrate,
 )
 from watchdog.shell.transport.listener import HandshakeLimiter, PeerListener, canonical
@@ -236,8 +237,8 @@ class Peers:
             link.backoff.reset()
             link.wake.set()
 
-    async def answering(self, names: Collection[str]) -> dict[str, str]:
-        """Dial the disconnected peers in `names`; return {name: error} for those that respond."""
+    async def answering(self, names: Collection[str]) -> dict[str, SignOfLife]:
+        """Dial the disconnected peers in `names`; return those that respond."""
         links = [link for link in self.links() if link.name in names and link.current is None]
         waiting = {link: link.dials for link in links}
         for link in links:
@@ -248,7 +249,7 @@ class Peers:
                     link.dials == dials and link.current is None for link, dials in waiting.items()
                 ):
                     await asyncio.sleep(PROBE_POLL_S)
-        return {link.name: link.error for link in links if link.answers(self._now_ns())}
+        return {link.name: sign for link in links if (sign := link.sign_of_life(self._now_ns()))}
 
     def no_history_of(self, peer: str) -> str:
         """Return why the history of `peer` cannot be requested, or "" if it can."""
@@ -404,7 +405,7 @@ class Peers:
             # A frozen daemon still has its port open, and may resume at any time.
             is_open = connection.has_heard or end.refusal is RefusalKind.HANDSHAKE_TIMEOUT
             has_worked = connection.inc and self._now_ns() - connection.up_ns >= WORKED_NS
-            link.dial_ended(was_answered=is_open and not has_worked)
+            link.dial_ended(was_answered=is_open and not has_worked, was_heard=connection.has_heard)
             link.is_second_preferred = connection.inc is None and connection.address == link.address
             if connection.inc is None:
                 link.delay_ns = link.backoff.failed()

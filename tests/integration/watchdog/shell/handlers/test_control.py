@@ -35,7 +35,9 @@ from ipc.messages import (
     Variable,
     ok,
 )
+from ipc.requests import parse_request
 from tests.integration.watchdog.shell.support import wait_for_event
+from tests.unit.ipc.test_spelling import WHOLE
 from tests.unit.watchdog.shell import samples
 from tests.unit.watchdog.shell.channels import FakeChannel
 from watchdog.core import events as ev
@@ -48,6 +50,7 @@ from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.reload import ReloadHandler
 from watchdog.shell.handlers.subscribers import Subscribers
 from watchdog.shell.inbox import Inbox
+from watchdog.shell.transport.link import SignOfLife
 
 ROOT = Client(1, 0, 0)
 US = Client(1, os.geteuid(), 0)
@@ -78,7 +81,7 @@ class Stage:
             inbox=self.inbox,
             log=self.log,
             status=lambda: self.status,
-            core=samples.core_status,
+            core=lambda: samples.core_status() | self.core,
             lifecheck=self.lifecheck,
             subscribers=self.subscribers,
             checks=_checks,
@@ -87,7 +90,8 @@ class Stage:
             reload=ReloadHandler(None, lambda: plan, samples.core_status, self.log).ask,
             answering=self._answering,
         )
-        self.running: dict[str, str] = {}
+        self.core: dict[str, Any] = {}
+        self.running: dict[str, SignOfLife] = {}
 
     async def _answering(self, names):
         return {name: why for name, why in self.running.items() if name in names}
@@ -476,9 +480,36 @@ def test_only_a_real_change_of_an_administrator_reaches_the_core() -> None:
 def test_the_votes_of_nodes_that_answer_are_not_removed() -> None:
     async def story() -> None:
         stage = Stage()
-        stage.running = {"beta": "another key"}
+        stage.running = {"beta": SignOfLife("another key", is_frozen=False)}
         reply = await stage.control.handle(ROOT, Native(LeaveOut(("beta", "gamma"))))
         assert "are not down: beta (another key)" in reply.body["MESSAGE"]
         assert stage.inbox.take() is None
 
     asyncio.run(story())
+
+
+def test_a_pair_takes_over_only_from_a_frozen_peer_whatever_the_error_says() -> None:
+    async def story(stage: Stage) -> None:
+        request = Native(LeaveOut(("beta",)))
+        stage.core = {"two_node": {"mode": "manual"}}
+        stage.running = {"beta": SignOfLife("the TLS handshake timed out", is_frozen=False)}
+        assert "are not down" in (await stage.control.handle(ROOT, request)).body["MESSAGE"]
+        stage.running = {"beta": SignOfLife("no reply", is_frozen=True)}
+        async with asyncio.TaskGroup() as tasks:
+            asked = tasks.create_task(stage.control.handle(ROOT, request))
+            assert (await stage.command()).nodes == ("beta",)
+            asked.cancel()
+
+    play(story)
+
+
+@pytest.mark.parametrize("verb", WHOLE)
+def test_every_command_that_changes_state_needs_a_permission(verb: str) -> None:
+    async def story(stage: Stage) -> None:
+        is_report = verb in {"inform", "report", "answer"}
+        request = parse_request("q", {"verb": verb, **WHOLE[verb]})
+        reply = await stage.control.handle(STRANGER if is_report else REPORTER, request)
+        assert reply.body["MESSAGE"].endswith("report_uids" if is_report else "admin_uids")
+        assert stage.inbox.take() is None
+
+    play(story)

@@ -28,6 +28,7 @@ from watchdog.shell.transport import duplicates
 from watchdog.shell.transport.connection import CloseReason
 from watchdog.shell.transport.dialling import error_text
 from watchdog.shell.transport.duplicates import PeerOpinion
+from watchdog.shell.transport.link import SignOfLife
 from watchdog.shell.transport.peers import EARLIER
 from watchdog.shell.transport.refusals import RefusalKind
 from watchdog.timing.instant import Instant
@@ -478,7 +479,7 @@ def test_a_frozen_peer_answers() -> None:
         with socket.create_server((frozen.address, frozen.port)):
             async with pair["alpha"].running() as alpha:
                 assert await alpha.peers.answering(["beta"]) == {
-                    "beta": "the TLS handshake timed out"
+                    "beta": SignOfLife("the TLS handshake timed out", is_frozen=True)
                 }
 
     asyncio.run(story())

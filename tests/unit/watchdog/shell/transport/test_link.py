@@ -8,6 +8,7 @@ from watchdog.shell.transport.link import (
     DELAY_MAX_NS,
     DELAY_MIN_NS,
     NEVER_TRIED,
+    REDIAL_NS,
     REPLACED_MAX,
     ArbitrationResult,
     Backoff,
@@ -125,3 +126,13 @@ def test_a_second_connection_of_the_same_side_replaces_its_first() -> None:
     """Each side has at most one, so the first one must be dead."""
     assert arbitrate(contender(opened_ms=5), contender(), ()) is ArbitrationResult.SWAP
     assert arbitrate(contender(lower=False), contender(lower=False), ()) is ArbitrationResult.SWAP
+
+
+def test_a_peer_that_calls_or_begins_a_handshake_is_not_frozen() -> None:
+    link = PeerLink("b", "10.0.0.2", 9000, "a", Backoff(random.Random(0)))
+    link.refused_incoming(0)
+    link.dial_ended(was_answered=True)
+    assert not link.sign_of_life(1).is_frozen
+    assert link.sign_of_life(REDIAL_NS).is_frozen
+    link.dial_ended(was_answered=True, was_heard=True)
+    assert not link.sign_of_life(REDIAL_NS).is_frozen
