@@ -102,7 +102,7 @@ def _reachable(daemon: DaemonSocket) -> list[str]:
 async def _test_all(
     agent: FenceAgent, names: list[str], here: str | None, alive: list[str]
 ) -> list[FenceTestResult]:
-    error = await agent.describe()
+    error = await agent.describe() or agent.error_of("")
     if not error and not agent.targets:
         error = (
             "not tested: the arguments of the agent are not in its metadata; use `fence_params`"

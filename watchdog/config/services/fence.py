@@ -16,6 +16,7 @@ from watchdog.config.services.local import fence_part, fence_problems
 from watchdog.plan.codec import decode
 from watchdog.plan.services import FencePlan
 from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.agents.fence_proof import agent_name
 from watchdog.resources.agents.fencing import FenceAgent, is_password
 
 TABLE_HINT: Final = (
@@ -49,10 +50,22 @@ def fence_warnings(config: Config, node: str | None, *, is_quick: bool) -> Itera
         yield OptionProblem(path, error, "", f"see what `{agent.plan.argv[0]} -o metadata` prints")
     if omits_own_device(config, node) and not agent.needs_unfencing:
         agent.targets.pop(node or "", None)
+    flaws = {name: flaw for name in ("", *agent.targets) if (flaw := agent.flaw_of(name))}
+    for flaw in dict.fromkeys(flaws.values()):
+        why = "such a fence is refused, so a failover waits for the operator"
+        yield OptionProblem(
+            ("cluster", "fence") if "" in flaws else path, flaw.problem, why, flaw.remedy
+        )
+    if "" in flaws:
+        return
     errors = {
         agent.error_of(name) if is_quick else asyncio.run(agent.validate(name)): name
         for name in agent.targets
+        if name not in flaws
     }
+    if agent_name(agent.plan.argv) == "fence_dummy" and not any(errors):
+        what, why = "fence_dummy only simulates a fence", "a fenced node keeps running"
+        yield OptionProblem(("cluster", "fence"), what, why, "use it only in a test cluster")
     for error, name in errors.items():
         if error:
             why = "after a failure of that node, nothing starts until `quorumdog service fenced`"

@@ -38,16 +38,16 @@ class FenceMetadata(NamedTuple):
 
 def is_standard_agent(content: bytes) -> bool:
     """Return True if the executable with this content implements the `metadata` action."""
-    return BEGIN.encode() in content or (_uses_library(content) and b"show_docs(" in content)
+    return BEGIN.encode() in content or (uses_library(content) and b"show_docs(" in content)
 
 
-def _uses_library(content: bytes) -> bool:
+def uses_library(content: bytes) -> bool:
     return b"from fencing import" in content or b"import fencing" in content
 
 
 def with_node_name(meta: FenceMetadata, content: bytes) -> FenceMetadata:
     """Add `nodename` for an executable that selects its target by name, but does not declare it."""
-    reads_input = b"nodename" in content and not _uses_library(content)
+    reads_input = b"nodename" in content and not uses_library(content)
     has_plug = meta.parameters.keys() & {"plug", "port"}
     if b"QUORUMDOG_FENCE_" in content or (reads_input and not has_plug):
         return meta._replace(parameters={"nodename": FenceParameter(), **meta.parameters})

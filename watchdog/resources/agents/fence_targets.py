@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from watchdog.plan.services import FencePlan
 from watchdog.resources.agents.fence_metadata import FenceMetadata, params_in
 
+FENCING_ACTIONS: Final = ("off", "reboot", "disable")
 TRUE: Final = ("1", "yes", "on", "true")
 _is_connection_setting: Final = re.compile(
     r"pass|secret|token|community|timeout|_path$|^(ssl|ssh|snmp|verbose|debug|inet[46])"
@@ -72,7 +73,7 @@ def _default_plug(
 
 def _error(node: str, nodes: Mapping[str, Mapping[str, str]], meta: FenceMetadata) -> str:
     params = meta.canonical(nodes[node])
-    if params.get("action", "off").lower() not in ("off", "reboot", "disable"):
+    if params.get("action", "off").lower() not in FENCING_ACTIONS:
         return f"the action `{params['action']}` does not fence {node}"
     if missing := _missing(params, meta):
         return f"the fence agent needs {', '.join(f'`{name}`' for name in missing)} for {node}"

@@ -1,8 +1,10 @@
 """Runs the fence agent, which cuts another node off from shared storage.
 
-Only exit code 0 means that the node is fenced. Parameters are passed as lines on standard input, as
-the programs of the `fence-agents` package expect. A program that is not known to be such an agent
-may ignore its action, so it is run only to fence a node.
+A fence needs exit code 0, and `fence_proof` decides whether that is enough.
+
+Parameters are passed as lines on standard input, as the programs of the `fence-agents` package
+expect. A program that is not known to be such an agent may ignore its action, so it is run only to
+fence a node.
 """
 
 import asyncio
@@ -14,7 +16,7 @@ from typing import Final, Literal
 
 from watchdog.masking import is_secret, secrets_in
 from watchdog.plan.services import FencePlan
-from watchdog.resources.agents import fence_metadata, fence_targets, running
+from watchdog.resources.agents import fence_metadata, fence_proof, fence_targets, running
 from watchdog.resources.agents.calls import ENVIRONMENT, META_DATA_MS, AgentCall, AgentContext
 from watchdog.resources.agents.fence_metadata import FenceMetadata
 from watchdog.resources.agents.fence_targets import FenceTarget
@@ -23,7 +25,6 @@ from watchdog.resources.agents.results import AgentResult, describe_exit
 FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
 STORAGE_AGENTS: Final = ("fence_scsi", "fence_mpath")
 CONTENT_MAX: Final = 4 << 20
-STATUS_OFF: Final = 2
 NOT_SECRET: Final = ("key", "auth")
 """A reservation key, which only names a node, and the name of an authentication method."""
 _is_plain: Final = re.compile(r"[a-z0-9:][a-z0-9_.:-]*").fullmatch
@@ -40,6 +41,9 @@ class FenceAgent:
         """Empty unless `describe` has found a standard agent whose parameters are known."""
         self._context = context
         self._is_described = False
+        self._uses_library = False
+        self._library_fences = False
+        """The library, which verifies the result, also carries out the fence."""
 
     @property
     def actions(self) -> frozenset[str]:
@@ -55,9 +59,13 @@ class FenceAgent:
         return self.meta is not None and self.meta.needs_unfencing
 
     @property
+    def is_off_if_unknown(self) -> bool:
+        return fence_proof.agent_name(self.plan.argv) in fence_proof.OFF_IF_UNKNOWN
+
+    @property
     def power_error(self) -> str:
         """Why a fenced node may keep running with its VIPs; "" if that is not known."""
-        name = Path(self.plan.argv[0]).name
+        name = fence_proof.agent_name(self.plan.argv)
         if self.needs_unfencing or name in STORAGE_AGENTS:
             return f'{name} does not power a node off, which two_node = "fence" requires'
         return ""
@@ -73,6 +81,8 @@ class FenceAgent:
         is_standard = fence_metadata.is_standard_agent(content)
         if not (is_packaged or is_standard):
             return ""
+        self._uses_library = fence_metadata.uses_library(content)
+        self._library_fences = self._uses_library and b"fence_action(" in content
         call = AgentCall((file, "-o", "metadata"), ENVIRONMENT, META_DATA_MS, b"action=metadata\n")
         exited = await running.run(call)
         if meta := fence_metadata.read(exited.output):
@@ -96,8 +106,21 @@ class FenceAgent:
             "" if result.ok else f"the fence agent rejects its parameters for {node}: {result.text}"
         )
 
+    def flaw_of(self, node: str) -> fence_proof.FenceFlaw | None:
+        """Return why the agent could report success although `node` is not fenced."""
+        flaw = fence_proof.agent_flaw(self.plan.argv, self.meta)
+        if flaw or self.meta is None or node not in self.targets:
+            return flaw
+        return fence_proof.parameter_flaw(self._action(node), self.targets[node].params, self.meta)
+
+    def _action(self, node: str) -> str:
+        assert self.meta is not None
+        return fence_proof.action_of(self.plan.argv, self.targets[node].params, self.meta)
+
     def error_of(self, node: str) -> str:
-        """Return why the parameters for `node` are unsafe to fence with, or ""."""
+        """Return why the agent or its parameters for `node` are unsafe to fence with, or ""."""
+        if flaw := self.flaw_of(node):
+            return "; ".join(flaw)
         return self.targets[node].error if node in self.targets else ""
 
     async def poll(self, node: str) -> AgentResult:
@@ -124,7 +147,15 @@ class FenceAgent:
     async def fence(self, node: str) -> AgentResult:
         target = self.targets.get(node)
         params = target.params if target and target.has_default_plug else None
-        return await fence(self.plan, node, self._context, params)
+        result = await fence(
+            self.plan, node, self._context, params, uses_library=self._library_fences
+        )
+        if not result.ok or self._library_fences or not target or "status" not in self.actions:
+            return result
+        if self._action(node) == "off" and (await self.poll(node)).state == "running":
+            text = f"the agent reported success, but its action `status` still shows {node} as on"
+            return AgentResult(False, "failed", text, result.took_ms)
+        return result
 
     async def _act(
         self,
@@ -134,11 +165,23 @@ class FenceAgent:
     ) -> AgentResult:
         # With arguments, an agent would ignore the action on its standard input, and reboot.
         params = {"nodename": node, **self.targets[node].params, **overrides, "action": action}
-        return await _run(self.plan, self.plan.argv[:1], params, node, self._context)
+        return await _run(
+            self.plan,
+            self.plan.argv[:1],
+            params,
+            node,
+            self._context,
+            uses_library=self._uses_library,
+        )
 
 
 async def fence(
-    plan: FencePlan, target: str, context: AgentContext, params: Mapping[str, str] | None = None
+    plan: FencePlan,
+    target: str,
+    context: AgentContext,
+    params: Mapping[str, str] | None = None,
+    *,
+    uses_library: bool = False,
 ) -> AgentResult:
     """Fence the node `target`, by default with its configured parameters."""
     address = context.addresses.get(target, "")
@@ -146,7 +189,8 @@ async def fence(
         return AgentResult(False, "failed", "its name or its address is invalid")
     own = params or plan.params.get(target, plan.params.get("", {}))
     argv = fence_targets.arguments_for(plan, target, address)
-    return await _run(plan, argv, {"action": "off", "nodename": target, **own}, target, context)
+    lines = {"action": "off", "nodename": target, **own}
+    return await _run(plan, argv, lines, target, context, uses_library=uses_library)
 
 
 async def _run(
@@ -155,6 +199,8 @@ async def _run(
     params: dict[str, str],
     target: str,
     context: AgentContext,
+    *,
+    uses_library: bool,
 ) -> AgentResult:
     env = {
         **ENVIRONMENT,
@@ -166,9 +212,16 @@ async def _run(
     exited = await running.run(AgentCall(argv, env, plan.timeout_ms, lines.encode()))
     action, code = params["action"], None if exited.error else exited.code
     text = describe_exit(exited._replace(output=_reason(exited.output)), _secrets(argv, params))
-    if code != 0 and (action, code) != ("status", STATUS_OFF):
+    if action == "status" and fence_proof.reports_off(
+        code, exited.output, uses_library=uses_library
+    ):
+        return AgentResult(True, "stopped", text, exited.took_ms)
+    if code != 0:
         return AgentResult(False, "failed", text, exited.took_ms)
-    is_off = code == STATUS_OFF or action in ("off", "reboot")
+    is_off = action.lower() in fence_targets.FENCING_ACTIONS
+    if is_off and uses_library and not fence_proof.is_confirmed_by_library(exited.output):
+        text = f"the agent did not confirm that {target} is off: {text}"
+        return AgentResult(False, "failed", text, exited.took_ms)
     return AgentResult(True, "stopped" if is_off else "running", text, exited.took_ms)
 
 

@@ -127,7 +127,7 @@ class FenceDevice:
                 self._job = None
 
     async def _validate(self, job: FenceJob, agent: FenceAgent) -> None:
-        errors = {"": await agent.describe()}
+        errors = {"": await agent.describe() or agent.error_of("")}
         if self._job is not job:
             return
         # With unsafe parameters `on` might unfence another node. The alarm reports them.
@@ -211,7 +211,12 @@ class FenceDevice:
         if not result.ok:
             return f"the fence device of {node} cannot be queried: {result.text}", False
         is_off = result.state == "stopped"
-        return self._polls.doubt(node, needs_unfencing=False) if is_off else "", is_off
+        return self._doubt(node, agent) if is_off else "", is_off
+
+    def _doubt(self, node: str, agent: FenceAgent) -> str:
+        return self._polls.doubt(
+            node, needs_unfencing=agent.needs_unfencing, is_off_if_unknown=agent.is_off_if_unknown
+        )
 
     async def _power_off(self, job: FenceJob, agent: FenceAgent) -> str:
         """Fence `job.node`. Return why that has failed or was refused, or ""."""
@@ -240,7 +245,7 @@ class FenceDevice:
             return error
         if agent.needs_unfencing and node not in agent.targets:
             return "the arguments of the fence agent are not understood; use `fence_params`"
-        doubt = self._polls.doubt(node, needs_unfencing=agent.needs_unfencing)
+        doubt = self._doubt(node, agent)
         if not doubt or "status" not in agent.actions:
             return ""
         result = await agent.poll(node)

@@ -83,11 +83,13 @@ class FencePolls:
         found = self._failures.items()
         return {name: x.text for name, x in found if x.is_confirmed and name in self._due_ms}
 
-    def doubt(self, node: str, *, needs_unfencing: bool) -> str:
+    def doubt(self, node: str, *, needs_unfencing: bool, is_off_if_unknown: bool = False) -> str:
         """Return why it proves nothing if the device reports `node` as already off; or ""."""
         failure = self._failures.get(node)
         if failure and failure.is_off and failure.is_confirmed:
             return f"the fence device reported {node} as off even while it was running"
         if needs_unfencing and node not in self._seen_on:
             return f"the fence device has never shown {node} as unfenced (registered)"
+        if is_off_if_unknown and node not in self._seen_on:
+            return f"the fence device has never shown {node} as on, and may not know that machine"
         return ""

@@ -126,3 +126,38 @@ def test_the_file_of_a_node_in_a_pair_needs_only_the_device_of_its_peer(tmp_path
     assert not list(fence_warnings(config, "alpha", is_quick=True))
     found = [one.what for one in fence_warnings(config, "beta", is_quick=True)]
     assert found == needs("ip", "alpha")
+
+
+BMCS = tables('ip = "127.0.0.2"', 'ip = "127.0.0.3"')
+PLUGS = tables("plug = 1", "plug = 2")
+
+
+@pytest.mark.parametrize(
+    ("command", "params", "expected"),
+    [
+        ("fence_sbd", 'devices = "/nonexistent"', "cannot fence"),
+        ("fence_sbd --unknown {node}", "", "cannot fence"),
+        ("/usr/bin/timeout 60 /usr/sbin/fence_sbd", "", "fence_sbd cannot fence"),
+        ("fence_heuristics_ping", 'ping_targets = "127.0.0.1"', "cannot fence"),
+        ("fence_crosslink", 'crosscableip = "127.0.0.1"', "cannot fence"),
+        ("fence_compute", "", "cannot fence"),
+        ("fence_evacuate", "", "cannot fence"),
+        ("fence_rcd_serial", 'action = "reboot"', "cannot fence"),
+        ("fence_ipmilan", f'action = "reboot", method = "CYCLE", {BMCS}', "`cycle`"),
+        ("fence_ipmilan --ip={node}.invalid -m cycle", "", "`cycle`"),
+        ("fence_ipmilan", f"version = false, {BMCS}", "only prints its version"),
+        ("fence_virsh", f"{HOST}, missing_as_off = false, {PLUGS}", "cannot find as off"),
+        ("fence_dummy -o off --status-file=/nonexistent/{node}", "", "only simulates"),
+    ],
+)
+def test_a_fence_that_proves_nothing_is_one_warning(command, params, expected, tmp_path):
+    config = with_fence(tmp_path, command, params).config
+    (warning,) = fence_warnings(config, "alpha", is_quick=True)
+    assert expected in warning.what
+    assert not list(service_problems(config, "alpha"))
+
+
+@pytest.mark.parametrize("params", ['method = "cycle"', 'action = "reboot"'])
+def test_a_verified_power_off_is_accepted(params, tmp_path):
+    config = with_fence(tmp_path, "fence_ipmilan", f"{params}, {BMCS}").config
+    assert not list(fence_warnings(config, "alpha", is_quick=True))

@@ -1,6 +1,7 @@
 """The calls of the fence agent on a standby, with a shell script as the agent."""
 
 import asyncio
+import shutil
 from types import SimpleNamespace
 
 import pytest
@@ -131,3 +132,80 @@ def test_a_program_without_a_status_action_is_not_run_to_ask_whether_the_peer_is
     assert not (tmp_path / "fenced").exists()
     assert standby.take_over("off") == ("off", "")
     assert (tmp_path / "fenced").exists()
+
+
+POWER_SWITCH = """
+case $action in
+metadata) echo '<resource-agent><parameters><parameter name="nodename"/></parameters>
+    <actions><action name="off"/><action name="status"/></actions></resource-agent>' ;;
+status) STATUS ;;
+esac
+"""
+LIBRARY_AGENT = """#!/usr/bin/python3
+import sys
+sys.path.append("/usr/share/fence")
+from fencing import *
+names = ["no_password", "port"]
+options = check_input(names, process_input(names))
+show_docs(options, {"shortdesc": "", "longdesc": "", "vendorurl": ""})
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["sbd", "heuristics_ping", "crosslink"])
+def test_an_agent_that_does_not_fence_is_refused_under_any_name(name, tmp_path):
+    standby = Standby(shutil.copy(f"/usr/sbin/fence_{name}", tmp_path / "agent"), {})
+    standby.run_jobs()
+    assert "cannot fence" in standby.device.alarms["FENCE_UNUSABLE"]
+    standby.fencing.target = ("a@::1", 1)
+    standby.run_jobs()
+    assert not standby.fencing.holders["a@::1"].is_fenced
+    for action in ("status", "off"):
+        outcome, why = standby.take_over(action)
+        assert (outcome, "cannot fence" in why) == ("failed", True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("action", "code", "outcome"),
+    [
+        ("status", "sys.exit(2)", "failed"),
+        ("status", "sys.exit(fence_action(None, options, None, lambda *_: 'off'))", "off"),
+        ("status", "fence_action(None, options, None, lambda *_: 'off')", "off"),
+        ("off", "fence_action(None, options, None, lambda *_: 'off')", "off"),
+        ("off", "fence_action(None, options, lambda *_: sys.exit(0), lambda *_: 'on')", "failed"),
+    ],
+)
+def test_the_library_must_report_the_node_as_off(action, code, outcome, tmp_path):
+    (tmp_path / "agent").write_text(LIBRARY_AGENT + code)
+    (tmp_path / "agent").chmod(0o755)
+    assert Standby(tmp_path / "agent", {}).take_over(action)[0] == outcome
+
+
+@pytest.mark.parametrize(
+    ("action", "status", "outcome"),
+    [
+        ("status", "exit 2", "off"),
+        ("status", "echo Chassis Power is off; exit 2", "off"),
+        ("status", "grep on missing-file", "failed"),
+        ("status", "echo 'usage: switch on|off'; exit 2", "failed"),
+        ("off", "exit 2", "off"),
+        ("off", "exit 0", "failed"),
+    ],
+)
+def test_an_exit_code_does_not_count_if_the_agent_contradicts_it(action, status, outcome, tmp_path):
+    put_script(tmp_path / "agent", READ_INPUT + POWER_SWITCH.replace("STATUS", status))
+    assert Standby(tmp_path / "agent", {}).take_over(action)[0] == outcome
+
+
+def test_a_device_that_calls_unknown_machines_off_must_have_shown_the_node_as_on(tmp_path):
+    script = POWER_SWITCH.replace("STATUS", "[ -e on ] || exit 2")
+    put_script(tmp_path / "fence_rhevm", READ_INPUT + script)
+    standby = Standby(tmp_path / "fence_rhevm", {})
+    for action in ("status", "off"):
+        assert "never shown a as on" in standby.take_over(action)[1]
+    standby = Standby(tmp_path / "fence_rhevm", {})
+    (tmp_path / "on").touch()
+    standby.run_jobs()
+    (tmp_path / "on").unlink()
+    assert standby.take_over("off") == ("off", "")
