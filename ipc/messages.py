@@ -166,6 +166,8 @@ class ManagerDetails:
     """The leadership period (epoch) for which fencing or promotion is complete; 0 if none."""
     record: str | None = None
     """The prefix by which a peer's `note` shows that it stored the same state; None if unknown."""
+    sync_ms: int = 0
+    """How long a sync takes on PostgreSQL's disks; 0 if they are not slow."""
 
 
 @dataclass(frozen=True, slots=True)

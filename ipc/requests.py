@@ -247,6 +247,7 @@ def _manager(details: Mapping[str, object]) -> ManagerDetails:
         code=_text(details, "code") or "",
         completed=_int(details, "completed", 0, EPOCH_MAX, default=0),
         record=None if find(details, "record") is None else _text(details, "record") or "",
+        sync_ms=_int(details, "sync_ms", 0, VALID_MAX_MS, default=0),
     )
 
 

@@ -27,10 +27,10 @@ class Disk:
         self._is_mounted = False
         self._is_frozen = False
 
-    def make(self) -> None:
+    def make(self, size: int = SIZE) -> None:
         """Create and mount the file system."""
         with self._image.open("wb") as file:
-            file.truncate(SIZE)
+            file.truncate(size)
         run(["mkfs.ext4", "-q", "-F", "-O", "^has_journal", str(self._image)])
         self._place.mkdir(mode=_MODE)
         self.mount()
@@ -91,6 +91,7 @@ class Disk:
 
     def freeze(self) -> None:
         """Block every write."""
+        assert self._place.is_mount(), "this would freeze a file system of the host"
         run(["fsfreeze", "-f", str(self._place)])
         self._is_frozen = True
 

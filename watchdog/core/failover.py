@@ -191,6 +191,7 @@ NO_WAL_POSITION: Final = (
             "server_starting",
             "server_unresponsive",
             "data_unreadable",
+            "disk_hung",
             "login_refused",
         )
     ),

@@ -12,7 +12,7 @@ from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.events import ResourceReported, ServicesReported
 from watchdog.core.messages import Beacon, Hello, Tenure
 from watchdog.resources.api import KEEPER, RUNNER
-from watchdog.timing.instant import Instant
+from watchdog.timing.instant import MS, Instant
 
 ALARMS: Final = (
     "SERVICE_FAILED",
@@ -43,7 +43,7 @@ class ResourceManagers:
         self._services = ServicesReported()
         self._fenced = self._promoted = 0
         """The last epochs in which fencing and promotion finished; used only with two managers."""
-        self._promote_by_ns = 0
+        self._fenced_ns = 0
 
     def expect(self, manager: str) -> None:
         """Wait for the reports of a resource manager that a reload has added."""
@@ -55,10 +55,9 @@ class ResourceManagers:
         self.payloads = self._reports[KEEPER].note, runner.note if runner else ""
         if event.manager == KEEPER:
             self._promoted = max(self._promoted, event.completed)
+            self._ctx.store.workload_sync_ns = event.sync_ms * MS
         elif event.completed > self._fenced:
-            self._fenced = event.completed
-            wait_ns = self._ctx.store.stretched(self._ctx.settings.consent_wait_ns)
-            self._promote_by_ns = now.boot_ns + wait_ns
+            self._fenced, self._fenced_ns = event.completed, now.boot_ns
 
     def services_reported(self, event: ServicesReported) -> None:
         self._services, texts = event, dict(event.alarms)
@@ -93,8 +92,11 @@ class ResourceManagers:
         """
         if leadership is None or leadership.phase is not LeadershipPhase.ESCALATED:
             return None
-        is_pending = self._ctx.settings.consent_wait_ns and self._promoted < leadership.epoch
-        return self._promote_by_ns if is_pending and self._fenced == leadership.epoch else None
+        wait_ns = self._ctx.store.stretched(self._ctx.settings.consent_wait_ns)
+        is_pending = wait_ns and self._promoted < leadership.epoch
+        return (
+            self._fenced_ns + wait_ns if is_pending and self._fenced == leadership.epoch else None
+        )
 
     def is_promoting(self, leadership: Leadership) -> bool:
         """Return True if the local PostgreSQL server may be in the middle of its promotion."""

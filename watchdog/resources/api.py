@@ -179,6 +179,8 @@ class ResourceReport(NamedTuple):
     """
     warning: str = ""
     """A problem that `status` shows, and that causes no failover."""
+    sync_ms: int = 0
+    """How long a sync takes on the workload's disks, which raises time limits; 0: not slow."""
 
     @property
     def ineligible_text(self) -> str:
@@ -195,7 +197,12 @@ class ResourceReport(NamedTuple):
             "note": self.payload,
             "consent": self.ready_epoch,
             "preparation": self.handover._asdict(),
-            "manager": {"code": code, "completed": self.completed_epoch, "record": self.record},
+            "manager": {
+                "code": code,
+                "completed": self.completed_epoch,
+                "record": self.record,
+                "sync_ms": self.sync_ms,
+            },
         }
 
 

@@ -17,6 +17,7 @@ TASKS_MAX: Final = 256
 FIRST_NS: Final = (("pid", 0xEFFFFFFC), ("user", 0xEFFFFFFD))
 """Inode numbers of the kernel's initial namespaces."""
 PF_EXITING: Final = 0x4
+PF_FORKNOEXEC: Final = 0x40
 PF_SIGNALED: Final = 0x400
 """The /proc/PID/stat flag of a process that a signal has killed, even while it is dumping core."""
 _STAT_SIZE: Final = 1024
@@ -129,6 +130,13 @@ def is_exiting(pid: int) -> bool:
         return True
     is_complete = len(threads) < TASKS_MAX
     return is_complete and bool(states) and all(found.flags & PF_EXITING for found in states)
+
+
+def has_pending(pid: int, signal_number: int) -> bool:
+    """True if a signal was sent to a process, and has not been handled."""
+    lines = read_all(f"/proc/{pid}/status").splitlines()
+    masks = (line.split()[1] for line in lines if line.startswith((b"SigPnd:", b"ShdPnd:")))
+    return any(int(mask, 16) >> (signal_number - 1) & 1 for mask in masks)
 
 
 def exists(pid: int) -> bool:

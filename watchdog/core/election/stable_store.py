@@ -54,6 +54,8 @@ class StableStore:
         """Suspends writes. A node that lost its state must not write before it has recovered,
         because its next process would trust the record."""
         self._in_flight: tuple[Save, Instant] | None = None
+        self.workload_sync_ns = 0
+        """How long a sync takes on PostgreSQL's disks; 0 if they are not slow."""
         self._took_ns = deque([0], maxlen=2)
         """The durations of the latest writes."""
         self._slow_until_ns: int | None = None
@@ -191,7 +193,8 @@ class StableStore:
 
     def stretched(self, limit_ns: int) -> int:
         """Return the timeout `limit_ns`, raised if recent disk writes were slow; 0 remains 0."""
-        return limit_ns and max(limit_ns, MANAGER_SYNCS * self.slow_write_ns)
+        sync_ns = max(self.slow_write_ns, self.workload_sync_ns)
+        return limit_ns and max(limit_ns, MANAGER_SYNCS * sync_ns)
 
     def saved(self, ticket: int) -> None:
         if self._in_flight is not None and self._in_flight[0].ticket == ticket:

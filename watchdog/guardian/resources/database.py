@@ -7,6 +7,11 @@ gets SIGSTOP first, and the other processes are found by their parent or their w
 Every server process is attached to a shared memory segment that its postmaster created. So the
 segment shows whether a process survives, even after the postmaster has died. While one does, no
 other server can start in the data directory, so a server that was started later is never killed.
+
+A process that waits for a hung disk does not exit. It counts as dead once it is seen in
+uninterruptible sleep with SIGKILL pending: the kernel acts on that signal before it returns to user
+mode, so the process makes no further system call, and acknowledging a commit would need one.
+docs/internals/postgresql.md has the whole argument.
 """
 
 import contextlib
@@ -99,6 +104,9 @@ class ProcessKiller:
         self._killed_at = 0
         """Time of the last kill in clock ticks since boot; 0 if there was none."""
         self._searched_ns = 0
+        self._inspected_ns = 0
+        self.blocked: list[int] = []
+        """The processes that count as dead although the kernel has not let them exit."""
 
     @classmethod
     def of(cls, text: str) -> Self | None:
@@ -116,7 +124,37 @@ class ProcessKiller:
             self._pidfd = -1
 
     def end(self) -> str:
-        """SIGKILL the server's remaining processes. Describe them, or return "" if none is left."""
+        """SIGKILL the server's remaining processes. Describe them, or return "" if none can run."""
+        left = "" if self.blocked else self._kill_remaining()
+        now_ns = clock.boot_ns()
+        self._inspected_ns = self._inspected_ns or now_ns
+        if left and now_ns - self._inspected_ns >= SEARCH_GAP_NS:
+            self._inspected_ns, self.blocked = now_ns, self._blocked_survivors()
+        return "" if self.blocked else left
+
+    def _blocked_survivors(self) -> list[int]:
+        """Return the remaining processes if none of them will run again; otherwise nothing."""
+        server, blocked, attached = self._server, [], 0
+        self._searched_ns = 0
+        remaining = {(server.pid, server.start), *self._programs()}
+        self._searched_ns = 0  # this search kills nothing, so it must not delay one that does
+        for pid, start in remaining:
+            with scheduling.lowest_priority():
+                is_killed = procfs.has_pending(pid, signal.SIGKILL)
+            found = processes.stat_of(pid)  # read second, so that it sleeps with the signal set
+            if found is None or found.start != start or found.state == "Z":
+                continue
+            if found.state != "D" or not (is_killed or found.flags & procfs.PF_EXITING):
+                return []
+            blocked.append(pid)
+            attached += pid == server.pid or bool(found.flags & procfs.PF_FORKNOEXEC)
+        # More attachments would belong to a backend that was not found, and so was not killed.
+        is_complete = all(
+            one.attached <= attached for one in _segments() if one.creator == server.pid
+        )
+        return sorted(blocked) if is_complete else []
+
+    def _kill_remaining(self) -> str:
         is_alive = self._pidfd >= 0 and not processes.has_exited(self._pidfd)
         if is_alive or self._is_attached:
             self._killed_at = _ticks()

@@ -84,6 +84,8 @@ class PostgresTerminator:
                 self._is_waiting = True
                 self._loop.call_in(POLL_NS, self._poll_again)
             return
+        if killer and killer.blocked:
+            self._log.warning("server_blocked", processes=len(killer.blocked))
         ended, self._killing = self._killing, ""
         self._forget(ended)
         self._feed(ServerKilled(ended))

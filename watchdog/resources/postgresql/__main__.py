@@ -25,6 +25,7 @@ from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.state_file import KeeperStateFile
 from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ServerMembers
+from watchdog.resources.postgresql.tasks.disk_probe import DiskProbe
 from watchdog.resources.postgresql.tasks.login_probe import LoginProbe
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
 from watchdog.resources.postgresql.tasks.route_finder import RouteFinder
@@ -73,6 +74,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
             SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, admin, log),
             LoginProbe(data, user, replication, finder, node.postgresql.rejoin),
             ArchiveProbe(data, user, replication),
+            DiskProbe(data, state),
         ]
         controller = ServerController(data, user, replication, registration, admin)
         lag_mib = node.postgresql.lag_max_mib

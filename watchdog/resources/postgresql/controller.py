@@ -94,12 +94,11 @@ class ServerController:
             case actions.AwaitLease(epoch):
                 await while_wanted(self._await_lease(epoch), is_wanted)
             case actions.Promote():
-                limit_s = max(PROMOTE_S, PROMOTE_SYNCS * self.sync_s)
-                await while_wanted(self._by_sql(action, limit_s), is_wanted)
+                await while_wanted(self._by_sql(action, PROMOTE_S, PROMOTE_SYNCS), is_wanted)
             case actions.OverrideStandbys(is_awaited=True):
                 await while_wanted(self._by_sql(action, shutdown.STOP_S), is_wanted)
             case _:
-                return await self._by_sql(action, max(SQL_ACTION_S, SQL_ACTION_SYNCS * self.sync_s))
+                return await self._by_sql(action, SQL_ACTION_S, SQL_ACTION_SYNCS)
         return None
 
     def _running(self) -> Postmaster:
@@ -118,9 +117,22 @@ class ServerController:
             await asyncio.sleep(pause_s)
             pause_s = min(1.25 * pause_s, LEASE_POLL_MAX_S)
 
-    async def _by_sql(self, action: Action, limit_s: float) -> DetachResult | None:
+    async def _by_sql(self, action: Action, limit_s: float, syncs: int = 0) -> DetachResult | None:
+        """Perform `action` within `limit_s`, or `syncs` syncs if the disk is or becomes slow."""
+        loop = asyncio.get_running_loop()
+        start, limit_s = loop.time(), max(limit_s, syncs * self.sync_s)
+
+        def extend_or_expire() -> None:
+            nonlocal limit_s, timer
+            if syncs * self.sync_s > limit_s:
+                limit_s = syncs * self.sync_s
+                timer = loop.call_at(start + limit_s, extend_or_expire)
+            else:
+                timeout.reschedule(0)
+
+        timeout, timer = asyncio.timeout(None), loop.call_later(limit_s, extend_or_expire)
         try:
-            async with asyncio.timeout(limit_s):
+            async with timeout:
                 session = await PgSession.log_in(self._running(), self._user)
                 try:
                     # The postmaster is looked up after the login, so the session cannot belong to a
@@ -130,6 +142,8 @@ class ServerController:
                     session.close()
         except TimeoutError as error:
             raise TimeoutError(str(error) or f"not done within {limit_s:g} s") from None
+        finally:
+            timer.cancel()
 
     async def _perform(
         self, session: PgSession, server: Postmaster, action: Action

@@ -46,6 +46,8 @@ LONG_ACTIONS: Final = (
 LOG_REMEDY: Final = "it is retried; see the logs of quorumdog and PostgreSQL"
 ANSWER_S: Final = 2.0
 """How long a failover waits for a reachable node to report its WAL position."""
+ANSWER_SYNCS: Final = 25
+"""The same limit if a disk is slow, in syncs. A slow standby may have the most WAL."""
 
 
 class Monitor(Protocol):
@@ -178,10 +180,14 @@ class Keeper:
     async def _poll_loop(self, monitor: Monitor) -> None:
         while True:
             async with self._polling:
-                self._validator.on_poll(await monitor.poll(), clock.now_ms())
+                self._on_poll(await monitor.poll())
             self._has_polled = True
             self._on_change()
             await self._sleep(monitor)
+
+    def _on_poll(self, server: ServerState) -> None:
+        self._state.flushed = server.position or self._state.flushed
+        self._validator.on_poll(server._replace(disk=self._state.disk), clock.now_ms())
 
     async def _sleep(self, monitor: Monitor) -> None:
         """Wait for the next poll of the server, which comes sooner if other nodes wait for it."""
@@ -241,7 +247,8 @@ class Keeper:
             loop.call_at(repeat_at, self._may_act.set)
             pause_s = min(2 * pause_s, RETRY_MAX_S)
             if isinstance(action, actions.Detach):
-                loop.call_later(ANSWER_S, self._wait_no_longer, action.epoch)
+                answer_s = max(ANSWER_S, ANSWER_SYNCS * self._validator.sync_ms / 1000)
+                loop.call_later(answer_s, self._wait_no_longer, action.epoch)
             self._on_change()
 
     async def _execute(self, controller: Controller, action: Action) -> bool:
@@ -254,18 +261,19 @@ class Keeper:
             return now.epoch == before.epoch and not is_cancelled
 
         self._validator.begun(action)
-        controller.sync_s = before.sync_ms / 1000
         self._progress = (lambda: controller.progress) if isinstance(action, LONG_ACTIONS) else str
         try:
             result = await controller.execute(action, is_wanted)
         except PG_ERRORS as error:
             failure = str(error) or type(error).__name__
+            if isinstance(error, TimeoutError):
+                self._validator.timed_out(action)
         self._progress = str
         self._log_outcome(action, failure)
         # These two actions do not change the server.
         if not isinstance(action, actions.RegisterPromotion | actions.AwaitLease):
             async with self._polling:
-                self._validator.on_poll(await controller.poll(), clock.now_ms())
+                self._on_poll(await controller.poll())
         if failure:
             self._validator.failed(action, failure)
         else:
@@ -304,6 +312,9 @@ class Keeper:
         self._state.is_paused = self._validator.cluster.paused
         self._state.may_restart = may_restart_primary(self._validator.cluster)
         self._state.pair = self._validator.pair_state
+        self._state.sync_s = max(self._validator.cluster.sync_ms, self._validator.sync_ms) / 1000
+        if self._controller is not None:
+            self._controller.sync_s = self._state.sync_s
         self._may_save.set()
         self._may_act.set()
 

@@ -77,8 +77,10 @@ class Replication:
             self._frozen_start = local.started_at
             nowhere = topology.ServerRoute(conninfo.STOPPED, "", str(server.port))
             wanted = routes.pointed(local, nowhere)
-            # Always written: the file may have a value that the server has not loaded yet.
-            await self.change(session, local.after({"primary_conninfo": ""}), wanted)
+            stored = await alter_system.stored_values(session)
+            if stored.get("primary_conninfo") != local.conninfo:  # a reload would change it
+                local = local.after({"primary_conninfo": ""})  # noqa: PLW2901
+            await self.change(session, local, wanted)
 
     async def prepare_promotion(self, session: PgSession) -> None:
         """Create the other nodes' replication slots. A background task retries any failure."""

@@ -29,7 +29,9 @@ def events_of(manager: str, own: NodeHealth) -> list[Event]:
     """Convert the fields of a health report that only resource managers send into core events."""
     details, step = own.manager, own.preparation
     return [
-        ResourceReported(own.note, own.consent, details.record, details.completed, manager),
+        ResourceReported(
+            own.note, own.consent, details.record, details.completed, manager, details.sync_ms
+        ),
         PreparationReported(
             step.needed, step.heir, step.done, step.successor, step.failure, manager
         ),

@@ -177,6 +177,8 @@ class PrimaryHandover:
         """True if the server is down for a switchover, which must not count as a failure."""
         if not (self._is_coordinator and self._stopped_in == self._cluster.epoch):
             return False
+        if self._server.disk.is_hung:
+            return False
         if self._is_acting or self._is_down:
             is_resuming = not self._cluster.preparation
             return not is_resuming or self._now_ms - self._since_ms < RESUME_MS

@@ -49,6 +49,15 @@ class WalPosition(NamedTuple):
     """The server was shut down cleanly, and this is the end of its WAL."""
 
 
+class StandbyDisk(NamedTuple):
+    """Sent by a standby whose disk completes writes."""
+
+    sync_ms: int
+    """How long a sync takes; 0 if the disk is not slow."""
+    can_succeed: bool
+    """The standby could be promoted now."""
+
+
 class KeeperPayload(NamedTuple):
     """The state that a PostgreSQL manager sends to its peers. `line` names the latest primary."""
 
@@ -70,6 +79,7 @@ class KeeperPayload(NamedTuple):
     """The sender's commits wait, because too few synchronous standbys confirm them."""
     pair: PairNote | None = None
     """Only in a two-node cluster."""
+    disk: StandbyDisk | None = None
 
     def has_primary(self, record: PrimaryRecord) -> bool:
         """Return True if the sender's server runs as a primary on the timeline of `record`."""
@@ -95,6 +105,7 @@ def write(payload: KeeperPayload) -> str:
         "published": payload.published,
         "profile": payload.profile and [payload.profile.drawbacks.value, *payload.profile[1:]],
         "policy": payload.policy,
+        "disk": payload.disk,
         "confirmed": payload.is_confirmed,
         "lacks_standbys": payload.lacks_standbys,
         "pair": payload.pair,
@@ -126,6 +137,13 @@ def _profile(value: object) -> CandidateProfile | None:
     return None
 
 
+def _disk(value: object) -> StandbyDisk | None:
+    match value:
+        case [int(sync_ms), bool(can_succeed), *_]:
+            return StandbyDisk(sync_ms, can_succeed)
+    return None
+
+
 def read(text: str, node: str) -> KeeperPayload | None:
     """Decode the PostgreSQL state that `node` has sent; None if it is empty or unparsable."""
     found = _read.fullmatch(text)
@@ -150,6 +168,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         is_manual=found[14] is not None,
         published=published if isinstance(published, dict) else None,
         profile=profile,
+        disk=_disk(extension.get("disk")),
         policy=policy_of(extension.get("policy")),
         is_confirmed=extension.get("confirmed") is True,
         lacks_standbys=extension.get("lacks_standbys") is True,

@@ -141,7 +141,7 @@ class Selection:
             Drawback.PAUSED: server.replay is ReplayState.PAUSED,
             Drawback.FAILED: self._promotion.has_failed_recently,
             Drawback.DELAYED: bool(server.apply_delay or stored.suspended_delay),
-            Drawback.INELIGIBLE: not cluster.eligible or bool(server.why),
+            Drawback.INELIGIBLE: not cluster.eligible or bool(server.why) or server.disk.is_hung,
         }
         drawbacks = Drawback(sum(drawback.value for drawback, is_so in facts.items() if is_so))
         name = (server.policy.application_name or node) if server.is_known else ""

@@ -11,6 +11,10 @@ INHERITED: Final = "default"
 """`ServerState.apply_delay` when the delay is set elsewhere than in postgresql.auto.conf."""
 HALF: Final = 32
 """The number of bits after the slash of an LSN."""
+HUNG_MS: Final = 30_000
+"""How long a primary may spend in crash recovery, fail to respond, or complete no write."""
+STALLED_MS: Final = 10_000
+"""A disk that completes no write for this long is reported, and its standby is avoided."""
 
 
 class ServerRole(Enum):
@@ -37,6 +41,29 @@ class ReplayState(Enum):
     PAUSED = "paused"
     DELAYED = "delayed"
     """Replay waits for `recovery_min_apply_delay`."""
+
+
+class DiskState(NamedTuple):
+    """The state of the worst of a server's file systems."""
+
+    is_tested: bool = False
+    """The last test write that has returned was successful."""
+    stalled_ms: int = 0
+    """For how long no write has completed, although one is pending."""
+    sync_ms: int = 0
+    """How long a sync has recently taken."""
+
+    @property
+    def is_stalled(self) -> bool:
+        return self.stalled_ms >= STALLED_MS
+
+    @property
+    def is_hung(self) -> bool:
+        return self.stalled_ms >= HUNG_MS
+
+    @property
+    def works(self) -> bool:
+        return self.is_tested and not self.is_stalled
 
 
 class ServerState(NamedTuple):
@@ -67,6 +94,7 @@ class ServerState(NamedTuple):
     """The `application_name` of each client of a primary that can confirm commits now."""
     names_override: str | None = None
     """The `synchronous_standby_names` in effect, while that is not the value in `policy`."""
+    disk: DiskState = DiskState()
 
     @property
     def has_caught_up(self) -> bool:

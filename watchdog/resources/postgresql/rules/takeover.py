@@ -11,6 +11,7 @@ from typing import Final
 from watchdog.resources.api import NO_VIEW, HandoverProgress
 from watchdog.resources.postgresql.rules import actions, synchronous
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Follow, Promote
+from watchdog.resources.postgresql.rules.disks import DiskPolicy
 from watchdog.resources.postgresql.rules.handover import PrimaryHandover
 from watchdog.resources.postgresql.rules.pair_note import PairNote, Token
 from watchdog.resources.postgresql.rules.pair_primary import PairPrimary
@@ -51,6 +52,7 @@ class Takeover:
         self.selection = Selection(self._view, members, lag_max, self.promotion)
         self.handover = PrimaryHandover(node, members, drain_ms)
         self.pair = PairPrimary(self._view, lag_max, may_fall_back=may_fall_back)
+        self.disks = DiskPolicy(self._view, members, lag_max)
         self._token = Token()
         self._replay = ReplayControl()
         self._recovery = RecoveryPolicy()
@@ -66,7 +68,9 @@ class Takeover:
     def update(self, view: KeeperView, seen: ServerState) -> None:
         """Advance any failover or switchover. `seen` is the latest poll, even a failed one."""
         self._view = view
-        self.handover.update(seen, view.stored.line, view.cluster, view.payloads, view.now_ms)
+        self.disks.update(view, seen.disk)
+        cluster = view.cluster._replace(sync_ms=max(view.cluster.sync_ms, self.disks.sync_ms))
+        self.handover.update(seen, view.stored.line, cluster, view.payloads, view.now_ms)
         self.promotion.update(seen, view.stored, view.cluster.epoch, view.now_ms)
         self.selection.update(view)
         self._token = self._token.renewed(view.cluster, view.now_ms)
@@ -257,7 +261,7 @@ class Takeover:
         view, record = self._view, self._view.stored.line
         can_succeed = False
         if record is not None and record.node == view.cluster.coordinator != view.node:
-            can_succeed = view.is_standby_on(record)
+            can_succeed = view.is_standby_on(record) and not self.disks.obstacle
         return self.handover.report._replace(heir=can_succeed)
 
     # --- the promotion
@@ -292,6 +296,8 @@ class Takeover:
         record, leader = view.last_record, view.cluster.coordinator
         if record is None:
             return "a standby, and the cluster has had no primary yet"
+        if self.disks.obstacle:
+            return self.disks.obstacle
         if selection.is_successor or self.promotion.chosen is not None:
             return ""
         if leader in (None, view.node) and (why := selection.obstacle_without_peer(record)):

@@ -28,13 +28,11 @@ from watchdog.resources.postgresql.rules.record import (
     record_of,
 )
 from watchdog.resources.postgresql.rules.recovery_policy import is_fork, is_outdated, is_rival
-from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.view import KeeperView
 from watchdog.status.reasons import Reason, ReasonCode
 
-START_MS: Final = 30_000
-"""How long a former primary may spend in crash recovery, or fail to respond."""
 FORK_POLLS: Final = 3
 """Consecutive polls that must show a second primary. After a coordinator fails, an operator may
 promote a standby just before the election notices the failure."""
@@ -78,14 +76,17 @@ class PrimaryValidator:
     # --- inputs
 
     def on_poll(self, server: ServerState, now_ms: int) -> None:
-        server = server.with_idle_carried_over(self._last_poll)
+        polled = server.with_idle_carried_over(self._last_poll)
+        disks = self._takeover.disks if self._takeover else None
+        server = disks.judged(polled) if disks else polled
         self._last_poll, self._now_ms = server, now_ms
         self._was_paused = False
         is_silent = server.role is ServerRole.STARTING
+        is_silent &= not (disks and disks.explains_silence(server))
         self._silent_ms = (self._silent_ms or now_ms) if is_silent else None
-        is_late = self._silent_ms is not None and now_ms - self._silent_ms >= START_MS
+        is_late = self._silent_ms is not None and now_ms - self._silent_ms >= HUNG_MS
         is_conclusive = server.is_known or server.role is ServerRole.ABSENT or is_late
-        if is_conclusive or not self._server.is_known:
+        if is_conclusive or server != polled or not self._server.is_known:
             self._server = server
         self._rival_polls = self._rival_polls + 1 if self._is_rival() else 0
         self._update()
@@ -153,6 +154,15 @@ class PrimaryValidator:
         if self._takeover is not None:
             self._takeover.failed(action, why)
         self._update()
+
+    def timed_out(self, action: Action) -> None:
+        if self._takeover is not None:
+            self._takeover.disks.timed_out(action)
+
+    @property
+    def sync_ms(self) -> int:
+        """The duration of a sync on the servers' disks for which time limits must allow."""
+        return self._takeover.disks.sync_ms if self._takeover else 0
 
     @property
     def is_urgent(self) -> bool:
@@ -230,6 +240,7 @@ class PrimaryValidator:
             payload=payload,
             record="" if record is None else payload_format.header(record),
             warning=self._warning(),
+            sync_ms=self.sync_ms,
         )
 
     def _payload(
@@ -247,6 +258,7 @@ class PrimaryValidator:
             published=published,
             profile=selection.profile if selection else None,
             policy=self._stored.policy,
+            disk=takeover.disks.published if takeover else None,
             is_confirmed=self._is_confirmed,
             lacks_standbys=self._lacks_standbys,
             pair=takeover.pair_note if takeover else None,

@@ -1,6 +1,6 @@
 """What the PostgreSQL manager's background tasks know about the cluster, and share with peers.
 
-Nothing here affects the choice of a primary. Published values travel in every heartbeat, so
+Only `disk` affects the choice of a primary. Published values travel in every heartbeat, so
 they must be small and change rarely. A keeper of version 0.2.0 publishes nothing.
 """
 
@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from watchdog.plan.model import MemberPlan
 from watchdog.resources.postgresql.rules.pair_note import PairState
+from watchdog.resources.postgresql.rules.server import DiskState
 
 
 class ReadinessProblem(NamedTuple):
@@ -28,6 +29,11 @@ class ClusterState:
         self.may_restart = False
         """An operator may restart the local primary, which must come back as a primary."""
         self.pair = PairState()
+        self.flushed = 0
+        """The last known WAL position of the local server."""
+        self.disk = DiskState()
+        self.sync_s = 0.0
+        """The duration of a sync for which time limits must allow; 0 if no disk is slow."""
         self.peers: Mapping[str, Mapping[str, object]] = {}
         """The values that each reachable peer has published. They are not validated."""
         self.published: dict[str, object] = {}

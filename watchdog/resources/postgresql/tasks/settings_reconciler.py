@@ -29,6 +29,7 @@ SETTINGS_S: Final = 5.0
 UNSETTLED_S: Final = 1.0
 """The time between passes while the server is starting or a standby is not streaming."""
 LIMIT_S: Final = 10.0
+LIMIT_SYNCS: Final = 15
 KEPT: Final = "SELECT setting FROM pg_settings WHERE name = 'wal_keep_size'"
 USER: Final = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming' LIMIT 1"
 
@@ -117,7 +118,7 @@ class SettingsReconciler:
     async def tend(self, server: Postmaster) -> None:
         session = None
         try:
-            async with asyncio.timeout(LIMIT_S):
+            async with asyncio.timeout(max(LIMIT_S, LIMIT_SYNCS * self._state.sync_s)):
                 session = await PgSession.log_in(server, self._user)
                 with contextlib.closing(session):
                     async with self._replication.locked(session) as local:

@@ -7,10 +7,9 @@ import pytest
 from watchdog.resources.api import ClusterView, PeerView, ResourceReport
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, read, write
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
-from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.validator import (
     FORK_POLLS,
-    START_MS,
     PrimaryValidator,
 )
 from watchdog.status.reasons import Reason, ReasonCode
@@ -190,9 +189,9 @@ def test_a_primary_in_crash_recovery_stays_eligible_for_a_while() -> None:
     """PostgreSQL starts again by itself after the crash of one backend."""
     validator = make_validator(PRIMARY, STARTING)
     assert validator.decide().ineligible_text == ""
-    validator.on_poll(STARTING, 1000 + START_MS - 1)
+    validator.on_poll(STARTING, 1000 + HUNG_MS - 1)
     assert validator.decide().ineligible_text == ""
-    validator.on_poll(STARTING, 1000 + START_MS)
+    validator.on_poll(STARTING, 1000 + HUNG_MS)
     assert validator.decide().ineligible_text == "PostgreSQL: the database system is starting up"
 
 

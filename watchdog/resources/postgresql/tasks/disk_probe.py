@@ -1,0 +1,158 @@
+"""Tests whether the file systems of the local server complete writes, and how quickly.
+
+A thread overwrites and syncs one block on each of them. That needs no transaction, so it also works
+on a standby and on an idle primary. On a busy disk this write may wait for a long time, so any
+other write that completes there counts as progress too.
+"""
+
+import asyncio
+import os
+import threading
+import time
+from collections import deque
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.rules.server import HUNG_MS, DiskState
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
+from watchdog.system import procfs
+
+FILE: Final = "pgsql_tmp.quorumdog-disk"
+"""Backups skip names with this prefix."""
+BLOCK_SIZE: Final = 4096
+TICK_MS: Final = 1000
+INTERVAL_S: Final = 2.0
+SLOW_MS: Final = 1000
+"""`status` warns if several syncs in a row take this long."""
+DEVICES: Final = "/sys/dev/block"
+SOURCE: Final = "disk"
+SLOW: Final = (
+    f"a sync takes more than {SLOW_MS // 1000} s on this server's disk, which delays commits and "
+    "failovers; check its storage"
+)
+REMEDY: Final = (
+    f"check its storage. A primary is replaced after {HUNG_MS // 1000} s, provided that a standby "
+    "with a working disk can take over"
+)
+
+
+class _Access(NamedTuple):
+    """What the thread is waiting for."""
+
+    directory: Path
+    began_s: float
+    device: int = 0
+    has_wal: bool = False
+
+
+class DiskProbe:
+    def __init__(self, data: str, state: ClusterState) -> None:
+        self._data = Path(data)
+        self._state = state
+        self._access: _Access | None = None
+        self._took_ms: deque[int] = deque([0], maxlen=3)
+        self._is_tested = False
+        self._error = ""
+        self._progress: object = None
+
+    async def run(self) -> None:
+        is_cancelled = threading.Event()
+
+        def repeat() -> None:
+            self.probe()
+            while not is_cancelled.wait(INTERVAL_S):
+                self.probe()
+
+        threading.Thread(target=repeat, daemon=True).start()
+        try:
+            while True:
+                await asyncio.sleep(TICK_MS / 1000)
+                self.tick()
+        finally:
+            is_cancelled.set()
+
+    def tick(self) -> None:
+        """Look for progress. Ticks are counted, so a pause of this process is not a stall."""
+        access, before = self._access, self._progress
+        self._progress = access and (
+            access,
+            _completed_writes(access.device),
+            access.has_wal and self._state.flushed,
+        )
+        is_stuck = access is not None and self._progress == before
+        stalled_ms = self._state.disk.stalled_ms + TICK_MS if is_stuck else 0
+        waited_ms = _ms_since(access.began_s) if access else 0
+        self._state.disk = DiskState(self._is_tested, stalled_ms, max(waited_ms, *self._took_ms))
+        problems, advice = [], []
+        if access and self._state.disk.is_stalled:
+            cause = f"the disk of {access.directory} completes no write"
+            problems = [ReadinessProblem("disk_hung", cause, REMEDY)]
+        elif self._error:
+            advice = [f"a hung disk would not be noticed: {self._error}"]
+        elif min(self._took_ms.copy()) >= SLOW_MS or waited_ms >= HUNG_MS:
+            advice = [SLOW]
+        self._state.set_problems(SOURCE, problems)
+        self._state.set_advice(SOURCE, advice)
+
+    def probe(self) -> None:
+        """Write to each file system of a running server. This blocks while one of them hangs."""
+        self._access = _Access(self._data, time.monotonic())
+        server, errors, took_ms = None, [], [0]
+        with suppress(OSError):  # reported as `data_unreadable`
+            server = postmaster.find(self._data)
+        if server is not None:
+            tested: set[int] = set()
+            wal = self._data / "pg_wal"
+            for directory in (self._data, wal, *_tablespaces(self._data)):
+                try:
+                    took_ms.append(self._test(server.pid, directory, wal, tested))
+                except OSError as error:
+                    errors.append(f"cannot write {directory / FILE}: {error.strerror}")
+        self._took_ms.append(max(took_ms))
+        self._is_tested = server is not None and not errors
+        self._error = errors[0] if errors and server and procfs.exe(server.pid) else ""
+        self._access = None
+
+    def _test(self, pid: int, directory: Path, wal: Path, tested: set[int]) -> int:
+        """Write to `directory` unless its device is in `tested`. Return the duration in ms."""
+        self._access = _Access(wal, time.monotonic())
+        wal_device = _as_seen_by(pid, wal).stat().st_dev
+        self._access = _Access(directory, time.monotonic())
+        path = _as_seen_by(pid, directory)
+        status = path.stat()
+        if status.st_dev in tested:
+            return 0
+        tested.add(status.st_dev)
+        access = _Access(directory, time.monotonic(), status.st_dev, status.st_dev == wal_device)
+        self._access = access
+        file = os.open(path / FILE, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+        try:
+            if not os.fstat(file).st_size:  # a backup tool with group access must read it
+                os.fchmod(file, status.st_mode & 0o640)
+            os.write(file, os.urandom(BLOCK_SIZE))  # some file systems skip an unchanged block
+            os.fdatasync(file)
+        finally:
+            os.close(file)
+        return _ms_since(access.began_s)
+
+
+def _tablespaces(data: Path) -> list[Path]:
+    with suppress(OSError):
+        return sorted((data / "pg_tblspc").iterdir())
+    return []
+
+
+def _as_seen_by(pid: int, directory: Path) -> Path:
+    """Return a path in the server's mount namespace. Under systemd, ours is read-only."""
+    return Path(f"/proc/{pid}/root{os.path.realpath(directory)}")
+
+
+def _completed_writes(device: int) -> list[bytes]:
+    """Return the kernel's counter for a block device; nothing for NFS, ZFS or Btrfs."""
+    return procfs.read(f"{DEVICES}/{os.major(device)}:{os.minor(device)}/stat", 256).split()[4:5]
+
+
+def _ms_since(began_s: float) -> int:
+    return int((time.monotonic() - began_s) * 1000)
