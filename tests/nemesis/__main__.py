@@ -25,12 +25,14 @@ from tests.nemesis.pooler_faults import WITH_POOLER
 from tests.nemesis.production_faults import IN_PRODUCTION
 from tests.nemesis.server_faults import WITH_SERVERS
 from tests.nemesis.services import command as services
+from tests.nemesis.stale_primary_faults import STALE_PRIMARY
 from tests.nemesis.testbed import PAIR, Topology
 from watchdog.config.timing import PROFILES
 
 CATALOGUES: Final = (
     FAULTS,
     WITH_SERVERS,
+    STALE_PRIMARY,
     IN_PRODUCTION,
     WITH_POOLER,
     pair_faults.faults_of("manual"),
@@ -50,7 +52,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _run_mode(parser, options, "latent", latent.main, "gate", "release")
     if options.service:
         return _run_mode(parser, options, "service", services.main)
-    options.catalogue = WITH_SERVERS if options.postgresql else FAULTS
+    options.catalogue = (*WITH_SERVERS, *STALE_PRIMARY) if options.postgresql else FAULTS
     if options.release:  # no release has `second_address`
         options.catalogue = [fault for fault in options.catalogue if fault.kind != "links"]
     short = plan.SHORT_SERVERS if options.postgresql else plan.SHORT
@@ -114,7 +116,11 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--faults", type=int, help="how many; more than the list: pairs at random")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().getrandbits(31))
     parser.add_argument(
-        "--only", action="append", default=[], metavar="NAME", help=f"of {', '.join(NAMES)}"
+        "--only",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help=f"of {', '.join(NAMES)}; with --service, a pattern such as 'throttle*'",
     )
     parser.add_argument("--nodes", choices=("3", "5", "2w"), default="3")
     parser.add_argument("--timing", choices=tuple(PROFILES), default="default")

@@ -19,6 +19,8 @@ from tests.nemesis.victims import NotInjectedError
 
 SERVERS: Final = "servers"
 """The kind of cluster with PostgreSQL."""
+SERVER_DISKS: Final = "server-disks"
+"""The same, with data disks that can be frozen."""
 STORM_FACTOR: Final = 8
 FLAP_S: Final = 0.4
 FLAPS: Final = 8

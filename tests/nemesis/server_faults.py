@@ -80,15 +80,20 @@ def restarted(it: Injection) -> Iterator[None]:
     yield
 
 
-@contextmanager
-def switched(it: Injection) -> Iterator[None]:
-    """A planned switchover. The old primary must be a standby afterwards."""
+def operate(it: Injection, *command: str) -> None:
+    """Run a command of quorumdog on the victim. It must succeed."""
     cluster = it.testbed.cluster.cluster
-    words = ["switchover", "--wait", "--config", str(cluster.config(it.victim))]
+    words = [*command, "--config", str(cluster.config(it.victim))]
     done = subprocess.run(
         cluster.command(it.victim, *words), capture_output=True, text=True, check=False
     )
-    assert done.returncode == 0, f"switchover: {done.stdout}{done.stderr}"
+    assert done.returncode == 0, f"{command[0]}: {done.stdout}{done.stderr}"
+
+
+@contextmanager
+def switched(it: Injection) -> Iterator[None]:
+    """A planned switchover. The old primary must be a standby afterwards."""
+    operate(it, "switchover", "--wait")
     yield
 
 

@@ -1,11 +1,13 @@
 """The PostgreSQL servers of a nemesis cluster, their writing clients, and the check of the rows.
 
 The first node starts as the primary. Each data directory is on a small in-memory disk that can be
-filled. `DatabaseWorkload.faults` compares the clients' journals with the tables of all servers.
+filled, or on a loop device that can be frozen. `DatabaseWorkload.faults` compares the clients'
+journals with the tables of all servers.
 """
 
 import random
 import re
+import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -15,7 +17,9 @@ from typing import Final
 
 from harness.cluster import SystemCluster
 from harness.databases import Databases
+from harness.postgresql import USER
 from tests.nemesis import rows
+from tests.nemesis.disks import Disk
 from tests.nemesis.production import ProductionDatabases
 from tests.nemesis.writer import CREATE, SELECT, Target, Writer
 from watchdog.cli.demo.interrupt import TooLateError
@@ -60,6 +64,7 @@ class DatabaseWorkload:
         self.frozen: list[range] = []
         """Times around the freeze of a whole machine. Its server thaws together with the guardian
         that kills it, so it may still be seen as a primary. It must not commit."""
+        self.disks: dict[str, Disk] = {}
         self._clients = 0
         self._witnesses = 1 if witness else 0
         self._databases: Databases | None = None
@@ -70,21 +75,35 @@ class DatabaseWorkload:
         assert self._databases is not None, "create() makes them"
         return self._databases
 
-    def create(self, *, is_synchronous: bool, is_production: bool, settings: str) -> None:
+    def create(
+        self, *, is_synchronous: bool, is_production: bool, can_freeze: bool, settings: str
+    ) -> None:
         """Start all servers, before the nodes."""
         self.is_synchronous = is_synchronous
         names = ", ".join(self._cluster.names)
         setting = f"ANY 1 ({names})" if is_synchronous else ""
+        settings += "fsync = on\n" if can_freeze else ""
         kind = ProductionDatabases if is_production else Databases
         self._databases = kind(self._cluster, setting, self._witnesses, "disk/pg", settings)
         for name in self._databases.names:
             place = self._disk(name)
+            if can_freeze:
+                self.disks[name] = Disk(place.with_suffix(".img"), place)
+                self.disks[name].make(DISK_MIB << 20)
+                continue
             place.mkdir()
             run(["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m,mode=755", "tmpfs", str(place)])
         self._databases.create()
 
     def _disk(self, name: str) -> Path:
         return self._cluster.cluster.folder / name / "disk"
+
+    def manual_log(self, name: str) -> Path:
+        """The log for manual starts. It is outside the data directory, which a rejoin replaces."""
+        file = self._cluster.home(name) / "manual.log"
+        file.touch()
+        shutil.chown(file, USER)
+        return file
 
     def begin(self, port: int) -> None:
         """Begin to write, as soon as the VIP leads to the primary. `port` is used on the VIP."""
@@ -116,15 +135,21 @@ class DatabaseWorkload:
             seconds,
         )
 
-    def wait_commit(self, seconds: float) -> None:
+    def wait_commit(self, seconds: float, other_than: str = "") -> None:
         """Wait until a row that is sent through the VIP from now on has been acknowledged."""
         since_ns, known = now_ns(), len(self._writer.writes())
 
         def has_committed() -> bool:
             new = [o for o in self._writer.writes()[known:] if o.number % self._clients == 1]
-            return any(o.sent_ns > since_ns and o.outcome is rows.Outcome.ACKNOWLEDGED for o in new)
+            return any(
+                o.sent_ns > since_ns
+                and o.outcome is rows.Outcome.ACKNOWLEDGED
+                and o.place.server != other_than
+                for o in new
+            )
 
-        self._wait("a commit", lambda: has_committed() and self.primary(), seconds)
+        what = f"a commit on a server other than {other_than}" if other_than else "a commit"
+        self._wait(what, lambda: has_committed() and self.primary(), seconds)
 
     @contextmanager
     def backlog(self, leader: str, dice: random.Random) -> Iterator[None]:
@@ -178,8 +203,8 @@ class DatabaseWorkload:
         """The last lines of the servers."""
         for name in self.databases.names:
             files = self._cluster.home(name) / "service.log", self.databases.data(name) / STARTED
-            for file in files:
-                if file.exists():
+            for file in (*files, self.manual_log(name)):
+                if file.exists() and file.stat().st_size:
                     yield f"--- {name}, {file.name}:"
                     lines = file.read_text(errors="replace").splitlines()
                     yield from [line for line in lines if not NOISE.search(line)][-LOG_LINES:]

@@ -71,7 +71,7 @@ class Topology:
     nodes: str = "3"
     kind: str = "plain"
     """plain | hooks | disk (data on small disks of their own) | clock (under libfaketime) |
-    servers (PostgreSQL)"""
+    servers (PostgreSQL) | server-disks (PostgreSQL on disks that can be frozen)"""
     gate: str = "auto"
     timing: str = "default"
     postgresql: str = ""
@@ -359,6 +359,7 @@ def _running(testbed: NemesisTestbed, cleanup: ExitStack) -> Iterator[NemesisTes
             site.create(
                 is_synchronous=testbed.shape.postgresql == "sync",
                 is_production=testbed.shape.is_production,
+                can_freeze=testbed.shape.kind == "server-disks",
                 settings=pooler.SERVER_SETTINGS if testbed.pooler else "",
             )
         for name in testbed.names:
@@ -373,7 +374,7 @@ def _running(testbed: NemesisTestbed, cleanup: ExitStack) -> Iterator[NemesisTes
             print(*testbed.logs({}), sep="\n")
         raise
     finally:
-        for disk in testbed.disks.values():
+        for disk in (*testbed.disks.values(), *site.disks.values()):
             disk.thaw()
         for name in testbed.names:
             testbed.signal(name, signal.SIGCONT)

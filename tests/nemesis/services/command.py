@@ -30,14 +30,16 @@ DATABASES: Final = {
     "redis-plain": RedisDatabase(starts_writable=True),
     "mariadb": MariadbDatabase(),
 }
-ROW: Final = "{:>3} {:<42} {:<8} {:>8} {:>10}  {}"
+ROW: Final = "{:>3} {:<52} {:<8} {:>8} {:>10}  {}"
 INTERRUPTION_S: Final = 0.6
 """A shorter gap between two writes may be the client's own wait for a replica."""
 
 
 def main(options: argparse.Namespace) -> int:
     """Return the exit code. Raises PlanError."""
-    steps = faults.steps(options.seed, options.faults, options.only)
+    steps = faults.steps(
+        options.seed, options.faults, options.only, DATABASES[options.service].name
+    )
     print(f"{options.service}, seed {options.seed}, {len(steps)} faults", flush=True)
     results: list[FaultResult] = []
     with TemporaryDirectory(prefix="quorumdog-stage-") as folder:
@@ -105,6 +107,8 @@ def _faults(results: Sequence[FaultResult]) -> list[FaultResult]:
 
 def _report(number: int, result: FaultResult) -> str:
     words = [x.upper() if x in result.failures else str(x) for x in result.findings]
+    words += ["refused"] if result.refusal else []
+    words += ["waited"] if result.has_waited else []
     row = ROW.format(
         number if result.before else "",
         result.name,

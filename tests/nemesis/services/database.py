@@ -24,6 +24,9 @@ class DatabaseSession(Protocol):
 
     def write(self, number: int) -> None: ...
 
+    def write_ballast(self, size: int) -> None:
+        """Add `size` bytes to the replication stream."""
+
     def is_confirmed(
         self, number: int, replicas: Sequence[Callable[[], "DatabaseSession"]]
     ) -> bool:
@@ -56,6 +59,12 @@ class ReplicatedDatabase(Protocol):
         self, promoted: ServiceMachine, replica: ServiceMachine
     ) -> AbstractContextManager[None]:
         """Make a replica that runs, but lacks data, for the duration of the block."""
+
+    def locked(self, replica: ServiceMachine) -> AbstractContextManager[None]:
+        """Let a replica receive writes, but apply none, for the duration of the block."""
+
+    def relayed(self, replica: ServiceMachine) -> set[int]:
+        """Return the writes that a replica has stored in order to apply them."""
 
 
 def connect(

@@ -4,122 +4,21 @@ Each fault begins in a healthy cluster, and returns when its cause has been remo
 every copy of the data that is in memory, because Redis with snapshots cannot survive that.
 """
 
+import fnmatch
 import random
 import time
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Final
 
-from harness.deadlines import until
 from tests.nemesis.plan import PlanError
-from tests.nemesis.services.cluster import ServiceCluster
-from tests.nemesis.services.machine import ServiceMachine
-from tests.nemesis.services.verdict import MachineFreeze
-from tests.nemesis.victims import NotInjectedError
+from tests.nemesis.services.lag_faults import LAG_FAULTS, ONLY_FOR
+from tests.nemesis.services.scene import Fault, FaultScene
 from tests.system.manager import UNIT
 
-FAILOVER_S: Final = 60.0
-ACCEPTED_S: Final = 20.0
-"""How long a healthy cluster may refuse a command."""
 LAGGING_S: Final = 2.5
 SECOND_SERVICE: Final = '[service.second]\nagent = "ocf:heartbeat:Dummy"\n'
-MODULES: Final = {"runner": "watchdog.resources.services", "node": "watchdog.shell"}
-
-
-class FaultScene:
-    """The roles of the machines when a fault begins, and the actions that faults are made of."""
-
-    def __init__(self, cluster: ServiceCluster, leader: str, seed: int) -> None:
-        self.cluster, self.dice = cluster, random.Random(seed)
-        self.leader = cluster.machines[leader]
-        standbys = [machine for machine in cluster.machines.values() if machine is not self.leader]
-        self.replica, self.other = self.dice.sample(standbys, 2)
-        self.all = (self.leader, self.replica, self.other)
-
-    def briefly(self) -> None:
-        """Wait for about as long as the lease lasts, so that it may or may not expire."""
-        time.sleep(self.dice.uniform(0.4, 1.8))
-
-    def long(self) -> None:
-        time.sleep(self.dice.uniform(2.5, 4.0))
-
-    def until_failover(self) -> None:
-        """Wait until another node accepts writes. Raises TooLateError."""
-        since, old = time.monotonic(), [self.leader.name]
-        until("a failover", lambda: self.cluster.writer_since(since, old), FAILOVER_S)
-        time.sleep(self.dice.uniform(0.0, 0.5))
-
-    @contextmanager
-    def cut(self, *machines: ServiceMachine) -> Iterator[None]:
-        """Drop all frames from and to these machines."""
-        with ExitStack() as stack:
-            for machine in machines:
-                self.cluster.lab.cut(machine.name)
-                stack.callback(self.cluster.lab.heal, machine.name)
-            yield
-
-    @contextmanager
-    def separated(self, machine: ServiceMachine, *peers: ServiceMachine) -> Iterator[None]:
-        """Drop the frames between a machine and these peers. The client still reaches them all."""
-        with ExitStack() as stack:
-            for peer in peers:
-                for pair in ((machine.name, peer.name), (peer.name, machine.name)):
-                    self.cluster.lab.block(*pair)
-                    stack.callback(self.cluster.lab.unblock, *pair)
-            yield
-
-    @contextmanager
-    def powered_off(self, machine: ServiceMachine) -> Iterator[None]:
-        machine.power_off()
-        yield
-        machine.boot()
-        machine.run("systemctl", "start", UNIT)
-
-    @contextmanager
-    def frozen(self, machine: ServiceMachine) -> Iterator[None]:
-        begin = time.monotonic()
-        machine.freeze(True)
-        try:
-            yield
-        finally:
-            machine.freeze(False)
-            self.cluster.freezes.append(MachineFreeze(machine.name, begin, time.monotonic()))
-
-    @contextmanager
-    def lagging(self) -> Iterator[None]:
-        """Let `replica` lack data during the block."""
-        with self.cluster.database.lagging(self.leader, self.replica):
-            yield
-
-    @contextmanager
-    def switching(self, *words: str) -> Iterator[None]:
-        """Run a switchover during the block. It may be refused or fail, but must return."""
-        with ThreadPoolExecutor() as pool:
-            command = pool.submit(self.leader.quorumdog, "switchover", "--wait", *words)
-            yield
-            command.result()
-
-    def kill(self, what: str, machine: ServiceMachine) -> None:
-        """Send SIGKILL to the `server`, the `guardian`, the `runner` or the `node` process."""
-        if what == "guardian":
-            machine.kill([machine.systemd.guardian()])
-        elif what == "server":
-            machine.kill(machine.pids(self.cluster.database.server))
-        else:
-            machine.kill(machine.pids("-I", "-m", MODULES[what]))
-
-    def command(self, machine: ServiceMachine, *words: str) -> None:
-        """Repeat a command until it succeeds. Raises NotInjectedError."""
-        deadline = time.monotonic() + ACCEPTED_S
-        while (answer := machine.quorumdog(*words)).returncode:
-            if time.monotonic() > deadline:
-                raise NotInjectedError(f"quorumdog {' '.join(words)}: {answer.stdout}")
-            time.sleep(0.5)
-
-
-Fault = Callable[[FaultScene], None]
 
 
 def _during(cause: str, role: str, wait: Callable[[FaultScene], None]) -> Fault:
@@ -141,7 +40,11 @@ def _kill(what: str, role: str) -> Fault:
 
 
 def _restart_daemon(role: str) -> Fault:
-    return lambda scene: getattr(scene, role).run("systemctl", "restart", UNIT)
+    def fault(scene: FaultScene) -> None:
+        scene.durability.is_planned = True
+        getattr(scene, role).run("systemctl", "restart", UNIT)
+
+    return fault
 
 
 def _isolate_leader(scene: FaultScene) -> None:
@@ -164,6 +67,7 @@ def _reload(scene: FaultScene) -> None:
 
 
 def _switchover(scene: FaultScene) -> None:
+    scene.durability.is_planned = True
     scene.command(scene.leader, "switchover", "--wait", "--to", scene.replica.name)
 
 
@@ -172,6 +76,7 @@ def _restart_service(scene: FaultScene) -> None:
 
 
 def _switchover_to_lagging(scene: FaultScene) -> None:
+    scene.durability.is_planned = True
     with ExitStack() as later, scene.lagging():
         later.enter_context(scene.switching("--to", scene.replica.name))
         time.sleep(LAGGING_S)
@@ -259,6 +164,7 @@ FAULTS: Final[dict[str, Fault]] = {
     "cut@replica + power-loss@leader": _power_loss_while_cut,
     "switchover + cut@replica": _cut_during_switchover,
     "switchover + kill-server@replica": _kill_during_switchover,
+    **LAG_FAULTS,
 }
 
 
@@ -269,14 +175,16 @@ class FaultStep:
     """Selects the replica and the durations."""
 
 
-def steps(seed: int, count: int | None, only: Sequence[str]) -> list[FaultStep]:
+def steps(seed: int, count: int | None, only: Sequence[str], database: str) -> list[FaultStep]:
     """Return the faults of a run. Each kind occurs once before any is repeated.
 
-    Raises PlanError.
+    `only` has shell patterns. Raises PlanError.
     """
-    if unknown := [name for name in only if name not in FAULTS]:
-        raise PlanError(f"unknown fault {unknown[0]!r}; there are {', '.join(FAULTS)}")
-    names, dice = list(only or FAULTS), random.Random(seed)
+    known = [name for name in FAULTS if ONLY_FOR.get(name, database) == database]
+    if unknown := [pattern for pattern in only if not fnmatch.filter(known, pattern)]:
+        raise PlanError(f"unknown fault {unknown[0]!r}; there are {', '.join(known)}")
+    names = [name for pattern in only for name in fnmatch.filter(known, pattern)] or known
+    dice = random.Random(seed)
     found, deck = [], []
     for _ in range(len(names) if count is None else count):
         deck = deck or (names[::-1] if only else dice.sample(names, len(names)))

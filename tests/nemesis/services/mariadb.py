@@ -1,10 +1,11 @@
 """MariaDB with GTID replication, and a minimal client for its protocol (text queries only)."""
 
+import re
 import socket
 import struct
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from typing import Final
 
 from tests.nemesis.services.database import StatementError, connect_locally
@@ -40,7 +41,9 @@ CREATE TABLE nemesis.writes (number INT PRIMARY KEY);
 CREATE TABLE nemesis.probes (number INT);
 CREATE USER client@'%';
 GRANT SELECT, INSERT, LOCK TABLES ON nemesis.* TO client@'%';
+GRANT RELOAD ON *.* TO client@'%';
 """
+LOGGED_WRITE: Final = re.compile(rb"INSERT INTO writes VALUES \((\d+)\)")
 CONFIRM_S: Final = 0.2
 LAG_S: Final = 0.5
 CAPABILITIES: Final = 0x8209
@@ -101,6 +104,9 @@ class MariadbSession:
     def write(self, number: int) -> None:
         self.query(f"INSERT INTO writes VALUES ({number})")
 
+    def write_ballast(self, size: int) -> None:
+        self.query(f"INSERT INTO probes VALUES (LENGTH('{'x' * size}'))")
+
     def is_confirmed(self, number, replicas) -> bool:
         deadline = time.monotonic() + CONFIRM_S
         for replica in replicas:
@@ -149,3 +155,16 @@ class MariadbDatabase:
             session.query("LOCK TABLES writes READ")
             time.sleep(LAG_S)
             yield
+
+    @contextmanager
+    def locked(self, replica: ServiceMachine) -> Iterator[None]:
+        with closing(connect_locally(self, replica)) as session:
+            session.query("FLUSH TABLES WITH READ LOCK")
+            yield
+
+    def relayed(self, replica: ServiceMachine) -> set[int]:
+        found: set[int] = set()
+        for file in replica.disk.glob("var/lib/mysql/relay.[0-9]*"):
+            with suppress(FileNotFoundError):  # it has been applied
+                found.update(map(int, LOGGED_WRITE.findall(file.read_bytes())))
+        return found

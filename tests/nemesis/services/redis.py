@@ -18,6 +18,7 @@ syslog-ident {node}
 """`syslog-ident` lets the client find out which node has the VIP."""
 START_AS_REPLICA: Final = "replicaof no-such-master 6379\n"
 CONFIRM_MS: Final = 200
+PAUSE_MS: Final = 300_000
 BALLAST_KEYS: Final = 40
 KEY_DELAY_US: Final = 100_000
 """With the ballast, a full synchronization takes four seconds."""
@@ -56,6 +57,9 @@ class RedisSession:
 
     def write(self, number: int) -> None:
         self.call("SADD", "writes", number)
+
+    def write_ballast(self, size: int) -> None:
+        self.call("SET", "ballast", "x" * size)
 
     def is_confirmed(self, number, replicas) -> bool:
         return self.call("WAIT", len(replicas), CONFIRM_MS) >= len(replicas)
@@ -102,3 +106,18 @@ class RedisDatabase:
                 with suppress(OSError):  # the process that sends the copy keeps the delay
                     session.call("CONFIG", "SET", "rdb-key-save-delay", 0)
         yield
+
+    @contextmanager
+    def locked(self, replica: ServiceMachine) -> Iterator[None]:
+        with closing(connect_locally(self, replica)) as session:
+            session.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE")
+        try:
+            yield
+        finally:
+            # A server that is being restarted has forgotten the pause.
+            with suppress(OSError), closing(connect_locally(self, replica)) as session:
+                session.call("CLIENT", "UNPAUSE")
+
+    def relayed(self, replica: ServiceMachine) -> set[int]:
+        """Redis has no relay log. It discards unapplied input when the link closes."""
+        return set()

@@ -6,7 +6,7 @@ from harness.safety import UNSAFE
 from tests.nemesis.services import verdict
 from tests.nemesis.services.command import exit_code, summary
 from tests.nemesis.services.trial import FaultResult
-from tests.nemesis.services.verdict import Finding, MachineFreeze, WritableSpan
+from tests.nemesis.services.verdict import Durability, Finding, MachineFreeze, WritableSpan
 
 
 def findings(*spans, freezes=()):
@@ -77,6 +77,22 @@ def test_only_confirmed_writes_can_be_lost():
     assert verdict.lost([1, 2, 5], {1, 3, 4}) == [2, 5]
 
 
+def test_no_fault_may_lose_a_write_that_all_replicas_have_confirmed():
+    assert verdict.forbidden_losses([2, 3], [1, 2], Durability()) == {Finding.LOST: [2]}
+
+
+def test_a_handover_may_lose_no_acknowledged_write():
+    planned = Durability(is_planned=True)
+    assert verdict.forbidden_losses([2, 3], [1], planned) == {Finding.LOST_IN_HANDOVER: [2, 3]}
+    assert not verdict.forbidden_losses([], [1], planned)
+
+
+def test_a_failover_may_lose_only_what_no_replica_had_received():
+    failover = Durability(received={1, 2})
+    assert verdict.forbidden_losses([2, 3], [1], failover) == {Finding.LOST_IN_FAILOVER: [2]}
+    assert not verdict.forbidden_losses([3], [1], failover)
+
+
 def test_missing_and_surplus_writes_of_a_replica_are_differences():
     contents = {"a": {1, 2, 4, 9}, "b": {1, 3, 4}, "c": {1, 2, 4, 8}}
     assert verdict.differences(contents, "a", newest=4) == {"b": [2, 3]}
@@ -95,6 +111,8 @@ def test_the_outage_is_the_longest_gap_within_the_fault(answers, seconds):
         (Finding.TWO_WRITABLE, UNSAFE),
         (Finding.PREMATURE_VIP, UNSAFE),
         (Finding.LOST, UNSAFE),
+        (Finding.LOST_IN_HANDOVER, UNSAFE),
+        (Finding.LOST_IN_FAILOVER, UNSAFE),
         (Finding.DIVERGED, 1),
         (Finding.NOT_RECOVERED, 1),
         (Finding.NOT_INJECTED, 1),

@@ -31,6 +31,10 @@ class FaultResult:
     confirmed: int = 0
     unconfirmed_lost: int = 0
     """Lost writes that were acknowledged, but not confirmed by all replicas."""
+    refusal: str = ""
+    """The output of a switchover or drain that did not succeed."""
+    has_waited: bool = False
+    """No other node accepted writes while the replicas lagged."""
     findings: dict[Finding, str] = field(default_factory=dict)
     log: str = ""
 
@@ -47,6 +51,7 @@ class FaultTrials:
         self._judged = 0.0
         self._counted = 0
         self._lost: set[int] = set()
+        self._durability = verdict.Durability()
         self._sizes = dict.fromkeys(cluster.log_sizes(), 0)
         self.leader = ""
         """The promoted node; "" if the cluster is unfit for further faults."""
@@ -57,12 +62,15 @@ class FaultTrials:
 
     def run(self, step: FaultStep) -> FaultResult:
         result, began = FaultResult(step.name, self.leader), time.monotonic()
+        scene = FaultScene(self._cluster, self.leader, step.seed)
+        self._durability = scene.durability
         try:
-            FAULTS[step.name](FaultScene(self._cluster, self.leader, step.seed))
+            FAULTS[step.name](scene)
         except TIMEOUTS as error:
             result.findings[Finding.NOT_RECOVERED] = str(error)
         except (NotInjectedError, OSError, AssertionError) as error:
             result.findings[Finding.NOT_INJECTED] = str(error)
+        result.refusal, result.has_waited = scene.refusal, scene.has_waited
         return self._finish(result, began)
 
     def _finish(self, result: FaultResult, began: float) -> FaultResult:
@@ -108,10 +116,10 @@ class FaultTrials:
         clients = self._cluster.clients
         confirmed, acknowledged = clients.confirmed.copy(), clients.acknowledged.copy()
         present = self._cluster.numbers_on(leader) | self._lost
-        lost, missing = verdict.lost(confirmed, present), verdict.lost(acknowledged, present)
-        if lost:
-            result.findings[Finding.LOST] = f"{leader} lacks {len(lost)}: {lost[0]} to {lost[-1]}"
-        result.unconfirmed_lost += len(missing) - len(lost)
+        missing = verdict.lost(acknowledged, present)
+        for finding, lost in verdict.forbidden_losses(missing, confirmed, self._durability).items():
+            result.findings[finding] = f"{leader} lacks {len(lost)}: {lost[0]} to {lost[-1]}"
+        result.unconfirmed_lost += len(set(missing) - set(confirmed))
         result.confirmed += len(confirmed) - self._counted
         self._counted = len(confirmed)
         self._lost.update(missing)

@@ -14,10 +14,13 @@ Two kinds of overlap are counted, but are not violations, because no cluster man
 - A machine that was frozen beyond its lease runs for a moment before it can kill the server.
 
 Neither is tolerated for a write through the VIP.
+
+An acknowledged write must survive any fault if all replicas have confirmed it, a failover if one
+surviving replica had received it, and a planned handover in any case.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import combinations, pairwise
 from typing import Final
@@ -30,6 +33,8 @@ class Finding(StrEnum):
     TWO_WRITABLE = "two writable instances"
     PREMATURE_VIP = "VIP on a starting instance"
     LOST = "confirmed writes lost"
+    LOST_IN_HANDOVER = "writes lost in a handover"
+    LOST_IN_FAILOVER = "received writes lost"
     DIVERGED = "replicas diverged"
     NOT_RECOVERED = "no recovery"
     NOT_INJECTED = "not injected"
@@ -37,7 +42,13 @@ class Finding(StrEnum):
     AFTER_THAW = "writable after a thaw"
 
 
-UNSAFE: Final = (Finding.TWO_WRITABLE, Finding.PREMATURE_VIP, Finding.LOST)
+UNSAFE: Final = (
+    Finding.TWO_WRITABLE,
+    Finding.PREMATURE_VIP,
+    Finding.LOST,
+    Finding.LOST_IN_HANDOVER,
+    Finding.LOST_IN_FAILOVER,
+)
 TOLERATED: Final = (Finding.WHILE_STARTING, Finding.AFTER_THAW)
 
 
@@ -61,6 +72,16 @@ class MachineFreeze:
     node: str
     begin: float
     end: float
+
+
+@dataclass(slots=True)
+class Durability:
+    """Which acknowledged writes must survive a fault, beyond those that all replicas confirmed."""
+
+    is_planned: bool = False
+    """All of them."""
+    received: set[int] = field(default_factory=set)
+    """Those that a surviving replica had received."""
 
 
 def overlaps(
@@ -105,6 +126,19 @@ def differences(
 
 def lost(confirmed: Collection[int], present: Collection[int]) -> list[int]:
     return sorted(set(confirmed) - set(present))
+
+
+def forbidden_losses(
+    missing: Collection[int], confirmed: Collection[int], durability: Durability
+) -> dict[Finding, list[int]]:
+    """Return, for each violated rule, the `missing` acknowledged writes that it protects."""
+    protected = {
+        Finding.LOST: confirmed,
+        Finding.LOST_IN_HANDOVER: missing if durability.is_planned else (),
+        Finding.LOST_IN_FAILOVER: durability.received,
+    }
+    found = {rule: sorted(set(missing) & set(numbers)) for rule, numbers in protected.items()}
+    return {rule: numbers for rule, numbers in found.items() if numbers}
 
 
 def outage(answers: Sequence[float], begin: float, end: float) -> float:
