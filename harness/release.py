@@ -17,6 +17,9 @@ from harness.processes import REPOSITORY
 from watchdog.cli.demo.cluster import DemoCluster
 
 V0_2_0: Final = "9795431b"
+V0_3_0: Final = "e8f70936"
+RELEASES: Final = {"0.2.0": V0_2_0, "0.3.0": V0_3_0}
+"""The commits of the versions from which the tests upgrade."""
 PACKAGES: Final = ("watchdog", "ipc", "lifecheck")
 
 

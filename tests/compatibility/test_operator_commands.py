@@ -6,19 +6,20 @@ from dataclasses import replace
 
 import pytest
 
-from harness.release import V0_2_0, export
+from harness.release import V0_2_0, V0_3_0, export
 from tests.wire.samples import FULL, largest_store
 from watchdog.core.maintenance import WORK_MAX, entries_of, split_for_0_2
 from watchdog.core.members.membership import SEATS_MAX, MemberEntry, Membership
 from watchdog.wire import codec
 from watchdog.wire.frames import FRAME_SIZE_MAX
-from watchdog.wire.maintenance import pack_work
+from watchdog.wire.maintenance import pack_commands, pack_work, unpack_commands
 
 V0_1_0 = "1cc84ef"
 READ_HELLO = (
     "from watchdog.wire.codec import decode; print(len(getattr(decode(data, 'a'), 'work', ())))"
 )
 READ_FILE = "from watchdog.wire.work import unpack_work; print(len(unpack_work(data, 0)))"
+READ_COMMANDS = "import watchdog.wire.maintenance as m; print(len(m.unpack_commands(data, 0)))"
 
 
 def count_entries(commit, code, data, directory):
@@ -28,7 +29,7 @@ def count_entries(commit, code, data, directory):
     return int(subprocess.check_output(argv, input=data, cwd=directory))
 
 
-@pytest.mark.parametrize(("commit", "count"), [(V0_1_0, 0), (V0_2_0, WORK_MAX)])
+@pytest.mark.parametrize(("commit", "count"), [(V0_1_0, 0), (V0_2_0, WORK_MAX), (V0_3_0, WORK_MAX)])
 def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
     seats = tuple(MemberEntry(f"{n:063}", "fd00::1", 9000, 1) for n in range(SEATS_MAX))
     names = tuple(seat.name for seat in seats)
@@ -51,6 +52,12 @@ def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
     assert len(payload) <= FRAME_SIZE_MAX
     assert len(entries_of(codec.decode(payload, "a"))) == len(largest_store())
     assert count_entries(commit, READ_HELLO, payload, tmp_path / "release") == count
+
+
+def test_0_3_reads_its_file_after_a_downgrade(tmp_path):
+    payload = pack_commands(largest_store(), 0)
+    count = len(unpack_commands(payload, 0))
+    assert count_entries(V0_3_0, READ_COMMANDS, payload, tmp_path / "release") == count > WORK_MAX
 
 
 def test_0_2_reads_its_file_after_a_downgrade(tmp_path):

@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from harness.release import RELEASES
 from tests.compatibility import stored, surface
 from tests.conventions.sources import none
 from tests.support import REPOSITORY
@@ -30,6 +31,10 @@ def test_no_public_name_is_lost(version, kind):
         for name in released(version, kind)
         if name not in current and not (kind == "log" and surface.may_be_logged_indirectly(name))
     )
+
+
+def test_the_upgrade_tests_know_the_commit_of_the_release(version):
+    assert version in RELEASES
 
 
 def test_a_running_guardian_finds_its_children_after_a_package_upgrade(version):

@@ -1,4 +1,4 @@
-"""The package is upgraded under running daemons of the last release, and nothing is restarted.
+"""The package is upgraded under running daemons of a release, and nothing is restarted.
 
 The old processes must keep working, although the files that they open later are new. The old
 guardian must be able to start each new child by its old module path, with its old plan.
@@ -14,7 +14,7 @@ import pytest
 from harness.cluster import run_cluster
 from harness.databases import Databases
 from harness.processes import put_script
-from harness.release import V0_2_0, ReleasedNodes
+from harness.release import RELEASES, ReleasedNodes
 from harness.safety import guarded
 from tests.support import REPOSITORY
 from tests.system.interfaces import health
@@ -22,7 +22,7 @@ from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import managed, table
 from watchdog.cli.demo.lab import VIP
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.parametrize("version", RELEASES)]
 TIMEOUT_S = 120.0
 POSTGRESQL = """
 [postgresql]
@@ -66,11 +66,11 @@ esac
 
 
 class UpgradedInPlace:
-    """A cluster that starts on the last release."""
+    """A cluster that starts on a release."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, version):
         self.cluster = cluster
-        self._released = ReleasedNodes(cluster.cluster, V0_2_0)
+        self._released = ReleasedNodes(cluster.cluster, RELEASES[version])
         self._guardians = {}
         self._killed = 0
         self._checked = dict.fromkeys(cluster.names, 0)
@@ -133,9 +133,9 @@ class UpgradedInPlace:
             assert (running.pid, running.exit_code) == (pid, None)
 
 
-def test_an_old_guardian_runs_new_children_with_postgresql_and_checks():
+def test_an_old_guardian_runs_new_children_with_postgresql_and_checks(version):
     with run_cluster(3, start=False, tables=POSTGRESQL) as cluster:
-        daemons, databases = UpgradedInPlace(cluster), Databases(cluster)
+        daemons, databases = UpgradedInPlace(cluster, version), Databases(cluster)
 
         def checks_are_up(name):
             rows = (cluster.cluster.status(name) or {}).get("lifecheck", {}).get("checks", [])
@@ -199,12 +199,12 @@ def is_standby(databases, name):
     return databases.try_query(databases.address(name), sql) == "streaming"
 
 
-def test_an_old_guardian_runs_new_children_with_services_and_a_fence():
+def test_an_old_guardian_runs_new_children_with_services_and_a_fence(version):
     made = []
 
     def use_release(lab):
         put_script(lab.shared / "ocf", OCF_AGENT)
-        made.append(UpgradedInPlace(lab.cluster))
+        made.append(UpgradedInPlace(lab.cluster, version))
 
     tables = table("app", "shared_storage = true") + OCF_SERVICE
     with managed(tables, 'fence = ["{shared}/fence"]', before_start=use_release) as lab:

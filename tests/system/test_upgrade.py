@@ -1,4 +1,4 @@
-"""A running PostgreSQL cluster of the last release is upgraded node by node, under write load."""
+"""A running PostgreSQL cluster of each release is upgraded node by node, under write load."""
 
 import os
 import signal
@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from harness.deadlines import expect_in_time
-from harness.release import V0_2_0
+from harness.release import RELEASES
 from tests.nemesis.faults import Injection
 from tests.nemesis.server_faults import signalled
 from tests.nemesis.testbed import NemesisTestbed, Topology, opened
@@ -49,9 +49,10 @@ def fail_over(testbed: NemesisTestbed, leader: str) -> None:
         testbed.site.wait_commit(PATIENCE_S)
 
 
-def test_a_cluster_of_the_last_release_upgrades_without_losing_a_row() -> None:
+@pytest.mark.parametrize("version", RELEASES)
+def test_a_cluster_of_a_release_upgrades_without_losing_a_row(version: str) -> None:
     """While versions are mixed, the primary fails over and switches over in both directions."""
-    with opened(Topology(postgresql="sync", release=V0_2_0)) as testbed:
+    with opened(Topology(postgresql="sync", release=RELEASES[version])) as testbed:
         first, second, third = testbed.names
         assert testbed.released.installed(first) == testbed.released.source
         move_to(testbed, first)

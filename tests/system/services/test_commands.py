@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from harness.release import V0_2_0, ReleasedNodes
+from harness.release import RELEASES, ReleasedNodes
 from tests.system.services.managed import managed, table
 
 pytestmark = pytest.mark.root
@@ -49,11 +49,12 @@ def test_a_witness_passes_stop_and_start_on_to_a_node_that_was_down():
         assert lab.serving() == first
 
 
-def test_stop_and_start_pass_between_this_version_and_0_2_0():
+@pytest.mark.parametrize("version", RELEASES)
+def test_stop_and_start_pass_between_this_version_and_a_release(version):
     releases = []
 
     def use_release(lab):
-        releases.append(ReleasedNodes(lab.cluster.cluster, V0_2_0))
+        releases.append(ReleasedNodes(lab.cluster.cluster, RELEASES[version]))
 
     def command(node, action):
         lab.command(node, "service", action, "app")

@@ -7,7 +7,7 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.pair import has_deciding_vote, mode_lines, power_off, wait_settled
-from harness.release import V0_2_0, ReleasedNodes
+from harness.release import V0_2_0, V0_3_0, ReleasedNodes
 from tests.system.operator_actions import configure, members_only, restart
 from tests.system.two_node.operating import (
     LIGHT,
@@ -84,7 +84,21 @@ def test_a_pair_starts_with_one_machine_gains_and_loses_a_witness_and_replaces_a
         wait_leading(cluster, "gamma")
 
 
-def test_a_pair_of_the_last_release_upgrades_and_trades_its_tie_breaker_for_the_mode() -> None:
+def test_each_node_of_a_pair_takes_over_from_the_other_during_an_upgrade_from_0_3_0() -> None:
+    with run_cluster(2, start=False, cluster=MANUAL, **LIGHT) as pair:
+        released = ReleasedNodes(pair.cluster, V0_3_0)
+        pair.cluster.start_all()
+        first, second = wait_settled(pair)
+        released.upgrade(first)
+        for leader, standby in ((first, second), (second, first)):
+            assert pair.stop(leader) == 0
+            wait_leading(pair, standby)
+            pair.start(leader)
+            assert wait_settled(pair) == (standby, leader)
+        assert not any(row["config_differs"] for n in pair.names for row in pair.status(n)["nodes"])
+
+
+def test_a_pair_of_0_2_0_upgrades_and_trades_its_tie_breaker_for_the_mode() -> None:
     tie_breaker = 'tie_breaker = "alpha"'
     with run_cluster(2, start=False, cluster=tie_breaker, **LIGHT) as pair:
         released = ReleasedNodes(pair.cluster, V0_2_0)
