@@ -21,6 +21,7 @@ from watchdog.core.events import Event
 from watchdog.core.members import membership
 from watchdog.core.node import Node
 from watchdog.core.settings import Settings
+from watchdog.status.reasons import ReasonCode
 from watchdog.timing import intervals
 from watchdog.timing.instant import Instant
 
@@ -154,7 +155,8 @@ def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
 
 
 def _core_types() -> dict[str, Any]:
-    found: dict[str, Any] = {"Instant": Instant, "Start": RecordedStart, "Step": RecordedStep}
+    others = (Instant, ReasonCode, RecordedStart, RecordedStep)
+    found: dict[str, Any] = {recorded_name(kind): kind for kind in others}
     for module in (intervals, membership, settings, messages, events, effects, packets):
         for name, value in vars(module).items():
             if isinstance(value, type) and value.__module__ == module.__name__:
