@@ -11,6 +11,7 @@ import pytest
 
 from tests.boot.machines import ADDRESSES, CONFIGURATION, VIP, configure, connected
 from tests.system.manager import UNIT, Systemd
+from watchdog.resources.postgresql import start_lock
 
 pytestmark = pytest.mark.root
 DATA = "/var/lib/postgresql/15/main"
@@ -92,7 +93,8 @@ def test_a_server_changes_its_role_under_its_own_unit(machines: dict[str, System
     known = len(alpha.log())
     alpha.run("kill", "-KILL", before)
     alpha.wait("the resignation", lambda: "event=resigns" in alpha.log()[known:])
-    assert (alpha.root / DATA[1:] / "standby.signal").exists()
+    data = alpha.root / DATA[1:]
+    assert start_lock.is_locked(data) or (data / "standby.signal").exists()
     beta.wait("a new primary", lambda: insert(2))
     alpha.wait("a standby", lambda: ask(alpha, "select max(n) from rows") == "2")
     alpha.wait("its unit", lambda: postmaster(alpha) not in {"0", before})
@@ -130,6 +132,32 @@ def wait_until_ready(machine):
     healthy = "sh", "-c", "quorumdog status >/dev/null && echo yes"
     machine.wait("a standby", lambda: ask(machine, streaming, VIP) == "1", 90)
     machine.wait("a healthy status", lambda: "yes" in machine.run(*healthy, check=False), 90)
+
+
+def test_a_pause_allows_restarts_but_not_the_start_of_a_primary_that_was_killed(machines):
+    """`ExecStopPost` kills it, and the daemon stays down."""
+    alpha, beta, _ = machines.values()
+    wait_until_ready(beta)
+    tools = (
+        lambda verb, **options: alpha.run("systemctl", verb, SERVER, **options),
+        lambda verb, **options: alpha.run("pg_ctlcluster", "15", "main", verb, **options),
+    )
+    alpha.run("quorumdog", "pause", "--for", "10m")
+    for tool in tools:
+        tool("restart")
+        assert ask(alpha, "select pg_is_in_recovery()") == "f"
+        alpha.wait("the lock", lambda: start_lock.is_locked(alpha.root / DATA[1:]))
+    alpha.wait("the standby", lambda: ask(alpha, "select state from pg_stat_replication"), 60)
+    (alpha.root / f"run/systemd/system/{UNIT}.d/down.conf").write_text("[Service]\nRestart=no\n")
+    alpha.run("systemctl", "daemon-reload")
+    alpha.run("systemctl", "kill", "--signal=KILL", "--kill-whom=all", UNIT)
+    beta.wait("a new primary", lambda: ask(beta, "select pg_is_in_recovery()") == "f", 60)
+    for tool in tools:
+        tool("start", check=False)
+        assert ask(alpha, "select pg_is_in_recovery()") != "f"
+    beta.run("quorumdog", "resume")
+    alpha.run("systemctl", "start", UNIT)
+    wait_until_ready(beta)
 
 
 def test_a_shutdown_switches_over_before_the_server_stops(machines):

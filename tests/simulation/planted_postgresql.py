@@ -6,6 +6,7 @@ from tests.simulation.planted import Function, Plant
 from tests.simulation.postgresql import checkers
 from tests.simulation.postgresql.world import COMMITS_RESUME
 from watchdog.resources.postgresql import monitor
+from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules import selection, takeover
 from watchdog.resources.postgresql.rules.pair_primary import PairPrimary
 from watchdog.resources.postgresql.rules.pair_proof import PairProof
@@ -39,6 +40,13 @@ def _stale_end(right: Function) -> Function:
     return absent
 
 
+def _skipped(_: Function) -> Function:
+    async def succeed(*_: object) -> bool:
+        return True
+
+    return succeed
+
+
 REPLAY_POSITION: Final = Plant(
     "a restarted standby answers with its replay position",
     monitor,
@@ -56,6 +64,20 @@ ABANDONED_PROMOTION: Final = Plant(
 POSTGRES_PLANTS: Final = {
     REPLAY_POSITION: checkers.SYNCHRONOUS_COMMITS,
     ABANDONED_PROMOTION: checkers.ONE_WRITER,
+    Plant(
+        "a running primary has no start lock",
+        PostmasterRegistration,
+        "_lock_starts",
+        _skipped,
+        "old_primary_is_started_while_its_keeper_hangs",
+    ): checkers.ONE_WRITER,
+    Plant(
+        "a pause unlocks a primary that the guardian has killed",
+        PostmasterRegistration,
+        "_has_lease",
+        _skipped,
+        "primary_is_killed_during_a_pause_and_started",
+    ): checkers.ONE_WRITER,
     Plant(
         "a promotion is not bound to the lease",
         takeover,

@@ -7,7 +7,7 @@ import asyncio
 import json
 import os
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
@@ -185,20 +185,19 @@ class SimulatedReplication:
         await session.round_trip()
 
 
-class SimulatedMarker:
-    """Has the interface of the keeper's `ExitMarker`."""
+class SimulatedStartLock:
+    """Has the interface of the keeper's `StartLock`."""
 
-    def __init__(self, is_wanted: Callable[[], bool]) -> None:
-        self._is_wanted = is_wanted
-        self._pid = 0
+    def __init__(self, *_: object) -> None:
+        pass
 
-    def watch(self, pid: int) -> None:
-        self._pid = pid
+    async def acquire(self, _: int) -> None:
+        local_machine().postgres.data.is_locked = True
 
-    async def on_exit(self) -> None:
-        if self._pid and self._is_wanted():
-            local_machine().postgres.data.has_standby_signal = True
-        self._pid = 0
+    def release(self, *, as_standby: bool) -> None:
+        data = local_machine().postgres.data
+        data.has_standby_signal |= as_standby and data.is_locked
+        data.is_locked = False
 
 
 class SimulatedPath(NamedTuple):
@@ -287,6 +286,8 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (monitor, "Path", SimulatedPath),
     (controller, "Path", SimulatedPath),
     (os, "kill", _kill),  # for every module: a simulated pid must never get a real signal
+    (postmaster, "has_recorded_options", lambda _: True),
+    (registration, "StartLock", SimulatedStartLock),
     (registration, "has_own_cgroup", lambda _: True),
     (keeper, "clock", SimpleNamespace(now_ms=_now_ms)),
     (process, "NodeLink", lambda *arguments: local_machine().keeper.connect(arguments[3])),

@@ -36,7 +36,7 @@ class ServerJobs:
         await local_machine().guardian.round_trip()
         if self._job is not None:
             raise OSError("another job is still running")
-        self._job = {"start": self._start, "rejoin": self._rejoin}[work](node)
+        self._job = {"adopt": self._adopt, "start": self._start, "rejoin": self._rejoin}[work](node)
         result = asyncio.get_running_loop().create_future()
         self._heap.after(self._rng.randrange(50 * MS, 500 * MS), self._step, self._job, result)
         if error := await result:
@@ -63,6 +63,12 @@ class ServerJobs:
         while not is_done() and self._heap.now < deadline:
             yield POLL_NS
 
+    def _adopt(self, _: str) -> Job:
+        """Make a server that is down start as a standby."""
+        if self._server.instance is None:
+            self._server.data.has_standby_signal, self._server.data.is_locked = True, False
+        return iter(())
+
     def _start(self, node: str) -> Job:
         """Make sure that the server runs as a standby that can follow `node`."""
         if node and (self._is_half_rewound or self._has_diverged(node)):
@@ -83,7 +89,8 @@ class ServerJobs:
         if self._is_half_rewound:
             raise OSError("a rewind was interrupted")
         if server.instance is None:
-            server.data.has_standby_signal, server.upstream = True, node
+            yield from self._adopt(node)
+            server.upstream = node
             server.start()
             yield from self._wait(lambda: server.instance is None or server.accepts_connections)
             if server.instance is None:

@@ -7,7 +7,7 @@ from typing import Any, Final
 from ipc.requests import parse_verb
 from tests.simulation.postgresql.event_loop import SimulatedLoop, local_machine
 from tests.simulation.postgresql.interfaces import (
-    SimulatedMarker,
+    SimulatedPath,
     SimulatedReplication,
     simulated_io,
 )
@@ -19,9 +19,9 @@ from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
 from watchdog.resources.postgresql.rules.record import KeeperRecord
-from watchdog.resources.postgresql.rules.recovery_policy import may_restart_primary
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 from watchdog.resources.process import REPEAT_S, ManagerLink
 from watchdog.shell.handlers.resources import events_of
 from watchdog.timing.instant import MS, SECOND
@@ -100,11 +100,13 @@ class KeeperProcess:
         slowness_s = min(machine.postgres.slowness_ns / SECOND, SLOW_START_S)
         await asyncio.sleep(machine.rng.uniform(0.05, 0.3) + slowness_s)
         monitor = controller = takeover = None
+        state, background = ClusterState(), []
         if machine.has_server:
-            marker = SimulatedMarker(lambda: not may_restart_primary(validator.cluster))
+            parts = SimulatedPath(DATA), machine.guardian, machine.jobs, state
             registration = PostmasterRegistration(
-                machine.guardian, marker, may_be_promoting=self.stored.promoted_in > 0
+                *parts, may_be_promoting=self.stored.promoted_in > 0
             )
+            background.append(registration)
             monitor = ServerMonitor(DATA, USER, registration)
             controller = ServerController(
                 DATA, USER, SimulatedReplication(), registration, machine.jobs
@@ -118,7 +120,10 @@ class KeeperProcess:
         silence_ms = machine.file.timing.promise_ns // MS
         validator.use_times(TakeoverTimes(silence_ms, FENCE_DELAY_MS, FENCE_TIMEOUT_MS))
         log = SimpleNamespace(info=self._log, warning=self._log, error=self._log)
-        keeper = Keeper(validator, SimpleNamespace(save=self._save), monitor, log, controller)
+        file = SimpleNamespace(save=self._save)
+        keeper = Keeper(
+            validator, file, monitor, log, controller, state=state, background=background
+        )
         await ManagerLink(keeper, KEEPER, SimpleNamespace(path="", authkey_file=None), log).run()
 
     def connect(self, listener: ManagerLink) -> "ControlConnection":

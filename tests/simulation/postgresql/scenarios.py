@@ -15,7 +15,7 @@ from tests.simulation.postgresql.pairs import world_class
 from tests.simulation.postgresql.server import WRITE_MAX, PostgresServer
 from tests.simulation.postgresql.world import PostgresWorld
 from watchdog.core.events import Command
-from watchdog.core.maintenance import DRAIN
+from watchdog.core.maintenance import DRAIN, PAUSE
 from watchdog.resources.postgresql.rules.record import KeeperRecord
 from watchdog.timing.instant import MS, SECOND
 
@@ -93,6 +93,57 @@ def old_primary_is_started_during_the_promotion(world, alpha, *_):
     )
     alpha.start()
     world.expect_commits(FAILOVER_NS)
+
+
+def _start_by_hand(world: PostgresWorld, server: PostgresServer, duration_ns: int) -> None:
+    """Try to start a server again and again, as a supervisor does."""
+    for _ in range(duration_ns // (100 * MS)):
+        if server.instance is None:
+            server.start()
+        world.advance(100 * MS)
+
+
+def _pause(world: PostgresWorld, server: PostgresServer) -> None:
+    server.machine.plan_work(PAUSE, None, 20_000)
+    world.advance(SECOND)
+
+
+@scenario()
+def old_primary_is_started_while_its_keeper_hangs(world, alpha, *_):
+    """The guardian kills the server, and no process acts after that."""
+    alpha.machine.keeper.loop.is_frozen = True
+    world.later(9 * SECOND, alpha.machine.keeper.thaw)
+    alpha.machine.kill_node()
+    _start_by_hand(world, alpha, 10 * SECOND)
+
+
+@scenario()
+def primary_is_killed_during_a_pause_and_started(world, alpha, *_):
+    """The node process hangs, so the keeper still believes that its node is the coordinator."""
+    _pause(world, alpha)
+    alpha.machine.node.frozen = True
+    _start_by_hand(world, alpha, 10 * SECOND)
+
+
+@scenario()
+def primary_is_restarted_during_a_pause(world, alpha, *_):
+    _pause(world, alpha)
+    alpha.shut_down()
+    _start_by_hand(world, alpha, 3 * SECOND)
+    if not (alpha.accepts_writes and alpha.data.is_locked):
+        raise Violation(EXPECTATION, f"alpha is not a locked primary: {alpha.describe()}")
+
+
+@scenario()
+def stopped_primary_is_started_right_after_resume(world, alpha, *_):
+    _pause(world, alpha)
+    alpha.kill()
+    world.advance(SECOND)
+    alpha.machine.plan_work(PAUSE, None, 0)
+    world.wait_until(EXPECTATION, lambda: alpha.machine.keeper.ineligibility, FAILOVER_NS)
+    alpha.start()
+    if not alpha.data.has_standby_signal:
+        raise Violation(EXPECTATION, "the failover began while alpha could start as a primary")
 
 
 @scenario()

@@ -150,6 +150,9 @@ class PostgresServer:
     def start(self, pid: int = 0) -> None:
         """Start the server. It exits if its data is beyond the fork of the newest timeline."""
         data = self.data
+        if data.is_locked and not pid:
+            self.trace("could not create postmaster.opts")
+            return
         target, consistent_at = data.min_recovery
         if data.has_standby_signal:
             target = data.newest_timeline(target)

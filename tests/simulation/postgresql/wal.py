@@ -66,6 +66,8 @@ class DataDirectory:
         self.cluster_state = "in archive recovery"
         """As `pg_controldata` prints it."""
         self.has_standby_signal = True
+        self.is_locked = False
+        """`postmaster.opts` is read-only."""
 
     def newest_timeline(self, known: Timeline) -> Timeline:
         """`findNewestTimeLine`: probe for history files with consecutive numbers."""

@@ -16,7 +16,7 @@ from harness.databases import Databases
 from harness.deadlines import until
 from harness.safety import expect_rows, expect_safe, guarded
 from watchdog.cli.demo.lab import VIP
-from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql import postmaster, start_lock
 
 pytestmark = pytest.mark.root
 TABLE = '[postgresql]\ndata = "{home}/pg"\nfailover = "%s"\n'
@@ -110,7 +110,8 @@ def test_a_standby_takes_over_from_a_killed_primary(synchronous: str) -> None:
         cluster.cluster.interrupt.wait(
             "the resignation", lambda: "event=resigns" in cluster.log(first)[known:], 30
         )
-        is_marked = (databases.data(first) / "standby.signal").exists()
+        data = databases.data(first)
+        is_marked = start_lock.is_locked(data) or (data / "standby.signal").exists()
         expect_safe(is_marked, "a failover began while the old primary could start as a primary")
         wait_for_insert(cluster, databases, 100)
         holder = databases.name_at(VIP)
@@ -156,7 +157,7 @@ def lose(cluster: SystemCluster, databases: Databases, name: str) -> None:
 def test_a_witness_keeps_an_old_primary_out() -> None:
     """It has no server, and is the only node that remembers the new primary.
 
-    The system has started the old one at the boot. It becomes a standby when it can follow.
+    An operator has unlocked and started the old one. It becomes a standby when it can follow.
     """
     with site("auto", witness="gamma") as (cluster, databases):
         first, second = databases.names
@@ -171,6 +172,7 @@ def test_a_witness_keeps_an_old_primary_out() -> None:
         wait_for_insert(cluster, databases, 2)
         assert databases.name_at(VIP) == second
         lose(cluster, databases, second)
+        start_lock.unlock(databases.data(first))
         databases.fleet.start(first)
         cluster.start(first)
         cluster.pause(5)

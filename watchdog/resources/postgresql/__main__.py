@@ -13,7 +13,6 @@ from watchdog.resources.api import KEEPER
 from watchdog.resources.postgresql.admin_requests import AdminRequests
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.diverged_wal import DivergedWalLog
-from watchdog.resources.postgresql.exit_marker import ExitMarker
 from watchdog.resources.postgresql.keeper import BackgroundTask, Keeper
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
@@ -61,16 +60,19 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
     if node.postgresql.takes_over:
         saved_wal = DivergedWalLog(Path(data), log)
         admin = AdminRequests(guard, node.run_dir, servers.for_guardian, saved_wal.update)
-        marker = ExitMarker(
-            Path(data), lambda: not (state.may_restart or admin.may_be_rebuilding), state
-        )
         registration = PostmasterRegistration(
-            guard, marker, may_be_promoting=stored.promoted_in > 0
+            Path(data),
+            guard,
+            admin,
+            state,
+            may_be_promoting=stored.promoted_in > 0,
+            has_guardian_support=binds_promotions,
         )
         replication = Replication(node.name, servers.addresses, state)
         vips = [vip.address for vip in plan.vips]
         finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)
         background = [
+            registration,
             SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, admin, log),
             LoginProbe(data, user, replication, finder, node.postgresql.rejoin),
             ArchiveProbe(data, user, replication),

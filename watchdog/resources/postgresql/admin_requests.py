@@ -34,17 +34,11 @@ class AdminRequests:
         self._guard = guard
         self._report = Path(run_dir) / REPORT
         self._lock = asyncio.Lock()
-        self.may_be_rebuilding = False
-        """A job runs that may rewind or re-clone the data, and manages `standby.signal` itself."""
 
     async def run(self, work: str, node: str = "") -> None:
         """Run the admin job `work` and wait for it. Raises OSError with the reason if it fails."""
         async with self._lock:
-            self.may_be_rebuilding = bool(node)
-            try:
-                why = await self._guard.ask(ServerWanted(0, work, self._guardian_name(node)))
-            finally:
-                self.may_be_rebuilding = False
+            why = await self._guard.ask(ServerWanted(0, work, self._guardian_name(node)))
             self._after_each()
             if why:
                 raise OSError(self.progress or why)

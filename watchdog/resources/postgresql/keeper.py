@@ -17,7 +17,6 @@ from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
 from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
 from watchdog.resources.postgresql.rules.record import KeeperRecord, describe_record
-from watchdog.resources.postgresql.rules.recovery_policy import may_restart_primary
 from watchdog.resources.postgresql.rules.server import ServerState
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.state_file import KeeperStateFile
@@ -36,6 +35,8 @@ URGENT_INTERVAL_S: Final = 0.05
 RETRY_S: Final = 0.2
 """The delay before an action is repeated. It doubles with each failure."""
 RETRY_MAX_S: Final = 30.0
+SAVE_RETRY_MAX_S: Final = 2.0
+"""Short, because the VIPs may be waiting for the record."""
 LONG_ACTIONS: Final = (
     actions.ShutDown,
     actions.RestartPrimary,
@@ -206,24 +207,30 @@ class Keeper:
 
     async def _save_loop(self) -> None:
         """Write each change of the durable state to disk, and only then report it."""
+        retry_s: float | None = None
         while True:
-            await self._may_save.wait()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(retry_s):
+                    await self._may_save.wait()
             self._may_save.clear()
             wanted = self._validator.to_save()
-            if wanted is not None:
-                await self._save(wanted)
+            if wanted is None or await self._save(wanted):
+                retry_s = None
+            else:  # a witness polls no server, so nothing else may wake this task
+                retry_s = min(2 * retry_s, SAVE_RETRY_MAX_S) if retry_s else RETRY_S
 
-    async def _save(self, wanted: KeeperRecord) -> None:
+    async def _save(self, wanted: KeeperRecord) -> bool:
         try:
             await asyncio.to_thread(self._file.save, wanted)
         except OSError as error:
             self._log.error("line_not_stored", why=error.strerror or str(error))
-            return
+            return False
         self._validator.on_saved(wanted)
         line, pair = describe_record(wanted.line), self._validator.cluster.two_node
         more = {"alone": wanted.is_alone} if pair else {}
         self._log.info("line_stored", line=line, fork=wanted.fork, **more)
         self._on_change()  # the state may have changed during the write
+        return True
 
     async def _action_loop(self, controller: Controller) -> None:
         """Execute due actions one at a time. The backoff of one action never delays another."""
@@ -309,8 +316,9 @@ class Keeper:
             self._sleep_timeout = None
         self._report()
         self._state.primary, self._state.peers = self._validator.primary, self._validator.published
-        self._state.is_paused = self._validator.cluster.paused
-        self._state.may_restart = may_restart_primary(self._validator.cluster)
+        cluster = self._validator.cluster
+        self._state.is_paused = cluster.paused
+        self._state.allow_restart(cluster.epoch if self._validator.may_restart else 0)
         self._state.pair = self._validator.pair_state
         self._state.sync_s = max(self._validator.cluster.sync_ms, self._validator.sync_ms) / 1000
         if self._controller is not None:

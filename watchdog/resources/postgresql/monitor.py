@@ -123,11 +123,11 @@ class ServerMonitor:
         return found._replace(why=self._refusal)
 
     async def _find(self) -> Postmaster | None:
-        """Return the postmaster. A primary counts as down only once it would start as a standby."""
+        """Return the postmaster. A primary counts as down only once it cannot return as one."""
         running = postmaster.find(self._data)
-        if running is not None or self._registration is None:
+        if self._registration is None or (running is not None and not running.is_stopping):
             return running
-        await self._registration.on_exit()
+        await self._registration.on_stopping()
         return postmaster.find(self._data)
 
     async def _connect(self, running: Postmaster) -> PgSession:

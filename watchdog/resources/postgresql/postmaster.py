@@ -13,6 +13,7 @@ from watchdog.system import procfs
 
 FILE: Final = "postmaster.pid"
 LINES: Final = 6
+STATUS_LINE: Final = 8
 STOPPING: Final = "stopping"
 WARM_STANDBY: Final = "standby"
 UP: Final = (b"ready", WARM_STANDBY.encode())
@@ -75,6 +76,13 @@ def is_up(data: Path) -> bool:
     """Return True if the server runs and has reached a consistent state. Raises OSError."""
     with contextlib.suppress(FileNotFoundError):
         return find(data) is not None and (data / FILE).read_bytes().rstrip().endswith(UP)
+    return False
+
+
+def has_recorded_options(data: Path) -> bool:
+    """Return True once the postmaster has a status, which it writes after `postmaster.opts`."""
+    with contextlib.suppress(FileNotFoundError):
+        return len((data / FILE).read_bytes().splitlines()) >= STATUS_LINE
     return False
 
 

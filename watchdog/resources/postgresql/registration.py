@@ -1,37 +1,74 @@
-"""Registers the server with the guardian process, which kills a primary when the lease expires.
+"""Binds a primary to the lease: the guardian process kills it, and the start lock keeps it down.
 
 A primary must be registered before the VIPs may be added. So every poll that finds a primary also
 registers it, and the poll fails if the guardian does not reply.
+
+A running primary is locked even during a pause. Its operator may restart it then, so the lock is
+lifted when the server begins to stop, provided that the guardian still has the lease.
 """
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from watchdog.child.guardian_client import GuardianClient
 from watchdog.child.packets import PromotionWanted, ServerFound, VipsWanted
-from watchdog.resources.postgresql.exit_marker import ExitMarker
+from watchdog.resources.postgresql import postmaster, standby_signal
+from watchdog.resources.postgresql.admin_requests import AdminRequests
+from watchdog.resources.postgresql.start_lock import StartLock
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 from watchdog.system import procfs
 
 PROC: Final = Path("/proc")
 CGROUP: Final = "0::"
+PAUSED_POLL_S: Final = 0.05
+"""Half of the time for which `pg_ctl restart` sleeps before it starts the server."""
 
 
 class PostmasterRegistration:
-    """Reports changes of the postmaster's pid and role to the privileged guardian process."""
+    """Reports the postmaster's pid and role to the guardian process, and locks a primary."""
 
     def __init__(
-        self, guard: GuardianClient, marker: ExitMarker, *, may_be_promoting: bool = False
+        self,
+        data: Path,
+        guard: GuardianClient,
+        admin: AdminRequests,
+        state: ClusterState,
+        *,
+        may_be_promoting: bool = False,
+        has_guardian_support: bool = True,
     ) -> None:
-        """Set `may_be_promoting` if this manager may have run `pg_promote()` before a restart."""
-        self._marker = marker
-        self._may_be_promoting = may_be_promoting
-        self._lock = asyncio.Lock()
+        """Set `may_be_promoting` if this manager may have run `pg_promote()` before a restart.
+
+        `has_guardian_support` is False under version 0.2.0, which does not report its lease.
+        """
+        self._data = data
         self._guard = guard
+        self._admin = admin
+        self._state = state
+        self._start_lock = StartLock(data, state)
+        self._may_be_promoting = may_be_promoting
+        self._has_guardian_support = has_guardian_support
+        self._lock = asyncio.Lock()
         self._known = ServerFound(0, 0, is_primary=False, is_alone=False)
         self._is_left = False
         """The server was unregistered, so that it keeps running after the daemon exits."""
+        self._is_unlocked_for_restart = False
+
+    async def run(self) -> None:
+        """Follow a restart during a pause more closely than the regular polls do."""
+        while True:
+            await self._state.restart_allowed.wait()
+            with suppress(OSError):  # the regular poll reports it
+                running = postmaster.find(self._data)
+                if running is None or running.is_stopping:
+                    await self.on_stopping()
+                elif self._is_unlocked_for_restart:
+                    is_standby = (self._data / standby_signal.FILE).exists()
+                    await self.register(running.pid, is_primary=not is_standby)
+            await asyncio.sleep(PAUSED_POLL_S)
 
     async def register(self, pid: int, *, is_primary: bool) -> None:
         """Send the postmaster's pid and role to the guardian process. Raises OSError.
@@ -41,10 +78,45 @@ class PostmasterRegistration:
         async with self._lock:
             await self._register(pid, is_primary=is_primary or self._may_be_promoting)
             self._may_be_promoting = False
+        if self._known.is_primary and not self._is_left:
+            await self._lock_starts()
 
-    async def on_exit(self) -> None:
-        """Make a registered primary, which has exited, start as a standby the next time."""
-        await self._marker.on_exit()
+    async def on_stopping(self) -> None:
+        """Decide the next role of a server that is stopping or down. Raises OSError.
+
+        When this returns outside a pause, the server cannot be started as a primary.
+        """
+        if epoch := self._state.restart_epoch:
+            if self._is_unlocked_for_restart:
+                return
+            # The guardian may have killed the server, and the view of the cluster may be stale.
+            if await self._has_lease(epoch) and epoch == self._state.restart_epoch:
+                self._is_unlocked_for_restart = True
+                self._start_lock.release(as_standby=False)
+        elif postmaster.find(self._data) is not None:
+            if self._is_unlocked_for_restart and self._known.is_primary:
+                await self._lock_starts()
+        elif self._is_unlocked_for_restart:
+            with suppress(OSError):  # `SettingsReconciler` repeats the job, and logs its error
+                await self._admin.run("adopt")
+            self._is_unlocked_for_restart = postmaster.find(self._data) is not None
+        else:
+            self._start_lock.release(as_standby=True)
+
+    async def _has_lease(self, epoch: int) -> bool:
+        if not self._has_guardian_support:
+            return True
+        # The first request also withholds VIPs that are not up yet, and the second undoes that.
+        is_bound, _ = await asyncio.gather(self.may_promote(epoch), self.allow_vips(epoch))
+        return is_bound
+
+    async def _lock_starts(self) -> None:
+        running = postmaster.find(self._data)
+        if running is None or (running.is_stopping and self._state.restart_epoch):
+            return
+        if running.pid == self._known.pid and postmaster.has_recorded_options(self._data):
+            self._is_unlocked_for_restart = False
+            await self._start_lock.acquire(running.pid)
 
     async def may_promote(self, epoch: int) -> bool:
         """Ask the privileged guardian process to hold back the VIPs for a promotion.
@@ -66,7 +138,6 @@ class PostmasterRegistration:
         found = ServerFound(0, pid, is_primary or (is_same and known.is_primary), is_alone)
         if found == known or self._is_left:
             return
-        self._marker.watch(pid if found.is_primary else 0)
         why = await self._guard.ask(found)
         if why and found.is_primary:
             raise OSError(0, f"the guardian cannot bind the server to the lease: {why}")
@@ -75,19 +146,19 @@ class PostmasterRegistration:
     async def leave(self, pid: int) -> None:
         """Unregister the server, so that lease expiry no longer kills it. Raises OSError."""
         self._is_left = True
-        self._marker.watch(0)
+        self._start_lock.release(as_standby=False)
         why = await self._guard.ask(ServerFound(0, pid, is_primary=False, is_alone=False))
         if why:
             raise OSError(0, why)
 
 
-def has_own_cgroup(postmaster: int) -> bool:
+def has_own_cgroup(server: int) -> bool:
     """Return True if every process in the postmaster's cgroup belongs to the server.
 
     After `pg_ctl start` in a terminal, for example, the cgroup is that of the login session.
     """
     try:
-        path = _cgroup_of(postmaster)
+        path = _cgroup_of(server)
         if path.strip("/") == "":
             return False
         file = _mount() / path.strip("/") / "cgroup.procs"
@@ -95,18 +166,18 @@ def has_own_cgroup(postmaster: int) -> bool:
         found = {pid: stat for pid in pids if (stat := procfs.stat(pid)) is not None}
     except (OSError, ValueError):
         return False
-    return postmaster in found and all(_belongs(pid, postmaster, found) for pid in found)
+    return server in found and all(_belongs(pid, server, found) for pid in found)
 
 
-def _belongs(pid: int, postmaster: int, found: Mapping[int, procfs.ProcStat]) -> bool:
+def _belongs(pid: int, server: int, found: Mapping[int, procfs.ProcStat]) -> bool:
     """Return True if `pid` is the postmaster or one of its descendants.
 
     Each child of the postmaster leads a session, so orphaned descendants are found by session ID.
     """
-    if pid == postmaster or found[pid].parent == postmaster:
+    if pid == server or found[pid].parent == server:
         return True
     leader = found.get(found[pid].session)
-    return leader is not None and leader.parent == postmaster
+    return leader is not None and leader.parent == server
 
 
 def _cgroup_of(pid: int) -> str:

@@ -32,13 +32,13 @@ def create(directory: int) -> bool:
     return True
 
 
-def confirm(data: Path, directory: int, limit_s: float = START_S) -> bool:
+def confirm(data: Path, directory: int) -> bool:
     """Flush a new file. Remove it and return False if a concurrent start has missed it.
 
     `pg_control` tells only once the server is up: after a crash it still says "in production".
     Raises OSError, ValueError.
     """
-    end = time.monotonic() + limit_s
+    end = time.monotonic() + START_S
     readable = os.open(".", os.O_RDONLY, dir_fd=directory)
     try:
         os.fsync(readable)

@@ -11,7 +11,7 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import binaries, files, postmaster
+from watchdog.resources.postgresql import binaries, files, postmaster, start_lock
 from watchdog.resources.postgresql.admin import (
     durable,
     installation,
@@ -156,6 +156,7 @@ def undo(state: AdoptionFile) -> None:
                 _replace(Path(changes.start_conf), _manual, "auto")
             if changes.data:
                 standby.set_archive_suspended(Path(changes.data), is_suspended=False)
+                _remove_start_lock(Path(changes.data))
     if changes.disabled:
         run("systemctl", "enable", changes.disabled)
     if changes.guarded:
@@ -166,6 +167,13 @@ def undo(state: AdoptionFile) -> None:
         state.update(start_conf="", disabled="", guarded="")
     else:
         state.remove()
+
+
+def _remove_start_lock(data: Path) -> None:
+    """A primary that is down may have been replaced, so it becomes a standby."""
+    if start_lock.is_locked(data):
+        standby.mark(data)
+        start_lock.unlock(data)
 
 
 def _replace(file: Path, old: re.Pattern[str], new: str) -> None:

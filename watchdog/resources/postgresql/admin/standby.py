@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import files, postmaster, standby_signal
+from watchdog.resources.postgresql import files, postmaster, standby_signal, start_lock
 from watchdog.resources.postgresql.admin import durable
 from watchdog.resources.postgresql.admin.installation import CHANGED, Installation
 from watchdog.resources.postgresql.admin.owner import AdminError
@@ -24,6 +24,7 @@ def mark(data: Path) -> None:
     """Write `standby.signal` if the server is down. Raises AdminError, OSError."""
     if postmaster.find(data) is not None:
         return
+    start_lock.unlock_as_standby(data)
     directory = os.open(data, os.O_PATH | os.O_DIRECTORY)
     try:
         if standby_signal.create(directory) and not standby_signal.confirm(data, directory):

@@ -96,11 +96,6 @@ class RecoveryPolicy:
             self._stuck_ms, self._patience_ms = None, min(2 * self._patience_ms, STUCK_MAX_MS)
 
 
-def may_restart_primary(cluster: ClusterView) -> bool:
-    """Return True during a pause, unless another server may be promoted nevertheless."""
-    return cluster.paused and cluster.epoch > 0 and not cluster.preparation
-
-
 def is_fork(server: ServerState, stored: KeeperRecord) -> bool:
     """Return True if the server's timeline comes from a promotion that no quorum confirmed."""
     return 0 < stored.fork <= server.timeline

@@ -181,6 +181,13 @@ class PrimaryValidator:
         return record.node if self._takeover is None or self._takeover.is_led else None
 
     @property
+    def may_restart(self) -> bool:
+        """True if a pause lets an operator restart the local primary, as no other is promoted."""
+        cluster, record = self.cluster, self._stored.line
+        leads = record is not None and 0 < cluster.epoch == record.epoch
+        return leads and cluster.paused and not (cluster.preparation or self._stored.fork)
+
+    @property
     def published(self) -> dict[str, Mapping[str, object]]:
         """The values that each reachable peer's background tasks have shared, by node name."""
         return {node: payload.published or {} for node, payload in self._payloads.items()}

@@ -4,6 +4,7 @@ Only `disk` affects the choice of a primary. Published values travel in every he
 they must be small and change rarely. A keeper of version 0.2.0 publishes nothing.
 """
 
+import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
@@ -26,8 +27,10 @@ class ClusterState:
         self.primary: str | None = None
         """The node whose running primary a quorum has confirmed; None during a failover."""
         self.is_paused = False
-        self.may_restart = False
-        """An operator may restart the local primary, which must come back as a primary."""
+        self.restart_epoch = 0
+        """The epoch in which an operator may restart the local primary as a primary; 0: none."""
+        self.restart_allowed = asyncio.Event()
+        """Set while there is such an epoch."""
         self.pair = PairState()
         self.flushed = 0
         """The last known WAL position of the local server."""
@@ -40,6 +43,13 @@ class ClusterState:
         self.on_publish: Callable[[], None] = lambda: None
         self._problems: dict[str, tuple[ReadinessProblem, ...]] = {}
         self._advice: dict[str, tuple[str, ...]] = {}
+
+    def allow_restart(self, epoch: int) -> None:
+        self.restart_epoch = epoch
+        if epoch:
+            self.restart_allowed.set()
+        else:
+            self.restart_allowed.clear()
 
     def publish(self, key: str, value: object) -> None:
         """Send a JSON value to the PostgreSQL managers of the other nodes."""

@@ -12,7 +12,13 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.log.writer import LogWriter
-from watchdog.resources.postgresql import alter_system, files, postmaster, standby_signal
+from watchdog.resources.postgresql import (
+    alter_system,
+    files,
+    postmaster,
+    standby_signal,
+    start_lock,
+)
 from watchdog.resources.postgresql.admin_requests import AdminRequests
 from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
@@ -86,7 +92,9 @@ class SettingsReconciler:
                 if pid:
                     was_primary = not (self._data / standby_signal.FILE).exists()
                 # An operator may be working on a stopped server during a pause.
-                is_exempt = self._state.may_restart if was_primary else self._state.is_paused
+                is_exempt = self._state.restart_epoch or (
+                    self._state.is_paused and not (was_primary or start_lock.is_locked(self._data))
+                )
                 if present != adopted and (pid or not is_exempt):
                     await self._admin.run("adopt")
                     adopted = present

@@ -171,6 +171,21 @@ def test_a_failed_write_of_the_record_leaves_the_payload_unchanged(
     play(descriptor, story)
 
 
+def test_a_failed_write_of_the_record_is_retried_without_another_event(descriptor, monkeypatch):
+    async def story(stage):
+        def fail_once(_):
+            monkeypatch.undo()
+            raise OSError(28, "No space left on device")
+
+        monkeypatch.setattr(stage.file, "save", fail_once)
+        stage.validator.on_poll(PRIMARY, 0)
+        stage.node.pushed(COUNCIL)
+        await stage.settled(lambda: stage.link.sent[-1]["note"] != NO_RECORD)
+        assert stage.file.load()[0].line == A_CLAIMS
+
+    play(descriptor, story)
+
+
 class SleepingEyes:
     """Reports a standby, and sleeps until it is woken."""
 

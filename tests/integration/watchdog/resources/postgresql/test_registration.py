@@ -2,46 +2,72 @@
 
 import os
 import subprocess
+from pathlib import Path
 
 import pytest
 
 from tests.integration.watchdog.child.test_guardian_client import FakeGuardian, play
 from watchdog.child.guardian_client import GuardianClient
+from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration, has_own_cgroup
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 
 
-class FakeMarker:
+class FakeServer:
+    """The local postmaster and its start lock."""
+
     def __init__(self):
-        self.watched = []
+        self.pid = 70
+        self.changes = []
 
-    def watch(self, pid):
-        self.watched.append(pid)
+    def find(self, _data):
+        return postmaster.Postmaster(self.pid, 5432, "", "") if self.pid else None
+
+    async def acquire(self, pid):
+        self.changes.append(pid)
+
+    def release(self, *, as_standby):
+        self.changes.append("standby" if as_standby else "unlocked")
 
 
-def test_a_server_is_named_once_and_again_when_it_was_restarted() -> None:
+@pytest.fixture(autouse=True)
+def server(monkeypatch):
+    fake = FakeServer()
+    monkeypatch.setattr(postmaster, "find", fake.find)
+    monkeypatch.setattr(postmaster, "has_recorded_options", lambda _: True)
+    monkeypatch.setattr(f"{PostmasterRegistration.__module__}.StartLock", lambda *_: fake)
+    return fake
+
+
+def registration_with(guard):
+    return PostmasterRegistration(Path(), guard, None, ClusterState())
+
+
+def test_a_server_is_named_once_and_again_when_it_was_restarted(server) -> None:
     """A primary stays registered as one: a poll during its promotion may still see a standby."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
-        registration = PostmasterRegistration(guard, marker := FakeMarker())
+        registration = registration_with(guard)
         for pid, is_primary in ((70, False), (70, True), (70, True), (70, False), (71, False)):
+            server.pid = pid
             await registration.register(pid, is_primary=is_primary)
         said = [(found.ticket, found.pid, found.is_primary) for found in guardian.asked]
         assert said == [(1, 70, False), (2, 70, True), (3, 71, False)]
-        assert marker.watched == [0, 70, 0]
+        assert server.changes == [70, 70, 70]
 
     play(story)
 
 
-def test_a_server_that_shall_run_on_is_not_named_again() -> None:
+def test_a_server_that_shall_run_on_is_not_named_again(server) -> None:
     """The next poll still shows a primary."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
-        registration = PostmasterRegistration(guard, marker := FakeMarker())
+        registration = registration_with(guard)
         await registration.register(70, is_primary=True)
         await registration.leave(70)
         await registration.register(70, is_primary=True)
         assert [found.is_primary for found in guardian.asked] == [True, False]
-        assert marker.watched == [70, 0]
+        assert server.changes == [70, "unlocked"]
 
     play(story)
 
@@ -50,7 +76,7 @@ def test_a_primary_that_the_guardian_cannot_kill_is_rejected() -> None:
     """A standby is accepted, because it never has to be killed."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
-        registration, guardian.why = PostmasterRegistration(guard, FakeMarker()), "it has ended"
+        registration, guardian.why = registration_with(guard), "it has ended"
         await registration.register(70, is_primary=False)
         with pytest.raises(OSError, match="it has ended"):
             await registration.register(70, is_primary=True)
