@@ -21,6 +21,7 @@ from bench import (
     machine,
     many_vips,
     pairs,
+    postgres_delays,
     postgres_killed,
     procd,
     report,
@@ -93,6 +94,10 @@ MORE: Final = {
     "pairs": Part(lambda chosen: pairs.measure(chosen.reps or peers.REPS), pairs.text),
     "services": Part(lambda chosen: services.measure(chosen.reps or services.REPS), services.table),
     "postgres ha": Part(_ha, ha.table),
+    "postgres delays": Part(
+        lambda chosen: postgres_delays.measure(chosen.reps or postgres_delays.REPS),
+        postgres_delays.table,
+    ),
     "slow disks": Part(
         lambda chosen: slow_disks.measure(chosen.reps or slow_disks.REPS), slow_disks.table
     ),

@@ -108,6 +108,28 @@ class Databases:
         """Run a program on a node, as the owner of the data."""
         run_as_owner(*argv, enter=self._hosts.lab.command(name, []))
 
+    def alter(self, name: str, **settings: str) -> None:
+        """Change settings of a running server."""
+        for setting, value in settings.items():
+            self.query(self.address(name), f"alter system set {setting} = $${value}$$")
+        self.query(self.address(name), "select pg_reload_conf()")
+
+    def synchronize_slots(self, primary: str, standby: str) -> None:
+        """Start the slot synchronization worker of a standby. Needs `wal_level = logical`."""
+        address = self.address(primary)
+        self.query(address, f"select pg_create_physical_replication_slot('{standby}')")
+        self.alter(
+            standby,
+            primary_conninfo=f"host={address} user=postgres dbname=postgres",
+            primary_slot_name=standby,
+            hot_standby_feedback="on",
+            sync_replication_slots="on",
+        )
+        idle = "select 1 from pg_stat_activity where wait_event = 'ReplicationSlotsyncMain'"
+        self._hosts.wait(
+            "the worker", lambda: bool(self.ask(self.address(standby), idle)), PATIENCE_S
+        )
+
     def name_at(self, address: str) -> str:
         """The name of the server that answers there."""
         return Path(self.ask(address, "show cluster_name")).name

@@ -82,7 +82,7 @@ class SimulatedSession:
                 return ("t" if instance.in_recovery else "f",)
             case shutdown.WRITERS:
                 return "0", "0"
-            case shutdown.LOGICAL_SENDERS:
+            case shutdown.LOGICAL_SENDERS | recovery.TERMINATE_SLOT_SYNC:
                 return (None,)
             case "SHOW synchronous_standby_names":
                 return (server.machine.database.standby_names,)
@@ -150,6 +150,15 @@ def _standby_facts(server: PostgresServer) -> dict[str, object]:
         "streaming": bool(instance.receiver and instance.receiver.sender),
         "replay": REPLAY_STATES.get(instance.wait_event),
     }
+
+
+class NoArchive:
+    """Has the interface of the keeper's `ArchiveProbe`, for a server without `restore_command`."""
+
+    was_suspended = False
+
+    async def suspend(self, session: SimulatedSession, _: object) -> None:
+        await session.round_trip()
 
 
 class SimulatedReplication:

@@ -7,6 +7,7 @@ from typing import Any, Final
 from ipc.requests import parse_verb
 from tests.simulation.postgresql.event_loop import SimulatedLoop, local_machine
 from tests.simulation.postgresql.interfaces import (
+    NoArchive,
     SimulatedPath,
     SimulatedReplication,
     simulated_io,
@@ -109,7 +110,7 @@ class KeeperProcess:
             background.append(registration)
             monitor = ServerMonitor(DATA, USER, registration)
             controller = ServerController(
-                DATA, USER, SimulatedReplication(), registration, machine.jobs
+                DATA, USER, SimulatedReplication(), registration, machine.jobs, NoArchive()
             )
             members = [member.name for member in machine.file.members if not member.witness]
             lag_max, falls_back = machine.database.lag_max, machine.database.falls_back

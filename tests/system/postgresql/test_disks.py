@@ -1,8 +1,10 @@
-"""Real servers whose disks hang or are slow."""
+"""Real servers whose disks, archives or slot synchronization hang or are slow."""
 
 import re
 import shutil
+import signal
 import subprocess
+import time
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
@@ -10,14 +12,19 @@ import pytest
 
 from harness.cluster import run_cluster
 from harness.databases import Databases
+from harness.deadlines import until
 from harness.pair import run_pair
 from harness.postgresql import psql
 from harness.safety import expect_rows, expect_safe
 from harness.slow_disk import slow_disk
+from tests.integration.watchdog.guardian.resources.test_database import end, found, running
 from tests.nemesis.disks import Disk
 from tests.system.postgresql.test_cluster import TABLE, all_follow, lose, rows, wait_for_insert
-from tests.system.postgresql.test_replay import configure, wait_for
+from tests.system.postgresql.test_replay import configure, cut_off_receiver, wait_for
 from watchdog.cli.demo.lab import VIP
+from watchdog.guardian.resources.database import SEARCH_GAP_NS, ProcessKiller
+from watchdog.resources.postgresql.rules.archive import ABSENT_FILE
+from watchdog.system import procfs
 
 pytestmark = pytest.mark.root
 AUTO = TABLE % "auto"
@@ -48,6 +55,18 @@ def start(cluster, databases):
     wait_for_insert(cluster, databases, 1)
     wait_for(cluster, databases, "beta", "select max(n) from rows", "1")
     cluster.wait_healthy(60)
+
+
+@contextmanager
+def with_witness(settings=""):
+    """Two running servers and a witness, without their daemons."""
+    with run_cluster(3, start=False, tables=AUTO, nodes={"gamma": 'role = "witness"'}) as cluster:
+        databases = Databases(cluster, witnesses=1, settings=settings)
+        try:
+            databases.create()
+            yield cluster, databases
+        finally:
+            databases.fleet.end()
 
 
 def hung(cluster, name):
@@ -82,23 +101,71 @@ def test_a_primary_with_a_hung_disk_is_replaced_once_the_standbys_disk_works():
         pair.wait_healthy(60)
 
 
+def test_a_blocked_process_counts_as_dead_only_if_no_backend_was_missed(tmp_path):
+    place = tmp_path / "disk"
+    disk = Disk(tmp_path / "image", place)
+    with running(tmp_path) as server, ExitStack() as stack:
+        stack.callback(disk.remove)
+        disk.make()
+        disk.freeze()
+        writer = subprocess.Popen(["touch", "file"], cwd=place, start_new_session=True)
+        until("a blocked write", lambda: procfs.stat(writer.pid).state == "D")
+        killer = ProcessKiller(found(server, None)._replace(directory=str(place)))
+        server.first.kill()
+        server.first.wait()
+        for _ in range(4):
+            assert killer.end(), "its backends work in another directory, and still run"
+            time.sleep(SEARCH_GAP_NS / 1e9)
+        server.close()
+        end(killer)
+        assert writer.poll() is None
+    assert writer.wait(30) == -signal.SIGKILL
+
+
 def test_a_standby_gets_more_time_after_its_syncs_have_exceeded_the_limit():
     """Only the server is slow, as with a throttled cgroup, so that no probe can tell."""
-    witness = {"gamma": 'role = "witness"'}
-    with slow_disk() as disk, run_cluster(3, start=False, tables=AUTO, nodes=witness) as cluster:
-        databases = Databases(cluster, witnesses=1)
-        try:
-            databases.create()
-            databases.fleet.stop("beta")
-            disk.run(databases.fleet.start, "beta")
-            start(cluster, databases)
-            configure(cluster, databases, "beta", "fsync", "on")
-            disk.delay_ms = 2100
-            lose(cluster, databases, "alpha")
-            is_detached = 'event=order_done.* order="stop receiving"'
-            cluster.wait("a position", lambda: re.search(is_detached, cluster.log("beta")), 90)
-            disk.delay_ms = 0
-            expect_rows({1}, rows(databases))
-        finally:
-            disk.delay_ms = 0
-            databases.fleet.end()
+    with slow_disk() as disk, with_witness() as (cluster, databases):
+        databases.fleet.stop("beta")
+        disk.run(databases.fleet.start, "beta")
+        start(cluster, databases)
+        configure(cluster, databases, "beta", "fsync", "on")
+        disk.delay_ms = 2100
+        lose(cluster, databases, "alpha")
+        is_detached = 'event=order_done.* order="stop receiving"'
+        cluster.wait("a position", lambda: re.search(is_detached, cluster.log("beta")), 90)
+        disk.delay_ms = 0
+        expect_rows({1}, rows(databases))
+
+
+def test_wal_that_only_a_slow_archive_has_survives_a_failover():
+    """The archive was quick until then. Only the known lag makes the standby wait for it."""
+    settings = """
+    archive_mode = on
+    archive_command = 'mkdir -p ../sockets/archive && cp %p ../sockets/archive/%f'
+    restore_command = 'test -e ../slow-%f && sleep 3; cp ../../alpha/sockets/archive/%f %p'
+    """
+    with with_witness(settings) as (cluster, databases):
+        archive = cluster.home("alpha") / "sockets/archive"
+        start(cluster, databases)
+        cut_off_receiver(databases, "beta")
+        wait_for_insert(cluster, databases, 2)
+        segment = databases.query(VIP, "select pg_walfile_name(pg_switch_wal())")
+        cluster.wait("the archiver", (archive / segment).exists, 90)
+        cluster.pause(3)
+        (cluster.home("beta") / f"slow-{ABSENT_FILE}").touch()
+        cluster.cut("alpha")
+        cluster.wait_coordinator(other_than="alpha", seconds=60)
+        expect_rows({1, 2}, rows(databases))
+
+
+@pytest.mark.postgresql_min(17)
+def test_a_slot_synchronization_worker_that_waits_for_the_dead_primary_is_terminated():
+    with with_witness("wal_level = logical\n") as (cluster, databases):
+        databases.synchronize_slots("alpha", "beta")
+        start(cluster, databases)
+        worker = "select count(*) from pg_stat_activity where backend_type = 'slotsync worker'"
+        wait_for(cluster, databases, "beta", worker, "1")
+        cluster.cut("alpha")
+        databases.alter("beta")  # the reload wakes the worker
+        cluster.wait_coordinator(other_than="alpha", seconds=60)
+        assert "event=order_failed" not in cluster.log("beta")

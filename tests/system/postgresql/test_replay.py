@@ -12,6 +12,7 @@ from harness.safety import expect_safe
 from tests.system.postgresql.test_cluster import lose, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.tasks.archive_probe import RELOADS_SINCE
 
 pytestmark = pytest.mark.root
 ANY_ONE = "ANY 1 (alpha, beta, gamma)"
@@ -151,7 +152,7 @@ def test_the_primary_comes_back_if_its_successor_fails_after_the_shutdown():
         wait_for_standbys(cluster, databases, "alpha")
 
 
-def test_an_archive_that_hangs_delays_a_failover_but_does_not_prevent_it():
+def test_an_archive_that_hangs_does_not_prevent_a_failover():
     """One standby must be promoted and the other must follow it, both without the archive."""
     with site("auto", ANY_ONE) as (cluster, databases):
         flag = cluster.cluster.folder / "archive-hangs"
@@ -168,6 +169,8 @@ def test_an_archive_that_hangs_delays_a_failover_but_does_not_prevent_it():
         lose(cluster, databases, "alpha")
         cluster.cluster.interrupt.wait("a primary", lambda: databases.primaries() - {"alpha"}, 120)
         wait_for_insert(cluster, databases, 2)
+        if postmaster.major_version(databases.data("beta")) >= RELOADS_SINCE:
+            assert "abandoned promotion" not in cluster.log("beta") + cluster.log("gamma")
         flag.unlink()
         configured = "select setting from pg_file_settings where name = 'restore_command'"
         for name in ("beta", "gamma"):

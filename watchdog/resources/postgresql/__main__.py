@@ -71,14 +71,15 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         replication = Replication(node.name, servers.addresses, state)
         vips = [vip.address for vip in plan.vips]
         finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)
+        archive = ArchiveProbe(data, user, replication)
         background = [
             registration,
             SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, admin, log),
             LoginProbe(data, user, replication, finder, node.postgresql.rejoin),
-            ArchiveProbe(data, user, replication),
+            archive,
             DiskProbe(data, state),
         ]
-        controller = ServerController(data, user, replication, registration, admin)
+        controller = ServerController(data, user, replication, registration, admin, archive)
         lag_mib = node.postgresql.lag_max_mib
         lag_max = None if lag_mib is None else lag_mib << 20
         drain_ms = node.postgresql.drain_ms

@@ -1,13 +1,14 @@
 """Executes actions such as promote, follow and shut down on the local server, with time limits."""
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql import postmaster, recovery, shutdown
 from watchdog.resources.postgresql.admin_requests import AdminRequests
-from watchdog.resources.postgresql.client.session import PgSession
+from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
@@ -16,11 +17,13 @@ from watchdog.resources.postgresql.rules import actions, synchronous
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult
 from watchdog.resources.postgresql.rules.server import ServerState
 from watchdog.resources.postgresql.shutdown import while_wanted
+from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
 
 SQL_ACTION_S: Final = 10.0
 PROMOTE_S: Final = 25.0
 """The time limit of a promotion. It is shorter than the election's own limit."""
 LEASE_POLL_MAX_S: Final = 0.05
+RESTART_POLL_S: Final = 0.05
 SQL_ACTION_SYNCS: Final = 25
 PROMOTE_SYNCS: Final = 80
 """On a slow disk, the time limits are raised to allow for this many syncs. PostgreSQL needs five
@@ -35,7 +38,9 @@ class ServerController:
         replication: Replication,
         registration: PostmasterRegistration,
         admin: AdminRequests,
+        archive: ArchiveProbe,
     ) -> None:
+        self._archive = archive
         self._data = Path(data)
         self._user = user
         self._replication = replication
@@ -133,6 +138,8 @@ class ServerController:
         timeout, timer = asyncio.timeout(None), loop.call_later(limit_s, extend_or_expire)
         try:
             async with timeout:
+                if isinstance(action, actions.Promote | actions.Follow | actions.Fetch):
+                    await self._settle_archive(is_promoting=isinstance(action, actions.Promote))
                 session = await PgSession.log_in(self._running(), self._user)
                 try:
                     # The postmaster is looked up after the login, so the session cannot belong to a
@@ -145,12 +152,29 @@ class ServerController:
         finally:
             timer.cancel()
 
+    async def _settle_archive(self, *, is_promoting: bool) -> None:
+        """Let replay use the archive if that responds, and otherwise free replay from it."""
+        if not self._archive.was_suspended:
+            return
+        with contextlib.closing(await PgSession.log_in(self._running(), self._user)) as session:
+            if not await self._archive.settle(session, is_promoting=is_promoting):
+                return
+            await recovery.restart_replay(session)
+        while True:
+            await asyncio.sleep(RESTART_POLL_S)
+            server = self._running()
+            with contextlib.suppress(PgRefusedError, ConnectionError):
+                (await PgSession.log_in(server, self._user)).close()
+                return
+
     async def _perform(
         self, session: PgSession, server: Postmaster, action: Action
     ) -> DetachResult | None:
         match action:
             case actions.Detach():
+                await self._archive.suspend(session, server)
                 await self._replication.disconnect(session, server)
+                await session.ask(recovery.TERMINATE_SLOT_SYNC)
                 at = await recovery.final_position(session, self._data)
                 names = synchronous.read(at.policy.names)
                 return DetachResult(at.system, at.timeline, at.position, names, at.is_end_known)

@@ -320,6 +320,7 @@ class Keeper:
         self._state.is_paused = cluster.paused
         self._state.allow_restart(cluster.epoch if self._validator.may_restart else 0)
         self._state.pair = self._validator.pair_state
+        self._state.reached = self._validator.reached
         self._state.sync_s = max(self._validator.cluster.sync_ms, self._validator.sync_ms) / 1000
         if self._controller is not None:
             self._controller.sync_s = self._state.sync_s

@@ -1,8 +1,9 @@
 """How quorumdog deals with a WAL archive that is slow or hangs.
 
 A standby runs `restore_command` several times during a promotion and before it connects to a new
-primary, and a call cannot be cancelled without stopping the server. So a server whose archive does
-not respond is restarted with that command suspended, until the archive responds again.
+primary, and a call cannot be cancelled without stopping the server. The archive may have died with
+the primary. So a failover suspends the command before it stops streaming, and enables it again as
+soon as a probe shows that the archive responds. A server that is already in a call is restarted.
 """
 
 import re
@@ -12,8 +13,10 @@ from typing import Final
 from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
 
 SLOW_S: Final = 3.0
-"""If `restore_command` takes longer than this, a promotion may exceed its time limit."""
+"""A slower `restore_command` is reported, because a promotion calls it about ten times."""
 HUNG_S: Final = 10.0
+PATIENCE_MIN_S: Final = 1.0
+PATIENCE_FACTOR: Final = 3
 ABSENT_FILE: Final = "FFFFFFFF.history"
 """A file that no archive contains. Probes request it to time `restore_command`."""
 SUSPENDED: Final = "exit 1 # suspended by quorumdog until the archive responds"
@@ -24,6 +27,16 @@ UNRESPONSIVE: Final = ReadinessProblem(
     "delay a failover by a minute",
     "check the command and the WAL archive, or give the command a timeout",
 )
+
+
+def patience_s(usual_s: float | None, *, may_lack_wal: bool) -> float:
+    """Return how long a failover waits for the archive, whose last response took `usual_s`.
+
+    The wait is short only if the standby has all WAL that the primary is known to have written.
+    """
+    if may_lack_wal or usual_s is None:
+        return HUNG_S
+    return min(HUNG_S, max(PATIENCE_MIN_S, PATIENCE_FACTOR * usual_s))
 
 
 def expand_command(command: str, values: Mapping[str, str]) -> str:

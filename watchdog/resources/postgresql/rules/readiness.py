@@ -33,6 +33,7 @@ _NAMES: Final = (
     *control.LIMITS,
     "recovery_min_apply_delay",
     "primary_conninfo",
+    "restore_command",
     "cluster_name",
     "synchronous_standby_names",
 )

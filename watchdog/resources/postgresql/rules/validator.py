@@ -160,6 +160,10 @@ class PrimaryValidator:
             self._takeover.disks.timed_out(action)
 
     @property
+    def reached(self) -> int:
+        return self._progress.reached
+
+    @property
     def sync_ms(self) -> int:
         """The duration of a sync on the servers' disks for which time limits must allow."""
         return self._takeover.disks.sync_ms if self._takeover else 0

@@ -34,6 +34,11 @@ class ClusterState:
         self.pair = PairState()
         self.flushed = 0
         """The last known WAL position of the local server."""
+        self.reached = 0
+        """The highest known WAL position of the last primary; 0 if it is unknown."""
+        self.restore_command = ""
+        self.archive_sync_ms = 0
+        """The duration of a sync that would delay a promotion as much as the archive does."""
         self.disk = DiskState()
         self.sync_s = 0.0
         """The duration of a sync for which time limits must allow; 0 if no disk is slow."""

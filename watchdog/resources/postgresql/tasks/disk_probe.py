@@ -84,7 +84,8 @@ class DiskProbe:
         is_stuck = access is not None and self._progress == before
         stalled_ms = self._state.disk.stalled_ms + TICK_MS if is_stuck else 0
         waited_ms = _ms_since(access.began_s) if access else 0
-        self._state.disk = DiskState(self._is_tested, stalled_ms, max(waited_ms, *self._took_ms))
+        sync_ms = max(waited_ms, *self._took_ms) + self._state.archive_sync_ms
+        self._state.disk = DiskState(self._is_tested, stalled_ms, sync_ms)
         problems, advice = [], []
         if access and self._state.disk.is_stalled:
             cause = f"the disk of {access.directory} completes no write"

@@ -94,6 +94,7 @@ class ReplicationStats:
 
     def _publish_settings(self, *, is_standby: bool) -> None:
         running, in_files, *_ = self._sampler.settings
+        self._state.restore_command = running.get("restore_command", "")
         limits, coming = readiness.limits_of(running), readiness.limits_of({**running, **in_files})
         self._state.publish(readiness.LIMITS_KEY, limits)
         self._state.publish(readiness.NEXT_LIMITS_KEY, None if coming == limits else coming)

@@ -27,6 +27,8 @@ from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 class Recorder:
     """Stands for the replication settings and the guardian. Records each call's last argument."""
 
+    was_suspended = False
+
     def __init__(self):
         self.calls = {}
 
@@ -39,7 +41,7 @@ class Recorder:
 
 def make_controller(data, recorder=None):
     """Return the controller of node b."""
-    return ServerController(str(data), "postgres", *[recorder or Recorder()] * 3)
+    return ServerController(str(data), "postgres", *[recorder or Recorder()] * 4)
 
 
 def wanted():
@@ -56,12 +58,14 @@ def test_a_stopped_standby_reports_its_last_position(tmp_path, monkeypatch):
         server.answers = {
             "json_build_object": [standby_row(received="0/40", names="ANY 1 (a, b)")],
             "pg_stat_wal_receiver": [row_of("4711") + READY, READY],
+            "slotsync worker": [READY],
         }
         result = await make_controller(tmp_path, recorder).execute(Detach(9), wanted)
         assert result == DetachResult(7, 11, 0x40, SynchronousStandbys(1, ("a", "b")))
-        assert ["json_build_object" in text for text in server.asked[:3]] == [False, False, True]
+        assert ["json_build_object" in text for text in server.asked[1:4]] == [False, False, True]
         assert (4711, signal.SIGTERM) in signals
-        assert "disconnect" in recorder.calls
+        assert [*recorder.calls] == ["suspend", "disconnect"]
+        assert "slotsync worker" in server.asked[0]
 
     play(tmp_path, story)
 
