@@ -72,6 +72,7 @@ for group in "$@"; do
         need /usr/sbin/wd_cli pgpool2
         need /usr/sbin/nginx nginx
         need redis-server redis-server
+        need /usr/sbin/mariadbd mariadb-server
         need haproxy haproxy
         need /usr/lib/ocf/resource.d/heartbeat/redis resource-agents
         need modprobe kmod # its agent Filesystem needs these two

@@ -163,6 +163,8 @@ _TEMPLATES: Final = {
     "check_elsewhere": "the check {check} found the service elsewhere: {reason}",
     "service_failed": "the service {service} failed: {why}",
     "service_killed": "the service {service} was killed: {why}",
+    "service_not_caught_up": "the service {service} was handed over although {why}",
+    "service_writes_lost": "the service {service} has lost writes: {why}",
     "vip_claimed": "another machine announced a VIP: {why}",
     "stop_requested": "the daemon received SIGTERM",
     "clock_jumped": "the machine was suspended or paused",

@@ -21,6 +21,12 @@ BEYOND_KILL: Final = {
     "a part of another daemon": ("ipsec", "smb-share", "Xinetd"),
 }
 """OCF agents whose resource survives killing their processes, by the kind of resource."""
+LAG_UNITS: Final = {"redis": "bytes", "mariadb": "transactions"}
+"""The OCF agents whose replication lag can be measured, with its unit."""
+CATCH_UP_MS: Final = 5_000
+"""How long a replica may take to catch up, in each phase of a handover."""
+CATCH_UP_AT_STOP_MS: Final = 30_000
+"""How long a stopping daemon keeps serving for a replica that lags."""
 
 
 class MonitorPlan(NamedTuple):
@@ -90,12 +96,22 @@ class ServicePlan:
         return next((what for what, agents in BEYOND_KILL.items() if name in agents), "")
 
     @property
+    def lag_unit(self) -> str:
+        """The unit of the service's replication lag; "" if that cannot be measured."""
+        is_replicated = self.kind == "ocf" and self.where == "promoted"
+        return LAG_UNITS.get(self.target.rpartition("/")[2], "") if is_replicated else ""
+
+    def lag_text(self, count: int) -> str:
+        return f"{count:,} {self.lag_unit[:-1] if count == 1 else self.lag_unit}"
+
+    @property
     def handover_ms(self) -> int:
         """Worst-case time to demote and stop the service, confirm both, and kill it if needed."""
         if self.where == "everywhere":
             return 0
         notify_ms = 3 * self.notify_timeout_ms  # pre-demote, post-demote and pre-stop
         demote_ms = self.demote_timeout_ms + notify_ms if self.where == "promoted" else 0
+        demote_ms += CATCH_UP_AT_STOP_MS + 2 * CATCH_UP_MS if self.lag_unit else 0
         return demote_ms + self.stop_timeout_ms + 2 * self.monitors[0].timeout_ms + 10_000
 
     @property

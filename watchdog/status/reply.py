@@ -106,6 +106,10 @@ class ServiceInstance(TypedDict):
     why: str
     barred_s: float | None
     syncing: bool
+    lag: float | None
+    """How far the instance is behind, in the service's `lag_unit`; None if that is unknown."""
+    lag_s: float | None
+    lag_why: str
 
 
 class StopRequest(TypedDict):
@@ -118,6 +122,7 @@ class ServiceStatus(TypedDict):
 
     name: str
     agent: str
+    lag_unit: str
     where: str
     state: str
     node: str | None

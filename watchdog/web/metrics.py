@@ -196,6 +196,10 @@ def _services(status: StatusReply) -> Iterator[Sample]:
             yield Sample("service_failures", name, here["fail_count"])
             yield Sample("service_barred_seconds", name, here["barred_s"] or 0)
             yield Sample("service_starts_total", name, here["starts"])
+            lag = {service["lag_unit"]: here["lag"]}
+            yield Sample("service_lag_bytes", name, lag.get("bytes"))
+            yield Sample("service_lag_transactions", name, lag.get("transactions"))
+            yield Sample("service_lag_seconds", name, here["lag_s"])
 
 
 def _peers(status: StatusReply) -> Iterator[Sample]:

@@ -105,6 +105,11 @@ SERIES: Final[dict[str, Series]] = {
     "service_stopped_by_operator": _gauge("1 while `service stop` is in effect.", "service"),
     "service_failures": _gauge("Fail count on this node; `service reset` clears it.", "service"),
     "service_barred_seconds": _gauge("Time left of the service's ban from this node.", "service"),
+    "service_lag_bytes": _gauge("How far Redis on this node is behind its primary.", "service"),
+    "service_lag_transactions": _gauge(
+        "How far MariaDB on this node is behind its primary.", "service"
+    ),
+    "service_lag_seconds": _gauge("Age of the oldest write not applied on this node.", "service"),
     "service_starts_total": _counter("Starts of the service on this node.", "service"),
     "service_probe_seconds": _gauge("How long the last monitor took on this node.", "service"),
     "service_probe_timeout_seconds": _gauge("Timeout of the monitor action.", "service"),

@@ -256,8 +256,17 @@ def test_redis_is_promoted_at_the_vip_and_the_other_one_follows() -> None:
         assert "syncing" in refused.stdout + refused.stderr
         ask(lab, second, "redis-cli", "config", "set", "masterauth", "", "masteruser", "")
         wait_complete(lab, first, second)
+        stall = "chain in { type filter hook input priority 0; tcp sport 6379 drop; }"
+        ask(lab, second, "nft", f"table ip lag {{ {stall}; }}")
+        ask(lab, first, "redis-cli", "set", "late", "kept")
+        lab.wait(lambda: lab.row(second, "redis")["lag"])
+        refused = quorumdog(lab.cluster, first, "switchover", "--wait")
+        assert (refused.returncode, "bytes behind" in refused.stderr) == (1, True)
+        ask(lab, second, "nft", "delete table ip lag")
+        lab.wait(lambda: lab.row(second, "redis")["lag"] == 0)
         lab.command(first, "switchover", "--wait")
         write_and_read("ab", first)
+        assert ask(lab, second, "redis-cli", "get", "late") == "kept"
         facts = ask(lab, second, "redis-cli", "info", "server").split()
         run_id = next(fact for fact in facts if fact.startswith("run_id:"))
         lab.cluster.cut(second)

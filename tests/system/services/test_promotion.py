@@ -136,3 +136,8 @@ def test_a_replica_stays_complete_while_its_runner_restarts(lab):
     for name in (syncing, complete):
         lab.file(name, "db.slow_sync").unlink()
     expect_data(lab)
+
+
+def test_check_says_that_the_lag_of_this_agent_cannot_be_measured(lab):
+    checked = quorumdog(lab.cluster, lab.cluster.names[0], "check")
+    assert "lag of [service.db] cannot be measured" in checked.stdout

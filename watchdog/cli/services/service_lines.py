@@ -6,7 +6,7 @@ from typing import Final
 
 from watchdog.cli.common.table import fitted
 from watchdog.status import services
-from watchdog.status.reply import ServiceStatus, StatusReply
+from watchdog.status.reply import ServiceInstance, ServiceStatus, StatusReply
 from watchdog.status.services import UP
 
 HEADINGS: Final = ("SERVICE", "STATE", "NODE", "FAILED", "PROBE HERE", "AGENT")
@@ -36,6 +36,7 @@ def lines(body: StatusReply) -> Iterator[str]:
             yield f"service {name}: the coordinator {leader} does not report it; {advice}"
         for node, row in service["nodes"].items():
             details = ["it is still syncing, and cannot take over yet"] if row["syncing"] else []
+            details += filter(None, [_lag(row, service["lag_unit"])])
             details += [row["why"]] if row["why"] else []
             details += [f"fail count {row['fail_count']}"] if row["fail_count"] else []
             if row["barred_s"] is not None:
@@ -60,6 +61,16 @@ def _row(service: ServiceStatus) -> tuple[str, ...]:
         probe = f"{service['probe_ms']:.0f} ms of {service['probe_timeout_ms'] / 1000:g} s"
     state, nodes = service["state"].replace("_", " "), nodes_of(service) or "-"
     return service["name"], state, nodes, _failures(service), probe, service["agent"]
+
+
+def _lag(row: ServiceInstance, unit: str) -> str:
+    lag, why = row["lag"], row["lag_why"]
+    if lag is None:
+        return why and f"its replication position is unknown ({why})"
+    if not lag:
+        return why
+    age = f" and {_pause(row['lag_s'])}" if row["lag_s"] else ""
+    return f"it is {lag:,.0f} {unit[:-1] if lag == 1 else unit}{age} behind{why and f' ({why})'}"
 
 
 def _failures(service: ServiceStatus) -> str:

@@ -37,6 +37,7 @@ from watchdog.config.local.second_address import second_address_problems
 from watchdog.config.local.two_node import gateway_problems, single_link_problems
 from watchdog.config.plan import timing_ms
 from watchdog.config.schema import Config
+from watchdog.config.services.local import lag_notices
 from watchdog.config.two_node import active_mode
 from watchdog.status import postgresql
 from watchdog.status.health import coded_warnings
@@ -60,7 +61,9 @@ def check_file(
         advisor(report)
     if report.errors:
         return CheckResult(file, EXIT_INVALID, errors=report.errors)
-    if not report.is_here:
+    if report.is_here:
+        report.notices += map(report.loaded.locate, lag_notices(report.config, report.name))
+    else:
         report.unread.insert(0, "whether the daemon would start; run this on each node")
     if report.membership_warning is not None:
         report.warnings.append(ConfigDiagnostic(report.loaded.file, report.membership_warning))

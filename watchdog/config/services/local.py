@@ -163,6 +163,20 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
             yield from pacemaker_warnings(plan, source, servers, can_promote=_can_promote(meta))
 
 
+def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
+    """Yield a notice for each promotable service whose replicas may be behind unnoticed."""
+    for name, service in () if _is_witness(config, node) else config.service.items():
+        plan = service_plan(name, service)
+        if plan.where == "promoted" and not plan.lag_unit:
+            yield OptionProblem(
+                ("service", name, "agent"),
+                f"the replication lag of [service.{name}] cannot be measured",
+                "only the agents redis and mariadb are measured; with any other, "
+                "a switchover can lose the writes that a replica has not received",
+                "replicate synchronously, or check the replica before a switchover",
+            )
+
+
 def _is_witness(config: Config, node: str | None) -> bool:
     return node is not None and config.nodes[node].role == "witness"
 

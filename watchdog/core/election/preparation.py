@@ -53,6 +53,8 @@ class HandoverPreparation:
         self._limit_ns = 0
         self._paused_until_ns = 0
         self._pause_ns = PAUSE_MIN_NS
+        self._failed: set[ReasonCode] = set()
+        """The reasons that the back-off applies to. A refused switchover must delay no failover."""
 
     @property
     def is_needed(self) -> bool:
@@ -114,7 +116,8 @@ class HandoverPreparation:
                 self.plan.must = True
                 self.plan.until_ns = min(self.plan.until_ns, now.boot_ns + fixed_ns)
             return True
-        if not is_asked and not must and now.boot_ns < self._paused_until_ns:
+        is_too_soon = reason.code in self._failed and now.boot_ns < self._paused_until_ns
+        if is_too_soon and not is_asked and not must:
             return True
         if lost := [name for name in awaited if name not in self._connected]:
             self._fail(reason, f"its {lost[0]} does not answer", now)
@@ -165,6 +168,7 @@ class HandoverPreparation:
     def _end(self, plan: PendingResignation) -> PendingResignation:
         self.plan = None
         self._paused_until_ns, self._pause_ns = 0, PAUSE_MIN_NS
+        self._failed.clear()
         return plan
 
     def _may_lead(self, name: str, now: Instant) -> bool:
@@ -173,6 +177,7 @@ class HandoverPreparation:
         return hello is not None and hello.eligible and roster.is_candidate(name, now)
 
     def _fail(self, reason: Reason, why: str, now: Instant) -> None:
+        self._failed |= {reason.code, ReasonCode.FAILBACK}
         self._paused_until_ns = now.boot_ns + self._pause_ns
         self._pause_ns = min(2 * self._pause_ns, PAUSE_MAX_NS)
         text = f"this node remains coordinator, but should hand over ({reason.text}): {why}"

@@ -16,6 +16,7 @@ from ipc.requests import NOTE_MAX
 from watchdog.log.writer import LogWriter
 from watchdog.resources.agents.clones import OPERATIONS, ROLES
 from watchdog.resources.agents.tool_files import ToolFiles
+from watchdog.resources.services.replication.watch import ReplicationWatch
 from watchdog.resources.services.rules.agent_view import AgentView
 from watchdog.resources.services.rules.attributes import (
     Attributes,
@@ -25,6 +26,7 @@ from watchdog.resources.services.rules.attributes import (
 from watchdog.resources.services.rules.notifications import Notifier
 from watchdog.resources.services.rules.payload import ServicesPayload, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.positions import ReplicationSample
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
 from watchdog.resources.services.worker import Outcome, ServiceWorker
 from watchdog.timing import clock
@@ -61,21 +63,31 @@ class OcfEnvironment:
         self._stepped = asyncio.Event()
         self._acting: set[str] = set()
         self._notifying: dict[str, asyncio.Task[None]] = {}
+        self._watches: dict[str, tuple[ReplicationWatch, asyncio.Task[None]]] = {}
         self._inputs: object = None
         self._problems: dict[str, str] = {}
 
     def step(self) -> None:
         """Apply the planner's current election state, and start the notifications that are due."""
         services = self._planner.services
-        inputs = self._planner.election, [(x.plan, x.status) for x in services.values()]
+        inputs = (
+            self._planner.election,
+            [(x.plan, x.status, x.replication) for x in services.values()],
+        )
         is_idle = not any(x.job for x in services.values()) and not any(
-            x.queue or x.row.announced for x in self.view.notifiers.values()
+            x.queue or x.failed or x.row.announced for x in self.view.notifiers.values()
         )
         if is_idle and inputs == self._inputs:
             return
         self._exchange()
         self._inputs = inputs if is_idle else None
         for name, notifier in self.view.notifiers.items():
+            choice = self._planner.promotion.choices.get(name)
+            is_forced = choice is not None and choice.tracker.rank.is_forced
+            if is_forced and notifier.queue and notifier.ends_replication(notifier.queue[0].event):
+                notifier.finish("", self._planner.now)
+                if name in self._notifying:
+                    self._notifying[name].cancel()
             if name in self._notifying:
                 continue
             is_acting = name in self._acting
@@ -88,10 +100,24 @@ class OcfEnvironment:
         self._stepped.set()
         self._stepped.clear()
 
+    def watch_replication(self) -> None:
+        """Have the services whose lag can be measured sampled as often as the planner needs."""
+        for name, service in self._planner.services.items():
+            if service.plan.lag_unit and name not in self._watches:
+                watch = ReplicationWatch(service, self._planner, self._log, self._wake)
+                self._watches[name] = watch, self._tasks.create_task(watch.run())
+        for watch, _ in self._watches.values():
+            watch.step()
+        while self._planner.catch_up.warnings:
+            name, why = self._planner.catch_up.warnings.pop(0)
+            self._log.warning("service_not_caught_up", service=name, why=why)
+
     def forget(self, name: str) -> None:
         """Drop the notifications and attributes of a service that a reload removed or replaced."""
         if name in self._notifying:
             self._notifying[name].cancel()
+        if name in self._watches:
+            self._watches.pop(name)[1].cancel()
         self.view.forget(name, clock.wall_ms())
         self._inputs = None
         self._show()
@@ -105,6 +131,9 @@ class OcfEnvironment:
         if len(own.text) > PAYLOAD_SIZE_MAX:
             rows = {name: x._replace(why=cut(x.why, SHORT_WHY)) for name, x in own.rows.items()}
             own = own._replace(rows=rows)
+        if own.replication and len(own.text) > PAYLOAD_SIZE_MAX:
+            unknown = ReplicationSample(why="the services' state is too large")
+            own = own._replace(replication=dict.fromkeys(own.replication, unknown))
         if own.attributes and len(own.text) > PAYLOAD_SIZE_MAX:
             self._report({"all": "the services' state is too large; use fewer or shorter names"})
             own = own._replace(attributes={})
@@ -124,6 +153,12 @@ class OcfEnvironment:
         """Run `job` like `ServiceWorker.execute`, between its `pre` and `post` notifications."""
         if service.plan.kind != "ocf":
             return await self._workers[service.plan.name].execute(job, is_up=service.is_up)
+        run = partial(self._act_and_notify, service, job)
+        if service.plan.name in self._watches:
+            return await self._watches[service.plan.name][0].execute(job, run)
+        return await run()
+
+    async def _act_and_notify(self, service: ServiceState, job: AgentJob) -> Outcome:
         notifier = self.view.notifiers.get(service.plan.name)
         if notifier is None or job.verb not in OPERATIONS:
             return await self._act(service, job)
@@ -154,7 +189,7 @@ class OcfEnvironment:
 
     async def _act(self, service: ServiceState, job: AgentJob) -> Outcome:
         name = service.plan.name
-        while name in self._notifying or (service.is_up and self._has_queue(name)):
+        while name in self._notifying or (service.is_up and self._has_queue(name, job)):
             if name in self._notifying and not service.is_up:
                 self._notifying[name].cancel()  # it must not delay the stop of a failed instance
             self._wake()
@@ -189,8 +224,9 @@ class OcfEnvironment:
             )
         return state, why
 
-    def _has_queue(self, name: str) -> bool:
-        return name in self.view.notifiers and bool(self.view.notifiers[name].queue)
+    def _has_queue(self, name: str, job: AgentJob) -> bool:
+        notifier = self.view.notifiers.get(name)
+        return bool(notifier and (notifier.queue or (notifier.failed and job.verb == "promote")))
 
     async def _notify(self, service: ServiceState, notifier: Notifier) -> None:
         name = service.plan.name
@@ -200,12 +236,14 @@ class OcfEnvironment:
             self.view.store.write(
                 source.key, "", 0, clock.wall_ms()
             )  # the agent erases its position
-        result = await worker.notify(event)
-        del notifier.queue[0]
-        self._inputs = None  # the next step must collect what the agent has written
-        if not result.ok:  # as in Pacemaker, the operation continues
+        watch = self._watches.get(name) if notifier.ends_replication(event) else None
+        # The agent could discard a backlog. The watch ends the replication once that is applied.
+        is_safe, why = watch is None or await watch[0].apply_relay_log(), ""
+        if is_safe and not (result := await worker.notify(event)).ok:
             why = f"{event.phase}-{event.operation} of {event.node}: {result.text}"
             self._log.warning("service_notify_failed", service=name, why=why)
+        notifier.finish(cut(why), clock.now_ms())
+        self._inputs = None  # the next step must collect what the agent has written
 
     def _notified(self, name: str, _task: object) -> None:
         del self._notifying[name]

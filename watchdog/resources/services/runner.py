@@ -20,7 +20,6 @@ from watchdog.resources.services.fence_device import FenceDevice
 from watchdog.resources.services.installation import InstallationCheck
 from watchdog.resources.services.ocf_environment import OcfEnvironment
 from watchdog.resources.services.rank_file import RankFile, durable
-from watchdog.resources.services.redis_links import RedisLinkWatch
 from watchdog.resources.services.rules import commands, payload, reloading, summary
 from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
@@ -127,7 +126,6 @@ class ServiceRunner:
             async with self._tasks:
                 self._tasks.create_task(self._store_changes())
                 self._tasks.create_task(self._installation.run())
-                self._tasks.create_task(RedisLinkWatch(self._planner.services, self._log).run())
                 self._tasks.create_task(self._barrier.run())
                 await self._units.prune({*self._planner.services, *configured})
                 while True:
@@ -246,6 +244,7 @@ class ServiceRunner:
         self._ocf.step()
         self._administration.step()
         planner.decide()
+        self._ocf.watch_replication()
         self._ranks.write(planner.promotion.ranks)
         for name, service in planner.services.items():
             self._sync_task(name, service.job, partial(self._run_job, service))

@@ -166,12 +166,15 @@ async def stop_local_instances(state_file: Path) -> None:
         if not result.ok:
             log.error("service_stop_failed", service=service.name, why=result.text)
             continue
-        with contextlib.suppress(TimeoutError):  # many scripts only send a signal
+        try:  # many scripts only send a signal
             async with asyncio.timeout_at(began_s + service.stop_timeout_ms / 1000):
                 if pid:
                     await wait_for_exit(pid)
                 while (await agent.monitor()).ok:  # noqa: ASYNC110 only the agent can tell
                     await asyncio.sleep(POLL_S)
+        except TimeoutError:
+            log.error("service_stop_failed", service=service.name, why="it is still running")  # noqa: TRY400
+            continue
         took_ms = round((asyncio.get_running_loop().time() - began_s) * 1000)
         log.info("service_stopped", service=service.name, took_ms=took_ms)
     log.close()

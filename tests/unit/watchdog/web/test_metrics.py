@@ -108,10 +108,18 @@ def test_without_a_status_only_the_ports_own_metrics_remain() -> None:
     assert not [name for name in found if not name.startswith(("up", "build_info", "http_"))]
 
 
+def with_lag(*units):
+    body = status()
+    (app,) = body["services"]["list"]
+    app["nodes"][body["local"]] |= {"lag": 70, "lag_s": 2}
+    body["services"]["list"] = [app | {"lag_unit": unit} for unit in units]
+    return body
+
+
 def test_every_series_has_a_sample_somewhere() -> None:
     """Each series in the list is really produced."""
     pair = {"configured": "manual", "mode": "manual", "deciding_vote": None, "waiting": ""}
-    text = page(status() | {"two_node": pair}, 0.0, COUNTS).decode()
+    text = page(with_lag("bytes", "transactions") | {"two_node": pair}, 0.0, COUNTS).decode()
     families = {family.name for family in text_string_to_metric_families(text)}
     assert families == {f"quorumdog_{name.removesuffix('_total')}" for name in SERIES}
 
@@ -181,3 +189,9 @@ def test_each_of_two_links_has_a_metric() -> None:
     body["nodes"][1]["links"] = [{"address": "::a", "up": True}, {"address": "::b", "up": False}]
     found = values(body)
     assert (found["peer_link_up|::a|beta"], found["peer_link_up|::b|beta"]) == (1, 0)
+
+
+def test_the_lag_of_a_replica_is_exported_in_its_unit() -> None:
+    body = with_lag("bytes")
+    found = {key: value for key, value in values(body).items() if key.startswith("service_lag")}
+    assert found == {"service_lag_bytes|app": 70, "service_lag_seconds|app": 2}

@@ -19,6 +19,7 @@ from watchdog.resources.services.rules.gtid_election import GtidElection
 from watchdog.resources.services.rules.notifications import Notifier
 from watchdog.resources.services.rules.payload import ServiceRow, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.positions import merged, total
 from watchdog.resources.services.rules.state import ServiceState
 
 NODE_ID_MASK: Final = 0x7FFF_FFFF
@@ -58,6 +59,13 @@ class AgentView:
             states = {node: row.state for node, row in self._peer_rows(name).items()}
             is_busy = job is not None and job.verb == "follow"
             notifier.observe(rows, states, election.coordinator, planner.now, is_busy=is_busy)
+            choice = planner.promotion.choices.get(name)
+            is_needed = choice is not None and not choice.tracker.rank.is_forced
+            is_needed &= (
+                planner.services[name].state == "running" and "promoted" not in states.values()
+            )
+            notifier.repeat_failed(planner.now, is_needed=is_needed)
+            planner.services[name].notify_wait = notifier.unfinished if is_needed else ""
         refused = {}
         for key in sorted(writes, key=lambda key: ":master-" in key):  # a choice depends on GTIDs
             elections = filter(None, map(self._gtid_election, planner.services.values()))
@@ -166,14 +174,22 @@ class AgentView:
         if not _is_replicated(service, gtid_election.AGENT) or name not in self.notifiers:
             return None
         promotion = self.store.sent.get(f"forever::{name}_REPL_INFO", AttributeValue())
+        own = service.replication
+        applying = {
+            peer.name: total(merged(x.applied, x.received))
+            for peer in election.peers
+            if peer.payload and (x := peer.payload.replication.get(name))
+            if x.has_relay_log and x.is_final and not x.is_receiving
+        }
         return GtidElection(
             name,
             self._planner.me,
             self.states_of(service),
             self.store.visible,
             len(election.servers),
-            self.notifiers[name].has_primary,
+            self.notifiers[name].has_primary or own.has_relay_log or not own.is_known,
             was_primary=0 < election.epoch == promotion.epoch,
+            applying=applying,
         )
 
 

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.resources.services.rules.payload import DataRank, ServiceRow
+from watchdog.resources.services.rules.positions import ReplicationSample
 from watchdog.resources.services.rules.state import ServiceState
 
 GENERATIONS_PER_PROMOTION: Final = 1_000_000
@@ -30,6 +31,8 @@ class Instance(NamedTuple):
 
     row: ServiceRow
     rank: DataRank
+    sample: ReplicationSample | None = None
+    """None if the lag of this instance is not measured."""
 
     def follows(self, source: "Instance") -> bool:
         """Return True if this is a complete, running replica of the promoted instance `source`."""

@@ -4,7 +4,8 @@ While no node has a promotion score, each monitor of that agent publishes its GT
 Once enough nodes have done so, it gives a score to the first node with the newest GTID. The agent
 never reconsiders that choice, and cannot break a tie in favour of the target of a switchover. So:
 
-- a GTID counts only if it was read after the replica had applied its relay log (`post-demote`);
+- a GTID counts only if it was read after the replica had applied its relay log;
+- a replica that is still applying it counts with what it has received, but gets no high score;
 - the choice counts only when every running instance has published its GTID;
 - all instances with the newest GTID get the same score;
 - the promoted instance has a score, so that no election runs beside it.
@@ -37,6 +38,8 @@ class GtidElection(NamedTuple):
     """The local instance may still replicate from a promoted peer."""
     was_primary: bool = False
     """This node was promoted in the current epoch, so no other node has been promoted since."""
+    applying: Mapping[str, int] = {}
+    """The number of transactions that each peer will have when it has applied its relay log."""
 
     @property
     def gtid_key(self) -> str:
@@ -56,7 +59,10 @@ class GtidElection(NamedTuple):
             for node, state in self.states.items()
             if state in ("running", "demoting")
         }
-        return {node: sum(map(int, _sequences(x))) if x else None for node, x in gtids.items()}
+        return {
+            node: sum(map(int, _sequences(x))) if x else self.applying.get(node)
+            for node, x in gtids.items()
+        }
 
     @property
     def has_choice(self) -> bool:
@@ -70,10 +76,12 @@ class GtidElection(NamedTuple):
         if not self.is_open or None in positions.values():
             return []
         best = max(position or 0 for position in positions.values())
-        is_new = best == 0 and len(positions) >= self._needed  # the agent chooses none of these
-        if not (self.has_choice or is_new or self.was_primary):
+        # The agent chooses no empty server, and does not count one that has published no GTID.
+        is_ours = (best == 0 or self.applying) and len(positions) >= self._needed
+        if not (self.has_choice or is_ours or self.was_primary):
             return []
-        return [node for node, position in positions.items() if position == best]
+        newest = [node for node, position in positions.items() if position == best]
+        return [node for node in newest if node not in self.applying] or newest
 
     @property
     def score(self) -> int | None:

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.resources.agents.clones import OPERATIONS, ROLES, CloneEvent
+from watchdog.resources.services.rules.state import RETRY_MS
 
 ANNOUNCED_MAX: Final = 4
 QUEUED_MAX: Final = 64
@@ -37,6 +38,12 @@ class QueuedEvent(NamedTuple):
     event: CloneEvent
     serial: int = 0
     """The serial of its announcement; 0 if it has none."""
+
+
+class FailedEvent(NamedTuple):
+    event: CloneEvent
+    why: str
+    repeat_ms: int
 
 
 def decode_notify_rows(found: object) -> dict[str, NotifyRow]:
@@ -85,6 +92,8 @@ class Notifier:
         """The notifications that the local agent has not finished yet, oldest first."""
         self.primary = ""
         """The peer that was promoted, until its `post-demote` is queued."""
+        self.failed: FailedEvent | None = None
+        """The `post-demote` of a peer, from its first failure until it succeeds."""
 
     @property
     def row(self) -> NotifyRow:
@@ -95,6 +104,31 @@ class Notifier:
     def has_primary(self) -> bool:
         """True while the local instance may still replicate from a promoted peer."""
         return bool(self.primary) or any(x.event[:2] == ("post", "demote") for x in self.queue)
+
+    @property
+    def unfinished(self) -> str:
+        """The `post-demote` that a promotion here must wait for, as text; "" if there is none."""
+        if self.failed:
+            return f"repeating the failed notification {self.failed.why}"
+        nodes = (x.event.node for x in self.queue if self.ends_replication(x.event))
+        return next((f"waiting for the notification post-demote of {x}" for x in nodes), "")
+
+    def ends_replication(self, event: CloneEvent) -> bool:
+        """Return True for the event on which agents apply what their replica has received."""
+        return event[:2] == ("post", "demote") and event.node != self._me
+
+    def finish(self, failure: str, now: int) -> None:
+        """Remove the oldest notification from the queue. `failure` is "" if it has succeeded."""
+        event = self.queue.pop(0).event
+        if self.ends_replication(event):
+            self.failed = FailedEvent(event, failure, now + RETRY_MS) if failure else None
+
+    def repeat_failed(self, now: int, *, is_needed: bool) -> None:
+        """Queue a failed `post-demote` again. Monitors run in the pause, and detect a hang."""
+        if not is_needed:
+            self.failed = None
+        elif self.failed and now >= self.failed.repeat_ms and not self.queue:
+            self._enqueue(self.failed.event)
 
     def announce(self, phase: str, operation: str, now: int, timeout_ms: int) -> int:
         """Notify all instances of an operation on this node. Return a serial for `is_complete`."""

@@ -10,6 +10,7 @@ from watchdog.quorum import Weights
 from watchdog.resources.api import ClusterView, PeerFence
 from watchdog.resources.services.rules.attributes import AttributeValue, decode_attributes
 from watchdog.resources.services.rules.notifications import NotifyRow, decode_notify_rows
+from watchdog.resources.services.rules.positions import ReplicationSample
 
 WHY_SIZE_MAX: Final = 160
 ROW_ITEMS_MIN: Final = 7
@@ -105,6 +106,10 @@ class ServicesPayload(NamedTuple):
     """The services that may be active on the sender; None if it is version 0.2.0."""
     is_cut_off: bool = False
     """The sender was fenced, so the services that it cannot stop may start elsewhere."""
+    replication: Mapping[str, ReplicationSample] = {}
+    """For each service whose lag can be measured. Versions before 0.4.0 send none."""
+    is_catching_up: bool = False
+    """The sender is handing over, and waits for the positions of the replicas."""
 
     @property
     def text(self) -> str:
@@ -156,6 +161,9 @@ class ElectionState(NamedTuple):
     vote_source: str = ""
     was_away: bool = False
     peer_fence: PeerFence = PeerFence()
+    preparation: int = 0
+    successor: str = ""
+    must_leave: bool = False
 
     def is_quorum(self, names: Collection[str]) -> bool:
         """Return True if these peers and this node together form a quorum."""
@@ -194,6 +202,9 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
         vote_source=view.vote_source,
         was_away=view.was_away,
         peer_fence=view.peer_fence,
+        preparation=view.preparation,
+        successor=view.successor,
+        must_leave=view.must,
     )
 
 
@@ -217,6 +228,8 @@ def read(text: str) -> ServicesPayload | None:
             failed={name: _typed(("",), [x])[0] for name, x in found.get("failed", {}).items()},
             ranks={name: _rank(row) for name, row in found.get("ranks", {}).items()},
             active=_names(found.get("active")),
+            replication={name: _sample(x) for name, x in found.get("replication", {}).items()},
+            is_catching_up=found.get("is_catching_up") is True,
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None
@@ -240,6 +253,14 @@ def _rank(row: list[Any]) -> DataRank:
     if not all(0 <= number <= GENERATION_MAX for number in rank):
         raise ValueError(row)
     return rank
+
+
+def _sample(row: list[Any]) -> ReplicationSample:
+    sample = ReplicationSample(*_typed(ReplicationSample(), row))
+    counts = (*sample.received.values(), *sample.applied.values(), sample.lag, sample.lag_s)
+    if not all(isinstance(count, int) and 0 <= count <= GENERATION_MAX for count in counts):
+        raise ValueError(row)
+    return sample._replace(why=cut(sample.why))
 
 
 def _holder(row: list[Any]) -> StorageHolder:

@@ -11,6 +11,7 @@ from typing import Final
 
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.services.rules import reloading
+from watchdog.resources.services.rules.catch_up import CatchUp
 from watchdog.resources.services.rules.fencing import Fencing
 from watchdog.resources.services.rules.legacy_orders import entries_in
 from watchdog.resources.services.rules.operator_commands import OperatorCommands
@@ -56,6 +57,7 @@ class ServicePlanner:
             self.machine, holders, everywhere, is_enabled=has_fence, has_database=has_database
         )
         self.promotion = PromotionPolicy(me, stored.ranks)
+        self.catch_up = CatchUp(has_database=has_database)
         self.fencing.has_leftovers = any(x.epoch or x.state == "failed" for x in services)
         self.election = ElectionState()
         self.now = 0
@@ -122,6 +124,7 @@ class ServicePlanner:
         services = self.services.values()
         self._failures.update(self.services, self._wanted, self.election, self.now)
         self.promotion.update(services, self._wanted, self.election, self.now)
+        self.catch_up.update(services, self.election, self.now)
         silent = self._silent
         for service in services:
             may_start = self._is_coordinator and not self.is_disabled(service)
@@ -140,7 +143,10 @@ class ServicePlanner:
             service.state == "unknown" and service.is_exclusive for service in services
         )
         start_wait = self._start_next(silent) if self._is_coordinator and not stop_wait else ""
-        self.waiting = (stop_wait or start_wait) if self.election.epoch else ""
+        self.has_stopped &= self.catch_up.is_done
+        self.waiting = (
+            (self.catch_up.waiting or stop_wait or start_wait) if self.election.epoch else ""
+        )
         for service in services:
             if service.job and service.job.leader not in ("", self._promoted_on(service)):
                 service.job = None  # the agent may be waiting for a former coordinator
@@ -287,7 +293,8 @@ class ServicePlanner:
 
     @property
     def _is_coordinator(self) -> bool:
-        return bool(self.election.epoch) and not self.election.is_leaving
+        is_serving = not self.election.is_leaving or self.catch_up.keeps_serving
+        return bool(self.election.epoch) and is_serving
 
     def _is_settled(self, service: ServiceState) -> bool:
         is_ours = service.epoch == self.election.epoch or not service.is_exclusive
@@ -370,7 +377,8 @@ class ServicePlanner:
             in_use.update(needs)
             has_turn = not (waiting and service.is_active)
             is_due = self.now >= service.repeat_ms if is_stuck else has_turn
-            if is_due and name not in in_use and not service.is_changing:
+            is_due &= name not in in_use and not service.is_changing
+            if is_due and (verb != "demote" or self.catch_up.request_demotion(service)):
                 service.is_unmanaged = False
                 self._begin(service, verb)
             if is_stuck or name in stuck:
@@ -411,6 +419,8 @@ class ServicePlanner:
         name, is_promotable = service.plan.name, service.plan.where == "promoted"
         if self.promotion.waiting and (is_promotable or not self.election.has_vips):
             return self.promotion.waiting
+        if is_promotable and (why := self.promotion.choices[name].unapplied):
+            return why
         if service.status == ("running" if is_promotable else "stopped"):
             if why := self._start_blocker(service, silent):
                 return why

@@ -23,6 +23,7 @@ from watchdog.resources.services.rules.payload import (
     ServiceRow,
 )
 from watchdog.resources.services.rules.peer_contact import PeerContact
+from watchdog.resources.services.rules.positions import Position, ReplicationSample, is_ahead
 from watchdog.resources.services.rules.state import ServiceState
 
 ABSENT_MS: Final = 30_000
@@ -31,6 +32,12 @@ SCORE_WAIT_MS: Final = 15_000
 """How long an instance with better data may lack a score before another one is promoted."""
 SETTLE_MS: Final = 3_000
 """How long the best node may take to start its instance or to become eligible."""
+PREFERENCES: Final = (
+    "was last promoted",
+    "has applied its relay log",
+    "has a higher promotion score",
+)
+"""The meaning of each item of `PromotionChoice.preference`."""
 
 
 class PromotionChoice:
@@ -46,6 +53,8 @@ class PromotionChoice:
         """For how long this node has had a quorum since `promoted` last changed."""
         self.unseen = ""
         """In a pair: the absent peer, if it may have data that this instance lacks."""
+        self.source_position: Position = {}
+        """The last known position of the peer from which this instance has replicated."""
         self._me, self._name = me, service.plan.name
         self._since_ms = 0
         self._has_quorum = False
@@ -78,7 +87,12 @@ class PromotionChoice:
         state = peers[coordinator].row.state if coordinator in peers else ""
         leader = coordinator if state == "promoted" else ""
         self.tracker.update(service, peers, leader, now, is_disabled=is_disabled)
-        own = Instance(ServiceRow(service.status, score=service.score), self.tracker.rank)
+        sample = service.replication if service.plan.lag_unit else None
+        own = Instance(ServiceRow(service.status, score=service.score), self.tracker.rank, sample)
+        if service.state != "running":
+            self.source_position = {}
+        elif state in ("promoted", "demoting") and (source := peers[coordinator].sample):
+            self.source_position = source.received or self.source_position
         self.instances, self._absent = {self._me: own, **peers}, absent
         is_behind = not is_current or own.rank.generation < own.rank.newest
         self.unseen = election.pair_peer if is_behind and election.pair_peer in absent else ""
@@ -107,7 +121,7 @@ class PromotionChoice:
             if rank is None:
                 self._unranked.add(peer.name)
                 rank = self._assumed_rank(peer.name, row)
-            found[peer.name] = Instance(row, rank)
+            found[peer.name] = Instance(row, rank, peer.payload.replication.get(self._name))
         return found
 
     def _assumed_rank(self, node: str, row: ServiceRow) -> DataRank:
@@ -143,11 +157,31 @@ class PromotionChoice:
         return best if self._quality(best) > self._quality(node) else ""
 
     def _ahead_of(self, node: str) -> str:
+        return self._further_than(node) or self._scored_above(node)
+
+    def _comparable_with(self, node: str) -> dict[str, ReplicationSample]:
+        """Return the samples of the live instances of the same promotion as that on `node`."""
+        promotion = promotion_of(self.instances[node].rank)
+        return {
+            name: one.sample
+            for name, one in self.instances.items()
+            if one.sample and one.row.state == "running" and (one.row.score or 0) >= 0
+            if one.rank.is_live and promotion_of(one.rank) == promotion
+        }
+
+    def _further_than(self, node: str) -> str:
+        """Return an instance that has received more than `node`. It may be the demoted source."""
+        samples = self._comparable_with(node)
+        return next(
+            (x for x in samples if node in samples and is_ahead(samples[x], samples[node])), ""
+        )
+
+    def _scored_above(self, node: str) -> str:
         """Return a replica of the same source that the agent has found to be ahead of `node`.
 
         The source itself does not count: what only it has was not confirmed by a replica.
         """
-        row, rank = self.instances[node]
+        row, rank, _ = self.instances[node]
         is_final = self._compares_positions and not self.service.promotion_wait
         if not is_final or row.state != "running" or rank.is_forced:
             return ""
@@ -172,19 +206,19 @@ class PromotionChoice:
         A complete replica needs none for a switchover, as with `crm_resource --move`: some agents
         set scores only after the promoted instance is gone.
         """
-        row, rank = self.instances[node]
+        row, rank, _ = self.instances[node]
         is_switchover = bool(self.promoted) or (self._was_demoted and rank.is_live)
         is_excused = is_switchover or rank.is_forced or node in self._unranked
         is_missing = row.state == "running" and row.score is None
         return is_missing and self.tracker.rank.has_scores and not is_excused
 
     def _is_rejected(self, node: str) -> bool:
-        row, rank = self.instances[node]
+        row, rank, _ = self.instances[node]
         is_negative = row.state == "running" and (row.score or 0) < 0 and not rank.is_forced
         is_overdue = self._lacks_score(node) and self.age_ms >= SCORE_WAIT_MS
         return is_negative or is_overdue or bool(self._ahead_of(node))
 
-    def preference(self, node: str) -> tuple[bool, int]:
+    def preference(self, node: str) -> tuple[bool, bool, int]:
         """Return how much `node` is preferred among equally complete ones; greater is better.
 
         After a planned demotion, a score from before it does not overrule the chosen successor.
@@ -195,7 +229,8 @@ class PromotionChoice:
         is_final = own.row.state == "running" and not self.service.promotion_wait
         is_comparable = is_final and node not in self._unranked
         score = one.row.score if is_comparable and not is_outdated else own.row.score
-        return one.rank.is_source and not one.rank.is_live, score or 0
+        is_slow = bool(one.sample and one.sample.backlog) and self.age_ms >= SETTLE_MS
+        return one.rank.is_source and not one.rank.is_live, not is_slow, score or 0
 
     @property
     def awaited(self) -> str:
@@ -223,8 +258,28 @@ class PromotionChoice:
 
     @property
     def undecided(self) -> str:
-        """Why the agent's scores are not final, and how to stop waiting; "" if they are."""
-        why = "" if self.tracker.rank.is_forced else self.service.promotion_wait
+        """Why positions or scores are not final, and how to stop waiting; "" if they are."""
+        unknown = (
+            f"waiting for the position of {self._name} on {node} ({x.why or 'not read yet'})"
+            for node, x in self._comparable_with(self._me).items()
+            if not (x.is_known and x.is_final)
+        )
+        return self._unless_forced(next(unknown, self.service.promotion_wait))
+
+    @property
+    def unapplied(self) -> str:
+        """What the local instance must finish first, and how to stop waiting; "" if nothing."""
+        sample, why = self.service.replication, self.service.notify_wait
+        if sample.backlog and self.service.status == "running":
+            amount, cause = (
+                self.service.plan.lag_text(sample.backlog),
+                sample.why and f" ({sample.why})",
+            )
+            why = f"waiting until {self._name} on {self._me} has applied {amount}{cause}"
+        return self._unless_forced(why)
+
+    def _unless_forced(self, why: str) -> str:
+        why = "" if self.tracker.rank.is_forced else why
         return why and f"{why}; {_remedy(self, self._me, is_paused=False)}"
 
     @property
@@ -392,8 +447,8 @@ class PromotionPolicy:
         healthy = [name for name, x in payloads if x and not (x.is_barred or x.failed)]
         best = max([me, *healthy], key=lambda node: [x.preference(node) for x in wanted])
         for choice in wanted:
-            if (theirs := choice.preference(best)) > choice.preference(me):
-                why = "was last promoted" if theirs[0] else "has a higher promotion score"
+            if (theirs := choice.preference(best)) > (ours := choice.preference(me)):
+                why = next(x for x, a, b in zip(PREFERENCES, theirs, ours, strict=True) if a != b)
                 return f"{choice.service.plan.name} {why} on {best}"
         return ""
 
@@ -425,7 +480,7 @@ class PromotionPolicy:
         choice = self.choices.get(name)
         if choice is None:
             return f"{name} is not a promotable service"
-        if choice.promoted:
+        if choice.promoted and not (choice.promoted == self._me and choice.unapplied):
             return f"{name} is promoted on {choice.promoted}; use `quorumdog switchover` to move it"
         if choice not in self._wanted:
             return f"{name} was stopped by an operator; use `quorumdog service start`"

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from watchdog.plan.services import MonitorPlan, ServicePlan
+from watchdog.resources.services.rules.positions import Position, ReplicationSample
 from watchdog.timing.restart_budget import RestartBudget
 
 State = Literal["unknown", "stopped", "running", "promoted", "failed", "stop_failed"]
@@ -67,6 +68,15 @@ class ServiceState:
         """This node's promotion score; None if the agent has set none, or has deleted it."""
         self.promotion_wait = ""
         """Why the scores are not final yet, so that no promotion may begin; "" if they are."""
+        self.notify_wait = ""
+        """The unfinished notification that a promotion here must wait for; "" if there is none."""
+        self.replication = ReplicationSample()
+        self.sampled_ms = 0
+        """When the server was asked for `replication`."""
+        self.acknowledged: dict[str, Position] = {}
+        """The positions of the replicas according to this server, by address."""
+        self.must_block = self.is_blocked = False
+        """A handover needs the writes blocked; they were blocked when `replication` was read."""
         self.must_restart = False
         self.outside = ""
         """What is awaited during a restart outside quorumdog; "" if there is none."""

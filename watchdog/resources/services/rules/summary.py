@@ -7,6 +7,7 @@ from watchdog.resources.api import ClusterView, HandoverProgress, ResourceReport
 from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import DataRank, ServiceRow, ServicesPayload, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.positions import ReplicationSample
 from watchdog.resources.services.rules.state import ServiceState
 
 STRAY_MS: Final = 60_000
@@ -42,13 +43,14 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         ranks=planner.promotion.ranks,
         active=tuple(name for name, service in planner.services.items() if service.is_active),
         is_cut_off=planner.fencing.is_cut_off,
+        replication={n: x.replication for n, x in planner.services.items() if x.plan.lag_unit},
+        is_catching_up=planner.catch_up.is_active,
     )
 
 
 def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) -> ResourceReport:
     """Return this node's eligibility and handover progress for the election, based on `view`."""
-    fencing = planner.fencing
-    successor = view.successor or planner.promotion.successor(view.fit if view.preparation else ())
+    fencing, failure = planner.fencing, planner.catch_up.failure
     return ResourceReport(
         ineligible=planner.ineligible,
         unsuitable=planner.unsuitable,
@@ -56,11 +58,22 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) 
         completed_epoch=0 if fencing.waiting else planner.election.epoch,
         handover=HandoverProgress(
             needed=bool(planner.needed),
-            done=view.preparation if planner.has_stopped else 0,
-            successor=successor if successor in view.fit else "",
+            done=view.preparation if planner.has_stopped or failure else 0,
+            successor=_successor(planner, view) if view.preparation else "",
+            failure=cut(failure),
         ),
         payload=fencing.payload_prefix + own.text,
         record="" if planner.is_empty_coordinator else fencing.record(view.epoch),
+    )
+
+
+def _successor(planner: ServicePlanner, view: ClusterView) -> str:
+    """Return the node that should take over; "" leaves the choice to the election."""
+    complete = planner.catch_up.successors(view.fit)
+    if view.successor in complete:
+        return view.successor
+    return planner.promotion.successor(complete) or (
+        complete[0] if len(complete) < len(view.fit) else ""
     )
 
 
@@ -128,17 +141,27 @@ def status_of(
                 "agent": service.plan.agent,
                 "where": service.plan.where,
                 "state": state,
+                "lag_unit": service.plan.lag_unit,
                 "node": leader if is_placed else None,
                 "fail_count": sum(one.fail_count for one in rows.values()),
                 "stopped": stop and {"by": stop.by, "reason": stop.reason, "since_ms": stop.stamp},
                 **local.get(name, {}),
                 "nodes": {
                     node: _row_status(one, payloads[node].ranks.get(name), wall_ms)
+                    | _lag_status(one, payloads[node].replication.get(name))
                     for node, one in rows.items()
                 },
             }
         )
     return {"waiting": payloads.get(leader, ServicesPayload()).waiting, "list": listed}
+
+
+def _lag_status(row: ServiceRow, sample: ReplicationSample | None) -> dict[str, object]:
+    if sample is None or row.state not in ("running", "promoted"):
+        sample = ReplicationSample()
+    lag, lag_s = (sample.lag, sample.lag_s) if sample.is_known else (None, None)
+    is_expected = sample.is_final and lag == 0  # there is no primary to replicate from
+    return {"lag": lag, "lag_s": lag_s, "lag_why": "" if is_expected else sample.why}
 
 
 def _row_status(row: ServiceRow, rank: DataRank | None, wall_ms: int) -> dict[str, object]:

@@ -33,6 +33,7 @@ if [ "$1" = notify ]; then
     crm_attribute -l reboot -n notified -v yes
     seen=$(crm_attribute -n last -G -q -d nothing)
     echo "$me $OCF_RESKEY_CRM_meta_notify_type-$OCF_RESKEY_CRM_meta_notify_operation $seen" >>log
+    [ ! -e fail ]
 elif [ "$1" = monitor ]; then
     sh ./command >output 2>&1
     echo "exit $?" >>output
@@ -193,6 +194,34 @@ def test_long_reasons_are_shortened_before_the_attributes_are_dropped(tmp_path) 
     sent = with_pair(tmp_path, test)
     assert len(sent.text) <= PAYLOAD_SIZE_MAX
     assert list(sent.attributes) == ["reboot:a:master-db"]
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_failed_post_demote_is_repeated_and_holds_up_the_promotion(
+    is_forced, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("watchdog.resources.services.rules.notifications.RETRY_MS", 0)
+    log = tmp_path / "log"
+    log.touch()
+    (tmp_path / "fail").touch()
+
+    async def test(pair):
+        pair.step()
+        planner = pair.planners["a"]
+        planner.promotion.update(planner.needed, planner.needed, planner.election, planner.now)
+        pair.nodes["a"].view.notifiers["db"].primary = "c"
+        promotion = pair.tasks.create_task(pair.run("a", AgentJob("promote", epoch=1)))
+        while log.read_text().count("a post-demote") < 3:
+            assert not (await asyncio.wait([promotion], timeout=0.01))[0]
+        assert "failed notification post-demote of c" in planner.promotion.choices["db"].unapplied
+        if is_forced:
+            assert not planner.promotion.force("db", 1)
+        else:
+            (tmp_path / "fail").unlink()
+        await promotion
+
+    with_pair(tmp_path, test)
+    assert "a promote" in log.read_text()
 
 
 def test_a_demotion_runs_between_its_notifications_which_see_its_attributes(tmp_path) -> None:

@@ -6,7 +6,9 @@ import pytest
 
 from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.services.redis_links import RedisLinkWatch
+from watchdog.resources.services.replication.watch import ReplicationWatch
+from watchdog.resources.services.rules.payload import ServicesPayload
+from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState
 
 
@@ -14,6 +16,7 @@ def followed_after(folder, links, *, password=b"", agent="redis"):
     """Poll once for each state in `links`; return the node that the replica then follows."""
     (folder / "conf").write_bytes(b"# requirepass no\n requirepass %b \n" % password)
     params = {"rundir": str(folder), "socket_name": "s", "config": str(folder / "conf")}
+    params["client_binary"] = "false"
     plan = ServicePlan("db", agent, "ocf", f"/agents/{agent}", params, where="promoted")
     service, link = ServiceState(plan), b""
     service.state, service.followed = "running", "beta"
@@ -22,13 +25,16 @@ def followed_after(folder, links, *, password=b"", agent="redis"):
         request = await reader.readuntil(b"QUIT\r\n")
         is_allowed = not password or b"\r\n%b\r\n" % password in request
         info = b"$99\r\nrole:slave\r\nmaster_link_status:%b\r\n" % link
+        info += b"master_replid:0123456789abcdef\r\nmaster_repl_offset:1\r\n"
+        writer.write(b"+OK\r\n" * request.count(b"AUTH"))
         writer.write(info if is_allowed else b"-NOAUTH Authentication required.\r\n")
         writer.close()
 
     async def story():
         nonlocal link
         log = LogWriter("alpha", "runner")
-        watch = RedisLinkWatch({"db": service}, log)
+        planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
+        watch = ReplicationWatch(service, planner, log, lambda: None)
         async with await asyncio.start_unix_server(answer, folder / "s"):
             for link in links:  # noqa: B007 `answer` reads it
                 await watch.poll()
@@ -40,8 +46,8 @@ def followed_after(folder, links, *, password=b"", agent="redis"):
 
 
 @pytest.fixture(autouse=True)
-def patient(monkeypatch):
-    monkeypatch.setattr("watchdog.resources.services.redis_links.PERIOD_S", 30)
+def without_delay(monkeypatch):
+    monkeypatch.setattr("watchdog.resources.services.replication.watch.PERIOD_MS", 0)
 
 
 @pytest.mark.parametrize("password", [b"", b"two words"])

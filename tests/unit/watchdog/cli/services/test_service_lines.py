@@ -53,3 +53,8 @@ def test_a_syncing_replica_is_named() -> None:
     assert list(lines(body)) == [
         "service app on alpha: it is still syncing, and cannot take over yet"
     ]
+
+
+def test_the_lag_of_a_replica_is_shown_with_its_age_and_cause() -> None:
+    body = with_app(lag_unit="bytes", place={"lag": 2000, "lag_s": 3, "lag_why": "no link"})
+    assert "it is 2,000 bytes and 3 s behind (no link)" in "".join(lines(body))

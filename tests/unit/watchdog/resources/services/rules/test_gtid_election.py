@@ -67,6 +67,12 @@ def test_a_gtid_does_not_count_before_the_relay_log_is_applied() -> None:
     assert vote.corrections == {"reboot:b:db-gtid": ""}
 
 
+@pytest.mark.parametrize(("received", "newest"), [(6, "b"), (7, "b"), (8, "c")])
+def test_a_replica_with_a_backlog_is_awaited_only_if_it_has_received_more(received, newest):
+    vote = election({"b": 7}, states=RUNNING | {"a": "stopped"}, applying={"c": received})
+    assert (vote.newest, not vote.promotion_wait({})) == ([newest], newest == "b")
+
+
 def test_the_promoted_instance_gets_a_score() -> None:
     vote = election({}, states=RUNNING | {"b": "promoting"})
     assert vote.corrections == {"reboot:b:master-db": "100"}

@@ -1,0 +1,193 @@
+"""What a handover and a failover rely on in real Redis and MariaDB servers, without a cluster."""
+
+import asyncio
+import shutil
+import socket
+import subprocess
+import tempfile
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from harness.deadlines import until
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.services.replication.mariadb import MariadbServer
+from watchdog.resources.services.replication.redis import RedisServer
+
+WAIT_S = 60
+SMALL = "--no-defaults --user=root --innodb-log-file-size=8M --innodb-buffer-pool-size=16M"
+REPLICATED = "--log-bin=binlog --relay-log=relay --log-slave-updates --gtid-strict-mode"
+ROWS = "SELECT COUNT(*) FROM test.t"
+WAITING = "SELECT 1 FROM information_schema.processlist WHERE state LIKE '{}'"
+
+
+@contextmanager
+def running(*argv):
+    with subprocess.Popen(argv) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+class Mariadb:
+    def __init__(self, directory, number, stack, run):
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self.port = free.getsockname()[1]
+        path, self.run = directory / "socket", run
+        own = f"--datadir={directory} --socket={path} --server-id={number} --port={self.port}"
+        options = f"{SMALL} {REPLICATED} {own} --bind-address=127.0.0.1"
+        stack.enter_context(running("/usr/sbin/mariadbd", *options.split()))
+        until("the server", path.exists, WAIT_S)
+        self.client = "mariadb", "--no-defaults", f"--socket={path}", "-Ne"
+        self.sql("SET sql_log_bin = 0; GRANT ALL ON *.* TO r@localhost IDENTIFIED BY 'a $b'")
+        params = {"socket": str(path), "replication_user": "r", "replication_passwd": "a $b"}
+        self.server = MariadbServer(ServicePlan("db", "", "ocf", "/mariadb", params))
+
+    def sql(self, text):
+        return subprocess.check_output((*self.client, text), text=True, timeout=WAIT_S).strip()
+
+    def sample(self):
+        return self.run(self.server.sample())
+
+    def has_applied(self):
+        self.run(self.server.apply_relay_log())
+        return not self.sample().has_relay_log
+
+    @contextmanager
+    def session(self, statement, state):
+        with running(*self.client, statement) as client:
+            until(state, lambda: self.sql(WAITING.format(state)), WAIT_S)
+            yield client
+
+    def backup(self):
+        return self.session("FLUSH TABLES WITH READ LOCK; DO SLEEP(600)", "User sleep")
+
+
+@pytest.fixture(scope="module")
+def servers():
+    with ExitStack() as stack:
+        home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        run = stack.enter_context(asyncio.Runner()).run
+        install = f"mariadb-install-db {SMALL} --datadir={home}/1"
+        subprocess.run(install.split(), check=True, capture_output=True)
+        shutil.copytree(home / "1", home / "2")
+        found = [Mariadb(home / str(number), number, stack, run) for number in (1, 2)]
+        yield found
+        for one in found:
+            one.server.close()
+        run(asyncio.sleep(0.5))  # the loop reaps the clients
+
+
+@pytest.fixture
+def pair(servers):
+    primary, replica = servers
+    primary.sql("SET GLOBAL read_only = OFF; CREATE OR REPLACE TABLE test.t (i INT PRIMARY KEY)")
+    replica.sql(
+        "STOP SLAVE; SET GLOBAL read_only = ON, slave_parallel_threads = 0;"
+        f"CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {primary.port},"
+        "MASTER_USER = 'r', MASTER_PASSWORD = 'a $b', MASTER_USE_GTID = current_pos; START SLAVE;"
+        f"DO MASTER_GTID_WAIT('{primary.sql('SELECT @@gtid_binlog_pos')}')"
+    )
+    return servers
+
+
+def write_backlog(primary, replica):
+    insert = "INSERT INTO test.t VALUES"
+    primary.sql(f"{insert} (1); {insert} (2); SET gtid_domain_id = 7; {insert} (3)")
+    until("the backlog", lambda: not replica.sample().lacks(primary.sample().received), WAIT_S)
+    assert replica.sample().backlog == 3
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_mariadb_keeps_its_relay_log_until_a_backup_has_ended(pair, workers):
+    primary, replica = pair
+    replica.sql(f"STOP SLAVE; SET GLOBAL slave_parallel_threads = {workers}; START SLAVE")
+    with replica.backup():
+        write_backlog(primary, replica)
+        assert not replica.has_applied()
+        until("the cause", lambda: "lock" in replica.sample().why, WAIT_S)
+    until("the relay log", replica.has_applied, WAIT_S)
+    assert replica.sql(ROWS) == "3"
+
+
+@pytest.mark.parametrize("then", ["DO 0", "STOP SLAVE"])
+def test_mariadb_applies_the_relay_log_of_stopped_threads(pair, then):
+    primary, replica = pair
+    replica.sql("STOP SLAVE SQL_THREAD")
+    write_backlog(primary, replica)
+    replica.sql(then)
+    until("the relay log", replica.has_applied, WAIT_S)
+    assert replica.sql(ROWS) == "3"
+
+
+def test_mariadb_applies_its_relay_log_once_an_error_is_repaired(pair):
+    primary, replica = pair
+    replica.sql("SET sql_log_bin = 0; INSERT INTO test.t VALUES (1)")
+    write_backlog(primary, replica)
+    replica.sql("STOP SLAVE")
+    until(
+        "a retry",
+        lambda: replica.has_applied() or "Current_Pos" not in replica.sql("SHOW SLAVE STATUS"),
+        WAIT_S,
+    )
+    until("the error", lambda: "error 1062" in replica.sample().why, WAIT_S)
+    assert not replica.has_applied()
+    replica.sql("SET sql_log_bin = 0; DELETE FROM test.t")
+    until("the relay log", replica.has_applied, WAIT_S)
+    assert replica.sql(ROWS) == "3"
+
+
+def test_mariadb_can_discard_its_relay_log_during_a_backup(pair):
+    primary, replica = pair
+    with replica.backup():
+        write_backlog(primary, replica)
+        replica.run(asyncio.wait_for(replica.server.discard_relay_log(), WAIT_S))
+        assert (replica.sample().has_relay_log, replica.sql(ROWS)) == (False, "0")
+
+
+@pytest.mark.parametrize("is_demoted", [False, True])
+def test_mariadb_blocks_even_root_and_does_not_wait_for_a_reader(pair, is_demoted):
+    primary, run, server = pair[0], pair[0].run, pair[0].server
+    primary.sql("INSERT INTO test.t VALUES (0)")
+    with primary.session("SELECT SLEEP(600) FROM test.t", "User sleep"):
+        run(server.block_writes())
+    with primary.session("INSERT INTO test.t VALUES (1)", "%lock") as writer:
+        if is_demoted:
+            run(server.reject_writes())
+        run(server.unblock_writes())
+        assert (writer.wait(WAIT_S), primary.sql(ROWS)) == ((1, "1") if is_demoted else (0, "2"))
+
+
+@pytest.mark.parametrize(
+    ("steps", "reply"),
+    [
+        ((), b"+OK"),
+        (("unblock_writes",), b"+OK"),
+        (("reject_writes", "unblock_writes"), b"-READONLY"),
+    ],
+)
+def test_redis_with_a_password_holds_a_write_until_the_handover_ends(steps, reply):
+    async def story(home):
+        params = {"rundir": str(home), "config": str(home / "conf")}
+        server = RedisServer(ServicePlan("db", "", "ocf", "/redis", params))
+        reader, writer = await asyncio.open_unix_connection(home / "redis.sock")
+        await server.block_writes()
+        writer.write(b"AUTH secret\r\nSET key 1\r\n")
+        await reader.readline()
+        before = await server.sample()
+        for step in steps:
+            await getattr(server, step)()
+        assert (await reader.readline()).startswith(reply)
+        assert reply == b"+OK" or (await server.sample()).received == before.received
+        writer.close()
+
+    with tempfile.TemporaryDirectory() as name:
+        home = Path(name)
+        (home / "conf").write_text(
+            f"port 0\ndir {home}\nunixsocket redis.sock\nrequirepass secret\n"
+        )
+        with running("redis-server", home / "conf"):
+            until("the server", (home / "redis.sock").exists, WAIT_S)
+            asyncio.run(asyncio.wait_for(story(home), WAIT_S))

@@ -1,0 +1,1 @@
+"""Talks to the replicated servers whose agents do not measure their lag."""

@@ -1,0 +1,97 @@
+"""Reads the replication offset of Redis, and blocks its writes for a handover.
+
+The server is reached through the Unix socket, and with the password, that the agent uses.
+"""
+
+import asyncio
+import re
+from pathlib import Path
+from typing import Final
+
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.services.rules.positions import Position, ReplicationSample
+
+PAUSE_MS: Final = 3_000
+"""How long the writes stay blocked if this process does not renew the pause."""
+REPLY_SIZE_MAX: Final = 65_536
+PASSWORD: Final = re.compile(rb"^[ \t]*requirepass[ \t]+(.*?)[ \t]*$", re.MULTILINE)
+REPLICA: Final = re.compile(
+    r"^slave\d+:ip=([^,]+),port=\d+,state=online,offset=(\d{1,19})", re.MULTILINE
+)
+OFFSET: Final = re.compile(r"^master_repl_offset:(\d{1,19})\r$", re.MULTILINE)
+STREAM: Final = re.compile(r"^master_replid:([0-9a-f]{16})", re.MULTILINE)
+
+
+class RedisServer:
+    """The local server. All methods raise OSError, and the caller limits their time."""
+
+    def __init__(self, plan: ServicePlan) -> None:
+        self.acknowledged: dict[str, Position] = {}
+        """The position that each replica had acknowledged at the last sample, by address."""
+        self._params = plan.params
+        self._password = b""
+
+    async def sample(self) -> ReplicationSample:
+        info = await self._ask("INFO replication")
+        offset, stream = OFFSET.search(info), STREAM.search(info)
+        if not (offset and stream):
+            raise OSError("Redis reports no replication offset")
+        self.acknowledged = {ip: {stream[1]: int(count)} for ip, count in REPLICA.findall(info)}
+        position = {stream[1]: int(offset[1])}
+        is_down = "\nmaster_link_status:down\r" in info
+        why = "its replication link is down" if is_down else ""
+        return ReplicationSample(
+            position, position, is_known=True, why=why, is_receiving=not is_down
+        )
+
+    async def block_writes(self) -> None:
+        """Make all clients wait with their writes. Repeat this within `PAUSE_MS`.
+
+        Redis before 6.2 rejects the command. A write then fails the handover after the demotion.
+        """
+        await self._ask(f"CLIENT PAUSE {PAUSE_MS} WRITE", may_fail=True)
+
+    async def reject_writes(self) -> None:
+        """Make the server read-only, so that the blocked writes fail.
+
+        That cannot be left to the agent, whose own pause of all clients would merge with ours.
+        """
+        await self._ask(f"SLAVEOF no-such-master {self._params.get('port', '6379')}")
+
+    async def unblock_writes(self) -> None:
+        await self._ask("CLIENT UNPAUSE", may_fail=True)
+
+    def close(self) -> None:
+        self._password = b""
+
+    async def _ask(self, command: str, *, may_fail: bool = False) -> str:
+        reply = await self._send(command)
+        if reply.startswith("-NOAUTH"):
+            self._password = await asyncio.to_thread(self._read_password)
+            reply = await self._send(command)
+        if not reply.startswith(("+", "$")) and not (may_fail and reply.startswith("-ERR")):
+            raise OSError(reply[1:].partition("\r")[0] or "Redis has closed the connection")
+        return reply
+
+    async def _send(self, command: str) -> str:
+        rundir, password = self._params.get("rundir", "/var/run/redis"), self._password
+        path = f"{rundir}/{self._params.get('socket_name', 'redis.sock')}"
+        login = (
+            b"*2\r\n$4\r\nAUTH\r\n$%d\r\n%b\r\n" % (len(password), password) if password else b""
+        )
+        reader, writer = await asyncio.open_unix_connection(path)
+        try:
+            writer.write(login + command.encode() + b"\r\nQUIT\r\n")
+            reply = b""
+            while len(reply) < REPLY_SIZE_MAX and (more := await reader.read(REPLY_SIZE_MAX)):
+                reply += more
+            return (reply.partition(b"\n")[2] if login else reply).decode(errors="replace")
+        finally:
+            writer.close()
+
+    def _read_password(self) -> bytes:
+        default = "/etc/redis.conf" if Path("/etc/redis.conf").exists() else "/etc/redis/redis.conf"
+        found: list[bytes] = PASSWORD.findall(
+            Path(self._params.get("config", default)).read_bytes()
+        )
+        return found[-1] if found else b""

@@ -1,0 +1,221 @@
+"""Holds up a planned handover until a replica has every write of the promoted instances.
+
+Each service whose lag can be measured passes three phases. In each, a successor must reach a
+position of the local instance:
+
+1. `serving`: the position at the beginning. Nothing is stopped yet, so a refusal costs nothing.
+2. `blocked`: the position after the writes were blocked, when it is the service's turn to stop.
+3. `demoted`: the position after the demotion. Only this phase proves that nothing is lost, because
+   a block ends by itself if this process stalls or exits.
+
+A phase that times out fails the handover, and the services resume. A daemon stop and a restart of
+the service cannot be refused, so they continue with the next phase, and report what is missing.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from watchdog.plan.services import CATCH_UP_AT_STOP_MS, CATCH_UP_MS
+from watchdog.resources.services.rules.payload import ElectionState, RunnerPeer
+from watchdog.resources.services.rules.positions import Position, ReplicationSample, missing
+from watchdog.resources.services.rules.state import ServiceState
+
+Phase = Literal["serving", "blocked", "demoted"]
+NOT_RUNNING: Final = ReplicationSample(why="it is not running")
+
+
+@dataclass(slots=True)
+class _Progress:
+    service: ServiceState
+    since_ms: int
+    phase: Phase = "serving"
+    mark: Position | None = None
+    """The position that a successor must reach; None until it has been read in this phase."""
+    is_passed: bool = False
+    acknowledged: dict[str, Position] = field(default_factory=dict)
+    """`ServiceState.acknowledged`, including replicas that have disconnected since."""
+
+    def begin(self, phase: Phase, now: int) -> None:
+        self.phase, self.since_ms, self.mark, self.is_passed = phase, now, None, False
+
+
+class CatchUp:
+    """The coordinator's side of a handover. With `has_database`, no standby is eligible yet."""
+
+    def __init__(self, *, has_database: bool) -> None:
+        self.failure = ""
+        """Why the current handover has failed; "" if it has not."""
+        self.warnings: list[tuple[str, str]] = []
+        """Services that are handed over without proof, with the reason. The runner logs them."""
+        self._has_database = has_database
+        self._election = ElectionState()
+        self._occasion: object = None
+        self._progress: dict[str, _Progress] = {}
+        self._now = self._began_ms = 0
+
+    def update(self, services: Collection[ServiceState], election: ElectionState, now: int) -> None:
+        self._election, self._now = election, now
+        leaving = [
+            x for x in services if x.plan.lag_unit and (election.is_leaving or x.must_restart)
+        ]
+        is_probing = any(x.state == "unknown" for x in leaving)
+        occasion = election.epoch, election.preparation, bool(leaving), is_probing
+        if occasion != self._occasion:
+            self._occasion, self._began_ms, self.failure = occasion, now, ""
+            promoted = (x for x in leaving if x.state == "promoted" and x.epoch)
+            self._progress = {x.plan.name: _Progress(x, now) for x in promoted}
+            if not (self._candidates or election.successor):
+                self._progress = {}
+        for name, progress in list(self._progress.items()):
+            if not progress.service.is_up or (self._must and not self._candidates):
+                del self._progress[name]  # the rules of a failover apply
+            elif not self.failure:
+                self._advance(progress)
+        for service in services:
+            found = None if self.failure else self._progress.get(service.plan.name)
+            service.must_block = found is not None and found.phase == "blocked"
+
+    def request_demotion(self, service: ServiceState) -> bool:
+        """Have the writes of `service` blocked. Return True once it may be demoted."""
+        progress = self._progress.get(service.plan.name)
+        if progress is None:
+            return True
+        if progress.phase == "serving" and progress.is_passed and not self.failure:
+            progress.begin("blocked", self._now)
+            service.must_block = True
+        return progress.is_passed and not self.failure
+
+    @property
+    def is_active(self) -> bool:
+        return bool(self._progress) and not self.failure
+
+    @property
+    def keeps_serving(self) -> bool:
+        """True if no service may be stopped for the handover."""
+        is_checking = any(x.phase == "serving" and not x.is_passed for x in self._progress.values())
+        return is_checking or (bool(self.failure) and not self._must)
+
+    @property
+    def is_done(self) -> bool:
+        return all(x.phase == "demoted" and x.is_passed for x in self._progress.values())
+
+    @property
+    def waiting(self) -> str:
+        """What the handover waits for, as text for `status`."""
+        pending = (x for x in self._progress.values() if not x.is_passed and x.mark is not None)
+        why = next(filter(None, map(self._shortfall, pending)), "")
+        return why and f"waiting for a replica to catch up: {why}"
+
+    def successors(self, eligible: Collection[str]) -> list[str]:
+        """Return those of the `eligible` peers that have all writes; all of them if none has."""
+        complete = self._complete if self._progress else []
+        return [name for name in eligible if name in complete] or list(eligible)
+
+    @property
+    def _must(self) -> bool:
+        return self._election.must_leave or not self._election.is_leaving
+
+    @property
+    def _candidates(self) -> list[RunnerPeer]:
+        """The peers that could take over. Those that report their positions are preferred."""
+        found = [
+            peer
+            for peer in self._election.peers
+            if peer.payload and (self._must or self._election.successor in ("", peer.name))
+            if all((x := peer.payload.rows.get(n)) and x.state == "running" for n in self._progress)
+        ]
+        eligible = [x for x in found if x.is_eligible or self._has_database]
+        found = eligible or (found if self._must else [])
+        return [x for x in found if x.payload and x.payload.replication] or found
+
+    @property
+    def _complete(self) -> list[str]:
+        pending = self._progress.values()
+        return [x.name for x in self._candidates if not any(self._deficit(x, y) for y in pending)]
+
+    def _advance(self, progress: _Progress) -> None:
+        service, now = progress.service, self._now
+        if service.status == "running" and progress.phase != "demoted":
+            progress.begin("demoted", now)
+        if progress.is_passed and (self._must or progress.phase != "demoted"):
+            return
+        self._read_mark(progress)
+        is_late = now - progress.since_ms >= CATCH_UP_MS
+        is_reached = progress.mark is not None and bool(self._complete)
+        if self._must and progress.phase == "serving" and progress.mark is not None:
+            is_overdue = now - self._began_ms >= CATCH_UP_AT_STOP_MS
+            progress.is_passed = is_overdue or (is_reached and not is_late)
+            if is_reached and not progress.is_passed:  # too much may have been written meanwhile
+                progress.begin("serving", now)
+        elif is_reached:
+            if progress.phase == "blocked":
+                self._warn_of_older_peers(progress)
+            progress.is_passed, progress.since_ms = True, now
+        elif self._must and (is_late or progress.phase == "demoted"):
+            self._give_up(progress)
+        else:
+            progress.is_passed = False
+            self.failure = self._shortfall(progress) if is_late else ""
+
+    def _read_mark(self, progress: _Progress) -> None:
+        service = progress.service
+        progress.acknowledged |= service.acknowledged
+        is_due = {
+            "serving": progress.mark is None and service.sampled_ms >= progress.since_ms,
+            "blocked": service.is_blocked,
+            "demoted": True,  # every job ends with a sample
+        }[progress.phase]
+        if is_due and service.replication.is_known:
+            progress.mark = service.replication.received
+
+    def _give_up(self, progress: _Progress) -> None:
+        """End a phase of a handover that cannot be refused."""
+        progress.is_passed, why = True, self._shortfall(progress)
+        if progress.phase == "blocked" and progress.mark is None and self._election.is_leaving:
+            self.failure = why  # a demotion would hang too, so the guardian must kill the server
+        if why and (self.failure or progress.phase == "demoted"):
+            self.warnings.append((progress.service.plan.name, why))
+
+    def _warn_of_older_peers(self, progress: _Progress) -> None:
+        for peer in self._candidates:
+            if self._sample(peer, progress) is None:
+                why = f"{peer.name} runs an older quorumdog, which does not report its lag"
+                self.warnings.append((progress.service.plan.name, why))
+
+    def _sample(self, peer: RunnerPeer, progress: _Progress) -> ReplicationSample | None:
+        """Return the position of `peer`; None if its version sends none, and none is known."""
+        if peer.payload and peer.payload.replication:
+            return peer.payload.replication.get(progress.service.plan.name, NOT_RUNNING)
+        position = progress.acknowledged.get(self._election.servers.get(peer.name, ""))
+        if position is None or progress.phase == "demoted":
+            return None
+        return ReplicationSample(position, position, is_known=True)
+
+    def _deficit(self, peer: RunnerPeer, progress: _Progress) -> str:
+        """Return why `peer` has not reached the mark; "" if it has."""
+        plan, sample = progress.service.plan, self._sample(peer, progress)
+        if sample is None or progress.mark is None:
+            return ""
+        cause = sample.why and f" ({sample.why})"
+        if not sample.is_known:
+            return f"the position of {plan.name} on {peer.name} is unknown{cause}"
+        count = missing(progress.mark, sample.applied)
+        if self._must and progress.phase != "serving":  # it applies the rest before its promotion
+            count = sample.lacks(progress.mark)
+        return (
+            f"{plan.name} on {peer.name} is {plan.lag_text(count)} behind{cause}" if count else ""
+        )
+
+    def _shortfall(self, progress: _Progress) -> str:
+        """Return why the current phase has not succeeded."""
+        service, name = progress.service, progress.service.plan.name
+        if progress.mark is None:
+            what = "block the writes" if progress.phase == "blocked" else "read the position"
+            return f"cannot {what} of {name}: {service.replication.why or 'it does not answer'}"
+        if not (candidates := self._candidates):
+            return f"{self._election.successor or 'the replica'} can no longer take over {name}"
+        found = (self._deficit(x, y) for x in candidates for y in self._progress.values())
+        late = "writes arrived after the demotion: " if progress.phase == "demoted" else ""
+        why = "; ".join(filter(None, found))
+        return why and (why if self._must else late + why)
