@@ -211,6 +211,40 @@ def test_no_secret_reaches_the_server_log(pair) -> None:
         assert pair.servers.ask("b", "SHOW log_min_messages") == "notice"
 
 
+def test_an_inline_password_moves_to_a_file_on_every_server_except_during_a_pause(pair) -> None:
+    for name in "ab":
+        pair.keepers[name].state.is_paused = True
+    pair.connect(f"host=127.0.0.2 {LOGIN}")
+    pair.set("a", primary_conninfo=f"host=127.0.0.3 port={pair.servers.port} {LOGIN}")
+    pair.step(2)
+    for name in "ab":
+        assert pair.options(name)["password"] == PASSWORD
+        pair.keepers[name].state.is_paused = False
+    pair.step(2)
+    for name in "ab":
+        assert "hush" not in (pair.servers.data(name) / "postgresql.auto.conf").read_text()
+        assert pair.options(name)["passfile"] == str(pair.servers.data(name) / conninfo.PASSFILE)
+    pair.receiver("b")
+
+
+@pytest.mark.parametrize("role", ["SUPERUSER", "NOSUPERUSER"], ids=["rewind", "clone"])
+def test_a_changed_password_file_stays_in_use_after_a_rejoin(pair, role) -> None:
+    servers, file = pair.servers, pair.servers.data("a") / conninfo.PASSFILE
+    pair.set("a", primary_conninfo=f"host=127.0.0.3 port={servers.port} user=repl passfile={file}")
+    text = "# changed\n*:*:*:other:wrong\n*:*:*:repl:new\n"
+    file.write_text(text)
+    private(file).chmod(0o400)
+    pair.promote("b")
+    servers.ask("b", f"ALTER ROLE repl {role} PASSWORD 'new'")
+    servers.ask("a", "CREATE TABLE diverged ()")
+    servers.stop("a")
+    directory = (servers.data("a") / "base").stat().st_ino
+    assert servers.work("rejoin", "a", "b") == ""
+    pair.receiver("a")
+    assert ("password" in pair.options("a"), file.read_text()) == (False, text)
+    assert ((servers.data("a") / "base").stat().st_ino == directory) == (role == "SUPERUSER")
+
+
 def test_a_change_that_the_server_does_not_load_fails(pair, monkeypatch) -> None:
     monkeypatch.setattr(alter_system, "RELOAD_S", 0.2)
     with (pair.servers.data("b") / "postgresql.conf").open("a") as file:

@@ -34,12 +34,11 @@ async def apply(session: PgSession, values: Mapping[str, str | None]) -> None:
     """
     is_allowed, data, _ = await session.ask(PRIVATE)
     values = dict(values)
-    options = conninfo.read(values.get("primary_conninfo") or "")
-    if password := options.pop("password", ""):
-        text = conninfo.passfile_with(password)
-        await _write_file(session, conninfo.PASSFILE, text)
-        options["passfile"] = f"{data}/{conninfo.PASSFILE}"
-        values["primary_conninfo"] = conninfo.write(options)
+    public, passfile = conninfo.split_password(values.get("primary_conninfo") or "", data or "")
+    if passfile:
+        await _write_file(session, conninfo.PASSFILE, passfile)
+        values["primary_conninfo"] = public
+    options = conninfo.read(public)
     if any(options.get(key) for key in conninfo.SECRETS):
         await _apply_unlogged(session, values)
         return

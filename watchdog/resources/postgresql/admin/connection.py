@@ -20,19 +20,16 @@ OPTIONAL: Final = (topology.SETTING, "sync_replication_slots")
 
 
 def read_settings(instance: Installation) -> dict[str, str]:
-    """Return the server's replication settings, including the password. Raises AdminError."""
+    """Return the server's replication settings. Raises AdminError."""
     values = {name: instance.setting(name) for name in REQUIRED}
     for name in OPTIONAL:
         with suppress(AdminError):
             values[name] = instance.setting(name)
     options = conninfo.read(values["primary_conninfo"])
     if options.get("passfile", "").endswith(f"/{conninfo.PASSFILE}"):
-        # A rejoin replaces this file. PostgreSQL does not log the settings that it starts with.
-        with instance.owner.privileges(), suppress(FileNotFoundError):
-            text = (instance.data / conninfo.PASSFILE).read_text(encoding="utf-8")
-            del options["passfile"]
-            options.setdefault("password", conninfo.password_in(text))
-            values["primary_conninfo"] = conninfo.write(options)
+        # The setting may have been copied from a server with another data directory.
+        options["passfile"] = str(instance.data / conninfo.PASSFILE)
+        values["primary_conninfo"] = conninfo.write(options)
     return values
 
 

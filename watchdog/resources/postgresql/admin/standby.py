@@ -11,7 +11,7 @@ from watchdog.resources.postgresql import files, postmaster, standby_signal, sta
 from watchdog.resources.postgresql.admin import durable
 from watchdog.resources.postgresql.admin.installation import CHANGED, Installation
 from watchdog.resources.postgresql.admin.owner import AdminError
-from watchdog.resources.postgresql.rules import archive, settings
+from watchdog.resources.postgresql.rules import archive, conninfo, settings
 from watchdog.resources.postgresql.rules.control import SHUT_DOWN
 
 SIGNAL: Final = standby_signal.FILE
@@ -57,7 +57,13 @@ def allow_starts(data: Path) -> None:
 
 
 def change(instance: Installation, values: Mapping[str, str]) -> None:
-    """Change settings as `ALTER SYSTEM` would. Raises OSError."""
+    """Change settings as `ALTER SYSTEM` would; a password goes to its file. Raises OSError."""
+    public, passfile = conninfo.split_password(
+        values.get("primary_conninfo", ""), str(instance.data)
+    )
+    if passfile:
+        durable.write(instance.data / conninfo.PASSFILE, passfile, 0o600)
+        values = {**values, "primary_conninfo": public}
     file = instance.data / CHANGED
     durable.write(file, settings.changed(durable.read(file), values))
 

@@ -81,9 +81,24 @@ def passfile_with(password: str) -> str:
     return _ANY_SERVER + re.sub(r"[\\:]", r"\\\g<0>", password) + "\n"
 
 
-def password_in(passfile: str) -> str:
-    """Return the password from the text of a one-line password file that quorumdog wrote."""
-    return _escaped.sub(r"\1", passfile.removeprefix(_ANY_SERVER).removesuffix("\n"))
+def split_password(text: str, data: str) -> tuple[str, str]:
+    """Return `text` without its password, and the contents for PASSFILE in the directory `data`.
+
+    The contents are "" if there is nothing to move. A password file cannot hold a line break.
+    """
+    options = read(text)
+    password = options.pop("password", "")
+    if not password or {"\n", "\r"} & set(password):
+        return text, ""
+    return write(options | {"passfile": f"{data}/{PASSFILE}"}), passfile_with(password)
+
+
+def password_source(text: str) -> str:
+    """Describe where libpq finds the password for this connection string."""
+    options = read(text)
+    if options.get("password"):
+        return "primary_conninfo"
+    return options.get("passfile") or "~/.pgpass"
 
 
 def literal(text: str) -> str:

@@ -141,7 +141,11 @@ class LoginProbe:
             if info or is_primary:  # an older keeper does not publish whether its server runs
                 cause = f"the replication login to {node} fails"
                 cause += f", so {not_copied}" if is_primary else ""
-                found("replication_login_failed", f"{cause}: {error}", _remedy(node, str(error)))
+                found(
+                    "replication_login_failed",
+                    f"{cause}: {error}",
+                    _remedy(local, node, str(error)),
+                )
             return
         try:
             await self._use(server, local, node, verified, direct)
@@ -217,7 +221,7 @@ async def _try_rewind(
     return f"user {login.user} may not read files", remedy
 
 
-def _remedy(node: str, error: str) -> str:
+def _remedy(local: LocalState, node: str, error: str) -> str:
     option = f"set hosts.{node} in [postgresql]"
     if "pg_hba.conf" in error:
         return f"allow this replication login in pg_hba.conf on {node}"
@@ -226,6 +230,6 @@ def _remedy(node: str, error: str) -> str:
     if "certificate" in error:
         return f"check the certificates, or {option} to the name in that of {node}"
     if "password" in error or "FATAL" in error:
-        files_text = f"{conninfo.PASSFILE} in the data directory if that exists, else ~/.pgpass"
-        return f"correct the user in primary_conninfo and the password in {files_text}, or {option}"
+        source = conninfo.password_source(local.conninfo)
+        return f"correct the user in primary_conninfo and the password in {source}, or {option}"
     return f"check listen_addresses and the firewall on {node}, or {option}"

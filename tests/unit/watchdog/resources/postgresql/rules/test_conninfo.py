@@ -2,6 +2,7 @@
 
 import pytest
 
+from watchdog.resources.postgresql.rules import conninfo
 from watchdog.resources.postgresql.rules.conninfo import literal, read, write
 from watchdog.resources.postgresql.rules.topology import (
     ServerRoute,
@@ -117,3 +118,16 @@ def test_a_name_that_commits_wait_for_is_kept(text: str, cluster_name: str, expe
 def test_a_value_is_quoted_for_sql() -> None:
     """A password may have any character."""
     assert literal(r"a'b\c") == r"E'a''b\\c'"
+
+
+def test_the_password_source_is_the_one_that_libpq_prefers() -> None:
+    inline = "password=a:b passfile=/own"
+    moved, contents = conninfo.split_password(inline, "/data")
+    assert contents == "*:*:*:*:a\\:b\n"
+    sources = [conninfo.password_source(text) for text in (inline, moved, "user=rep")]
+    assert sources == ["primary_conninfo", "/data/quorumdog.pgpass", "~/.pgpass"]
+
+
+@pytest.mark.parametrize("text", ["", "user=rep", "password=''", "password='a\nb'"])
+def test_only_a_password_that_fits_a_password_file_is_moved(text: str) -> None:
+    assert conninfo.split_password(text, "/data") == (text, "")
