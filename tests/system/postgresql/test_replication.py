@@ -14,7 +14,7 @@ import pytest
 from harness.postgresql import postgresql
 from harness.safety import expect_safe
 from tests.system.postgresql.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
-from tests.system.postgresql.servers import Servers
+from tests.system.postgresql.servers import Servers, wait
 from watchdog.resources.postgresql import alter_system, shutdown
 from watchdog.resources.postgresql.client import host_lookup, upstream
 from watchdog.resources.postgresql.rules import archive, conninfo, slots, topology
@@ -124,9 +124,11 @@ def test_a_route_that_cannot_be_derived_is_reported_until_it_is_configured(pair)
 
 
 def test_logins_that_only_a_failover_would_need_are_tested(pair) -> None:
-    receiver = pair.connect(f"host=127.0.0.2 {LOGIN}")
+    first = pair.connect(f"host=127.0.0.2 {LOGIN}")
     primary, standby = pair.keepers.values()
     pair.step(2)
+    wait("one reconnection, with the password file", lambda: pair.receiver("b") not in ("", first))
+    receiver = pair.receiver("b")
     assert primary.codes == [], "a single failure may be a restart"
     pair.until("a missing password", lambda: "no password" in str(primary.state.problems))
     pair.set("a", primary_conninfo=LOGIN)
@@ -227,9 +229,18 @@ def test_an_inline_password_moves_to_a_file_on_every_server_except_during_a_paus
     pair.receiver("b")
 
 
-@pytest.mark.parametrize("role", ["SUPERUSER", "NOSUPERUSER"], ids=["rewind", "clone"])
-def test_a_changed_password_file_stays_in_use_after_a_rejoin(pair, role) -> None:
+def test_an_outdated_inline_password_is_reported_and_the_stream_is_left_alone(pair) -> None:
+    receiver, standby = pair.connect(f"host=127.0.0.2 {LOGIN}"), pair.keepers["b"]
+    pair.servers.ask("a", "ALTER ROLE repl PASSWORD 'new'")
+    pair.until("a problem", lambda: standby.codes == ["replication_login_failed"])
+    assert "the password in primary_conninfo" in standby.state.problems[0].remedy
+    assert pair.receiver("b") == receiver
+
+
+@pytest.mark.parametrize(("rejoin", "role"), [("rewind", "SUPERUSER"), ("copy", "NOSUPERUSER")])
+def test_a_changed_password_file_stays_in_use_after_a_rejoin(pair, rejoin, role) -> None:
     servers, file = pair.servers, pair.servers.data("a") / conninfo.PASSFILE
+    pair.step()  # raises wal_keep_size, which pg_rewind needs
     pair.set("a", primary_conninfo=f"host=127.0.0.3 port={servers.port} user=repl passfile={file}")
     text = "# changed\n*:*:*:other:wrong\n*:*:*:repl:new\n"
     file.write_text(text)
@@ -238,11 +249,9 @@ def test_a_changed_password_file_stays_in_use_after_a_rejoin(pair, role) -> None
     servers.ask("b", f"ALTER ROLE repl {role} PASSWORD 'new'")
     servers.ask("a", "CREATE TABLE diverged ()")
     servers.stop("a")
-    directory = (servers.data("a") / "base").stat().st_ino
-    assert servers.work("rejoin", "a", "b") == ""
+    assert servers.work("rejoin", "a", "b", rejoin) == ""
     pair.receiver("a")
     assert ("password" in pair.options("a"), file.read_text()) == (False, text)
-    assert ((servers.data("a") / "base").stat().st_ino == directory) == (role == "SUPERUSER")
 
 
 def test_a_change_that_the_server_does_not_load_fails(pair, monkeypatch) -> None:

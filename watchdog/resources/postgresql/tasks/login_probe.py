@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql import alter_system, files, postmaster
 from watchdog.resources.postgresql.client import upstream
 from watchdog.resources.postgresql.client.remote_login import MAY_REWIND, RemoteLogin
 from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
@@ -149,6 +149,7 @@ class LoginProbe:
             return
         try:
             await self._use(server, local, node, verified, direct)
+            await self._move_password(server, local, node)
         except PG_ERRORS as error:
             effect = not_copied if is_primary else f"the route to {node} is not stored"
             found("settings_not_stored", f"{effect}: {error}", "see the server log")
@@ -171,6 +172,22 @@ class LoginProbe:
                 wanted = self._wanted(local, node, verified, direct)
                 await self._replication.change(session, local, wanted)
                 self._replication.publish(self._replication.info.describing(wanted))
+
+    async def _move_password(self, server: Postmaster, probed: LocalState, node: str) -> None:
+        """Move an inline password, which `node` has just accepted, to the password file.
+
+        That restarts the WAL receiver, so a standby must know that it can log in again.
+        """
+        replication = self._replication
+        _, passfile = conninfo.split_password(probed.conninfo, str(self._data))
+        if not passfile or replication.state.is_paused:
+            return
+        async with self._session(server) as session, replication.locked(session) as local:
+            # The file differs if the operator has made a change and not reloaded it yet.
+            stored = (await alter_system.stored_values(session)).get("primary_conninfo")
+            is_current = local.conninfo == probed.conninfo and stored in (None, local.conninfo)
+            if is_current and (not local.is_standby or node == replication.upstream(local)):
+                await alter_system.apply(session, {"primary_conninfo": local.conninfo})
 
     def _wanted(
         self, local: LocalState, node: str, verified: VerifiedRoute, direct: ServerRoute | None

@@ -3,7 +3,6 @@
 - A stopped server starts as a standby, and only quorumdog starts it.
 - The server keeps old WAL and replication slots for the other members, up to a limit.
 - A primary has the replication user that it would need as a standby.
-- The replication password is in a file, not in `primary_conninfo`.
 """
 
 import asyncio
@@ -135,8 +134,6 @@ class SettingsReconciler:
                         await self._keep_wal(session, local)
                         await self._inherit_login(session, local)
                     await self._slots.maintain(session)
-                    if self._must_move_password(local):
-                        await self._move_password(session)
             self._failures.pop("settings", None)
         except PG_ERRORS as error:
             if session is None:
@@ -160,19 +157,6 @@ class SettingsReconciler:
         (kept,) = await session.ask(KEPT)
         if int(kept or 0) < self._wal_keep_mib:
             await alter_system.apply(session, {"wal_keep_size": value})
-
-    def _must_move_password(self, local: LocalState) -> bool:
-        """The move restarts the WAL receiver, so it does not happen in a pause or a failover."""
-        _, passfile = conninfo.split_password(local.conninfo, str(self._data))
-        is_settled = not local.is_standby or self._replication.upstream(local) is not None
-        return bool(passfile) and is_settled and not self._state.is_paused
-
-    async def _move_password(self, session: PgSession) -> None:
-        async with self._replication.locked(session) as local:
-            stored = (await alter_system.stored_values(session)).get("primary_conninfo")
-            # Another stored value is a change that the operator has not reloaded yet.
-            if self._must_move_password(local) and stored in (None, local.conninfo):
-                await alter_system.apply(session, {"primary_conninfo": local.conninfo})
 
     async def _inherit_login(self, session: PgSession, local: LocalState) -> None:
         """Give a primary the `primary_conninfo` user and TLS options of a standby, if unset."""
