@@ -81,6 +81,7 @@ class PlanFeed:
         self._number = number
         self.on_outcome: Callable[[dict[str, Any]], None] = lambda _: None
         self.on_files: Callable[[FileFindings], None] = lambda _: None
+        self.on_firewall: Callable[[str], None] = lambda _: None
 
     def listen(self, loop: Readers, apply: Callable[[PlanUpdate], None]) -> None:
         """Call `apply` with each reloaded configuration, then acknowledge it to the guardian."""
@@ -111,6 +112,7 @@ class PlanFeed:
             return
         if "files" in message:
             self.on_files(FileFindings(*message["files"][: len(FileFindings._fields)]))
+            self.on_firewall(message.get("firewall", ""))
             return
         for fd in fds:
             os.set_inheritable(fd, False)

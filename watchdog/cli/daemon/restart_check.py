@@ -20,6 +20,7 @@ from watchdog.config.errors import EXIT_UNREADABLE, ConfigDiagnostic, ConfigErro
 from watchdog.config.load import LoadedConfig, validate
 from watchdog.config.local import files
 from watchdog.config.local.addresses import is_local, machine_addresses
+from watchdog.config.local.firewall import inspect_firewall
 from watchdog.config.local.membership import ACCEPTED_FILE
 from watchdog.config.reloading import options_of
 from watchdog.plan.feed import FileFindings
@@ -49,10 +50,14 @@ def inspect_files(running: Mapping[str, Any]) -> dict[str, Any]:
             config_error = f"{errors[0].where}: cannot be used on this machine; {REMEDY}"
             stamps |= member_stamps
     key_error, key_id = _key(options["cluster.authkey_file"], running["cluster_id"])
+    firewall = inspect_firewall()
     return {
         "findings": FileFindings(config_error, key_error, key_id),
         "stamps": stamps,
         "depends_on_host": bool(loaded and config_error),
+        # Not among the findings, because a running 0.3.0 guardian rejects a fourth one.
+        "firewall_alarm": firewall.alarm,
+        "firewall_stamps": firewall.stamps,
     }
 
 

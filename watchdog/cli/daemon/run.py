@@ -23,6 +23,7 @@ from watchdog.cli.setup import installation
 from watchdog.config.load import DEFAULT_FILE
 from watchdog.config.local import membership
 from watchdog.config.local.files import secret_files
+from watchdog.config.local.firewall import inspect_firewall
 from watchdog.guardian.storage import locks
 from watchdog.system import file_errors
 from watchdog.system.file_stamps import stamps_of
@@ -76,6 +77,9 @@ def command(
             click.echo(f"warning: {text}", err=True)
     if path.is_file():  # a pipe cannot be read again
         stamps |= stamps_of(secret_files(plan["source"]["options"], os.environ))
+        firewall = inspect_firewall()
+        # An empty stamp makes the guardian check the file, and so raise the alarm.
+        stamps |= firewall.stamps | dict.fromkeys(firewall.with_gate, "")
         plan["watched_files"] = list(stamps.items())
     become_guardian(plan)
 

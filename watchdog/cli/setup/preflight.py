@@ -31,6 +31,7 @@ from watchdog.config.local.files import (
     pki_problems,
     pki_warnings,
 )
+from watchdog.config.local.firewall import inspect_firewall
 from watchdog.config.local.membership import (
     compare_list,
     is_accepted,
@@ -203,6 +204,12 @@ def _resets(report: ConfigReport) -> None:
         report.refuse_as_root(reset_problems(report.config))
 
 
+def _firewall(report: ConfigReport) -> None:
+    found = inspect_firewall()
+    report.warnings += found.warnings()
+    report.unread += [f"the saved firewall {file}; run it as root" for file in found.unreadable]
+
+
 def _directories(report: ConfigReport) -> None:
     if not report.is_here:
         return
@@ -357,6 +364,7 @@ VALIDATORS: Final[tuple[Callable[[ConfigReport], None], ...]] = (
     _programs,
     _two_node,
     _resets,
+    _firewall,
     _directories,
     _socket_group,
     _membership,

@@ -43,6 +43,7 @@ class FileChecker:
         self._feeds = feeds
         self._watcher = FileWatcher(dict(node.watched_files))
         self._findings = FileFindings()
+        self._firewall_alarm = ""
         self._version = 0
         """Incremented when newer facts arrive, which make a running check obsolete."""
         self._is_paused = self._is_stopping = False
@@ -85,7 +86,8 @@ class FileChecker:
     def accept(self, report: Mapping[str, Any]) -> None:
         """Publish whether the configuration and key files are valid, after a check or a reload."""
         findings = FileFindings(*report["findings"])
-        self._watcher.known = report["stamps"]
+        self._watcher.known = report["stamps"] | report.get("firewall_stamps", {})
+        self._firewall_alarm = report.get("firewall_alarm", "")
         self._retry = Due(clock.now(), RETRY_S * SECOND) if report["depends_on_host"] else None
         self._wakeups.arm()
         self._publish(findings._replace(key_id=findings.key_id or self._findings.key_id))
@@ -97,7 +99,8 @@ class FileChecker:
 
     def send_findings(self) -> None:
         if NODE in self._feeds.ends and self._version:
-            plan_feed.send(self._feeds.ends[NODE], {"files": self._findings})
+            message = {"files": self._findings, "firewall": self._firewall_alarm}
+            plan_feed.send(self._feeds.ends[NODE], message)
 
     def stop(self) -> None:
         self._is_stopping = True

@@ -2,6 +2,7 @@
 
 The guardian validates the files, because this process may not read them. Only this process knows
 the cluster's keys, so it decides whether a well-formed key is one with which the node could rejoin.
+The same check finds a saved firewall ruleset that may not load at the next boot.
 """
 
 from typing import Final
@@ -17,6 +18,7 @@ from watchdog.wire import authkey
 
 CONFIG_FILE_INVALID: Final = "CONFIG_FILE_INVALID"
 KEY_FILE_OUTDATED: Final = "KEY_FILE_OUTDATED"
+FIREWALL_FILE_UNSAFE: Final = "FIREWALL_FILE_UNSAFE"
 
 
 def key_alarm(findings: FileFindings, ring: KeyRing, configured: Key) -> str:
@@ -45,6 +47,7 @@ class RestartFileMonitor:
 
     def listen(self) -> None:
         self._feed.on_files = self._on_findings
+        self._feed.on_firewall = self._on_firewall
         self._keys.on_saved = self._on_key_saved
 
     def _on_findings(self, findings: FileFindings) -> None:
@@ -53,6 +56,9 @@ class RestartFileMonitor:
         key = key_alarm(findings, self._store.ring, self._store.configured)
         self._inbox.put_local(AlarmReported(CONFIG_FILE_INVALID, findings.config_error))
         self._inbox.put_local(AlarmReported(KEY_FILE_OUTDATED, key))
+
+    def _on_firewall(self, alarm: str) -> None:
+        self._inbox.put_local(AlarmReported(FIREWALL_FILE_UNSAFE, alarm))
 
     def _on_key_saved(self, number: int) -> None:
         self._inbox.put_local(AlarmReported(KEY_FILE_OUTDATED, ""))

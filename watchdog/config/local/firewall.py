@@ -1,0 +1,106 @@
+"""Finds the kernel gate's tables in the nftables files that this machine loads at boot.
+
+`nft list ruleset` includes the gate, whose netdev chains name the VIP's interface. Many kernels
+reject such a chain while that interface is missing, as a bond or VLAN is early in the boot, and
+`nft -f` then loads nothing at all. A coordinator's tables also contain its lease.
+
+The gate cannot do without these chains: no other hook sees packet sockets or flowtables. And the
+kernel lists every table, so a saved copy can only be detected.
+"""
+
+import glob
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from watchdog.config.errors import ConfigDiagnostic
+from watchdog.system.file_stamps import stamps_of
+
+BOOT_FILES: Final = (
+    "nftables.conf",
+    "sysconfig/nftables.conf",
+    "nftables/rules/main.nft",
+    "systemd/system/nftables.service",
+    "systemd/system/nftables.service.d/*.conf",
+)
+"""Below /etc: the distributions' rulesets, and the unit files that can name another one."""
+FILES_MAX: Final = 512
+WITHOUT_GATE: Final = "'/^table [a-z]* quorumdog_[0-9a-f]{12}/,/^}/d'"
+"""A sed script that deletes the gate from the output of `nft list ruleset`."""
+_gate_table: Final = re.compile(r"\btable\s+\w+\s+quorumdog_[0-9a-f]{12}\w*\s*\{").search
+_includes: Final = re.compile(r'\binclude\s+"([^"\0]+)"').findall
+_loaded_files: Final = re.compile(r"""\s(?:-f|--file)[\s=]*["']?(/[^\s"';\0]+)""").findall
+
+
+@dataclass(slots=True)
+class FirewallFiles:
+    with_gate: list[str] = field(default_factory=list)
+    unreadable: list[str] = field(default_factory=list)
+    stamps: dict[str, str] = field(default_factory=dict)
+    """Every path whose change could alter the result, as it was before it was read."""
+
+    @property
+    def alarm(self) -> str:
+        if not self.with_gate:
+            return ""
+        return (
+            f"{self.with_gate[0]} contains quorumdog's tables, so the firewall may not load at the "
+            "next boot; `quorumdog check` shows how to remove them"
+        )
+
+    def warnings(self) -> Iterator[ConfigDiagnostic]:
+        for file in self.with_gate:
+            yield ConfigDiagnostic(
+                file,
+                "this saved ruleset contains the quorumdog_* tables of the kernel gate",
+                "if a VIP's interface does not exist yet at boot, the machine can be left without "
+                "any firewall",
+                f"before the next reboot, run: sed -E -i {WITHOUT_GATE} {file}",
+            )
+
+
+def inspect_firewall(etc: str = "/etc") -> FirewallFiles:
+    """Read the boot rulesets and everything that they include. This may wait for a disk."""
+    found, seen = FirewallFiles(), set[Path]()
+    pending = [Path(etc, name) for name in BOOT_FILES]
+    while pending and len(seen) < FILES_MAX:
+        path = pending.pop(0)
+        if glob.has_magic(str(path)):
+            directories = [path.parent, *_expand(path.parent)]
+            found.stamps = stamps_of(map(str, directories)) | found.stamps
+            pending += [match for match in _expand(path) if not glob.has_magic(str(match))]
+            continue
+        found.stamps = stamps_of([str(path)]) | found.stamps
+        try:
+            if not path.is_file() or (real := path.resolve()) in seen:  # a FIFO would block
+                continue
+            seen.add(real)
+            has_gate, names = _read(real)
+        except OSError:
+            found.unreadable.append(str(path))
+            continue
+        if has_gate:
+            found.with_gate.append(str(real))
+        # Depending on its version, nft also searches beside the including file.
+        for name in names:
+            pending += dict.fromkeys(Path(base, name) for base in (etc, path.parent))
+    return found
+
+
+def _expand(pattern: Path) -> list[Path]:
+    # Like nft, and unlike `Path.glob`, this skips hidden files.
+    return sorted(map(Path, glob.glob(str(pattern))))  # noqa: PTH207
+
+
+def _read(file: Path) -> tuple[bool, list[str]]:
+    """Return whether `file` defines a table of the gate, and the files that it loads."""
+    has_gate, names = False, []
+    with file.open(encoding="utf-8", errors="replace") as lines:
+        for line in lines:
+            if "quorumdog_" in line or "include" in line or "ExecStart" in line:
+                code = line.partition("#")[0]
+                has_gate |= bool(_gate_table(code))
+                names += _includes(code) + _loaded_files(code)
+    return has_gate, names
