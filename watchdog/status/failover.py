@@ -70,6 +70,9 @@ class FailoverCode(StrEnum):
 POSTGRESQL_PREFIX: Final = "postgresql_"
 """Precedes the code of a problem that a node's PostgreSQL manager reports."""
 
+RESET_REMEDY: Final = "; after the repair: quorumdog service reset "
+"""Ends the alarm SERVICE_FAILED. Its finding omits this, because a finding has its own remedy."""
+
 ALARM_CODES: Final = {
     "STORAGE_BAD": FailoverCode.STORAGE_BAD,
     "GUARDIAN_SILENT": FailoverCode.GUARDIAN_SILENT,

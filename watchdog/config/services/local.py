@@ -11,6 +11,7 @@ import functools
 import os
 import re
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 from pathlib import Path as FilePath
 from typing import Any, Final
 
@@ -26,9 +27,11 @@ from watchdog.plan.codec import encode
 from watchdog.plan.model import NodePlan
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import calls, metadata, pid_files, results, running, unit_timeouts
-from watchdog.resources.agents.agent import SYSTEMD, unit_of
+from watchdog.resources.agents.agent import SYSTEMD, Agent, unit_of
 from watchdog.resources.agents.fencing import FENCE_AGENTS, STORAGE_AGENTS
 from watchdog.resources.agents.metadata import AgentMetadata
+from watchdog.resources.agents.unit_family import UnitFamily
+from watchdog.resources.services.rules.unit_order import UnitOrder
 from watchdog.system import executables
 
 ACTION_MS: Final = 60_000
@@ -136,18 +139,16 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
         )
     has_fencing = config.cluster.fence is not None or bool(config.cluster.watchdog_device)
     owners: dict[str, str] = {}
-    for name, service in () if _is_witness(config, node) else config.service.items():
-        plan, path = service_plan(name, service), ("service", name, "agent")
+    services = {} if _is_witness(config, node) else config.service
+    plans = {name: service_plan(name, service) for name, service in services.items()}
+    yield from _family_warnings([plans[name] for name in start_order(services)])
+    for name, service in services.items():
+        plan, path = plans[name], ("service", name, "agent")
         unit = unit_of(plan)
         if unit and (owner := owners.setdefault(unit, name)) != name:
             what = f"[service.{owner}] and [service.{name}] both manage {unit}"
             why = "stopping one stops the other, and each treats the other's instance as a stray"
             yield OptionProblem(path, what, why, "remove one of the tables, or correct its unit")
-        unit = unit if plan.where != "everywhere" else ""
-        if unit and _unit_properties(unit).get("UnitFileState") == "enabled":
-            why = "systemd starts it at each boot, also while it runs on another node"
-            yield OptionProblem(path, f"{unit} is enabled", why, f"systemctl disable {unit}")
-        yield from _trigger_warnings(path, unit)
         if plan.beyond_kill and plan.where != "everywhere" and not has_fencing:
             yield OptionProblem(
                 path,
@@ -292,7 +293,7 @@ def _listed(meta: AgentMetadata) -> str:
 
 def _trigger_warnings(path: Path, unit: str) -> Iterator[OptionProblem]:
     """Warn about each enabled socket, timer or path unit that starts `unit`."""
-    for trigger in _unit_properties(unit).get("TriggeredBy", "").split() if unit else ():
+    for trigger in _unit_properties(unit).get("TriggeredBy", "").split():
         if _unit_properties(trigger).get("UnitFileState") in ("enabled", "enabled-runtime"):
             yield OptionProblem(
                 path,
@@ -302,10 +303,71 @@ def _trigger_warnings(path: Path, unit: str) -> Iterator[OptionProblem]:
             )
 
 
+def _wrapper_warning(path: Path, family: UnitFamily) -> Iterator[OptionProblem]:
+    """Warn about a unit that runs nothing itself, and has no parts either."""
+    if not family.main.is_wrapper or family.links.owned != {family.unit}:
+        return
+    if started := ", ".join(one.name for one in family.members if not one.is_skipped):
+        yield OptionProblem(
+            path,
+            f"{family.unit} starts {started}, but does not stop it",
+            "it would keep running after this node loses the VIPs",
+            f"use the unit that has the processes, or give that unit PartOf={family.unit}",
+        )
+    elif family.main.starts.isdisjoint(family.foreign):
+        yield OptionProblem(
+            path,
+            f"{family.unit} runs no program, and starts no other unit",
+            "there is no daemon to monitor",
+            "configure an instance and run `systemctl daemon-reload`, or use the instance's unit",
+        )
+
+
+def _family_warnings(plans: list[ServicePlan]) -> Iterator[OptionProblem]:
+    """Warn about the units that systemd starts together with those of `plans`."""
+    families = {plan.name: _unit_family(unit) for plan in plans if (unit := unit_of(plan))}
+    order = UnitOrder(plans, {name: family.links for name, family in families.items()})
+    for name, other in order.conflicts:
+        yield OptionProblem(
+            ("service", name, "agent"),
+            f"[service.{name}] cannot start: {families[name].unit} requires {families[other].unit}",
+            f"`after` or `where` keeps [service.{other}] from running at that time",
+            f"give both the same `where`, and do not order {other} after {name}",
+        )
+    seen: set[str] = set()
+    for name in (x.name for x in plans if x.name in families and x.where != "everywhere"):
+        path = ("service", name, "agent")
+        family = replace(families[name], foreign=order.foreign(name))
+        yield from _wrapper_warning(path, family)
+        for unit in (unit for unit in family.owned if unit not in seen):
+            seen.add(unit)
+            if _starts_at_boot(unit, family):
+                why = "systemd starts it at each boot, also while it runs on another node"
+                yield OptionProblem(path, f"{unit} is enabled", why, f"systemctl disable {unit}")
+            yield from _trigger_warnings(path, unit)
+
+
+def _starts_at_boot(unit: str, family: UnitFamily) -> bool:
+    """Return True if `unit` is enabled, unless that only makes it a part of the service."""
+    shown = _unit_properties(unit)
+    is_wanted = unit == family.unit or not set(shown.get("WantedBy", "").split()) <= {*family.owned}
+    return is_wanted and shown.get("UnitFileState") == "enabled"
+
+
+def _unit_family(unit: str) -> UnitFamily:
+    agent = Agent(ServicePlan("", "", "systemd", unit), calls.AgentContext("", {}, ""))
+    asyncio.run(agent.show_unit())
+    return agent.family
+
+
 def _unit_limits_ms(unit: str) -> dict[str, int]:
-    argv = "systemctl", "show", f"--property={unit_timeouts.PROPERTIES}", "--", unit
-    call = calls.AgentCall(argv, calls.ENVIRONMENT, calls.META_DATA_MS)
-    return unit_timeouts.limits_ms(asyncio.run(running.run(call)).output)
+    """Return the longest limits for `start` and `stop` among the unit and its parts."""
+    argv = "systemctl", "show", f"--property={unit_timeouts.PROPERTIES}", "--"
+    call = calls.AgentCall(
+        (*argv, *_unit_family(unit).owned), calls.ENVIRONMENT, calls.META_DATA_MS
+    )
+    limits = [*map(unit_timeouts.limits_ms, asyncio.run(running.run(call)).output.split("\n\n"))]
+    return {action: max(one[action] for one in limits) for action in limits[0]}
 
 
 def _unit_properties(unit: str) -> dict[str, str]:

@@ -11,7 +11,7 @@ from watchdog.core.events import SelfTested
 from watchdog.core.health.sources import NOT_SEEN
 from watchdog.core.messages import truncated
 from watchdog.status import legacy
-from watchdog.status.failover import ALARM_CODES, WITHOUT_ALARM, FailoverCode
+from watchdog.status.failover import ALARM_CODES, RESET_REMEDY, WITHOUT_ALARM, FailoverCode
 from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import Instant
 
@@ -44,7 +44,7 @@ def own_findings(parts: NodeComponents, now: Instant) -> Findings | None:
         found.append((FailoverCode.VIP_LINK_DOWN, eligibility.vip_links.why))
     codes = {code for code, _ in found}
     found += [
-        (code, alarms[name])
+        (code, alarms[name].partition(RESET_REMEDY)[0])
         for name, code in ALARM_CODES.items()
         if name in alarms and code not in codes
     ]

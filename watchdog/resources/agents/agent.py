@@ -3,7 +3,9 @@
 Actions never raise: every error becomes an `AgentResult`. Callers run one action at a time.
 """
 
-from collections.abc import Mapping
+import asyncio
+from collections.abc import Collection, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -18,11 +20,10 @@ from watchdog.resources.agents.results import (
     CallExit,
     result_of,
     secrets_of,
-    unit_cgroup,
-    unit_properties,
 )
 from watchdog.resources.agents.status_text import StatusText
 from watchdog.resources.agents.tool_files import provide_tools
+from watchdog.resources.agents.unit_family import UnitFamily
 from watchdog.resources.agents.unit_status import UnitStatus, useful_line
 from watchdog.timing import clock
 
@@ -32,6 +33,9 @@ coordinator mounts, so a probe treats these codes as "stopped", as Pacemaker doe
 """
 FRESH_MS: Final = 5
 """For how long the result of a unit's monitor also answers the question for its processes."""
+DEPTH_MAX: Final = 16
+"""How many levels of a unit's dependencies one query discovers."""
+JOB_POLL_S: Final = 0.1
 SYSTEMD: Final = Path("/run/systemd/system")
 """This directory exists if systemd is the service manager; see sd_booted(3)."""
 
@@ -58,7 +62,9 @@ class Agent:
         self.unit = unit_of(service)
         self.unit_status = UnitStatus()
         """The status of the unit when it was last shown."""
-        self._monitored: tuple[int, CallExit] | None = None
+        self.family = UnitFamily(self.unit)
+        """The unit and its related units when systemd last answered."""
+        self._monitored_ms: int | None = None
         if service.kind in {"lsb", "program"}:
             self._text = StatusText(service.status, pid_files.text_of(service.target))
 
@@ -68,16 +74,28 @@ class Agent:
             self._text = StatusText(service.status, pid_files.text_of(service.target))
         self.service = service
 
+    def leave_to_others(self, units: Collection[str]) -> None:
+        """Treat `units` as neither parts nor dependencies, because other services manage them."""
+        self.family = replace(self.family, foreign=units)
+
+    def monitor_also(self, units: Collection[str]) -> None:
+        self.family = replace(self.family, suspects=units)
+
     async def start(self) -> AgentResult:
         """Start the service. A promotable service starts unpromoted."""
-        if self.unit:  # only the `restarts` option may limit starts, not systemd
-            await self._run(systemctl("reset-failed", self.unit, self.service.start_timeout_ms))
-        result = await self._act("start")
-        return result if result.ok or not self.unit else await self._explain(result)
+        if not self.unit:
+            return await self._act("start")
+        timeout_ms, others = self.service.start_timeout_ms, [x.name for x in self.family.members]
+        # Only the `restarts` option may limit starts, not systemd.
+        await self._run(systemctl("reset-failed", self.unit, timeout_ms, others))
+        result = await self._await_parts(await self._act("start"), timeout_ms)
+        if result.ok and self.family.parts and (missing := self.family.unstarted):
+            result = AgentResult(False, "failed", missing.text, result.took_ms)
+        return result if result.ok else await self._explain(result)
 
     async def stop(self) -> AgentResult:
         """Stop the service. If that fails while it is promoted, demote it and try again."""
-        result = await self._act("stop")
+        result = await self._await_parts(await self._act("stop"), self.service.stop_timeout_ms)
         may_be_promoted = not result.ok and self.service.where == "promoted"
         if may_be_promoted and (await self.monitor()).state == "promoted":
             await self.demote()
@@ -101,18 +119,26 @@ class Agent:
 
     async def monitor(self, monitor: MonitorPlan | None = None) -> AgentResult:
         """Run the monitor action; without `monitor` settings, as a one-time OCF probe."""
-        return await self._act("monitor", monitor)
+        if self.service.kind == "systemd":
+            result = result_of(self.service, "monitor", await self._show(monitor))
+            self._monitored_ms = clock.now_ms()
+        else:
+            result = await self._act("monitor", monitor)
+            if self.family.members:
+                await self._show(monitor)
+        if not self.unit_status.state or result.state == "failed":
+            return result
+        odd = self.family.culprit if result.ok else self.family.leftover
+        return result._replace(ok=False, state="failed", text=odd.text) if odd else result
 
     async def processes(self) -> ServiceProcesses:
         """Return the service's main pid, and the cgroup in which its unit runs or will run."""
-        properties: dict[str, str] = {}
-        monitored, self._monitored = self._monitored, None
-        if monitored and clock.now_ms() - monitored[0] <= FRESH_MS:
-            properties = unit_properties(monitored[1].output)
-        elif self.unit:
-            properties = unit_properties(await self._show())
-        pid = int(properties.get("MainPID", 0)) or pid_files.pid_in(self.service.pid_file)
-        return ServiceProcesses(pid, unit_cgroup(properties))
+        monitored_ms, self._monitored_ms = self._monitored_ms, None
+        if self.unit and (monitored_ms is None or clock.now_ms() - monitored_ms > FRESH_MS):
+            await self._show()
+        family = self.family if self.unit_status.state else UnitFamily(self.unit)
+        pid = family.pid or pid_files.pid_in(self.service.pid_file)
+        return ServiceProcesses(pid, family.main.cgroup)
 
     async def show_unit(self) -> UnitStatus:
         await self._show()
@@ -122,21 +148,49 @@ class Agent:
         """Return the log line that best explains the unit's failure in `status`; "" if none."""
         if not status.started_us:
             return ""
-        journal = await self._run(journalctl(self.unit, status.invocation))
+        journal = await self._run(journalctl(status.unit, status.invocation))
         return messages.clean(mask(useful_line(journal.output, status), secrets_of(self.service)))
 
-    async def _show(self) -> str:
-        shown = await self._run(systemctl("show", self.unit, self.service.monitors[0].timeout_ms))
-        self.unit_status = UnitStatus.parse(shown.output)
-        return shown.output
+    async def _show(self, monitor: MonitorPlan | None = None) -> CallExit:
+        """Update `family` and `unit_status`. Return what systemd shows of the unit itself."""
+        timeout_ms, family = (monitor or self.service.monitors[0]).timeout_ms, self.family
+        for _ in range(DEPTH_MAX):
+            asked = family.related
+            shown = await self._run(systemctl("show", self.unit, timeout_ms, asked))
+            if shown.code or shown.error:
+                self.unit_status = UnitStatus()
+                return shown
+            known = self.family
+            family = UnitFamily.parse(self.unit, shown.output, known.foreign, known.suspects)
+            if set(family.related) <= set(asked):
+                break
+        self.family, self.unit_status = family, family.status
+        return shown._replace(output=shown.output.partition("\n\n")[0])
+
+    async def _await_parts(self, result: AgentResult, timeout_ms: int) -> AgentResult:
+        """Wait for the jobs of the unit's parts: `systemctl` waits only for that of the unit."""
+        began_ms = clock.now_ms() - result.took_ms
+        while result.ok and self.family.parts:
+            await self._show()
+            result = result._replace(took_ms=clock.now_ms() - began_ms)
+            if self.unit_status.state and not self.family.is_busy:
+                break
+            if result.took_ms >= timeout_ms:
+                late = ", ".join(x.name for x in self.family.parts if x.status.has_job)
+                text = f"timed out waiting for {late or 'systemd'}"
+                return result._replace(ok=False, state="failed", text=text)
+            await asyncio.sleep(JOB_POLL_S)
+        return result
 
     async def _explain(self, result: AgentResult) -> AgentResult:
         """Replace systemctl's advice after a failed start with the unit's result and log line."""
         status = await self.show_unit()
-        if not status.failure:  # a job that was cancelled, or a dependency that has failed
+        if not status.failure:
+            status = next((x.status for x in self.family.members if x.has_failed), status)
+        if not status.failure:  # a job that was cancelled, or a mount that has failed
             return result._replace(text=result.text.partition(" See ")[0])
         line = await self.log_line(status) if status.state != "inactive" else ""
-        text = ": ".join(filter(None, (f"{self.unit} {status.failure}", line)))
+        text = ": ".join(filter(None, (f"{status.unit} {status.failure}", line)))
         return result._replace(text=messages.clean(text))
 
     async def _act(
@@ -152,10 +206,7 @@ class Agent:
             call_for(self.service, self.context, action, monitor, event, self.states)
         )
         result = result_of(self.service, action, exited)
-        self._monitored = None
-        if action == "monitor" and self.service.kind == "systemd":
-            self._monitored = clock.now_ms(), exited
-            self.unit_status = UnitStatus.parse(exited.output)
+        self._monitored_ms = None
         if action != "monitor":
             return result
         if self._text is not None:

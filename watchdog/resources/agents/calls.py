@@ -4,7 +4,7 @@ Parameters are passed unchanged in the environment. No shell parses them, and th
 arguments, which every user can see. OCF agents also get the variables that Pacemaker sets.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
@@ -26,7 +26,9 @@ META_DATA_MS: Final = 20_000
 JOURNAL_MS: Final = 2_000
 UNIT_PROPERTIES: Final = (
     f"{unit_status.PROPERTIES},"
-    "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState,TriggeredBy"
+    "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState,TriggeredBy,"
+    "Type,ExecStop,ExecStopPost,Requires,Requisite,BindsTo,Wants,Upholds,"
+    "WantedBy,RequiredBy,BoundBy,ConsistsOf,PropagatesStopTo"
 )
 
 
@@ -99,10 +101,10 @@ def meta_data_call(name: str, file: str) -> AgentCall:
     return AgentCall((file, "meta-data"), ENVIRONMENT | _ocf(name, file), META_DATA_MS)
 
 
-def systemctl(verb: str, unit: str, timeout_ms: int) -> AgentCall:
-    """Return the command `systemctl VERB UNIT`; `show` asks for the state, pid and cgroup."""
+def systemctl(verb: str, unit: str, timeout_ms: int, others: Iterable[str] = ()) -> AgentCall:
+    """Return the command `systemctl VERB UNIT...`; `show` asks for the state, pid and cgroup."""
     option = f"--property={UNIT_PROPERTIES}" if verb == "show" else "--no-ask-password"
-    return AgentCall(("systemctl", verb, option, "--", unit), ENVIRONMENT, timeout_ms)
+    return AgentCall(("systemctl", verb, option, "--", unit, *others), ENVIRONMENT, timeout_ms)
 
 
 def journalctl(unit: str, invocation: str) -> AgentCall:

@@ -47,6 +47,9 @@ class UnitStatus(NamedTuple):
     """The unit left the active state before its main process exited, so it did not crash."""
     failure: str = ""
     """How the unit failed, such as "was killed by SIGSEGV"; "" if it has not."""
+    unit: str = ""
+    left_us: int = 0
+    """When it left the active state; 0 if it has not done so since its last start."""
 
     @classmethod
     def parse(cls, output: str) -> "UnitStatus":
@@ -70,6 +73,8 @@ class UnitStatus(NamedTuple):
             _number(shown, "NRestarts"),
             is_down and was_active and has_outlived and is_orderly,
             _failure(shown, output),
+            shown.get("Id", ""),
+            left if was_active else 0,
         )
 
 

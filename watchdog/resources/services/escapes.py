@@ -64,11 +64,11 @@ class EscapeFinder:
             if is_new and (not has_processes or (TRANSIENT_UNITS / unit).exists()):
                 self._suspects.append(path)
 
-    def suspect(self) -> str:
-        """Return a unit that the start may have created and that is still running, or ""."""
+    def suspects(self) -> list[str]:
+        """Return the units that the start may have created and that are still running."""
         own = self._groups.all_of(self._name)
         self._suspects = [x for x in self._suspects if is_populated(x) and not is_inside(x, own)]
-        return Path(self._suspects[0]).name if self._suspects else ""
+        return [Path(path).name for path in self._suspects]
 
     def supervisor(self, pid: int) -> int:
         """Return the parent of `pid` if it would survive a kill and could restart it, else 0."""

@@ -12,6 +12,7 @@ from watchdog.guardian.resources.service_groups import ServiceGroups
 from watchdog.plan.model import Plan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.agents.unit_family import UnitLinks
 from watchdog.resources.api import NO_VIEW, ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.process import ManagerContext
 from watchdog.resources.services.administration import AdministrationTracker
@@ -25,6 +26,7 @@ from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
+from watchdog.resources.services.rules.unit_order import UnitOrder
 from watchdog.resources.services.system_shutdown import ShutdownBarrier
 from watchdog.resources.services.units import UnitDropIns
 from watchdog.resources.services.worker import ServiceWorker
@@ -77,6 +79,7 @@ class ServiceRunner:
         self._managed: dict[str, tuple[ServiceState, ServicePlan]] = {}
         """The state and the definition for which each worker was last set up."""
         self._is_reloading = True
+        self._order = UnitOrder((), {})
         self._administration = AdministrationTracker(self._planner, self._workers, log)
         self._installation = InstallationCheck(node, self._inactive_services)
         self._barrier = ShutdownBarrier(
@@ -167,7 +170,7 @@ class ServiceRunner:
 
     def _reload(self) -> None:
         """Take a step towards the configured services, and give each managed one a worker."""
-        self._is_reloading = not self._planner.reload(self._node.services)
+        self._is_reloading = not self._planner.reload(self._order.plans)
         self._observe()  # a new service may have a stored `service stop`
         services, before = self._planner.services, self._managed
         self._managed = {name: (service, service.plan) for name, service in services.items()}
@@ -182,6 +185,22 @@ class ServiceRunner:
             if name not in self._workers:
                 self._add_service(service)
             self._workers[name].redefine(service.plan)
+
+    def _unit_links(self) -> dict[str, UnitLinks]:
+        """Return what is known so far about the units of the configured services."""
+        agents = (
+            self._workers[x.name].agent for x in self._node.services if x.name in self._workers
+        )
+        return {agent.service.name: agent.family.links for agent in agents if agent.unit}
+
+    def _assign_units(self) -> None:
+        """Tell each service its partners, and which units belong to other services."""
+        services = self._planner.services
+        for name, service in services.items():
+            if name in self._order.links:  # a removed one still stops together with its partners
+                worker = self._workers[name]
+                worker.partners = service.partners = self._order.partners(name)
+                worker.agent.leave_to_others(self._order.foreign(name))
 
     def _add_service(self, service: ServiceState) -> None:
         """Create everything that this process keeps for a service, besides its state."""
@@ -236,8 +255,12 @@ class ServiceRunner:
     def _step(self) -> None:
         planner = self._planner
         self._observe()
-        if self._is_reloading:
-            self._reload()
+        for _ in range(2):  # a reload creates the workers that know the units
+            links = self._unit_links()
+            if self._is_reloading or links != self._order.links:
+                self._order = UnitOrder(self._node.services, links)
+                self._reload()
+                self._assign_units()
         for name, worker in self._workers.items():
             if worker.tracker.has_emptied():
                 planner.services[name].monitor_now()

@@ -10,6 +10,7 @@ import contextlib
 import os
 from collections.abc import Callable
 from pathlib import Path
+from typing import Final
 
 from watchdog.guardian.programs import processes
 from watchdog.guardian.resources import service_groups
@@ -19,6 +20,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import pid_files
 from watchdog.resources.agents.agent import Agent
+from watchdog.resources.agents.unit_family import ShownUnit
 from watchdog.resources.services.escapes import (
     EscapeFinder,
     is_alive,
@@ -27,6 +29,9 @@ from watchdog.resources.services.escapes import (
     move_tree,
 )
 from watchdog.resources.services.units import UnitDropIns, is_main_process
+
+BINDINGS_MAX: Final = 3
+"""Loading a drop-in runs systemd's generators, which may add parts that need a drop-in too."""
 
 
 class ProcessTracker:
@@ -65,6 +70,8 @@ class ProcessTracker:
         self._began_ticks = 0
         self._last_pid = 0
         self._had_processes = False
+        self._members: list[ShownUnit] = []
+        """The parts and dependencies of the unit that had processes at the last monitor."""
         self._is_demoted = False
         self._watching: asyncio.Task[None] | None = None
 
@@ -85,14 +92,18 @@ class ProcessTracker:
         if is_demoted:
             self._groups.release(self._plan.name)
         await self.find_main_process()
+        await self.bind_units()
         self._had_processes = self.has_processes()
         self._finder.find_suspects(self._units.managed, has_processes=self._had_processes)
+        if self._plan.kind == "systemd" and self._plan.where == "coordinator":
+            self._agent.monitor_also([] if self._had_processes else self._finder.suspects())
         if self.verify() and not self._plan.shared_storage:
             self._groups.waive(self._plan.name)
 
     def on_stopped(self) -> None:
         self._groups.release(self._plan.name)
         self._finder.forget_suspects()
+        self._agent.monitor_also([])
         self._start_cgroup = self.uncontained = ""
         self._last_pid = 0
         self._forget_pid()
@@ -122,26 +133,45 @@ class ProcessTracker:
                 self._pid_record.unlink()
 
     def has_emptied(self) -> bool:
-        """Return True, once, when a service with no known main pid has lost its last process."""
+        """Return True, once, when a related unit or a service with no known main pid has died."""
+        if not all(map(self._is_running, self._members)):
+            self._members = []
+            return True
         if not self._had_processes or self.pid or self.has_processes():
             return False
         self._had_processes = False
         return True
 
+    def _is_running(self, unit: ShownUnit) -> bool:
+        if unit.status.pid:
+            return is_alive(unit.status.pid)
+        return bool(unit.cgroup) and is_populated(self._groups.mount + unit.cgroup)
+
     async def bind_to_lease(self, epoch: int) -> str:
         """Register the cgroups to kill at lease expiry; return the cgroup to run the agent in."""
         plan, groups = self._plan, self._groups
         if self._agent.unit:
-            await self._units.bind(self._agent.unit, self._plan)
-            cgroup = (await self._agent.processes()).cgroup
-            if cgroup:
-                groups.link(plan.name, groups.mount + cgroup)
-            elif self._agent.unit.endswith(".service"):
+            if not (await self._agent.processes()).cgroup and self._agent.unit.endswith(".service"):
                 raise OSError(f"systemd reports no cgroup for {self._agent.unit}")
+            await self.bind_units(is_starting=True)
         if plan.where == "promoted":
             groups.link(plan.name, groups.kept(plan.name))
         groups.owe(plan.name)  # require the agent's stop until a kill is known to suffice
         return groups.hold(plan.name, epoch)
+
+    async def bind_units(self, *, is_starting: bool = False) -> None:
+        """Guard the unit and its parts and, under a lease, have them killed at its end.
+
+        A part is registered before its drop-in lets it start. Raises OSError.
+        """
+        plan, groups = self._plan, self._groups
+        for _ in range(BINDINGS_MAX if self._agent.unit else 0):
+            family = self._agent.family
+            for cgroup in family.cgroups if is_starting or groups.epoch_of(plan.name) else ():
+                groups.link(plan.name, groups.mount + cgroup)
+            if not await self._units.bind(family.unit, plan, family.owned[1:]):
+                return
+            await self._agent.show_unit()
 
     def has_processes(self) -> bool:
         if any(map(is_populated, self._groups.all_of(self._plan.name))):
@@ -170,6 +200,7 @@ class ProcessTracker:
         Otherwise make the release of the lease wait for the agent's stop. Raises OSError.
         """
         plan, groups = self._plan, self._groups
+        self._members = list(filter(self._is_running, self._agent.family.members))
         if plan.where == "everywhere":
             return True
         epoch = groups.epoch_of(plan.name)
@@ -179,13 +210,23 @@ class ProcessTracker:
             self.uncontained = ""
             return True
         self.uncontained = self._survivor(left)
-        why = self.uncontained or ("" if self.has_processes() else "it has no process to kill")
+        why = self.uncontained or self._without_process()
         if why:
             groups.owe(plan.name)
         if why not in ("", self._logged) and not plan.shared_storage:
             self._log.warning("service_uncontained", service=plan.name, why=why)
         self._logged = why
         return not why
+
+    def _without_process(self) -> str:
+        """Describe what is active without a process, as the kernel's NFS server is; or ""."""
+        if not self.has_processes():
+            return "it has no process to kill"
+        family = self._agent.family
+        for unit in (family.main, *family.parts) if family.parts else ():
+            if unit.is_up and not unit.is_wrapper and not self._is_running(unit):
+                return f"{unit.name} has no process to kill"
+        return ""
 
     def _recapture(self, cgroup: str) -> int:
         """Move escaped processes into `cgroup`; return one that could not be moved, or 0."""
@@ -209,28 +250,30 @@ class ProcessTracker:
                 return f"its process {pid} runs outside its cgroup"
         if parent := self.pid and finder.supervisor(self.pid):
             return f"process {parent}, which quorumdog did not start, may restart it"
-        unit = finder.suspect()
+        unit = next(iter(finder.suspects()), "")
+        if unit and self._agent.family.main.is_wrapper:
+            return f"{unit} does not stop with it, and needs PartOf={self._agent.family.unit}"
         return unit and f"{unit} appeared during its start, and may belong to it"
 
     async def find_main_process(self, *, watches: bool = True) -> None:
         """Put the service's main process under cgroup control; if `watches`, watch for its exit."""
         if self._agent.unit and not self._plan.pid_file and not watches:
             return
-        pid, cgroup = await self._agent.processes()
+        pid = (await self._agent.processes()).pid
         if not pid or processes.stat_of(pid) is None:
             return
-        await self._confine(pid, cgroup)
+        await self._confine(pid)
         if watches:
             self._last_pid = pid
             self.pid, self._watching = pid, self._tasks.create_task(self._watch(pid))
             self._record_pid()
 
-    async def _confine(self, pid: int, unit_cgroup: str) -> None:
+    async def _confine(self, pid: int) -> None:
         # A pid file may be stale or wrong: accept only a process created after the start began.
         stat = processes.stat_of(pid)
         if not self._start_cgroup or stat is None or stat.start < self._began_ticks:
             return
-        of_unit = [self._groups.mount + unit_cgroup] if unit_cgroup else []
+        of_unit = [self._groups.mount + cgroup for cgroup in self._agent.family.cgroups]
         path = self._finder.cgroup(pid)
         if is_inside(path, of_unit + self._groups.all_of(self._plan.name)):
             return
@@ -250,12 +293,12 @@ class ProcessTracker:
         follows = self._plan.pid_file and not self._agent.unit and self._plan.where != "promoted"
         while True:
             await wait_for_exit(pid)
-            new_pid, cgroup = await self._agent.processes() if follows else (0, "")
+            new_pid = (await self._agent.processes()).pid if follows else 0
             if new_pid in (0, pid):
                 break
             self.pid = self._last_pid = pid = new_pid
             with contextlib.suppress(OSError):  # the agent's stop is then required
-                await self._confine(pid, cgroup)
+                await self._confine(pid)
             with contextlib.suppress(OSError):  # the next monitor retries this
                 self.verify()
         self.pid, self._watching = 0, None
@@ -265,6 +308,7 @@ class ProcessTracker:
         if self._watching is not None:
             self._watching.cancel()
         self.pid, self._watching, self._had_processes = 0, None, False
+        self._members = []
 
 
 async def wait_for_exit(pid: int) -> None:

@@ -4,12 +4,16 @@ The unit gets a drop-in with an assertion. Its *triggers* (socket, timer and pat
 too, and start and stop with it. Without triggers the drop-in is below /run, and is removed when the
 daemon stops. With triggers the drop-ins are below /etc and stay, because a trigger would otherwise
 start the unit while the daemon is stopped, or during the boot.
+
+The unit's parts get the same drop-ins. A unit that belongs to several services can start if any of
+them is activated: each of them has registered it to be killed when the lease ends.
 """
 
+import asyncio
 import contextlib
 import re
 import zlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -32,6 +36,8 @@ _TREE: Final = re.compile(rf"{PREFIX}[\w-]+/")
 GUARD: Final = """\
 # To start it by hand: touch {manual}
 # If it is no longer a service of quorumdog, delete this file and run `systemctl daemon-reload`.
+"""
+PERMIT: Final = """\
 {check}PathExistsGlob=|{pattern}
 {check}PathExists=|{manual}
 """
@@ -51,29 +57,53 @@ class UnitDropIns:
             PERSISTENT_DIRECTORY: f"zz-{PREFIX}{zlib.crc32(data_dir.encode()):08x}.conf",
         }
         self._groups = groups
-        self._bound: dict[str, ServicePlan] = {}
+        self._claims: dict[tuple[str, str], tuple[ServicePlan, Sequence[str]]] = {}
+        """The arguments of `bind`, by the names of the service and the unit."""
+        self._bound: dict[str, list[str]] = {}
+        """The services in each unit's drop-in; none while systemd may not have loaded it."""
+        self._lock = asyncio.Lock()
 
     def mark(self, name: str) -> str:
         """Return the NAME=VALUE that is in the environment of the unit of the service `name`."""
         return f"QUORUMDOG_UNIT_OF={self._groups.name}/{name}"
 
-    async def bind(self, unit: str, service: ServicePlan) -> None:
-        """Install drop-ins so that only the lease holder can start `unit`. Raises OSError."""
-        if unit in self._bound:
-            return
-        if self._groups.epoch_of(service.name):  # an earlier process has started it
-            self._groups.allow_start(service.name)
-        idle_triggers = await self._install(unit, service)
-        # systemd forgets how a unit has stopped, unless an active unit refers to it.
-        loaded = " ".join(sorted({unit, *self._bound, *self.managed} - {""}))
-        self._write("system.slice", f"[Unit]\nBefore={loaded}\n", is_persistent=False)
-        await _systemctl("daemon-reload")
-        self._bound[unit] = service
+    async def bind(self, unit: str, service: ServicePlan, parts: Sequence[str] = ()) -> bool:
+        """Install drop-ins so that only the lease holder can start `unit` and its `parts`.
+
+        Return True if systemd had to reload its units. Raises OSError.
+        """
+        if (service.name, unit) not in self._claims and self._groups.epoch_of(service.name):
+            self._groups.allow_start(service.name)  # an earlier process has started it
+        self._claims[service.name, unit] = service, parts
+        return await self._update()
+
+    async def _update(self) -> bool:
+        """Make the drop-ins match the claims. Return True if any has changed."""
+        async with self._lock:
+            owners, idle_triggers = self._owners(), []
+            wanted = {name: [x.name for x in services] for name, services in owners.items()}
+            changed = [x for x in wanted | self._bound if wanted.get(x) != self._bound.get(x)]
+            if not changed:
+                return False
+            for name in changed:
+                self._bound[name] = []
+                if name in owners:
+                    idle_triggers += await self._install(name, owners[name])
+            for path in self._installed():
+                if _owner(path)[0] in self._bound.keys() - owners.keys():
+                    _remove(path)
+            # systemd forgets how a unit has stopped, unless an active unit refers to it.
+            loaded = " ".join(sorted({*owners, *self.managed} - {""}))
+            self._write("system.slice", f"[Unit]\nBefore={loaded}\n", is_persistent=False)
+            await _systemctl("daemon-reload")
+            self._bound = wanted
         await _stop(idle_triggers)
+        return True
 
     def unbind(self, name: str) -> bool:
         """Remove the drop-ins of the service `name`. Return True if `reload` must follow."""
-        self._bound = {unit: plan for unit, plan in self._bound.items() if plan.name != name}
+        self._claims = {key: claim for key, claim in self._claims.items() if key[0] != name}
+        self._bound = {unit: names for unit, names in self._bound.items() if names[:1] != [name]}
         return self._remove_if(lambda owner: owner == name)
 
     async def prune(self, names: Collection[str]) -> None:
@@ -93,14 +123,15 @@ class UnitDropIns:
 
     async def reload(self) -> None:
         with contextlib.suppress(OSError):
-            await _systemctl("daemon-reload")
+            if not await self._update():  # a removed service's unit may be a part of another
+                await _systemctl("daemon-reload")
 
     async def release(self) -> None:
         """Remove the drop-ins that must not outlive the daemon: those of units without triggers."""
         with contextlib.suppress(OSError):
             found, idle_triggers, kept = self._installed(), [], set()
-            for unit, service in self._bound.items():  # it may have a new trigger
-                idle_triggers += await self._install(unit, service)
+            for unit, services in self._owners().items():  # it may have a new trigger
+                idle_triggers += await self._install(unit, services)
                 kept |= {unit} if self._triggers_of(unit) else set()
             for path in self._installed():
                 if path.is_relative_to(UNIT_DIRECTORY) and _owner(path)[0] not in kept:
@@ -109,8 +140,18 @@ class UnitDropIns:
                 await _systemctl("daemon-reload")
             await _stop(idle_triggers)
 
-    async def _install(self, unit: str, service: ServicePlan) -> list[str]:
+    def _owners(self) -> dict[str, list[ServicePlan]]:
+        """Return the services that each unit belongs to, beginning with one that names it."""
+        found: dict[str, list[ServicePlan]] = {}
+        for (_, unit), (service, parts) in self._claims.items():
+            found.setdefault(unit, []).insert(0, service)
+            for part in parts:
+                found.setdefault(part, []).append(service)
+        return found
+
+    async def _install(self, unit: str, services: list[ServicePlan]) -> list[str]:
         """Write the drop-ins of `unit` and its triggers; return the triggers to be stopped now."""
+        service = services[0]
         shown = await _show(unit, "TriggeredBy,ActiveState")
         triggers, active = self._triggers_of(unit), []
         for trigger in shown.get("TriggeredBy", "").split():
@@ -120,7 +161,7 @@ class UnitDropIns:
                 if trigger in active or state.get("UnitFileState") in ENABLED:
                     triggers.add(trigger)
         header = HEADER.format(unit=unit, name=service.name) + "[Unit]\n"
-        text = header + self._guard("Assert", service)
+        text = header + self._guard("Assert", services)
         text += "".join(f"Wants={trigger}\n" for trigger in sorted(triggers))
         if unit.endswith(".service") and service.where != "everywhere":
             variables = " ".join(f"{name}={value}" for name, value in NO_LOGIN_SESSION.items())
@@ -128,15 +169,18 @@ class UnitDropIns:
         is_persistent = bool(triggers) and service.where == "coordinator"
         self._write(unit, text, is_persistent=is_persistent)
         for trigger in triggers:  # unlike an assertion, a condition does not fail the boot
-            text = f"{header}{self._guard('Condition', service)}PartOf={unit}\n"
+            text = f"{header}{self._guard('Condition', services)}PartOf={unit}\n"
             self._write(trigger, text, is_persistent=is_persistent)
         return active if shown.get("ActiveState") in ("inactive", "failed") else []
 
-    def _guard(self, check: str, service: ServicePlan) -> str:
-        if service.where != "coordinator":  # it starts on every node
+    def _guard(self, check: str, services: list[ServicePlan]) -> str:
+        if services[0].where != "coordinator":  # it starts on every node
             return ""
-        pattern = self._groups.start_pattern(service.name)
-        return GUARD.format(check=check, pattern=pattern, manual=manual.path_of(service.name))
+        text = GUARD.format(manual=manual.path_of(services[0].name))
+        for service in services:
+            pattern = self._groups.start_pattern(service.name)
+            text += PERMIT.format(check=check, pattern=pattern, manual=manual.path_of(service.name))
+        return text
 
     def _write(self, unit: str, text: str, *, is_persistent: bool) -> None:
         lasting, volatile = (

@@ -57,8 +57,12 @@ class ServiceWorker:
         self.outside = OutsideWatch(self.agent, log)
         self.failed_unit: UnitStatus | None = None
         """The status of the unit that has just died, until its log has been read."""
+        self.partners: list[str] = []
+        """The services that share units with this one."""
         self.probe_ms: int | None = None
         self.probe_timeout_ms = plan.monitors[0].timeout_ms
+        self._healthy = self.agent.family
+        """The units as they were when the service was last found healthy."""
         self._plan = plan
         self._groups = groups
         self._readers = groups.readers(plan.name)
@@ -159,10 +163,11 @@ class ServiceWorker:
         return self._plan.name in self._groups.owed() and not self._start_failed_harmlessly
 
     async def _probe(self, monitor: MonitorPlan | None) -> Outcome:
-        if monitor is None and self.agent.unit:
-            with contextlib.suppress(OSError):  # the start retries this, and reports the error
-                await self._units.bind(self.agent.unit, self._plan)
+        if self.agent.unit and not self.agent.family.shown:
+            await self.agent.show_unit()
+            await self._bind_units()  # first, or the unit could start right after the probe
         result = await self._monitor(monitor)
+        await self._bind_units()
         if result.ok and not self.pid:
             await self.tracker.find_main_process()
         if result.ok:
@@ -174,10 +179,14 @@ class ServiceWorker:
             return "failed", "its main process has exited since the start"
         why = f"monitor reports {result.state}: {result.text}"
         if result.ok:
-            self.outside.confirm(self.pid)
+            self._confirm()
         elif monitor and self._plan.where != "promoted":
             return await self._examine(why, is_up=True)
         return result.state, why
+
+    async def _bind_units(self) -> None:
+        with contextlib.suppress(OSError):  # the start retries this, and reports the error
+            await self.tracker.bind_units()
 
     async def _examine(self, failure: str, *, is_up: bool) -> Outcome:
         """Wait for a restart outside quorumdog, if there is one. Otherwise report `failure`."""
@@ -227,7 +236,7 @@ class ServiceWorker:
             await asyncio.sleep(PAUSE_MAX_S)
         self.tracker.on_action("", clock.now_ms())
         await self.tracker.on_role_reached(is_demoted=False)
-        self.outside.confirm(self.pid)
+        self._confirm()
         self._log.info("service_adopted", service=self._plan.name, pid=self.pid)
         return "running", ""
 
@@ -235,8 +244,15 @@ class ServiceWorker:
         """Return a failure, with the result of the service's unit if it has one."""
         status = self.agent.unit_status
         self.failed_unit = status if self.agent.unit else None
-        is_new = status.failure not in why
-        return "failed", f"{why}; {self.agent.unit} {status.failure}" if is_new else why
+        if status.failure not in why:
+            why += f"; {status.unit} {status.failure}"
+        elif revived := self.agent.family.revived_since(self._healthy):
+            why += f"; {revived} has died, and systemd has restarted it"
+        return "failed", why
+
+    def _confirm(self) -> None:
+        self._healthy = self.agent.family
+        self.outside.confirm(self.pid)
 
     def _settled_ms(self, until_ms: int) -> int:
         """Limit the wait for the effect of an action that has returned."""
@@ -244,13 +260,22 @@ class ServiceWorker:
 
     async def _probe_for_stray(self) -> Outcome:
         """Probe a stopped service. A monitor that fails is no reason to stop or fence anything."""
-        if not manual.is_under_test(self._plan.name):
+        if not self._is_under_test():
             result = await self._monitor()
-            if result.ok and not manual.is_under_test(self._plan.name):
+            await self._bind_units()
+            if self._has_leftover() and not result.ok:
+                result = result._replace(ok=True, state="running")
+            if result.ok and not self._is_under_test():
                 if not self.pid:
                     await self.tracker.find_main_process()
                 return result.state, f"monitor reports {result.state}: {result.text}"
         return "stopped", ""
+
+    def _has_leftover(self) -> bool:
+        return bool(self.agent.unit_status.state and self.agent.family.leftover)
+
+    def _is_under_test(self) -> bool:
+        return any(map(manual.is_under_test, (self._plan.name, *self.partners)))
 
     async def _demote(self, job: AgentJob, pid: int) -> Outcome:
         """Demote the service, and give up if it dies: the agent may wait for it until the timeout.
@@ -307,7 +332,7 @@ class ServiceWorker:
             self._start_failed_harmlessly = is_harmless
             return self._failed(f"after {job.verb}, monitor reports {result.state}: {result.text}")
         await self.tracker.on_role_reached(is_demoted=job.verb == "demote")
-        self.outside.confirm(self.pid)
+        self._confirm()
         return result.state, ""
 
     async def _stop(self, epoch: int, pid: int, *, is_up: bool) -> Outcome:
@@ -330,11 +355,14 @@ class ServiceWorker:
             found = await self._poll(lambda one: not one.ok or self.tracker.respawned(), until_ms)
             if is_up:
                 await _wait_until(lambda: not self.tracker.has_processes())
+        if found and self._has_leftover():
+            found = found._replace(ok=True)
         if found is None or found.ok:
             why = stop.text if found is None else "it is still running"
             self._log.warning("service_killed", service=plan.name, why=f"stop: {why}")
-            unit = (await self.agent.processes()).cgroup
-            cgroups += [groups.mount + unit] if unit else []
+            if self.agent.unit:
+                await self.agent.show_unit()
+            cgroups += [groups.mount + cgroup for cgroup in self.agent.family.cgroups]
         is_empty = await _wait_until(lambda: not self.tracker.kill(cgroups))
         needs_proof = self._needs_proof() or (plan.shared_storage and is_up)
         if found is None or found.ok or (needs_proof and found.state != "stopped"):
@@ -354,6 +382,7 @@ class ServiceWorker:
         soon_ms, pause_s = clock.now_ms() + SETTLE_MS, PAUSE_MIN_S
         while not is_reached(result := await self._monitor()):
             is_alive = result.ok or self.tracker.has_processes() or is_populated(self._readers)
+            is_alive &= not self.agent.family.culprit
             if clock.now_ms() >= max(soon_ms, until_ms if is_alive else 0):
                 break
             await asyncio.sleep(pause_s)

@@ -1,9 +1,9 @@
 """Decides which agent action (start, stop, promote, demote, monitor) each service needs next.
 
 Services start in configuration order and stop in reverse order. An *exclusive* service is one that
-only the coordinator may run or promote. Exclusive services start and stop one at a time. Each is
-started or promoted only after every reachable node has confirmed by a probe that it is not active
-on that node.
+only the coordinator may run or promote. Exclusive services start and stop one at a time, except
+for partners. Each is started or promoted only after every reachable node has confirmed by a probe
+that it is not active on that node.
 """
 
 from collections.abc import Sequence
@@ -258,8 +258,8 @@ class ServicePlanner:
         return self._is_coordinator and not self._prerequisite and all(map(self._is_settled, early))
 
     def is_disabled(self, service: ServiceState) -> bool:
-        """Return True if an operator has stopped the service or one of its dependencies."""
-        names = {service.plan.name}
+        """Return True if an operator has stopped the service, a partner or a dependency."""
+        names = {service.plan.name, *service.partners}
         for name, other in reversed(self.services.items()):
             if name in names:
                 names.update(other.plan.after)
@@ -270,6 +270,9 @@ class ServicePlanner:
 
         It may have been started on another node while it was down, so the usual probes apply.
         """
+        first = next((x for x in self._group(service) if x.is_in_doubt), service)
+        if first is not service:
+            return f"waiting until {first.plan.name} has started"
         for other in self._needs(service):
             is_down = not other.is_complete or other.is_in_doubt
             if is_down and (service.is_exclusive or not other.is_exclusive):
@@ -302,6 +305,21 @@ class ServicePlanner:
 
     def _needs(self, service: ServiceState) -> list[ServiceState]:
         return [self.services[name] for name in service.plan.after]
+
+    def _group(self, service: ServiceState) -> list[ServiceState]:
+        """Return the service and its partners, in start order."""
+        return [x for name, x in self.services.items() if x is service or name in service.partners]
+
+    def _is_held_by_partner(self, service: ServiceState) -> bool:
+        """Return True if starting the service would start a partner that must not start yet."""
+        return any(
+            other.status not in ("stopped", "starting", "running")
+            or other.is_outgoing
+            or self.now < other.retry_ms
+            or self.commands.stop_of(other.plan.name)
+            for other in self._group(service)
+            if other is not service
+        )
 
     def _coordinator_row(self, service: ServiceState) -> ServiceRow:
         for peer in self.election.peers:
@@ -349,6 +367,7 @@ class ServicePlanner:
             is_broken = service.state in ("failed", "stop_failed") and not service.is_unmanaged
             must_stop = is_broken or service.must_restart or self.commands.stop_of(name) is not None
             must_stop |= service.status == "stopping" or any(not x.is_exclusive for x in lost)
+            must_stop |= any(x.must_restart and name in x.partners for x in self.services.values())
             is_permitted = self._is_coordinator and service.epoch
             may_stay = is_permitted and not lost and service.status != "demoting"
             if service.is_unmanaged and not service.epoch and not service.probe_request:
@@ -377,15 +396,23 @@ class ServicePlanner:
             in_use.update(needs)
             has_turn = not (waiting and service.is_active)
             is_due = self.now >= service.repeat_ms if is_stuck else has_turn
-            is_due &= name not in in_use and not service.is_changing
+            is_due &= in_use.isdisjoint([name, *service.partners]) and not service.is_changing
             if is_due and (verb != "demote" or self.catch_up.request_demotion(service)):
                 service.is_unmanaged = False
                 self._begin(service, verb)
+                self._stop_partners(service)
             if is_stuck or name in stuck:
                 stuck.update(needs)
             elif service.is_active:
                 waiting = waiting or f"waiting for the {verb} action of {name}"
         return waiting
+
+    def _stop_partners(self, service: ServiceState) -> None:
+        for other in self._group(service):
+            if other.status in ("starting", "running", "failed"):
+                other.state = "failed" if other.is_changing else other.state
+                other.is_unmanaged = False
+                self._begin(other, "stop")
 
     def _start_next(self, silent: Sequence[str]) -> str:
         """Start or promote the next coordinator-only service. Return what is awaited, or ""."""
@@ -410,6 +437,9 @@ class ServicePlanner:
                 )
             elif not service.is_exclusive:
                 skipped = skipped or f"waiting until {name} has started"
+            elif self._is_held_by_partner(service):
+                if any(other.state == "unknown" for other in self._group(service)):
+                    return skipped or f"waiting for the monitor of {name}"
             elif all(other.is_complete for other in self._needs(service)):
                 why = self._start_service(service, silent)
                 return skipped or why
@@ -422,10 +452,13 @@ class ServicePlanner:
         if is_promotable and (why := self.promotion.choices[name].unapplied):
             return why
         if service.status == ("running" if is_promotable else "stopped"):
-            if why := self._start_blocker(service, silent):
-                return why
-            service.epoch, service.probe_request = self.election.epoch, ""
-            self._begin(service, "promote" if is_promotable else "start")
+            group = [other for other in self._group(service) if other.status == service.status]
+            for other in group:
+                if why := self._start_blocker(other, silent):
+                    return why
+            for other in group:
+                other.epoch, other.probe_request = self.election.epoch, ""
+                self._begin(other, "promote" if is_promotable else "start")
         return f"waiting until {name} has started"
 
     def _start_blocker(self, service: ServiceState, silent: Sequence[str]) -> str:
@@ -486,7 +519,7 @@ class ServicePlanner:
                 if not other.is_exclusive
             )
             is_ready &= not self.promotion.must_stay_stopped(service.plan.name)
-            is_ready &= not service.is_outgoing
+            is_ready &= not service.is_outgoing and not self._is_held_by_partner(service)
             is_ready &= self.fencing.has_storage_access or not service.plan.shared_storage
             due_ms = max(service.retry_ms, self._informed_ms or 0)
             if is_ready and self.now >= due_ms and not self.commands.stop_of(service.plan.name):

@@ -59,6 +59,8 @@ class ServiceState:
         self.job: AgentJob | None = None
         """The job that should be running. The runner cancels any other."""
         self.epoch = epoch
+        self.partners: list[str] = []
+        """The services that start and stop together with this one; see `unit_order`."""
         self.starts = 0
         self.fail_count = 0
         self.why = ""

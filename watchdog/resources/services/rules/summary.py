@@ -9,6 +9,7 @@ from watchdog.resources.services.rules.payload import DataRank, ServiceRow, Serv
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.positions import ReplicationSample
 from watchdog.resources.services.rules.state import ServiceState
+from watchdog.status.failover import RESET_REMEDY
 
 STRAY_MS: Final = 60_000
 """How long the alarm SERVICE_STRAY stays raised."""
@@ -95,8 +96,8 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
             found["SERVICE_FAILED"] = f"{name} has failed during the pause: {service.why}"
         elif planner.now < service.banned_until_ms:
             found["SERVICE_FAILED"] = (
-                f"{name} has failed here (fail count {service.fail_count}): {service.why}; "
-                f"after the repair: quorumdog service reset {name}"
+                f"{name} has failed here (fail count {service.fail_count}): {service.why}"
+                f"{RESET_REMEDY}{name}"
             )
         if service.stray_ms is not None and planner.now - service.stray_ms < STRAY_MS:
             found["SERVICE_STRAY"] = (

@@ -1,0 +1,240 @@
+"""Finds the units that make up a service, and judges their combined state. No I/O.
+
+A *part* is a unit that systemd both starts and stops with the service's unit, such as
+postfix@-.service with postfix.service, or nfs-mountd.service with nfs-server.service. It belongs to
+the service, so it is guarded, monitored and killed with it. A *dependency* is started with the unit
+but outlives it. Other programs may use it, so it is only monitored.
+"""
+
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from watchdog.resources.agents.results import UNIT_STATES, unit_cgroup, unit_properties
+from watchdog.resources.agents.unit_status import CLD_EXITED, UnitStatus
+
+_PROGRAMS: Final = re.compile(r"^Exec\w+=\{ path=(\S+)", re.MULTILINE)
+
+
+class ShownUnit:
+    """One unit's section of the output of `systemctl show`."""
+
+    def __init__(self, output: str) -> None:
+        shown = unit_properties(output)
+        self.status = UnitStatus.parse(output)
+        self.name = self.status.unit
+        self.cgroup = unit_cgroup(shown)
+        self.requires = _names(shown, "Requires", "BindsTo", "Requisite")
+        self.starts = _names(shown, "Requires", "BindsTo", "Wants", "Upholds")
+        self.stops = _names(shown, "RequiredBy", "BoundBy", "ConsistsOf", "PropagatesStopTo")
+        kind, state = shown.get("Type"), self.status.state
+        self.is_up = UNIT_STATES.get(state) == "running"
+        self.is_down = UNIT_STATES.get(state) == "stopped"
+        self.has_failed = state == "failed"
+        self.remains = shown.get("RemainAfterExit") == "yes"
+        does_nothing = all(path.endswith("/true") for path in _PROGRAMS.findall(output))
+        self.is_wrapper = self.name.endswith(".target") or (self.remains and does_nothing)
+        self.is_task = kind == "oneshot" and not self.remains
+        is_on_demand = kind == "dbus" or bool(shown.get("TriggeredBy"))
+        is_skipped = shown.get("Result") == "exec-condition" or (
+            shown.get("ConditionResult") == "no" and shown.get("ConditionTimestampMonotonic") != "0"
+        )
+        is_absent = shown.get("LoadState", "loaded") != "loaded"
+        self.is_idle = state == "inactive" and is_on_demand
+        self.is_skipped = state == "inactive" and (is_skipped or is_absent)
+        exit_code = shown.get("ExecMainCode", "0")
+        self.has_known_exit = exit_code != "0" or self.has_failed
+        """Without a main process, a crash cannot be told from a requested stop."""
+        has_returned = exit_code == str(CLD_EXITED) and not self.status.failure
+        self.may_be_script = kind in ("simple", "exec", "idle") and has_returned
+        self.text = f"{self.name} " + (
+            self.status.failure or f"is {state} ({shown.get('SubState')})"
+        )
+
+
+class UnitLinks(NamedTuple):
+    """What ties a service's unit to other units, which may be those of other services."""
+
+    unit: str
+    owned: frozenset[str]
+    """The unit and its parts."""
+    required: frozenset[str] = frozenset()
+    """The units without which systemd does not start it."""
+
+
+@dataclass(frozen=True)
+class UnitFamily:
+    """A service's `unit` with its parts and dependencies, as far as they are among `shown`."""
+
+    unit: str
+    shown: Mapping[str, ShownUnit] = field(default_factory=dict)
+    foreign: Collection[str] = ()
+    """The units that are left to other services."""
+    suspects: Collection[str] = ()
+    """Units that the commands of `unit` seem to have started. They count as dependencies."""
+
+    @classmethod
+    def parse(
+        cls, unit: str, output: str, foreign: Collection[str] = (), suspects: Collection[str] = ()
+    ) -> "UnitFamily":
+        """Read the output of `systemctl show UNIT OTHER...`. `unit` may be an alias."""
+        first, *others = map(ShownUnit, output.split("\n\n"))
+        unit = first.name or unit
+        return cls(unit, {one.name: one for one in others} | {unit: first}, foreign, suspects)
+
+    # --- structure
+
+    @property
+    def main(self) -> ShownUnit:
+        return self.shown.get(self.unit) or ShownUnit("")
+
+    @cached_property
+    def owned(self) -> list[str]:
+        """The unit, followed by its parts."""
+        stopped = self._reach([self.unit], lambda one: one.stops)
+        return self._reach([self.unit], lambda one: one.starts.intersection(stopped))
+
+    @cached_property
+    def parts(self) -> list[ShownUnit]:
+        return self._known(self.owned[1:])
+
+    @cached_property
+    def members(self) -> list[ShownUnit]:
+        """The parts, followed by the dependencies."""
+        return self._known(self._watched[1:])
+
+    @cached_property
+    def related(self) -> list[str]:
+        """The units that must be shown besides `unit`. Showing them may reveal more."""
+        return replace(self, foreign=()).related if self.foreign else self._watched[1:]
+
+    @cached_property
+    def links(self) -> UnitLinks:
+        whole = UnitFamily(self.unit, self.shown)
+        required = whole._reach([self.unit], lambda one: one.requires)
+        return UnitLinks(self.unit, frozenset(whole.owned), frozenset(required[1:]))
+
+    @property
+    def cgroups(self) -> list[str]:
+        """The cgroups in which the unit and its parts run, or will run."""
+        return [one.cgroup for one in self._known(self.owned) if one.cgroup]
+
+    @cached_property
+    def _watched(self) -> list[str]:
+        def needs(one: ShownUnit) -> Iterable[str]:
+            names = one.requires | one.starts if one.is_wrapper else one.requires
+            return (name for name in names if name.endswith(".service"))
+
+        return self._reach([*self.owned, *self.suspects], needs)
+
+    @cached_property
+    def _essential(self) -> list[str]:
+        """The units that must start. Others are optional, but must not die once they run."""
+
+        def needs(one: ShownUnit) -> Iterable[str]:
+            return one.requires | one.starts.intersection(self.owned if one.is_wrapper else ())
+
+        return self._reach([self.unit], needs)
+
+    def _reach(self, first: list[str], edges: Callable[[ShownUnit], Iterable[str]]) -> list[str]:
+        found = list(dict.fromkeys(first))
+        for name in found:  # the list grows during the loop
+            if name in self.shown:
+                found.extend(sorted(set(edges(self.shown[name])).difference(found, self.foreign)))
+        return found
+
+    def _known(self, names: Iterable[str]) -> list[ShownUnit]:
+        return [self.shown[name] for name in names if name in self.shown]
+
+    # --- state
+
+    @property
+    def pid(self) -> int:
+        """The main process of the unit or, if it has none of its own, of a part; 0 if unknown."""
+        parts = self.parts if self.main.remains else []
+        pids = (one.status.pid for one in parts if not one.is_task)
+        return self.main.status.pid or next(filter(None, pids), 0)
+
+    @property
+    def is_busy(self) -> bool:
+        """True while systemd starts or stops a part. It need not do that before the unit."""
+        return any(one.status.has_job and not one.is_task for one in self.parts)
+
+    @property
+    def leftover(self) -> ShownUnit | None:
+        """A part that has not stopped."""
+        return next((one for one in self.parts if not one.is_down), None)
+
+    @property
+    def unstarted(self) -> ShownUnit | None:
+        """A unit that a start, which has just finished, should have brought up."""
+        needed = (one for one in self.parts if one.name in self._essential)
+        return next(filter(_is_missing, needed), self.culprit)
+
+    @cached_property
+    def culprit(self) -> ShownUnit | None:
+        """The part or dependency because of which the service is down."""
+        main, dead = self.main, list(filter(self._is_dead, self.members))
+        if not main.is_up:  # BindsTo= makes a crash look like a requested stop of the other unit
+            began_us, left_us = main.status.started_us, main.status.left_us
+            dead = [x for x in dead if x.has_known_exit and began_us < x.status.left_us <= left_us]
+            dead = [x for x in dead if not x.status.is_stop_requested]
+        elif not dead and main.remains and not main.status.pid:
+            return self._absent_daemon()
+        return min(dead, key=lambda x: (x.status.is_stop_requested, x.status.left_us), default=None)
+
+    @cached_property
+    def status(self) -> UnitStatus:
+        """The status of the service as a whole, which is that of the culprit if there is one."""
+        cause, units = self.culprit or self.main, [self.main, *self.members]
+        status = cause.status._replace(auto_restarts=sum(x.status.auto_restarts for x in units))
+        if cause.is_up or status.is_stop_requested:
+            has_job = status.has_job or self.main.status.has_job or self.is_busy
+            status = status._replace(has_job=has_job)
+        if not cause.is_up:
+            return status
+        starts = (one.status.started_us for one in self.parts if not one.is_task)
+        return status._replace(pid=self.pid, started_us=max([status.started_us, *starts]))
+
+    def revived_since(self, earlier: "UnitFamily") -> str:
+        """Return a member that its own Restart= setting has restarted since `earlier`, or ""."""
+        counts = {one.name: one.status.auto_restarts for one in earlier.members}
+        known = (one for one in self.members if one.name in counts)
+        return next((x.name for x in known if x.status.auto_restarts > counts[x.name]), "")
+
+    def _is_dead(self, one: ShownUnit) -> bool:
+        status = one.status
+        if not _is_missing(one):
+            return False
+        is_harmless = status.has_job or one.may_be_script
+        is_harmless |= status.is_stop_requested and not one.has_failed
+        if is_harmless and one.name not in self.owned:
+            return False
+        # An instance that was configured after the start has never run, and has not failed.
+        is_attempted = status.has_job or status.state != "inactive"
+        has_exited = status.left_us > self.main.status.started_us
+        return has_exited or (is_attempted and one.name in self._essential)
+
+    def _absent_daemon(self) -> ShownUnit | None:
+        """Return one of the daemons behind a unit without a main process, if none of them runs."""
+        if self.main.is_wrapper and self.main.starts.isdisjoint(self.foreign):
+            units = self.parts or self.members
+        else:
+            units = [one for one in self.parts if not one.is_skipped]
+        daemons = [one for one in units if not one.is_task and not one.is_wrapper]
+        is_alive = any(one.is_up or one.is_idle or one.status.has_job for one in daemons)
+        return None if is_alive else next(iter(daemons), None)
+
+
+def _is_missing(one: ShownUnit) -> bool:
+    return not (one.is_up or one.is_task or one.is_idle or one.is_skipped)
+
+
+def _names(shown: Mapping[str, str], *properties: str) -> set[str]:
+    """Return the units that the `properties` list, except triggers and quorumdog's own units."""
+    words = " ".join(shown.get(name, "") for name in properties).split()
+    names = (word.strip('"').replace("\\\\", "\\") for word in words)
+    kinds, own = (".service", ".target"), ("quorumdog.", "quorumdog@")
+    return {name for name in names if name.endswith(kinds) and not name.startswith(own)}
