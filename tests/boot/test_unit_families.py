@@ -31,7 +31,8 @@ UNITS = {
     "front": f"Requires=back.service\nAfter=back.service\n{DAEMON}",
     "back": f"BindsTo=front.service\n{DAEMON}",
     "app": f"Requires=cache.service queue.service\nAfter=cache.service queue.service\n{DAEMON}",
-    "cache": DAEMON,
+    "cache": f"Requires=broker.service\n{DAEMON}",
+    "broker": f"{DAEMON}\nRestart=always",
     "queue": DAEMON,
     "empty": WRAPPER,
 }
@@ -101,7 +102,7 @@ def test_all_units_start_without_a_failure_or_an_alarm(pair):
     assert "share.service has no process to kill" in first.log(), "its stop is still required"
 
 
-@pytest.mark.parametrize("unit", [*EXCLUSIVE[:-1], "cache"])
+@pytest.mark.parametrize("unit", [*EXCLUSIVE[:-1], "cache", "broker"])
 def test_a_crash_is_reported_and_repaired(pair, unit):
     first, _ = pair
     name, logged = first.run("systemctl", "show", "-P", "Id", unit).strip(), len(first.log())
@@ -119,6 +120,17 @@ def test_a_restart_by_an_administrator_is_not_a_failure(pair, unit):
     first, _ = pair
     before = failures(first)
     first.run("systemctl", "restart", unit)
+    wait_until_running(first)
+    assert failures(first) == before
+
+
+def test_units_that_were_stopped_during_a_pause_start_without_a_failure(pair):
+    first, _ = pair
+    before = failures(first)
+    first.run("quorumdog", "pause", "--for", "10m")
+    first.run("systemctl", "stop", "mail", "vpn", "share", "front")
+    first.wait("the wait", lambda: [x["state"] for x in services(first)].count("restarting") == 6)
+    first.run("quorumdog", "resume")
     wait_until_running(first)
     assert failures(first) == before
 

@@ -30,7 +30,7 @@ from watchdog.resources.agents import calls, metadata, pid_files, results, runni
 from watchdog.resources.agents.agent import SYSTEMD, Agent, unit_of
 from watchdog.resources.agents.fencing import FENCE_AGENTS, STORAGE_AGENTS
 from watchdog.resources.agents.metadata import AgentMetadata
-from watchdog.resources.agents.unit_family import UnitFamily
+from watchdog.resources.agents.unit_family import ShownUnit, UnitFamily
 from watchdog.resources.services.rules.unit_order import UnitOrder
 from watchdog.system import executables
 
@@ -291,9 +291,9 @@ def _listed(meta: AgentMetadata) -> str:
     return f"its parameters are: {', '.join(meta.parameters) or 'none'}"
 
 
-def _trigger_warnings(path: Path, unit: str) -> Iterator[OptionProblem]:
+def _trigger_warnings(path: Path, unit: str, triggers: str) -> Iterator[OptionProblem]:
     """Warn about each enabled socket, timer or path unit that starts `unit`."""
-    for trigger in _unit_properties(unit).get("TriggeredBy", "").split():
+    for trigger in triggers.split():
         if _unit_properties(trigger).get("UnitFileState") in ("enabled", "enabled-runtime"):
             yield OptionProblem(
                 path,
@@ -339,19 +339,20 @@ def _family_warnings(plans: list[ServicePlan]) -> Iterator[OptionProblem]:
         path = ("service", name, "agent")
         family = replace(families[name], foreign=order.foreign(name))
         yield from _wrapper_warning(path, family)
-        for unit in (unit for unit in family.owned if unit not in seen):
-            seen.add(unit)
+        for unit in (one for one in (family.main, *family.parts) if one.name not in seen):
+            seen.add(unit.name)
             if _starts_at_boot(unit, family):
                 why = "systemd starts it at each boot, also while it runs on another node"
-                yield OptionProblem(path, f"{unit} is enabled", why, f"systemctl disable {unit}")
-            yield from _trigger_warnings(path, unit)
+                hint = f"systemctl disable {unit.name}"
+                yield OptionProblem(path, f"{unit.name} is enabled", why, hint)
+            yield from _trigger_warnings(path, unit.name, unit.properties.get("TriggeredBy", ""))
 
 
-def _starts_at_boot(unit: str, family: UnitFamily) -> bool:
+def _starts_at_boot(unit: ShownUnit, family: UnitFamily) -> bool:
     """Return True if `unit` is enabled, unless that only makes it a part of the service."""
-    shown = _unit_properties(unit)
-    is_wanted = unit == family.unit or not set(shown.get("WantedBy", "").split()) <= {*family.owned}
-    return is_wanted and shown.get("UnitFileState") == "enabled"
+    others = set(unit.properties.get("WantedBy", "").split()).difference(family.owned)
+    is_wanted = unit.name == family.unit or bool(others)
+    return is_wanted and unit.properties.get("UnitFileState") == "enabled"
 
 
 def _unit_family(unit: str) -> UnitFamily:
@@ -362,11 +363,8 @@ def _unit_family(unit: str) -> UnitFamily:
 
 def _unit_limits_ms(unit: str) -> dict[str, int]:
     """Return the longest limits for `start` and `stop` among the unit and its parts."""
-    argv = "systemctl", "show", f"--property={unit_timeouts.PROPERTIES}", "--"
-    call = calls.AgentCall(
-        (*argv, *_unit_family(unit).owned), calls.ENVIRONMENT, calls.META_DATA_MS
-    )
-    limits = [*map(unit_timeouts.limits_ms, asyncio.run(running.run(call)).output.split("\n\n"))]
+    family = _unit_family(unit)
+    limits = [unit_timeouts.limits_ms(one.output) for one in (family.main, *family.parts)]
     return {action: max(one[action] for one in limits) for action in limits[0]}
 
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
 from watchdog.plan.services import MonitorPlan, ServicePlan
-from watchdog.resources.agents import clones, unit_status
+from watchdog.resources.agents import clones, unit_status, unit_timeouts
 from watchdog.resources.agents.clones import CloneEvent
 
 Action = Literal["start", "stop", "monitor", "promote", "demote", "notify"]
@@ -25,9 +25,9 @@ FEATURE_SET: Final = "3.16.2"
 META_DATA_MS: Final = 20_000
 JOURNAL_MS: Final = 2_000
 UNIT_PROPERTIES: Final = (
-    f"{unit_status.PROPERTIES},"
+    f"{unit_status.PROPERTIES},{unit_timeouts.PROPERTIES},"
     "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState,TriggeredBy,"
-    "Type,ExecStop,ExecStopPost,Requires,Requisite,BindsTo,Wants,Upholds,"
+    "Type,Requires,Requisite,BindsTo,Wants,Upholds,"
     "WantedBy,RequiredBy,BoundBy,ConsistsOf,PropagatesStopTo"
 )
 

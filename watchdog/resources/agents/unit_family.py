@@ -15,14 +15,15 @@ from typing import Final, NamedTuple
 from watchdog.resources.agents.results import UNIT_STATES, unit_cgroup, unit_properties
 from watchdog.resources.agents.unit_status import CLD_EXITED, UnitStatus
 
-_PROGRAMS: Final = re.compile(r"^Exec\w+=\{ path=(\S+)", re.MULTILINE)
+_PROGRAMS: Final = re.compile(r"^Exec(?:Start|Stop)\w*=\{ path=(\S+)", re.MULTILINE)
 
 
 class ShownUnit:
     """One unit's section of the output of `systemctl show`."""
 
     def __init__(self, output: str) -> None:
-        shown = unit_properties(output)
+        self.output = output
+        shown = self.properties = unit_properties(output)
         self.status = UnitStatus.parse(output)
         self.name = self.status.unit
         self.cgroup = unit_cgroup(shown)
@@ -37,12 +38,12 @@ class ShownUnit:
         does_nothing = all(path.endswith("/true") for path in _PROGRAMS.findall(output))
         self.is_wrapper = self.name.endswith(".target") or (self.remains and does_nothing)
         self.is_task = kind == "oneshot" and not self.remains
-        is_on_demand = kind == "dbus" or bool(shown.get("TriggeredBy"))
+        self.is_on_demand = kind == "dbus" or bool(shown.get("TriggeredBy"))
         is_skipped = shown.get("Result") == "exec-condition" or (
             shown.get("ConditionResult") == "no" and shown.get("ConditionTimestampMonotonic") != "0"
         )
         is_absent = shown.get("LoadState", "loaded") != "loaded"
-        self.is_idle = state == "inactive" and is_on_demand
+        self.is_idle = state == "inactive" and self.is_on_demand
         self.is_skipped = state == "inactive" and (is_skipped or is_absent)
         exit_code = shown.get("ExecMainCode", "0")
         self.has_known_exit = exit_code != "0" or self.has_failed
@@ -153,8 +154,8 @@ class UnitFamily:
     @property
     def pid(self) -> int:
         """The main process of the unit or, if it has none of its own, of a part; 0 if unknown."""
-        parts = self.parts if self.main.remains else []
-        pids = (one.status.pid for one in parts if not one.is_task)
+        parts = [one for one in self.parts if self.main.remains and one.name in self._essential]
+        pids = (one.status.pid for one in parts if not one.is_task and not one.is_on_demand)
         return self.main.status.pid or next(filter(None, pids), 0)
 
     @property
@@ -208,14 +209,15 @@ class UnitFamily:
         status = one.status
         if not _is_missing(one):
             return False
-        is_harmless = status.has_job or one.may_be_script
-        is_harmless |= status.is_stop_requested and not one.has_failed
-        if is_harmless and one.name not in self.owned:
+        is_part, is_essential = one.name in self.owned, one.name in self._essential
+        if one.may_be_script and not (is_part and is_essential):
+            return False
+        if not is_part and (status.has_job or (status.is_stop_requested and not one.has_failed)):
             return False
         # An instance that was configured after the start has never run, and has not failed.
         is_attempted = status.has_job or status.state != "inactive"
         has_exited = status.left_us > self.main.status.started_us
-        return has_exited or (is_attempted and one.name in self._essential)
+        return has_exited or (is_attempted and is_essential)
 
     def _absent_daemon(self) -> ShownUnit | None:
         """Return one of the daemons behind a unit without a main process, if none of them runs."""

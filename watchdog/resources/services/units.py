@@ -96,14 +96,15 @@ class UnitDropIns:
             loaded = " ".join(sorted({*owners, *self.managed} - {""}))
             self._write("system.slice", f"[Unit]\nBefore={loaded}\n", is_persistent=False)
             await _systemctl("daemon-reload")
-            self._bound = wanted
+            # `unbind` may have removed drop-ins meanwhile.
+            self._bound = {name: wanted[name] for name in self._bound if name in wanted}
         await _stop(idle_triggers)
         return True
 
     def unbind(self, name: str) -> bool:
         """Remove the drop-ins of the service `name`. Return True if `reload` must follow."""
         self._claims = {key: claim for key, claim in self._claims.items() if key[0] != name}
-        self._bound = {unit: names for unit, names in self._bound.items() if names[:1] != [name]}
+        self._bound = {unit: x for unit, x in self._bound.items() if x and x[0] != name}
         return self._remove_if(lambda owner: owner == name)
 
     async def prune(self, names: Collection[str]) -> None:

@@ -244,9 +244,11 @@ class ServiceWorker:
         """Return a failure, with the result of the service's unit if it has one."""
         status = self.agent.unit_status
         self.failed_unit = status if self.agent.unit else None
-        if status.failure not in why:
+        if (culprit := self.agent.family.culprit) and culprit.name not in why:
+            why += f"; {culprit.text}"
+        elif status.failure not in why:
             why += f"; {status.unit} {status.failure}"
-        elif revived := self.agent.family.revived_since(self._healthy):
+        if revived := self.agent.family.revived_since(self._healthy):
             why += f"; {revived} has died, and systemd has restarted it"
         return "failed", why
 

@@ -10,7 +10,7 @@ from watchdog.child.packets import ReadyChecked, Warned
 from watchdog.core import events
 from watchdog.core.failover import Workloads, assess, voting_quorum
 from watchdog.resources.api import KEEPER
-from watchdog.status.failover import headline
+from watchdog.status.failover import RESET_REMEDY, headline
 from watchdog.status.postgresql import ConfirmingMembers, NodeProblem
 
 THREE = "nodes 3"
@@ -313,6 +313,13 @@ def test_a_failed_service_blocks_a_candidate_only_if_it_is_vetoed() -> None:
     cluster = SelfTestedCluster(WITNESSED)
     cluster.finds("b", "service_failed")
     assert cluster.line() == "ready (b)"
+    cluster.do("veto b banned; tick 20ms")
+    assert cluster.line() == "NOT READY: a service has failed on b: why"
+
+
+def test_the_remedy_for_a_failed_service_is_given_once() -> None:
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.post("b", events.AlarmReported("SERVICE_FAILED", f"why{RESET_REMEDY}fs"))
     cluster.do("veto b banned; tick 20ms")
     assert cluster.line() == "NOT READY: a service has failed on b: why"
 

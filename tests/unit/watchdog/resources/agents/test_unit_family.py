@@ -66,6 +66,8 @@ def test_a_quoted_name_is_unescaped():
         (WRAPPER, RETURNED | {"Type": "oneshot"}, False),
         (OPTIONAL, KILLED, True),
         (OPTIONAL, REFUSED, False),
+        (OPTIONAL, RETURNED | {"Type": "simple"}, False),
+        (WRAPPER, RETURNED | {"Type": "simple"}, True),
         (OPTIONAL | {STARTED: 40}, STOPPED, False),
         (REQUIRES, KILLED, True),
         (REQUIRES, KILLED | {"ActiveState": "activating"}, True),

@@ -40,3 +40,23 @@ def test_a_unit_can_start_after_a_reboot_has_renamed_the_cgroups(tmp_path) -> No
     asyncio.run(units.UnitDropIns(after).prune(["data"]))
     texts = [path.read_text() for path in tmp_path.glob("etc/*.d/*.conf")]
     assert [after.start_pattern("data") in text for text in texts] == [True, True]
+
+
+def test_a_part_has_the_permits_of_exactly_the_services_that_it_belongs_to(tmp_path) -> None:
+    def permits() -> list[str]:
+        text = "".join(path.read_text() for path in tmp_path.glob("*/part.service.d/*"))
+        return [plan.name for plan in PAIR if groups.start_pattern(plan.name) in text]
+
+    async def scenario() -> None:
+        for plan in PAIR:
+            await drop_ins.bind(f"{plan.name}.service", plan, ["part.service"])
+        assert permits() == ["data", "app"]
+        drop_ins.unbind("data")
+        await drop_ins.reload()
+        assert permits() == ["app"]
+        await drop_ins.bind("app.service", PAIR[1])
+        assert not list(tmp_path.glob("*/part.*"))
+
+    groups = ServiceGroups("absent")
+    drop_ins = units.UnitDropIns(groups)
+    asyncio.run(scenario())
