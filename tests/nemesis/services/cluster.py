@@ -97,6 +97,11 @@ class ServiceCluster:
         is_new = span and span.last_request > since and span.node not in others_than
         return span.node if is_new else None
 
+    def writable_since(self, since: float) -> list[str]:
+        """Return the instances that were writable after `since`, even if their commits hang."""
+        newest = [spans[-1] for spans in self.clients.spans if spans]
+        return [span.node for span in newest if span.last_request > since and not span.is_starting]
+
     def healthy_leader(self, since: float) -> str | None:
         """Return the promoted node if the cluster has recovered.
 

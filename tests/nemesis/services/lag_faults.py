@@ -7,7 +7,7 @@ for a limited time, because a correct cluster may wait for the replica indefinit
 
 import time
 from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -22,11 +22,13 @@ from tests.system.manager import UNIT
 
 LAG_S: Final = 20.0
 """Outlasts a move that ignores the lag, also on a busy machine."""
+HANDOVER_LAG_S: Final = 45.0
+"""This costs no time, because a correct handover is complete or refused much earlier."""
 LONG_LAG_S: Final = 110.0
 """Outlasts the 90 s that the MariaDB agent's `notify` action gets to apply the relay log."""
 BEHIND_WRITES: Final = 4
 RATE_KIB: Final = 100
-BACKLOG_S: Final = 40
+BACKLOG_S: Final = 60
 THROTTLE: Final = (
     "add table ip nemesis; add chain ip nemesis in {{ type filter hook input priority 0; }};"
     "add rule ip nemesis in iifname {link} tcp sport {port}"
@@ -79,7 +81,7 @@ def _hand_over(lag: Lag, scene: FaultScene, *command: str) -> None:
     scene.durability.is_planned = True
     with ThreadPoolExecutor() as pool, lag.applied(scene):
         running = pool.submit(scene.hand_over, *command)
-        scene.has_waited = not wait([running], lag.limit_s).done
+        _allow_move(scene, HANDOVER_LAG_S)  # `drain` returns before the promotion
     running.result()
 
 
@@ -92,11 +94,11 @@ def _drain(lag: Lag, scene: FaultScene) -> None:
     scene.command(scene.leader, "drain", scene.leader.name, "--off")
 
 
-def _allow_failover(scene: FaultScene, limit_s: float) -> None:
-    """Wait until another node accepts writes, or for `limit_s`."""
+def _allow_move(scene: FaultScene, limit_s: float) -> None:
+    """Wait until another node accepts writes or the move is refused, at most for `limit_s`."""
     since = time.monotonic()
     while time.monotonic() < since + limit_s:
-        if scene.cluster.writer_since(since, [scene.leader.name]):
+        if scene.refusal or scene.cluster.writer_since(since, [scene.leader.name]):
             return
         time.sleep(0.1)
     scene.has_waited = True
@@ -108,7 +110,7 @@ def _stop_daemon(lag: Lag, scene: FaultScene) -> None:
     with lag.applied(scene):
         scene.record_received()
         scene.leader.run("systemctl", "stop", "--no-block", UNIT)
-        _allow_failover(scene, lag.limit_s)
+        _allow_move(scene, lag.limit_s)
     scene.until_failover()
     scene.leader.run("systemctl", "start", UNIT)
 
@@ -117,7 +119,7 @@ def _power_loss(lag: Lag, scene: FaultScene) -> None:
     with ExitStack() as later:
         with lag.applied(scene):
             later.enter_context(scene.powered_off(scene.leader))
-            _allow_failover(scene, lag.limit_s)
+            _allow_move(scene, lag.limit_s)
         scene.until_failover()
 
 
@@ -125,14 +127,14 @@ def _kill_server(lag: Lag, scene: FaultScene) -> None:
     with lag.applied(scene):
         scene.kill("server", scene.leader)
         scene.record_received()
-        _allow_failover(scene, lag.limit_s)
+        _allow_move(scene, lag.limit_s)
 
 
 def _switchover_as_lag_begins(scene: FaultScene) -> None:
     """The lag may be too new for a refusal, so that it is found after the writes have stopped."""
     scene.durability.is_planned = True
     with scene.switching("--to", scene.replica.name), _locked(scene, scene.replica):
-        _allow_failover(scene, scene.dice.uniform(LAG_S / 4, LAG_S))
+        _allow_move(scene, scene.dice.uniform(LAG_S / 4, LAG_S))
 
 
 ALL_LOCKED: Final = {"replica": _locked, "other": _locked}

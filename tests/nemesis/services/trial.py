@@ -81,7 +81,7 @@ class FaultTrials:
         writes = list(cluster.clients.acknowledged.copy().values())
         result.recovery_s = ended - healed
         result.outage_s = verdict.outage([write.first_answer for write in writes], began, ended)
-        if not result.after and (writer := cluster.writer_since(ended - 2)):
+        for writer in () if result.after else cluster.writable_since(ended - 2):
             with suppress(OSError):
                 self._check_loss(result, writer)
         self._check_overlaps(result, writes)
