@@ -31,10 +31,14 @@ def running(*argv):
             process.kill()
 
 
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return free.getsockname()[1]
+
+
 class Mariadb:
     def __init__(self, directory, number, stack, run):
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.port = free.getsockname()[1]
+        self.port = free_port()
         path, self.run = directory / "socket", run
         own = f"--datadir={directory} --socket={path} --server-id={number} --port={self.port}"
         options = f"{SMALL} {REPLICATED} {own} --bind-address=127.0.0.1"
@@ -191,3 +195,24 @@ def test_redis_with_a_password_holds_a_write_until_the_handover_ends(steps, repl
         with running("redis-server", home / "conf"):
             until("the server", (home / "redis.sock").exists, WAIT_S)
             asyncio.run(asyncio.wait_for(story(home), WAIT_S))
+
+
+def test_a_paused_redis_replica_has_a_backlog():
+    def cli(home, *words):
+        return subprocess.check_output(("redis-cli", "-s", f"{home}/redis.sock", *words), text=True)
+
+    with ExitStack() as stack:
+        primary, replica = (stack.enter_context(tempfile.TemporaryDirectory()) for _ in range(2))
+        port = free_port()
+        for home, more in ((primary, port), (replica, f"0 --replicaof 127.0.0.1 {port}")):
+            own = f"--dir {home} --unixsocket redis.sock --bind 127.0.0.1 --port {more}"
+            stack.enter_context(running("redis-server", *own.split(), "--repl-diskless-sync", "no"))
+            until("the server", Path(home, "redis.sock").exists, WAIT_S)
+        server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": replica}))
+        until("the link", lambda: asyncio.run(server.sample()).is_receiving, WAIT_S)
+        cli(replica, "CLIENT", "PAUSE", "600000", "WRITE")
+        cli(primary, "SET", "key", "1")
+        until("the backlog", lambda: asyncio.run(server.sample()).backlog, WAIT_S)
+        cli(replica, "CLIENT", "UNPAUSE")
+        until("its end", lambda: not asyncio.run(server.sample()).backlog, WAIT_S)
+        assert cli(replica, "GET", "key") == "1\n"

@@ -18,6 +18,7 @@ from watchdog.cli.common.local import (
     printable,
 )
 from watchdog.cli.maintenance import options
+from watchdog.cli.maintenance.switchover import SETTLED_S, handover_failure
 from watchdog.status.reply import StatusReply
 
 POLL_S: Final = 0.05
@@ -118,15 +119,19 @@ def _switchover_warnings(
 def _wait(daemon: DaemonSocket, name: str) -> None:
     body = daemon.status()
     timeout_s = WAIT_S + body["handover_timeout_s"]  # services stop first
-    for _ in range(int(timeout_s / POLL_S)):
+    why = f"{name} is still the coordinator: no other node was ready within {timeout_s:g} s"
+    for count in range(int(timeout_s / POLL_S)):
         if body["coordinator"] not in {None, name}:
             click.echo(f"coordinator is {printable(body['coordinator'])}")
             return
+        if count * POLL_S >= SETTLED_S and (failure := handover_failure(body, name)):
+            why = printable(failure)
+            break
         time.sleep(POLL_S)
         body = daemon.status()
     fail(
         REFUSED_CODE,
-        f"{name} is still the coordinator: no other node was ready within {timeout_s:g} s",
-        "it hands over as soon as one is ready; `quorumdog status` shows the reasons",
+        why,
+        "it keeps trying to hand over; `quorumdog status` shows the reasons",
         f"`quorumdog drain {name} --off` cancels the drain",
     )

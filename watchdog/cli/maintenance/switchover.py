@@ -158,7 +158,7 @@ def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
             what = f"no other node could take over, and {now} was elected again"
             fail(REFUSED_CODE, printable(what), "`quorumdog status` shows the state of the nodes")
         elapsed_s = time.monotonic() - started_s
-        if elapsed_s >= SETTLED_S and (why := _failure(body, before)):
+        if elapsed_s >= SETTLED_S and (why := handover_failure(body, before)):
             fail(REFUSED_CODE, printable(why), "fix the cause, then try again")
         timeout_s = WAIT_S + body["handover_timeout_s"]
         if elapsed_s >= timeout_s:
@@ -179,7 +179,7 @@ def _coordinator(body: StatusReply) -> str | None:
     return next((row["name"] for row in peers if row["state"] == "COORDINATOR"), None)
 
 
-def _failure(body: StatusReply, before: str | None) -> str:
+def handover_failure(body: StatusReply, before: str | None) -> str:
     """Return why the coordinator `before` failed to hand over, or "" if it may still succeed."""
     rows = [row for row in body["nodes"] if row["name"] == before]
     if not rows or HANDOVER_FAILED not in rows[0].get("alarms", ()):

@@ -166,7 +166,8 @@ class Handover:
             offer.is_accepted, offer.asker = True, None
             offer.until_ns = now.boot_ns + VOTES_WAIT_NS
             self.votes.named = peer
-            self._ctx.out.clear_alarm(HANDOVER_FAILED)
+            if offer.is_ordered:  # a retry must not hide why the last attempt has failed
+                self._ctx.out.clear_alarm(HANDOVER_FAILED)
             return None
         self._drop(f"{peer} is not ready: {ready.reason}", now)
         self._ctx.out.log("transfer_refused", to=peer, reason=ready.reason)

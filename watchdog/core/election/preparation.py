@@ -116,8 +116,7 @@ class HandoverPreparation:
                 self.plan.must = True
                 self.plan.until_ns = min(self.plan.until_ns, now.boot_ns + fixed_ns)
             return True
-        is_too_soon = reason.code in self._failed and now.boot_ns < self._paused_until_ns
-        if is_too_soon and not is_asked and not must:
+        if self.is_backing_off(reason, now) and not is_asked and not must:
             return True
         if lost := [name for name in awaited if name not in self._connected]:
             self._fail(reason, f"its {lost[0]} does not answer", now)
@@ -130,6 +129,9 @@ class HandoverPreparation:
         self._ctx.out.clear_alarm(HANDOVER_FAILED)
         self._ctx.out.log("prepares", reason=reason.text, successor=successor)
         return True
+
+    def is_backing_off(self, reason: Reason, now: Instant) -> bool:
+        return reason.code in self._failed and now.boot_ns < self._paused_until_ns
 
     def finished(self, now: Instant) -> PendingResignation | None:
         """Continue stopping the workloads. Return the pending resignation once it may proceed."""

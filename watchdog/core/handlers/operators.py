@@ -370,9 +370,10 @@ class OperatorHandler:
     ) -> None:
         """Hand over because of a drain. The VIPs stay here until another node is ready."""
         reason = Reason(ReasonCode.DRAINED, legacy.DRAINED + attribution(drain))
+        is_retry = self._attempted_entry == (drain.stamp, drain.author)
         if leadership.phase is LeadershipPhase.ELECTED:
             self._parts.resign(reason, now)  # it holds no VIPs yet
-        else:
+        elif not (is_retry and self._parts.preparation.is_backing_off(reason, now)):
             self._offer(leadership, drain, None, reason, now)
 
     def _run_scheduled_switchover(

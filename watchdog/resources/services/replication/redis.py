@@ -19,6 +19,8 @@ REPLICA: Final = re.compile(
     r"^slave\d+:ip=([^,]+),port=\d+,state=online,offset=(\d{1,19})", re.MULTILINE
 )
 OFFSET: Final = re.compile(r"^master_repl_offset:(\d{1,19})\r$", re.MULTILINE)
+READ_OFFSET: Final = re.compile(r"^slave_read_repl_offset:(\d{1,19})\r$", re.MULTILINE)
+BLOCKED: Final = re.compile(r" flags=\w*b")
 STREAM: Final = re.compile(r"^master_replid:([0-9a-f]{16})", re.MULTILINE)
 
 
@@ -36,12 +38,22 @@ class RedisServer:
         offset, stream = OFFSET.search(info), STREAM.search(info)
         if not (offset and stream):
             raise OSError("Redis reports no replication offset")
-        self.acknowledged = {ip: {stream[1]: int(count)} for ip, count in REPLICA.findall(info)}
-        position = {stream[1]: int(offset[1])}
+        key = f"0-{stream[1]}"
+        self.acknowledged = {ip: {key: int(count)} for ip, count in REPLICA.findall(info)}
+        position = {key: int(offset[1])}
         is_down = "\nmaster_link_status:down\r" in info
         why = "its replication link is down" if is_down else ""
+        received, read = position, READ_OFFSET.search(info)
+        # Unless the link is blocked, the excess is a partial command, which may never be completed.
+        has_excess = read and int(read[1]) > int(offset[1])
+        if (
+            read
+            and has_excess
+            and BLOCKED.search(await self._ask("CLIENT LIST TYPE master", may_fail=True))
+        ):
+            received, why = {key: int(read[1])}, "it is paused by CLIENT PAUSE"
         return ReplicationSample(
-            position, position, is_known=True, why=why, is_receiving=not is_down
+            received, position, is_known=True, why=why, is_receiving=not is_down
         )
 
     async def block_writes(self) -> None:

@@ -110,7 +110,8 @@ class ReplicationWatch:
     async def apply_relay_log(self) -> bool:
         """Stop receiving from a former primary. Return True if nothing is left to apply."""
         if not isinstance(self._server, MariadbServer):
-            return True
+            await self._sample()
+            return not self._service.replication.backlog
         await self._sample(self._server.apply_relay_log)
         return self._service.replication.is_known and not self._service.replication.has_relay_log
 

@@ -22,6 +22,8 @@ from watchdog.resources.services.rules.positions import Position, ReplicationSam
 from watchdog.resources.services.rules.state import ServiceState
 
 Phase = Literal["serving", "blocked", "demoted"]
+LAST_CHANCE_MS: Final = 500
+"""How long a stop blocks the writes for a replica that has not caught up while they went on."""
 NOT_RUNNING: Final = ReplicationSample(why="it is not running")
 
 
@@ -33,6 +35,8 @@ class _Progress:
     mark: Position | None = None
     """The position that a successor must reach; None until it has been read in this phase."""
     is_passed: bool = False
+    is_overdue: bool = False
+    """A stop has used up its time for the phase `serving`."""
     acknowledged: dict[str, Position] = field(default_factory=dict)
     """`ServiceState.acknowledged`, including replicas that have disconnected since."""
 
@@ -141,11 +145,12 @@ class CatchUp:
         if progress.is_passed and (self._must or progress.phase != "demoted"):
             return
         self._read_mark(progress)
-        is_late = now - progress.since_ms >= CATCH_UP_MS
+        is_hopeless = progress.is_overdue and progress.mark is not None
+        is_late = now - progress.since_ms >= (LAST_CHANCE_MS if is_hopeless else CATCH_UP_MS)
         is_reached = progress.mark is not None and bool(self._complete)
         if self._must and progress.phase == "serving" and progress.mark is not None:
-            is_overdue = now - self._began_ms >= CATCH_UP_AT_STOP_MS
-            progress.is_passed = is_overdue or (is_reached and not is_late)
+            progress.is_overdue = now - self._began_ms >= CATCH_UP_AT_STOP_MS
+            progress.is_passed = progress.is_overdue or (is_reached and not is_late)
             if is_reached and not progress.is_passed:  # too much may have been written meanwhile
                 progress.begin("serving", now)
         elif is_reached:

@@ -1,8 +1,8 @@
 """Replication positions of Redis and MariaDB, and the lag that follows from them.
 
-A position has a counter for each *stream*. A Redis stream is a replication ID, and counts bytes. A
-MariaDB stream is the DOMAIN-SERVER of a GTID. All servers of a domain share one sequence, but a
-number that another server has assigned belongs to another transaction.
+A position has a counter for each *stream*. In MariaDB that is the DOMAIN-SERVER of a GTID. All
+servers of a domain share one sequence, but a number that another server has assigned belongs to
+another transaction. Redis has one domain, counts bytes, and has a replication ID for the server.
 """
 
 from collections.abc import Mapping

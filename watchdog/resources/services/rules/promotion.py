@@ -34,7 +34,7 @@ SETTLE_MS: Final = 3_000
 """How long the best node may take to start its instance or to become eligible."""
 PREFERENCES: Final = (
     "was last promoted",
-    "has applied its relay log",
+    "has no backlog",
     "has a higher promotion score",
 )
 """The meaning of each item of `PromotionChoice.preference`."""
@@ -91,8 +91,9 @@ class PromotionChoice:
         own = Instance(ServiceRow(service.status, score=service.score), self.tracker.rank, sample)
         if service.state != "running":
             self.source_position = {}
-        elif state in ("promoted", "demoting") and (source := peers[coordinator].sample):
-            self.source_position = source.received or self.source_position
+        elif state in ("promoted", "demoting"):
+            source = peers[coordinator].sample
+            self.source_position = (source.received or self.source_position) if source else {}
         self.instances, self._absent = {self._me: own, **peers}, absent
         is_behind = not is_current or own.rank.generation < own.rank.newest
         self.unseen = election.pair_peer if is_behind and election.pair_peer in absent else ""

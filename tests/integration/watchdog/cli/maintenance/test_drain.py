@@ -41,6 +41,15 @@ def test_a_coordinator_is_waited_for(tmp_path: Path) -> None:
     assert asked == {"verb": "drain", "node": "a", "for_ms": 7_200_000, "reason": "new disk"}
 
 
+def test_a_failed_handover_ends_the_wait_with_its_reason(tmp_path: Path) -> None:
+    nodes = [NODES[0] | {"alarms": ["HANDOVER_FAILED"]}]
+    alarms = [{"name": "HANDOVER_FAILED", "text": "b is behind"}]
+    reply = ok({"MESSAGE": "done", "coordinator": "a", "nodes": nodes, "alarms": alarms})
+    with ScriptedDaemon(tmp_path / "s", lambda _: reply):
+        found = run(tmp_path / "s", "a", "--for", "2h")
+    assert (found.exit_code, "b is behind" in found.stderr) == (1, True)
+
+
 def test_a_standby_is_drained_immediately(tmp_path: Path) -> None:
     """It may be named by its address."""
     with ScriptedDaemon(tmp_path / "s", Cluster(99)) as daemon:

@@ -8,6 +8,7 @@ from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster,
 from watchdog.plan.services import CATCH_UP_AT_STOP_MS, CATCH_UP_MS
 from watchdog.resources.api import ClusterView
 from watchdog.resources.services.rules import summary
+from watchdog.resources.services.rules.catch_up import LAST_CHANCE_MS
 from watchdog.resources.services.rules.positions import ReplicationSample
 from watchdog.resources.services.rules.promotion import SETTLE_MS
 
@@ -149,7 +150,7 @@ def test_a_stop_serves_for_a_bounded_time_and_reports_the_loss(cluster):
     cluster.reach("a", 13)
     assert cluster.leave(must=True) + cluster.settle(CATCH_UP_MS) == []
     assert cluster.settle(CATCH_UP_AT_STOP_MS) == ["a stop app"]
-    assert cluster.settle(CATCH_UP_MS) == ["a demote db"]
+    assert cluster.settle(LAST_CHANCE_MS) == ["a demote db"]
     assert cluster.report[2:] == (1, "", "")
     ((_, why),) = cluster.nodes["a"].catch_up.warnings
     assert "3 transactions behind" in why

@@ -13,7 +13,7 @@ from watchdog.resources.services.rules.positions import LagMeter, ReplicationSam
         ({"0-2": 9}, {"0-1": 5}, 4),
         ({"0-1": 5, "7-1": 3}, {"0-1": 50, "7-1": 1}, 2),
         ({"0-1": 6}, {"0-1": 5, "0-2": 8}, 1),
-        ({"abc": 100}, {"def": 500}, 100),
+        ({"0-abc": 100}, {"0-def": 500}, 1),
     ],
 )
 def test_no_other_domain_server_or_history_makes_up_for_a_missing_write(wanted, present, count):
