@@ -54,8 +54,10 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         task.add_done_callback(self._tasks.pop)
         return task
 
-    async def run_in_executor(self, _: object, work: Callable[..., Any], *args: Any) -> Any:
+    async def run_in_executor(self, executor: object, work: Callable[..., Any], *args: Any) -> Any:
         """Threads do disk I/O. Its effect may be durable before the caller learns of it."""
+        if executor is not None:  # it only reads
+            return work(*args)
         half_s = self.machine.disk.fsync_ns() / SECOND / 2
         await asyncio.sleep(half_s)
         result = work(*args)

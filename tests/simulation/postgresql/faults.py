@@ -88,6 +88,16 @@ def slow_server(world: World, rng: Random) -> bool:
     return _set_for_a_while(world, rng, "slowness_ns", _duration_ns(rng) * 5 // 4, 0)
 
 
+def data_disk_hangs(world: World, rng: Random) -> bool:
+    """A server completes no write."""
+    return _set_for_a_while(world, rng, "is_disk_hung", True, False)
+
+
+def slow_data_disk(world: World, rng: Random) -> bool:
+    """Each sync of a server takes up to 3 s."""
+    return _set_for_a_while(world, rng, "sync_ns", rng.randrange(3 * SECOND), 0)
+
+
 def replication_cut(world: World, rng: Random) -> bool:
     """A standby stops receiving WAL."""
     return _set_for_a_while(world, rng, "is_cut_off", True, False)
@@ -185,5 +195,7 @@ POSTGRES_FAULTS: Final[dict[str, Fault]] = {
         keeper_hangs,
         rack_outage,
         promotion_disturbed,
+        data_disk_hangs,
+        slow_data_disk,
     )
 }

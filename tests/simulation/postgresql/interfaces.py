@@ -30,10 +30,11 @@ from watchdog.resources.postgresql import (
 from watchdog.resources.postgresql.client.protocol import PgErrorResponse
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.rules import control
-from watchdog.resources.postgresql.rules.server import text_of
-from watchdog.timing.instant import MS
+from watchdog.resources.postgresql.rules.server import DiskState, text_of
+from watchdog.timing.instant import MS, SECOND
 
 SYSTEM: Final = 7_000_000_000_000_000_001
+ALTER_SYSTEM_SYNCS: Final = 5
 REPLAY_STATES: Final = {
     "RecoveryConflictSnapshot": "blocked",
     "RecoveryPause": "paused",
@@ -152,6 +153,21 @@ def _standby_facts(server: PostgresServer) -> dict[str, object]:
     }
 
 
+class SimulatedDiskProbe:
+    """Has the interface of the keeper's `DiskProbe`."""
+
+    def __init__(self, state: Any) -> None:
+        self._state = state
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(1)
+            server = local_machine().postgres
+            stalled_ms = self._state.disk.stalled_ms + 1000 if server.is_disk_hung else 0
+            sync_ms = max(stalled_ms, server.sync_ns // MS)
+            self._state.disk = DiskState(server.instance is not None, stalled_ms, sync_ms)
+
+
 class NoArchive:
     """Has the interface of the keeper's `ArchiveProbe`, for a server without `restore_command`."""
 
@@ -187,7 +203,11 @@ class SimulatedReplication:
 
     async def _alter_system(self, session: SimulatedSession, name: str, value: object) -> None:
         await session.round_trip()
-        while session.server.instance.is_hung:  # the postmaster forwards SIGHUP
+        if session.server.sync_ns:
+            await asyncio.sleep(ALTER_SYSTEM_SYNCS * session.server.sync_ns / SECOND)
+            await session.round_trip()
+        # The postmaster forwards SIGHUP.
+        while session.server.instance.is_hung or session.server.is_disk_hung:
             await session.round_trip()
         setattr(session.server, name, value)
         session.server.reload()

@@ -8,6 +8,7 @@ from ipc.requests import parse_verb
 from tests.simulation.postgresql.event_loop import SimulatedLoop, local_machine
 from tests.simulation.postgresql.interfaces import (
     NoArchive,
+    SimulatedDiskProbe,
     SimulatedPath,
     SimulatedReplication,
     simulated_io,
@@ -112,6 +113,7 @@ class KeeperProcess:
             controller = ServerController(
                 DATA, USER, SimulatedReplication(), registration, machine.jobs, NoArchive()
             )
+            background.append(SimulatedDiskProbe(state))
             members = [member.name for member in machine.file.members if not member.witness]
             lag_max, falls_back = machine.database.lag_max, machine.database.falls_back
             takeover = Takeover(machine.name, members, DRAIN_MS, lag_max, may_fall_back=falls_back)

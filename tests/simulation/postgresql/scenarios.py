@@ -169,6 +169,47 @@ def keeper_hangs_during_promotion(world, alpha, beta, _):
     world.advance(17 * SECOND)
 
 
+@scenario(standby_count=0)
+def disks_of_the_primary_and_the_preferred_standby_hang(world, alpha, beta, gamma):
+    alpha.is_disk_hung = beta.is_disk_hung = True
+    world.advance(29 * SECOND)
+    if not alpha.machine.is_serving:
+        raise Violation(EXPECTATION, "the primary was given up early")
+    _expect_primary(world, gamma)
+
+
+@scenario("2w", standby_count=0)
+def shared_storage_hangs_and_returns_to_the_standby_first(world, alpha, beta):
+    """Logins hang too, as when the server log is on that disk."""
+    instance = alpha.instance
+    alpha.is_disk_hung = beta.is_disk_hung = instance.is_hung = True
+    world.advance(45 * SECOND)
+    beta.is_disk_hung = False
+    world.advance(2 * SECOND)
+    alpha.is_disk_hung = instance.is_hung = False
+    world.advance(10 * SECOND)
+    if alpha.instance is not instance:
+        raise Violation(EXPECTATION, "the primary was killed")
+
+
+@scenario("2w", standby_count=0)
+def disk_hangs_during_a_switchover(world, alpha, beta):
+    alpha.is_disk_hung = True
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    world.advance(25 * SECOND)
+    _expect_primary(world, beta)
+
+
+@scenario(standby_count=0)
+def standby_with_the_most_wal_has_a_slow_disk(world, alpha, beta, gamma):
+    """Its answer and its promotion both exceed the fixed time limits."""
+    gamma.sync_ns, gamma.slowness_ns = 2200 * MS, 35 * SECOND
+    _fall_behind(world, beta)
+    alpha.machine.lose_power()
+    world.advance(55 * SECOND)
+    _expect_primary(world, gamma)
+
+
 @scenario()
 def query_blocks_the_successor(world, alpha, beta, _):
     """A switchover terminates the query."""

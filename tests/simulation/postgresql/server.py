@@ -97,6 +97,10 @@ class PostgresServer:
         """Its WAL receiver gets no packets, although the daemons reach each other."""
         self.slowness_ns = 0
         """Added to each start, shutdown and end of recovery."""
+        self.sync_ns = 0
+        """The duration of a sync, as far as ALTER SYSTEM and the keeper's probe are concerned."""
+        self.is_disk_hung = False
+        """Queries are still answered, but nothing that needs a write makes progress."""
         self.has_clients = True
         self.names_override: str | None = None
         """The keeper's value of `synchronous_standby_names`, in postgresql.auto.conf."""
@@ -260,7 +264,7 @@ class PostgresServer:
         if run is not self.instance:
             return
         self._heap.after(10 * MS + int(self._rng.random() * 60 * MS), self._step, run)
-        if self.machine.kernel.suspended:
+        if self.machine.kernel.suspended or self.is_disk_hung:
             return
         if run.stop_at_ns is not None:
             self._continue_shutdown(run)

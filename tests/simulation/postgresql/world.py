@@ -89,6 +89,7 @@ class PostgresWorld(World):
         super()._heal()
         for server in self.servers:
             server.replay_speed, server.slowness_ns = FULL_SPEED, 0
+            server.sync_ns, server.is_disk_hung = 0, False
             server.is_cut_off, server.has_clients = False, True
             server.continue_postmaster()
 

@@ -9,7 +9,7 @@ from typing import Final
 from watchdog.resources.postgresql import postmaster, recovery, shutdown
 from watchdog.resources.postgresql.admin_requests import AdminRequests
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
-from watchdog.resources.postgresql.monitor import ServerMonitor
+from watchdog.resources.postgresql.monitor import ServerMonitor, in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.replication import Replication
@@ -91,9 +91,9 @@ class ServerController:
             case actions.Rejoin(node):
                 await self._admin.run("rejoin", node)
             case actions.ReleaseServer():
-                await self._registration.leave(self._running().pid)
+                await self._registration.leave((await self._running()).pid)
             case actions.RegisterPromotion(epoch):
-                self._registered_pid = self._running().pid
+                self._registered_pid = (await self._running()).pid
                 await self._registration.register(self._registered_pid, is_primary=True)
                 await self._registration.may_promote(epoch)
             case actions.AwaitLease(epoch):
@@ -106,8 +106,8 @@ class ServerController:
                 return await self._by_sql(action, SQL_ACTION_S, SQL_ACTION_SYNCS)
         return None
 
-    def _running(self) -> Postmaster:
-        running = postmaster.find(self._data)
+    async def _running(self) -> Postmaster:
+        running = await in_thread(postmaster.find, self._data)
         if running is None:
             raise ConnectionRefusedError("it does not run")
         return running
@@ -140,11 +140,11 @@ class ServerController:
             async with timeout:
                 if isinstance(action, actions.Promote | actions.Follow | actions.Fetch):
                     await self._settle_archive(is_promoting=isinstance(action, actions.Promote))
-                session = await PgSession.log_in(self._running(), self._user)
+                session = await PgSession.log_in(await self._running(), self._user)
                 try:
                     # The postmaster is looked up after the login, so the session cannot belong to a
                     # newer postmaster.
-                    return await self._perform(session, self._running(), action)
+                    return await self._perform(session, await self._running(), action)
                 finally:
                     session.close()
         except TimeoutError as error:
@@ -156,13 +156,15 @@ class ServerController:
         """Let replay use the archive if that responds, and otherwise free replay from it."""
         if not self._archive.was_suspended:
             return
-        with contextlib.closing(await PgSession.log_in(self._running(), self._user)) as session:
+        with contextlib.closing(
+            await PgSession.log_in(await self._running(), self._user)
+        ) as session:
             if not await self._archive.settle(session, is_promoting=is_promoting):
                 return
             await recovery.restart_replay(session)
         while True:
             await asyncio.sleep(RESTART_POLL_S)
-            server = self._running()
+            server = await self._running()
             with contextlib.suppress(PgRefusedError, ConnectionError):
                 (await PgSession.log_in(server, self._user)).close()
                 return

@@ -6,8 +6,10 @@ Every reply or failure becomes a `ServerState`; `ServerMonitor.poll` never raise
 import asyncio
 import contextlib
 import json
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from watchdog.resources.postgresql import files, postmaster, standby_signal
 from watchdog.resources.postgresql.client.protocol import PgProtocolError
@@ -70,6 +72,16 @@ ELSE json_build_object(
 """`received` is null until replay has first run out of local WAL, so it is read before `replayed`.
 A standby that has reconnected may still have its old WAL sender, so those are grouped.
 """
+_reader: Final = ThreadPoolExecutor(1)
+Result = TypeVar("Result")
+
+
+async def in_thread(inspect: Callable[[Path], Result], data: Path) -> Result:
+    """Inspect a data directory without blocking the event loop, as even reads hang on a dead NFS.
+
+    One thread does this, so that timeouts cannot use up the threads that store the keeper's state.
+    """
+    return await asyncio.get_running_loop().run_in_executor(_reader, inspect, data)
 
 
 class ServerMonitor:
@@ -112,7 +124,7 @@ class ServerMonitor:
             return ServerState(ServerRole.ABSENT, f"there is no {self._data}")
         if running is None:
             self.close()
-            return _absent(self._data)
+            return await in_thread(_absent, self._data)
         if running.is_stopping:
             self.close()  # a smart shutdown waits until all clients have left
             return ServerState(ServerRole.STARTING, "it is being stopped")
@@ -124,11 +136,11 @@ class ServerMonitor:
 
     async def _find(self) -> Postmaster | None:
         """Return the postmaster. A primary counts as down only once it cannot return as one."""
-        running = postmaster.find(self._data)
+        running = await in_thread(postmaster.find, self._data)
         if self._registration is None or (running is not None and not running.is_stopping):
             return running
         await self._registration.on_stopping()
-        return postmaster.find(self._data)
+        return await in_thread(postmaster.find, self._data)
 
     async def _connect(self, running: Postmaster) -> PgSession:
         now = asyncio.get_running_loop().time()
@@ -169,7 +181,7 @@ async def query_state(session: PgSession, data: Path) -> ServerState:
     row = await session.ask(QUERY)
     try:
         common, specific = (json.loads(value or "") for value in row)
-        return _server(common | specific, data)
+        return await in_thread(lambda path: _server(common | specific, path), data)
     except (LookupError, TypeError, AttributeError):
         raise ValueError("the server's answer lacks a value") from None
 

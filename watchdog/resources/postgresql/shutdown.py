@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.client.session import PgSession
+from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules.control import SHUT_DOWN, ControlData
 
@@ -59,7 +60,7 @@ async def shut_down(
     Raises OSError, ValueError, PgRefusedError, PgProtocolError.
     """
     files.control_of(data)  # fail on an unreadable pg_control before stopping anything
-    running = postmaster.find(data)
+    running = await in_thread(postmaster.find, data)
     if running is not None:
         senders: list[int] = []
         if not running.is_stopping:
@@ -109,7 +110,7 @@ async def _stop(
         os.kill(server.pid, signal.SIGINT)
     loop = asyncio.get_running_loop()
     start, written = loop.time(), 0.0
-    while postmaster.find(data) is not None:
+    while await in_thread(postmaster.find, data) is not None:
         passed = loop.time() - start
         on_progress(f"shuts down for {passed:.0f} s")
         while senders and passed > LOGICAL_S:
@@ -133,7 +134,7 @@ async def stop_immediately(data: Path) -> None:
     for number in (signal.SIGQUIT, signal.SIGKILL):
         deadline = loop.time() + IMMEDIATE_S
         while loop.time() < deadline:
-            running = postmaster.find(data)
+            running = await in_thread(postmaster.find, data)
             if running is None:
                 return
             with suppress(ProcessLookupError):

@@ -10,9 +10,10 @@ from typing import Final
 
 from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.choice import Candidate, LastPrimary, choose
-from watchdog.resources.postgresql.rules.payload import StandbyDisk
+from watchdog.resources.postgresql.rules.payload import KeeperPayload, StandbyDisk
 from watchdog.resources.postgresql.rules.server import HUNG_MS, DiskState, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.view import KeeperView
+from watchdog.status import postgresql
 
 SUCCESSOR_MS: Final = 5_000
 """How long a successor must have been available. Shared storage returns to one node first."""
@@ -100,11 +101,17 @@ class DiskPolicy:
         answers = [
             Candidate(node, record.system, record.timeline, view.reached, profile=one.profile)
             for node, one in view.payloads.items()
-            if one.disk
+            if one.disk and not _is_stale(one)
         ]
         choice = choose(answers, LastPrimary(record, policies=[view.policy]), self._members)
-        is_any_fit = any(one.disk and one.disk.can_succeed for one in view.payloads.values())
+        disks = (view.payloads[answer.node].disk for answer in answers)
+        is_any_fit = any(disk and disk.can_succeed for disk in disks)
         return is_any_fit and choice.node is not None
+
+
+def _is_stale(payload: KeeperPayload) -> bool:
+    problems = postgresql.decode((payload.published or {}).get(postgresql.KEY))
+    return any(problem.code == "keeper_down" for problem in problems)
 
 
 def _rounded(sync_ms: int) -> int:

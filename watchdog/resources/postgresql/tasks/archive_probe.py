@@ -12,6 +12,7 @@ from typing import Final
 
 from watchdog.resources.postgresql import alter_system, postmaster, recovery
 from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
+from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import archive
@@ -73,7 +74,7 @@ class ArchiveProbe:
             self.was_suspended &= is_urgent or state.primary is None
             # Other tasks report an unreachable server.
             with contextlib.suppress(*PG_ERRORS):
-                server = postmaster.find(self._data)
+                server = await in_thread(postmaster.find, self._data)
                 subject = server, state.restore_command
                 is_due = subject != probed or self._failures or loop.time() >= due
                 if server and not server.is_stopping and (is_urgent or (state.primary and is_due)):

@@ -16,6 +16,7 @@ from watchdog.resources.postgresql import alter_system, files, postmaster
 from watchdog.resources.postgresql.client import upstream
 from watchdog.resources.postgresql.client.remote_login import MAY_REWIND, RemoteLogin
 from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
+from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo, routes, synchronous, topology
@@ -80,7 +81,7 @@ class LoginProbe:
 
     async def probe(self) -> None:
         replication, state = self._replication, self._replication.state
-        server = postmaster.find(self._data)
+        server = await in_thread(postmaster.find, self._data)
         if server is None or server.is_stopping:
             self._report({})
             return

@@ -18,6 +18,7 @@ from watchdog.status import postgresql
 from watchdog.status.postgresql import NodeProblem
 
 INSPECT_EVERY_MS: Final = 10_000
+INSPECT_S: Final = 5.0
 
 
 class ReplicationStats:
@@ -47,15 +48,19 @@ class ReplicationStats:
         self._since = stats.SynchronousSince()
         self._inspect_due_ms = 0
         self._installation: list[ReadinessProblem] = []
+        self._inspection: asyncio.Future[None] | None = None
+        self._notices: list[str] = []
         self._can_rewind = True
         self._memory = 0
 
     async def poll(self, now_ms: int) -> dict[str, Any]:
         """Return the server's problems, advice and (if it answers) statistics for `status`."""
         sample = await self._sampler.sample(now_ms)
-        if now_ms >= self._inspect_due_ms:
-            self._inspect_due_ms = now_ms + INSPECT_EVERY_MS
-            await asyncio.to_thread(self._inspect_installation)
+        if self._inspection is None or self._inspection.done():
+            loop = asyncio.get_running_loop()
+            self._inspection = loop.run_in_executor(None, self._inspect, now_ms)
+            with contextlib.suppress(TimeoutError):  # a hung disk must still be reported
+                await asyncio.wait_for(asyncio.shield(self._inspection), INSPECT_S)
         facts: dict[str, Any] = {}
         if sample:
             self._publish_settings(is_standby=sample["role"] == "standby")
@@ -71,6 +76,12 @@ class ReplicationStats:
             self._state.publish(postgresql.SYNCHRONOUS_KEY, self._rules.confirming(facts))
         problems = self._publish_problems(facts, now_ms)
         return facts | {"advice": self._advice(facts), postgresql.KEY: problems}
+
+    def _inspect(self, now_ms: int) -> None:
+        self._notices = list(diverged_wal.notices(self._data))
+        if now_ms >= self._inspect_due_ms:
+            self._inspect_due_ms = now_ms + INSPECT_EVERY_MS
+            self._inspect_installation()
 
     def _inspect_installation(self) -> None:
         found = list(requirements.version_problems(postmaster.major_version(self._data)))
@@ -125,7 +136,7 @@ class ReplicationStats:
 
     def _advice(self, facts: Mapping[str, Any]) -> list[str]:
         found = self._state.advice
-        found += diverged_wal.notices(self._data)
+        found += self._notices
         if facts:
             found += self._rules.advice(self._sampler.settings)
             found += stats.advice(

@@ -14,6 +14,7 @@ from typing import Any, Final
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.client.protocol import PgProtocolError
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import readiness, requirements, stats, synchronous
 from watchdog.resources.postgresql.rules.conninfo import literal
@@ -60,7 +61,7 @@ class ServerSampler:
 
     async def sample(self, now_ms: int) -> dict[str, Any]:
         """Return the server's replication statistics; {} if the server does not answer."""
-        self.failure = self._find()
+        self.failure = await self._find()
         found: dict[str, Any] = {}
         if self.server is None or self.failure is not None:
             self.close()
@@ -83,9 +84,12 @@ class ServerSampler:
             self.failure = readiness.UNRESPONSIVE
         return found
 
-    def _find(self) -> ReadinessProblem | None:
+    async def _find(self) -> ReadinessProblem | None:
         try:
-            self.server = postmaster.find(self._data)
+            async with asyncio.timeout(TIMEOUT_S):
+                self.server = await in_thread(postmaster.find, self._data)
+        except TimeoutError:
+            return readiness.UNRESPONSIVE
         except OSError as error:
             self.server = None
             cause = f"cannot read {self._data}: {error.strerror}"

@@ -21,6 +21,7 @@ from watchdog.resources.postgresql import (
 )
 from watchdog.resources.postgresql.admin_requests import AdminRequests
 from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
+from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo
@@ -82,12 +83,15 @@ class SettingsReconciler:
         while True:
             pause_s = POLL_S
             try:
-                found = postmaster.find(self._data)
+                found = await in_thread(postmaster.find, self._data)
                 pid = 0 if found is None else found.pid
-                present = pid, files.backup_label_id(self._data) if pid else ""
+                present = (
+                    pid,
+                    await in_thread(files.backup_label_id, self._data) if pid else "",
+                )
                 if pid != streamed and self._replication.info.is_streaming:
                     streamed = pid
-                    if files.unarchived_wal(self._data):
+                    if await in_thread(files.unarchived_wal, self._data):
                         adopted = None  # the "adopt" job archives a streaming standby's WAL
                 if pid:
                     was_primary = not (self._data / standby_signal.FILE).exists()
@@ -111,7 +115,7 @@ class SettingsReconciler:
         while True:
             found = None
             with contextlib.suppress(OSError):  # `_adopt` logs the error
-                found = postmaster.find(self._data)
+                found = await in_thread(postmaster.find, self._data)
             inputs = found, self._state.primary, replication.peers
             if found is None or found.is_stopping:
                 down = replication.info._replace(is_up=False, is_streaming=False, free_slots=())

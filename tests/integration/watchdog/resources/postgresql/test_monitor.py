@@ -1,6 +1,7 @@
 """Looking at a server: everything that it may answer, and its silence."""
 
 import asyncio
+import os
 from pathlib import Path
 
 import pytest
@@ -178,3 +179,13 @@ def test_an_open_session_does_not_hide_a_hung_or_refusing_postmaster(tmp_path, m
 def test_a_server_is_let_in_without_a_password() -> None:
     """As `peer` and `trust` do."""
     assert message(b"R", bytes(4)) == AUTHENTICATION_OK
+
+
+def test_a_poll_times_out_if_reading_the_data_directory_hangs(tmp_path, monkeypatch):
+    monkeypatch.setattr("watchdog.resources.postgresql.monitor.POLL_TIMEOUT_S", 0.05)
+    file = tmp_path / "postmaster.pid"
+    os.mkfifo(file)
+    with file.open("r+b", buffering=0):
+        found = asyncio.run(ServerMonitor(str(tmp_path), "postgres").poll())
+        file.unlink()
+    assert found.why == "no answer within 0.05 s"
