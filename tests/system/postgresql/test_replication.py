@@ -14,7 +14,7 @@ import pytest
 from harness.postgresql import postgresql
 from harness.safety import expect_safe
 from tests.system.postgresql.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
-from tests.system.postgresql.servers import Servers, wait
+from tests.system.postgresql.servers import Servers
 from watchdog.resources.postgresql import alter_system, shutdown
 from watchdog.resources.postgresql.client import host_lookup, upstream
 from watchdog.resources.postgresql.rules import archive, conninfo, slots, topology
@@ -124,11 +124,9 @@ def test_a_route_that_cannot_be_derived_is_reported_until_it_is_configured(pair)
 
 
 def test_logins_that_only_a_failover_would_need_are_tested(pair) -> None:
-    first = pair.connect(f"host=127.0.0.2 {LOGIN}")
+    receiver = pair.connect(f"host=127.0.0.2 {LOGIN}")
     primary, standby = pair.keepers.values()
     pair.step(2)
-    wait("one reconnection, with the password file", lambda: pair.receiver("b") not in ("", first))
-    receiver = pair.receiver("b")
     assert primary.codes == [], "a single failure may be a restart"
     pair.until("a missing password", lambda: "no password" in str(primary.state.problems))
     pair.set("a", primary_conninfo=LOGIN)
@@ -213,28 +211,33 @@ def test_no_secret_reaches_the_server_log(pair) -> None:
         assert pair.servers.ask("b", "SHOW log_min_messages") == "notice"
 
 
-def test_an_inline_password_moves_to_a_file_on_every_server_except_during_a_pause(pair) -> None:
-    for name in "ab":
-        pair.keepers[name].state.is_paused = True
-    pair.connect(f"host=127.0.0.2 {LOGIN}")
+def test_an_inline_password_moves_without_interrupting_a_stream_or_a_pause(pair) -> None:
+    receiver = pair.connect(f"host=127.0.0.2 {LOGIN}")
     pair.set("a", primary_conninfo=f"host=127.0.0.3 port={pair.servers.port} {LOGIN}")
+    pair.keepers["a"].state.is_paused = True
     pair.step(2)
-    for name in "ab":
-        assert pair.options(name)["password"] == PASSWORD
-        pair.keepers[name].state.is_paused = False
-    pair.step(2)
+    assert pair.options("a")["password"] == PASSWORD
+    pair.keepers["a"].state.is_paused = False
+    pair.until("the move", lambda: "password" not in pair.options("a"))
+    assert pair.receiver("b") == receiver
+    pair.servers.stop("b")
+    assert pair.servers.work("start", "b", "a") == ""
+    pair.receiver("b")
     for name in "ab":
         assert "hush" not in (pair.servers.data(name) / "postgresql.auto.conf").read_text()
-        assert pair.options(name)["passfile"] == str(pair.servers.data(name) / conninfo.PASSFILE)
-    pair.receiver("b")
 
 
-def test_an_outdated_inline_password_is_reported_and_the_stream_is_left_alone(pair) -> None:
+def test_an_outdated_inline_password_is_reported_until_the_file_has_the_new_one(pair) -> None:
     receiver, standby = pair.connect(f"host=127.0.0.2 {LOGIN}"), pair.keepers["b"]
     pair.servers.ask("a", "ALTER ROLE repl PASSWORD 'new'")
     pair.until("a problem", lambda: standby.codes == ["replication_login_failed"])
     assert "the password in primary_conninfo" in standby.state.problems[0].remedy
     assert pair.receiver("b") == receiver
+    file = pair.servers.data("b") / conninfo.PASSFILE
+    file.write_text("*:*:*:repl:new\n")
+    private(file)
+    pair.until("a new stream", lambda: pair.receiver("b") not in ("", receiver))
+    assert (standby.codes, "password" in pair.options("b")) == ([], False)
 
 
 @pytest.mark.parametrize(("rejoin", "role"), [("rewind", "SUPERUSER"), ("copy", "NOSUPERUSER")])

@@ -139,6 +139,8 @@ class LoginProbe:
         try:
             verified = await self._finder.find(server, local, node)
         except PG_ERRORS as error:
+            if is_primary and await self._drop_outdated_password(server, local, node):
+                return
             if info or is_primary:  # an older keeper does not publish whether its server runs
                 cause = f"the replication login to {node} fails"
                 cause += f", so {not_copied}" if is_primary else ""
@@ -150,7 +152,7 @@ class LoginProbe:
             return
         try:
             await self._use(server, local, node, verified, direct)
-            await self._move_password(server, local, node)
+            await self._move_password(server, local)
         except PG_ERRORS as error:
             effect = not_copied if is_primary else f"the route to {node} is not stored"
             found("settings_not_stored", f"{effect}: {error}", "see the server log")
@@ -174,21 +176,42 @@ class LoginProbe:
                 await self._replication.change(session, local, wanted)
                 self._replication.publish(self._replication.info.describing(wanted))
 
-    async def _move_password(self, server: Postmaster, probed: LocalState, node: str) -> None:
-        """Move an inline password, which `node` has just accepted, to the password file.
+    async def _move_password(self, server: Postmaster, probed: LocalState) -> None:
+        """Move a primary's inline password, which a peer has just accepted, to the password file.
 
-        That restarts the WAL receiver, so a standby must know that it can log in again.
+        A standby's moves with the next change of its target. Moving it now would restart the WAL
+        receiver, which misses the last WAL if the primary shuts down at that moment.
         """
-        replication = self._replication
         _, passfile = conninfo.split_password(probed.conninfo, str(self._data))
-        if not passfile or replication.state.is_paused:
-            return
-        async with self._session(server) as session, replication.locked(session) as local:
+        if passfile and not probed.is_standby:
+            await self._store_conninfo(server, probed, probed.conninfo)
+
+    async def _drop_outdated_password(
+        self, server: Postmaster, probed: LocalState, primary: str
+    ) -> bool:
+        """Remove an inline password that `primary` rejects, if it accepts that of the file."""
+        options, file = conninfo.read(probed.conninfo), self._data / conninfo.PASSFILE
+        if not options.pop("password", "") or primary != self._replication.upstream(probed):
+            return False
+        wanted = conninfo.write(({"passfile": str(file)} if file.exists() else {}) | options)
+        with contextlib.suppress(*PG_ERRORS):
+            await self._finder.find(server, probed.after({"primary_conninfo": wanted}), primary)
+            try:
+                await self._finder.find(server, probed, primary)  # it may only have been down
+            except PG_ERRORS:
+                return await self._store_conninfo(server, probed, wanted)
+        return False
+
+    async def _store_conninfo(self, server: Postmaster, probed: LocalState, wanted: str) -> bool:
+        """Return False, and store nothing, in a pause or if the setting has changed meanwhile."""
+        async with self._session(server) as session, self._replication.locked(session) as local:
             # The file differs if the operator has made a change and not reloaded it yet.
             stored = (await alter_system.stored_values(session)).get("primary_conninfo")
             is_current = local.conninfo == probed.conninfo and stored in (None, local.conninfo)
-            if is_current and (not local.is_standby or node == replication.upstream(local)):
-                await alter_system.apply(session, {"primary_conninfo": local.conninfo})
+            if self._replication.state.is_paused or not is_current:
+                return False
+            await alter_system.apply(session, {"primary_conninfo": wanted})
+            return True
 
     def _wanted(
         self, local: LocalState, node: str, verified: VerifiedRoute, direct: ServerRoute | None
