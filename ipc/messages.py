@@ -267,6 +267,14 @@ class CheckEverywhere:
 
 
 @dataclass(frozen=True, slots=True)
+class RejoinServer:
+    """Command: discard this node's restored PostgreSQL data, and make the server a standby."""
+
+    accept_loss: bool
+    """If False, only report which commits would be lost."""
+
+
+@dataclass(frozen=True, slots=True)
 class TakeOver:
     """Command: let this node's PostgreSQL server become primary even if commits may be lost."""
 
@@ -315,6 +323,7 @@ Verb = (
     | ServiceOrder
     | CheckEverywhere
     | TakeOver
+    | RejoinServer
 )
 
 

@@ -34,6 +34,7 @@ from ipc.messages import (
     PlanWork,
     Preparation,
     Register,
+    RejoinServer,
     Reload,
     Report,
     Request,
@@ -445,6 +446,12 @@ COMMANDS: Final[Mapping[str, CommandSpec]] = {
         CheckEverywhere,
         ("name",),
         lambda body: CheckEverywhere(_name(body, "name"), {}),
+    ),
+    "rejoin": CommandSpec(
+        Access.ADMIN,
+        RejoinServer,
+        ("accept_loss",),
+        lambda body: RejoinServer(_flag(body, "accept_loss")),
     ),
     "takeover": CommandSpec(
         Access.ADMIN, TakeOver, ("accept_loss",), lambda body: TakeOver(_flag(body, "accept_loss"))

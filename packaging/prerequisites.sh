@@ -80,6 +80,7 @@ for group in "$@"; do
         need /usr/sbin/fence_scsi fence-agents
         need promtool prometheus
         need /usr/sbin/pgbouncer pgbouncer
+        need pgbackrest pgbackrest
         set -- /usr/lib/postgresql/*/bin/postgres
         [ -x "$1" ] || missing="$missing postgresql"
         ;;

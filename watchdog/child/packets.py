@@ -309,7 +309,7 @@ class ServerWanted(NamedTuple):
 
     ticket: int
     work: str
-    """The job: adopt, start, resume or rejoin (`watchdog.resources.postgresql.admin`)."""
+    """The job: one of those in `watchdog.resources.postgresql.admin`."""
     node: str
     """The node to replicate from: its name, its address if it joined after start-up, or empty."""
 

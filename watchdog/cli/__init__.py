@@ -58,8 +58,9 @@ WORKLOADS: Final = {
 RECOVERY: Final = {
     "takeover": (
         "watchdog.cli.maintenance.takeover",
-        "Promote a PostgreSQL standby despite data loss.",
+        "Make this PostgreSQL server the primary despite data loss.",
     ),
+    "rejoin": ("watchdog.cli.maintenance.rejoin", "Discard this node's restored PostgreSQL data."),
     "form": ("watchdog.cli.members.form", "Form a cluster without missing or lost nodes."),
     "accept": (
         "watchdog.cli.members.accept",

@@ -16,7 +16,7 @@ from watchdog.core.states import State
 from watchdog.core.status import CoreNodeStatus, CoreStatus
 from watchdog.quorum import Weights
 from watchdog.status.failover import ALARM_CODES, POSTGRESQL_PREFIX, FailoverCode, FailoverState
-from watchdog.status.postgresql import ConfirmingMembers, NodeProblem
+from watchdog.status.postgresql import RESTORE_UNFINISHED, RESTORED, ConfirmingMembers, NodeProblem
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.status.reply import FailoverProblem, FailoverStatus, QuorumStatus
 
@@ -124,7 +124,7 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
     ),
     FailoverCode.NOT_FOLLOWING: (
         Impact.LEAD,
-        "PostgreSQL on {node} is not a standby of the primary",
+        "PostgreSQL on {node} does not follow the primary yet",
         "wait until it has rejoined, or see its server log",
     ),
     FailoverCode.ARP_CACHE: (
@@ -179,7 +179,10 @@ POSTGRESQL_IMPACTS: Final = {
 }
 """The impact of PostgreSQL problems by code. Any other problem keeps its node from leading."""
 
+RESTORES: Final = (POSTGRESQL_PREFIX + RESTORED, POSTGRESQL_PREFIX + RESTORE_UNFINISHED)
+"""No standby replaces a coordinator that has one of these problems."""
 NO_WAL_POSITION: Final = (
+    *RESTORES,
     FailoverCode.UNREACHABLE,
     FailoverCode.NOT_FOLLOWING,
     FailoverCode.KEEPER_DOWN,
@@ -419,10 +422,9 @@ def _obstacles(
         found = _of_node(row, workloads)
         if name == leader:
             kept = (one for one in found if one.code != FailoverCode.INELIGIBLE)
-            yield from (
-                one if one.impact is Impact.FAILOVER else one._replace(impact=Impact.NONE)
-                for one in kept
-            )
+            for one in kept:
+                is_blocking = one.impact is Impact.FAILOVER or one.code in RESTORES
+                yield one._replace(impact=Impact.FAILOVER if is_blocking else Impact.NONE)
         elif row["drained"]:
             remedy = f"when the work is done, run `quorumdog drain {name} --off`"
             yield Obstacle(name, FailoverCode.DRAINED, Impact.LEAD, f"{name} is drained", remedy)

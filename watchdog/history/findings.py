@@ -99,7 +99,8 @@ def is_cpu_steal(entry: HistoryEntry) -> bool:
 def failed_handover(entry: HistoryEntry) -> str:
     """Describe an attempt to hand over that left the VIPs in place; "" for any other entry."""
     if entry.event == "transfer_refused":
-        return f"a handover to {entry.text('to')} was refused: {entry.text('reason')}"
+        why = entry.text("reason").removeprefix("is not eligible: ").removeprefix("not here: ")
+        return f"a handover to {entry.text('to')} was refused: {why}"
     if entry.event == "alarm" and entry.text("name") in ("HANDOVER_FAILED", "SWITCHOVER_FAILED"):
         return f"a switchover failed: {entry.text('text')}"
     return ""
@@ -138,7 +139,7 @@ def _planned(entry: HistoryEntry) -> str:
 
 
 def _takeover(entry: HistoryEntry) -> str:
-    if entry.text("is_done").lower() != "true":
+    if entry.text("is_done").lower() != "true" or entry.text("is_accepted").lower() == "false":
         return ""
     return f"an operator asked for a takeover of PostgreSQL: {entry.text('why')}"
 

@@ -17,6 +17,9 @@ KEY: Final = "problems"
 """The JSON key under which the PostgreSQL manager reports its problems."""
 SYNCHRONOUS_KEY: Final = "confirming"
 """The JSON key under which the primary's manager publishes which members confirm commits."""
+RESTORED: Final = "restored"
+RESTORE_UNFINISHED: Final = "restore_unfinished"
+"""The codes of a server that waits for an operator. The first also raises an alarm."""
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
 ROWS_MAX: Final = 256

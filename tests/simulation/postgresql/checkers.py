@@ -16,6 +16,7 @@ SYNCHRONOUS_COMMITS: Final = "no synchronous commit is lost"
 SWITCHOVER: Final = "a switchover loses nothing"
 HONEST_LOSS: Final = "a reported loss of 0 is true"
 BOUNDED_LOSS: Final = "an automatic failover of a pair loses about lag_max_mib at most"
+RESTORE_KEPT: Final = "restored data is discarded only by an operator"
 WRITTEN_PER_S: Final = 13 * WRITE_MAX
 
 
@@ -39,9 +40,13 @@ class CommitChecker:
 
     def on_writable(self, server: PostgresServer) -> None:
         """`server` accepts writes now."""
+        if server.machine.is_serving:
+            server.data.is_protected = False
+        if _is_manual(server):
+            return
         for machine in server.machine.stage.machines:
             other = machine.postgres
-            if other is not server and other.accepts_writes:
+            if other is not server and other.accepts_writes and not _is_manual(other):
                 raise Violation(ONE_WRITER, f"{_origin(server)} and {_origin(other)}")
         if not server.machine.is_serving:
             return
@@ -63,7 +68,7 @@ class CommitChecker:
 
     def on_acknowledged(self, server: PostgresServer, timeline: Timeline, end: int) -> None:
         """COMMIT has returned for everything up to `end`."""
-        if end > self._acknowledged.get(timeline, 0):
+        if not server.data.is_protected and end > self._acknowledged.get(timeline, 0):
             self._acknowledged[timeline] = end
             if server.machine.is_serving:
                 self.last_commit_ns = server.machine.stage.heap.now
@@ -94,6 +99,11 @@ class CommitChecker:
                 machines = [one for one in server.machine.stage.machines if one.has_server]
                 states = "; ".join(f"{one.name}: {one.postgres.describe()}" for one in machines)
                 raise Violation(checker, f"{server.name} lacks {timeline.number}:{end:x}. {states}")
+
+
+def _is_manual(server: PostgresServer) -> bool:
+    """Whether an operator has started it on restored data, which quorumdog cannot prevent."""
+    return server.data.is_protected and server.instance.is_started_by_hand
 
 
 def _origin(server: PostgresServer) -> str:

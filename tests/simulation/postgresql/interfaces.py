@@ -24,13 +24,21 @@ from watchdog.resources.postgresql import (
     postmaster,
     recovery,
     registration,
+    restore_files,
     shutdown,
     standby_signal,
 )
 from watchdog.resources.postgresql.client.protocol import PgErrorResponse
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.rules import control
-from watchdog.resources.postgresql.rules.server import DiskState, text_of
+from watchdog.resources.postgresql.rules.server import (
+    DataOrigin,
+    DiskState,
+    ServerRole,
+    ServerState,
+    WalExtent,
+    text_of,
+)
 from watchdog.timing.instant import MS, SECOND
 
 SYSTEM: Final = 7_000_000_000_000_000_001
@@ -288,6 +296,17 @@ def _control_of(_: object) -> SimpleNamespace:
     return SimpleNamespace(state=state, system=SYSTEM, timeline=timeline.number, end=end)
 
 
+def _origin_of(_: object, polled: ServerState) -> DataOrigin:
+    data = local_machine().postgres.data
+    timeline, end = data.min_recovery
+    was_primary = polled.role is ServerRole.ABSENT and "recovery" not in data.cluster_state
+    return DataOrigin(
+        data.backup_start,
+        starts_as_primary=was_primary and not data.has_standby_signal,
+        wal=WalExtent(SYSTEM, timeline.number, end),
+    )
+
+
 def _kill(pid: int, number: int) -> None:
     server = local_machine().postgres
     instance = server.instance
@@ -312,6 +331,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (PgSession, "log_in", _log_in),
     (postmaster, "find", _find_postmaster),
     (files, "control_of", _control_of),
+    (restore_files, "origin_of", _origin_of),
     (monitor, "Path", SimulatedPath),
     (controller, "Path", SimulatedPath),
     (os, "kill", _kill),  # for every module: a simulated pid must never get a real signal

@@ -7,6 +7,8 @@ import asyncio
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from tests.simulation.context import Violation
+from tests.simulation.postgresql.checkers import RESTORE_KEPT
 from tests.simulation.postgresql.event_loop import local_machine
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import DataDirectory
@@ -36,7 +38,7 @@ class ServerJobs:
         await local_machine().guardian.round_trip()
         if self._job is not None:
             raise OSError("another job is still running")
-        self._job = {"adopt": self._adopt, "start": self._start, "rejoin": self._rejoin}[work](node)
+        self._job = getattr(self, f"_{work}")(node)
         result = asyncio.get_running_loop().create_future()
         self._heap.after(self._rng.randrange(50 * MS, 500 * MS), self._step, self._job, result)
         if error := await result:
@@ -76,6 +78,17 @@ class ServerJobs:
         else:
             yield from self._start_standby(node)
 
+    def _declare(self, _: str) -> Job:
+        server = self._server
+        if server.instance is None:
+            server.data.has_standby_signal = server.data.is_locked = False
+            server.start()
+            yield from self._wait(lambda: server.instance is None or server.accepts_connections)
+
+    def _require_unprotected(self) -> None:
+        if self._server.data.is_protected:
+            raise Violation(RESTORE_KEPT, f"{self._server.name}: {self._server.describe()}")
+
     def _has_diverged(self, node: str) -> bool:
         server, source = self._server, self._server.peer(node)
         if not server.can_connect_to(source) or not source.accepts_writes:
@@ -86,6 +99,7 @@ class ServerJobs:
 
     def _start_standby(self, node: str) -> Job:
         server = self._server
+        self._require_unprotected()
         if self._is_half_rewound:
             raise OSError("a rewind was interrupted")
         if server.instance is None:
@@ -109,6 +123,7 @@ class ServerJobs:
         yield from self._wait(lambda: server.instance is None)
         server.kill()
         self._source(node)
+        self._require_unprotected()
         self._is_half_rewound = True
         yield self._rng.randrange(200 * MS, 3 * SECOND)
         source = self._source(node)

@@ -84,11 +84,11 @@ class KeeperProcess:
         report = self.link and self.link.last_report
         return report.own.elsewhere if report else ""
 
-    def accept_loss(self) -> bool:
-        """Send `quorumdog takeover --accept-loss`. False if no keeper runs."""
+    def accept_loss(self, verb: str = "takeover") -> bool:
+        """Send `quorumdog VERB --accept-loss`. False if no keeper runs."""
         if self.link is None or self.loop.is_frozen:
             return False
-        self.link.command({"event": "request", "verb": "takeover", "accept_loss": True, "rid": 1})
+        self.link.command({"event": "request", "verb": verb, "accept_loss": True, "rid": 1})
         return True
 
     def replay(self) -> None:

@@ -8,11 +8,13 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
+from tests.simulation.cluster_stop import expect_clean_stop
 from tests.simulation.context import Violation
 from tests.simulation.postgresql.faults import HOUR_NS
 from tests.simulation.postgresql.mix import DatabaseConfig, draw_cluster
 from tests.simulation.postgresql.pairs import world_class
 from tests.simulation.postgresql.server import WRITE_MAX, PostgresServer
+from tests.simulation.postgresql.wal import RECORD, DataDirectory, Timeline
 from tests.simulation.postgresql.world import PostgresWorld
 from watchdog.core.events import Command
 from watchdog.core.maintenance import DRAIN, PAUSE
@@ -407,14 +409,19 @@ def all_daemons_of_a_pair_and_its_witness_are_stopped(world, *_):
 
 
 @scenario()
-def a_node_is_stopped_while_it_promotes(world, alpha, beta, _):
+def a_node_is_stopped_while_it_promotes(world, alpha, *standbys):
     """The promotion completes, so that the server can be shut down instead of being killed."""
+
+    def promoting():  # the standby that first reports the end of the WAL
+        return [server for server in standbys if server.instance.promotion_requested_ns]
+
     alpha.machine.stop_service()
-    _await_promotion_request(world, beta)
-    beta.machine.stop_service()
-    world.wait_until(EXPECTATION, lambda: beta.machine.guardian is None)
-    if beta.data.cluster_state != "shut down":
-        raise Violation(EXPECTATION, f"beta was killed: {beta.describe()}")
+    world.wait_until(EXPECTATION, promoting, FAILOVER_NS)
+    (successor,) = promoting()
+    successor.machine.stop_service()
+    world.wait_until(EXPECTATION, lambda: successor.machine.guardian is None)
+    if successor.data.cluster_state != "shut down":
+        raise Violation(EXPECTATION, f"{successor.name} was killed: {successor.describe()}")
 
 
 # --- two nodes
@@ -543,3 +550,98 @@ def both_nodes_of_a_pair_write_on_timeline_two(world, alpha, beta):
 @scenario("manual", falls_back=True)
 def both_daemons_of_a_pair_are_stopped(world, *_):
     world.stop_and_start()
+
+
+# --- restores
+
+
+def _restore(server: PostgresServer, point: tuple[Timeline, int], number: int) -> Timeline:
+    """Replace the data with that of `point`, recovered to timeline `number` and shut down."""
+    server.kill()
+    timeline = Timeline(number, *point)
+    server.data = data = DataDirectory(timeline, timeline.begin + RECORD)
+    data.has_standby_signal, data.cluster_state = False, "shut down"
+    data.backup_start, data.is_protected = timeline.begin, True
+    return timeline
+
+
+def _choose(world: PostgresWorld, server: PostgresServer, restored: Timeline, *, keeps: bool):
+    """The operator keeps or discards the restored data, and all servers must obey."""
+    if keeps:
+        server.machine.keeper.accept_loss()
+        world.wait_until(EXPECTATION, lambda: server.machine.is_serving, 2 * FAILOVER_NS)
+    else:
+        if world.holder is None:
+            others = (one for one in world.servers if one is not server)
+            best = max(others, key=lambda one: one.flush_position[1])
+            best.machine.keeper.accept_loss()
+            world.advance(FAILOVER_NS)
+        server.data.is_protected = False
+        server.machine.keeper.accept_loss("rejoin")
+    world.expect_replication()
+    if any((restored in one.data.written) != keeps for one in world.servers):
+        raise Violation(EXPECTATION, f"the choice to keep the restore ({keeps}) was not obeyed")
+
+
+def restore_while_all_daemons_are_stopped(world, alpha, *_):
+    """On any node, to a timeline ID that may be in use, with the daemons started in any order."""
+    rng, point = world.stage.rng("restore"), alpha.flush_position
+    world.advance(2 * SECOND)
+    expect_clean_stop(world, rng)
+    server = rng.choice(world.servers)
+    restored = _restore(server, point, rng.choice((2, 3, 5)))
+    if rng.random() < 0.7:
+        server.start()
+        server.instance.is_started_by_hand = True
+    last = max(one.machine.keeper.stored.line for one in world.servers)
+    if last.node == server.name:  # it may lead without a command
+        world.checker.on_loss_accepted(server)
+    for machine in rng.sample(world.voters, len(world.voters)):
+        machine.start_service()
+        world.advance(rng.choice((MS, SECOND, FAILOVER_NS)))
+    world.advance(FAILOVER_NS)
+    if world.holder not in (None, server.machine) and server.accepts_writes:
+        raise Violation(EXPECTATION, f"{server.name} still runs as a second primary")
+    if world.holder not in (None, server.machine) and last.node == server.name:
+        raise Violation(EXPECTATION, f"{world.holder.name} has replaced the restored primary")
+    _choose(world, server, restored, keeps=server.machine.is_serving or rng.random() < 0.6)
+
+
+for _topology, _count in (("3", 1), ("5", 1), ("2w", 0), ("manual", 0)):
+    SCENARIOS[f"{restore_while_all_daemons_are_stopped.__name__}_{_topology}"] = (
+        restore_while_all_daemons_are_stopped,
+        _topology,
+        DatabaseConfig(standby_count=_count),
+    )
+
+
+@scenario()
+def absent_standby_has_more_wal_under_the_id_of_the_restored_timeline(world, alpha, beta, gamma):
+    """It returns during the next failover, and must not be chosen."""
+    point = alpha.flush_position
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    world.advance(3 * FAILOVER_NS)
+    gamma.machine.lose_power()
+    alpha.machine.keeper.stop()
+    restored = _restore(alpha, point, 2)
+    alpha.machine.keeper.start()
+    world.advance(5 * SECOND)
+    alpha.machine.keeper.accept_loss()
+    _expect_primary(world, alpha)
+    alpha.machine.lose_power()
+    gamma.machine.power_on()
+    world.advance(FAILOVER_NS)
+    world.heal()
+    world.expect_replication()
+    if restored not in gamma.data.written:
+        raise Violation(EXPECTATION, f"the restore was undone: {gamma.describe()}")
+
+
+@scenario("fence", falls_back=True)
+def restored_standby_of_a_pair_replaces_the_running_primary(world, alpha, beta):
+    point = alpha.flush_position
+    world.advance(2 * SECOND)
+    restored = _restore(beta, point, 2)
+    world.advance(FAILOVER_NS)
+    _expect_primary(world, alpha)
+    _choose(world, beta, restored, keeps=True)

@@ -68,6 +68,10 @@ class DataDirectory:
         self.has_standby_signal = True
         self.is_locked = False
         """`postmaster.opts` is read-only."""
+        self.backup_start = 0
+        """From the label of the base backup that an operator has restored."""
+        self.is_protected = False
+        """An operator has restored this data, and has not given it up."""
 
     def newest_timeline(self, known: Timeline) -> Timeline:
         """`findNewestTimeLine`: probe for history files with consecutive numbers."""

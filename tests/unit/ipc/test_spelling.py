@@ -45,6 +45,7 @@ WHOLE: dict[str, dict[str, object]] = {
     "key_rotate": {},
     "key_retire": {"force": True},
     "key_saved": {"fingerprint": "ab"},
+    "rejoin": {"accept_loss": True},
     "takeover": {"accept_loss": True},
 }
 """Each verb that changes something, with all its fields."""

@@ -1,4 +1,4 @@
-"""`quorumdog takeover`: allows this node's standby to be promoted although commits may be lost."""
+"""`quorumdog takeover`: makes this node's server the primary although commits may be lost."""
 
 import sys
 from typing import Unpack
@@ -9,23 +9,31 @@ from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import DAEMON_PARAMS, REFUSED_CODE, DaemonOptions, find, printable
 
 REPLY_TIMEOUT_S = 10.0
+ACCEPT_LOSS = click.Option(
+    ["--accept-loss"], is_flag=True, help="Proceed, and accept the reported data loss."
+)
 
 
-@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
-@click.option("--accept-loss", is_flag=True, help="Proceed, and accept the reported data loss.")
+@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS, ACCEPT_LOSS])
 def command(*, accept_loss: bool, **where: Unpack[DaemonOptions]) -> None:
-    """Promote this node's PostgreSQL standby although commits may be lost.
+    """Make this node's PostgreSQL server the primary although commits may be lost.
 
-    Use this when the last primary is lost and `quorumdog status` shows that the cluster waits for
-    it. Run it on the node to promote, and confirm with --accept-loss. If the old primary returns,
-    it becomes a standby, and its unreplicated commits are discarded.
+    Use this on a standby when `quorumdog status` shows that the cluster waits for a lost primary,
+    or on a server that you have restored, upgraded or promoted yourself. It shows what would be
+    lost; confirm with --accept-loss. All other servers then become standbys, including a running
+    primary, and the commits that only they have are discarded.
 
     Exit code: 0 the node stands for election, 1 refused or not confirmed (the reason is printed), 3
     the daemon is unreachable.
     """
-    daemon = find(**where)
-    answer = daemon.ask("takeover", {"accept_loss": accept_loss}, timeout_s=REPLY_TIMEOUT_S)
-    click.echo(printable(str(answer.get("MESSAGE", ""))))
+    choose_data("takeover", where, accept_loss=accept_loss)
+
+
+def choose_data(verb: str, where: DaemonOptions, *, accept_loss: bool) -> None:
+    """Send a command that loses data, and print the loss. Exit with 1 if it was only a preview."""
+    answer = find(**where).ask(verb, {"accept_loss": accept_loss}, timeout_s=REPLY_TIMEOUT_S)
+    for line in str(answer.get("MESSAGE", "")).split("\n"):
+        click.echo(printable(line))
     if not accept_loss:
-        click.echo("to accept this, run `quorumdog takeover --accept-loss`")
+        click.echo(f"to accept this, run `quorumdog {verb} --accept-loss`")
         sys.exit(REFUSED_CODE)

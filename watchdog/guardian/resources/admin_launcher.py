@@ -23,7 +23,7 @@ from watchdog.plan.model import Plan
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
-ADMIN_COMMANDS: Final = ("adopt", "start", "resume", "rejoin")
+ADMIN_COMMANDS: Final = ("adopt", "start", "resume", "rejoin", "declare")
 RELEASE: Final = "release"
 """Admin command that reverts all changes to the host. The PostgreSQL manager cannot request it."""
 COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.resources.postgresql.admin")

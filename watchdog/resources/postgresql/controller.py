@@ -86,6 +86,8 @@ class ServerController:
                 await shutdown.stop_immediately(self._data)
             case actions.RestartPrimary():
                 await self._admin.run("start")
+            case actions.StartPrimary():
+                await self._admin.run("declare")
             case actions.StartStandby(node):
                 await self._admin.run("start", node)
             case actions.Rejoin(node):

@@ -7,6 +7,8 @@ from typing import Final
 
 from watchdog.log.writer import LogWriter
 
+NODE_FILES: Final = "node-files"
+"""A directory in the workspace that exists only during a rewind."""
 README: Final = "README"
 """Written last, so it marks a complete set of saved segments."""
 

@@ -40,6 +40,7 @@ SAVE_RETRY_MAX_S: Final = 2.0
 LONG_ACTIONS: Final = (
     actions.ShutDown,
     actions.RestartPrimary,
+    actions.StartPrimary,
     actions.StartStandby,
     actions.Rejoin,
 )
@@ -119,6 +120,7 @@ class Keeper:
         self._log = log
         self._node: NodeChannel | None = None
         self._has_polled = monitor is None
+        self._state.is_held = not self._has_polled
         self._logged_reason: str | None = None
         self._progress: Callable[[], str] = str
         """Returns the progress of a long action, for `status`."""
@@ -158,6 +160,7 @@ class Keeper:
         if self._validator.confirmed_epoch != self._confirmed:
             self._confirmed = self._validator.confirmed_epoch
             self._may_allow_vips.set()
+            self._may_save.set()
         if report.ineligible_text != self._logged_reason:
             self._logged_reason = report.ineligible_text
             self._log.info("place", elsewhere=report.ineligible_text)
@@ -165,10 +168,16 @@ class Keeper:
         return report._replace(warning=report.warning or (work and f"PostgreSQL: {work}"))
 
     def execute(self, command: Mapping[str, Any]) -> None:
-        if command.get("verb") != "takeover" or self._node is None:
+        verb, is_accepted = command.get("verb"), command.get("accept_loss") is True
+        if verb not in ("takeover", "rejoin") or self._node is None:
             return
-        is_done, text = self._validator.take_over(is_accepted=command.get("accept_loss") is True)
-        self._log.warning("takeover_ordered", is_done=is_done, why=text)
+        decide = self._validator.take_over if verb == "takeover" else self._validator.hold.discard
+        is_done, text = decide(is_accepted=is_accepted)
+        fields = {"is_done": is_done, "is_accepted": is_accepted, "why": text.replace("\n", "; ")}
+        if verb == "takeover":
+            self._log.warning("takeover_ordered", **fields)
+        else:
+            self._log.warning("rejoin_ordered", **fields)
         self._node.reply(command, text, ok=is_done)
         self._on_change()
 
@@ -319,6 +328,8 @@ class Keeper:
         cluster = self._validator.cluster
         self._state.is_paused = cluster.paused
         self._state.allow_restart(cluster.epoch if self._validator.may_restart else 0)
+        self._state.is_held = self._validator.hold.is_held or not self._has_polled
+        self._state.restore_problem = self._validator.hold.problem
         self._state.pair = self._validator.pair_state
         self._state.reached = self._validator.reached
         self._state.sync_s = max(self._validator.cluster.sync_ms, self._validator.sync_ms) / 1000

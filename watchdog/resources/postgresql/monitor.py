@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from watchdog.resources.postgresql import files, postmaster, standby_signal
+from watchdog.resources.postgresql import files, postmaster, restore_files, standby_signal
 from watchdog.resources.postgresql.client.protocol import PgProtocolError
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
@@ -98,6 +98,10 @@ class ServerMonitor:
         """Why the last new connection was refused, while the open one still works."""
 
     async def poll(self) -> ServerState:
+        server = await self._poll_in_time()
+        return server._replace(origin=restore_files.origin_of(self._data, server))
+
+    async def _poll_in_time(self) -> ServerState:
         try:
             async with asyncio.timeout(POLL_TIMEOUT_S):
                 if self._session is not None:

@@ -7,7 +7,7 @@ import json
 from typing import Any
 
 from watchdog.resources.postgresql.rules.durability import policy_of
-from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
+from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord, Provenance
 from watchdog.system.slot_file import SlotFile
 
 
@@ -32,4 +32,5 @@ def _read(payload: bytes | None) -> KeeperRecord:
     known = {key: values[key] for key in KeeperRecord._fields if key in values}  # may be missing
     known["policy"] = policy_of(values.get("policy"))
     known["line"] = PrimaryRecord(*values["line"]) if values["line"] else None
+    known["provenance"] = Provenance(*values.get("provenance", ())[: len(Provenance._fields)])
     return KeeperRecord(**known)

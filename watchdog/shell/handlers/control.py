@@ -29,6 +29,7 @@ from ipc.messages import (
     Ping,
     PlanWork,
     Register,
+    RejoinServer,
     Reload,
     Reply,
     Report,
@@ -196,7 +197,9 @@ class ControlHandler:
             case CheckEverywhere():
                 return await self._checks(verb, client.uid)
             case TakeOver(accept_loss):
-                return await self._lifecheck.take_over(accept_loss=accept_loss)
+                return await self._lifecheck.choose_data("takeover", accept_loss=accept_loss)
+            case RejoinServer(accept_loss):
+                return await self._lifecheck.choose_data("rejoin", accept_loss=accept_loss)
             case _:
                 assert_never(verb)
 

@@ -365,12 +365,12 @@ class HealthRegistry:
         answer = pending.result()
         return ok(answer.body) if answer.ok else bad(_message(answer))
 
-    async def take_over(self, *, accept_loss: bool) -> Reply:
-        """Ask the PostgreSQL manager to allow promoting its server even if commits are lost."""
+    async def choose_data(self, verb: str, *, accept_loss: bool) -> Reply:
+        """Pass `takeover` or `rejoin`, which may lose commits, to the PostgreSQL manager."""
         keeper = self._managers.get(self.resources.keeper or "")
         if keeper is None:
             return bad("no keeper runs here: this node has no [postgresql], or it has just started")
-        return await self._ask_manager(keeper, "takeover", {"accept_loss": accept_loss})
+        return await self._ask_manager(keeper, verb, {"accept_loss": accept_loss})
 
     async def order_service(self, client: Client, order: ServiceOrder) -> Reply:
         if not self._plan.node.has_runner:

@@ -6,6 +6,7 @@ from typing import Final, cast, get_args
 
 from ipc.messages import NodeHealth
 from watchdog.core.events import (
+    AlarmReported,
     Event,
     PeerFenceReported,
     PreparationReported,
@@ -22,6 +23,7 @@ from watchdog.wire.maintenance import read_service_commands
 
 KEEPER_RESTART_S: Final = 5.0
 """Time allowed for the PostgreSQL manager to restart before it is reported as missing."""
+POSTGRESQL_RESTORED: Final = "POSTGRESQL_RESTORED"
 OUTCOMES: Final = get_args(PeerFenceOutcome)
 
 
@@ -54,6 +56,7 @@ class ResourceRegistry:
         self.problems: list[NodeProblem] = []
         """What would prevent a PostgreSQL failover, as found on this node."""
         self.advice: list[str] = []
+        self._has_restore_alarm = False
         self._keeper_report = ResourceReported("", 0)
         self._keeper_timer: asyncio.TimerHandle | None = None
 
@@ -87,6 +90,7 @@ class ResourceRegistry:
             self.problems = postgresql.decode(facts.pop(postgresql.KEY, None))
             self.server = facts if "role" in facts else {}
             self.advice = advice if isinstance(advice, list) else []
+            self._update_restore_alarm()
             return
         if commands := read_service_commands(body.get("commands")):
             self._inbox.put_local(ServiceCommandsReported(commands))
@@ -102,6 +106,13 @@ class ResourceRegistry:
             texts = tuple((str(name), str(text)) for name, text in alarms.items())
             is_steady, has_holder = (body.get(x) is True for x in ("is_steady", "has_other_holder"))
             self._inbox.put_local(ServicesReported(started, is_steady, texts, has_holder))
+
+    def _update_restore_alarm(self) -> None:
+        is_raised = any(one.code == postgresql.RESTORED for one in self.problems)
+        text = "choose with `quorumdog takeover` or `quorumdog rejoin` which data to keep"
+        if is_raised != self._has_restore_alarm:
+            self._has_restore_alarm = is_raised
+            self._inbox.put_local(AlarmReported(POSTGRESQL_RESTORED, text if is_raised else ""))
 
     def lost(self, manager: str) -> None:
         if manager == self.keeper:

@@ -56,6 +56,8 @@ class AdminJob:
                     starter.start()
                 case "rejoin":
                     starter.rejoin()
+                case "declare":
+                    self._start_declared(instance)
                 case "resume":
                     self._resume(instance)
             if postmaster.is_up(instance.data) and not state.changes.half_done:
@@ -89,6 +91,17 @@ class AdminJob:
             else:
                 time.sleep(POLL_S)
 
+    def _start_declared(self, instance: Installation) -> None:
+        """Start restored data as a primary. Crash recovery reads no WAL from the archive."""
+        self.write_report("the declared primary is being started")
+        if postmaster.find(instance.data) is None:
+            standby.mark(instance.data)  # this lifts the lock on starts
+            (instance.data / standby.SIGNAL).unlink()
+            try:
+                starting.start(instance, self._state.changes.unit, {})
+            finally:
+                standby.mark(instance.data)
+
     def _resume(self, instance: Installation) -> None:
         """Restart a cleanly stopped primary as a primary; used only by version 0.2.0."""
         self.write_report("starts the server again")
@@ -102,7 +115,9 @@ class AdminJob:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="outside", description=__doc__)
-    parser.add_argument("work", choices=["adopt", "start", "resume", "rejoin", "release"])
+    parser.add_argument(
+        "work", choices=["adopt", "start", "resume", "rejoin", "declare", "release"]
+    )
     for name in ("data", "node", "primary", "rejoin", "state", "report"):
         parser.add_argument(f"--{name}", default="")
     options = parser.parse_args()

@@ -11,7 +11,7 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import binaries, files, postmaster, start_lock
+from watchdog.resources.postgresql import binaries, files, postmaster, restore_files, start_lock
 from watchdog.resources.postgresql.admin import (
     durable,
     installation,
@@ -87,7 +87,7 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     """
     found = postmaster.find(instance.data)
     if found is None:
-        if state.changes.data:
+        if state.changes.data and not restore_files.is_being_restored(instance.data):
             standby.mark(instance.data)
         if state.changes.unit and units.SYSTEMD.exists():
             units.forget_failure(state.changes.unit)

@@ -62,7 +62,7 @@ def _archive(instance: Installation, names: Collection[str], on_progress: Progre
     umask = "027" if instance.data.stat().st_mode & stat.S_IRGRP else "077"  # as the server's
     with suppress(AdminError):
         while pending and command and time.monotonic() < end:
-            on_progress(f"archives {len(pending)} WAL files")
+            on_progress(f"{len(pending)} WAL files are being archived")
             name = pending[0]
             call = expand_command(command, {"f": name, "p": f"pg_wal/{name}"})
             try:

@@ -65,7 +65,7 @@ def fetch(instance: Installation, source: SourceServer, on_progress: Callable[[s
                     f"no space for a copy beside the old data: {data} has {free // MIB} MiB free, "
                     f"and {needed // MIB} MiB are needed"
                 )
-            on_progress(f"copies the data: {percent}% of {int(size_kib) // 1024} MiB")
+            on_progress(f"pg_basebackup copies the data: {percent}% of {int(size_kib) // 1024} MiB")
 
     try:
         for volume in VOLUMES:

@@ -10,7 +10,7 @@ import signal
 from contextlib import suppress
 from typing import Any, Final
 
-from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql import files, postmaster, restore_files
 from watchdog.resources.postgresql.admin import (
     archiving,
     connection,
@@ -30,8 +30,8 @@ from watchdog.resources.postgresql.admin.rejoin import DataRebuild
 from watchdog.resources.postgresql.admin.source import ForeignClusterError, SourceServer
 from watchdog.resources.postgresql.admin.state import AdoptionFile
 from watchdog.resources.postgresql.files import BACKUP_LABEL
-from watchdog.resources.postgresql.rules import archive, timelines
-from watchdog.resources.postgresql.rules.control import IN_PRODUCTION
+from watchdog.resources.postgresql.rules import archive, requirements, timelines
+from watchdog.resources.postgresql.rules.control import IN_PRODUCTION, SHUT_DOWN
 
 TARGET: Final = "recovery_target_timeline"
 TARGET_ACTION: Final = "recovery_target_action"
@@ -92,8 +92,9 @@ class StandbyStarter:
             if not isinstance(error, ForeignClusterError) and not self._is_standby():
                 stopping.stop(instance.data)
             raise
-        self._on_progress("stops the server")
+        self._on_progress("the server is being stopped to rejoin")
         stopping.stop(instance.data)
+        self._forget_recovery_target()
         wal, source = LocalWal(instance), self._source()
         cause = diagnosis.hidden_fork(wal, source, was_promoted=True)
         cause = cause or diagnosis.divergence(wal, source)
@@ -104,6 +105,11 @@ class StandbyStarter:
             text = f"both servers have written on timeline {wal.timeline}"
             cause = RebuildCause(text, wal.control.checkpoint)
         self._follow(source, cause)
+
+    def _forget_recovery_target(self) -> None:
+        """Remove what a point-in-time recovery has left, at which a standby would stop replay."""
+        (self._instance.data / restore_files.RECOVERY_SIGNAL).unlink(missing_ok=True)
+        standby.change(self._instance, dict.fromkeys(requirements.RECOVERY_SETTINGS))
 
     def _source(self) -> SourceServer:
         instance = self._instance
@@ -125,8 +131,13 @@ class StandbyStarter:
         self._follow(source, RebuildCause(why, fork))
 
     def _start_stopped(self) -> None:
+        if restore_files.is_being_restored(self._instance.data):
+            raise AdminError("its data is incomplete, or is being restored; finish the restore")
         standby.mark(self._instance.data)
         wal, source = LocalWal(self._instance), None
+        is_backup = (self._instance.data / BACKUP_LABEL).exists()
+        if wal.control.state in (IN_PRODUCTION, SHUT_DOWN) and not is_backup:
+            self._forget_recovery_target()
         if self._primary:
             with suppress(AdminError):  # a failover may need this server's WAL
                 source = self._source()
@@ -177,7 +188,7 @@ class StandbyStarter:
 
     def _stop_standby(self) -> None:
         self._require_standby()
-        self._on_progress("restarts the server")
+        self._on_progress("the server is being restarted")
         stopping.stop(self._instance.data)
 
     def _follow(self, source: SourceServer, cause: RebuildCause | None) -> None:
@@ -217,7 +228,7 @@ class StandbyStarter:
     def _launch(self, timeline: int) -> None:
         """Start a standby that targets `timeline`; raise `max_connections` etc. if WAL needs it."""
         instance = self._instance
-        self._on_progress("starts the server")
+        self._on_progress("the server is being started")
         standby.mark(instance.data)
         standby.override(instance, {})
         self._point()

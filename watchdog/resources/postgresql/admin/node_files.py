@@ -63,7 +63,7 @@ def _entry_of(instance: Installation, setting: str) -> str:
 
 def backup_of(data: Path) -> Path:
     """Return the directory in which configuration, keys and logs are saved during `pg_rewind`."""
-    return diverged_wal.workspace(data) / "node-files"
+    return diverged_wal.workspace(data) / diverged_wal.NODE_FILES
 
 
 def save(instance: Installation) -> None:

@@ -56,10 +56,10 @@ def allow_starts(data: Path) -> None:
         data.chmod(data.stat().st_mode & ~BLOCKED)
 
 
-def change(instance: Installation, values: Mapping[str, str]) -> None:
+def change(instance: Installation, values: Mapping[str, str | None]) -> None:
     """Change settings as `ALTER SYSTEM` would; a password goes to its file. Raises OSError."""
     public, passfile = conninfo.split_password(
-        values.get("primary_conninfo", ""), str(instance.data)
+        values.get("primary_conninfo") or "", str(instance.data)
     )
     if passfile:
         durable.write(instance.data / conninfo.PASSFILE, passfile, 0o600)

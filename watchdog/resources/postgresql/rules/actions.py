@@ -60,6 +60,8 @@ class AwaitLease(NamedTuple):
 class StopServer(NamedTuple):
     """Stop the server in immediate mode, and wait until it has exited."""
 
+    why: str = "after an abandoned promotion"
+
 
 class Promote(NamedTuple):
     """Promote the standby to primary."""
@@ -108,6 +110,12 @@ class RestartPrimary(NamedTuple):
     epoch: int
 
 
+class StartPrimary(NamedTuple):
+    """Start the stopped server that an operator has declared the primary, as a primary."""
+
+    epoch: int
+
+
 class StartStandby(NamedTuple):
     """Write `standby.signal` and start the stopped server as a standby.
 
@@ -142,6 +150,7 @@ Action = (
     | ShutDown
     | ReleaseServer
     | RestartPrimary
+    | StartPrimary
     | StartStandby
     | Rejoin
 )
@@ -185,8 +194,8 @@ def describe_action(action: Action) -> str:
             return "register the promotion with the guardian"
         case AwaitLease():
             return "wait until the guardian allows the promotion"
-        case StopServer():
-            return "stop the server after an abandoned promotion"
+        case StopServer(why):
+            return f"stop the server {why}"
         case Promote():
             return "promote the server"
         case Follow(node):
@@ -197,6 +206,8 @@ def describe_action(action: Action) -> str:
             return "leave the server running"
         case RestartPrimary():
             return "start the server again as the primary"
+        case StartPrimary():
+            return "start the server as the declared primary"
         case StartStandby(node):
             return f"start the server as a standby of {node or 'no node'}"
         case Rejoin(node):

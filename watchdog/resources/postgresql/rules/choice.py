@@ -84,6 +84,8 @@ class LastPrimary(NamedTuple):
     policies: Collection[CommitPolicy] = ()
     """The primary's synchronous replication settings, as each reachable node has stored them. If
     they differ, all apply."""
+    is_stopped: bool = False
+    """The primary was stopped on purpose, so an operator may have restored it since."""
 
     @property
     def is_synchronous(self) -> bool:
@@ -128,6 +130,7 @@ def choose(
         # An unconfirmed primary in between may have accepted asynchronous commits.
         unpromoted = {a.node for a in ours if not (a.is_fork or _profile(a).promoted_in)}
         is_lossless = last.is_synchronous or unpromoted >= {*members}
+        is_lossless &= not own.position or end >= last.position
         return _with_last_primary(own, on_timeline, 0 if is_lossless else None)
     promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in]
     latest = max(promoted, key=lambda answer: _profile(answer).promoted_in, default=None)
@@ -143,9 +146,8 @@ def choose(
     if missing := _missing([*on_timeline, *behind, *abandoned], last, members):
         why = f"waits for {', '.join(missing)} or {record.node}: they may have confirmed commits"
         return CandidateChoice(None, why)
-    if not last.is_synchronous and not any(answer.was_there for answer in on_timeline):
-        why = f"waits for {record.node}: after an outage of all nodes commits may be missing"
-        return CandidateChoice(None, why)
+    if why := _doubt_after_outage(on_timeline, last):
+        return CandidateChoice(None, f"waits for {record.node}: {why}")
     on_timeline = _without_unreachable_wal(on_timeline, last)
     reached, end = max(last.position, end), max(answer.position for answer in on_timeline)
     lag = reached - end
@@ -158,6 +160,15 @@ def choose(
         return CandidateChoice(None, f"waits for {record.node}: {what}")
     is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)
     return _best_of(on_timeline, lag if is_known else None)
+
+
+def _doubt_after_outage(on_timeline: Sequence[Candidate], last: LastPrimary) -> str:
+    """Return why the last primary is needed if no node has been up since it ran; or ""."""
+    if any(answer.was_there for answer in on_timeline):
+        return ""
+    if last.is_stopped:
+        return "it was stopped on purpose, and may have been restored since"
+    return "" if last.is_synchronous else "after an outage of all nodes commits may be missing"
 
 
 def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:

@@ -14,7 +14,7 @@ from watchdog.resources.postgresql.rules.choice import Candidate, CandidateProfi
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
 from watchdog.resources.postgresql.rules.pair_note import PairNote, pair_note_of
 from watchdog.resources.postgresql.rules.record import PrimaryRecord, is_same
-from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState, WalExtent
 
 _RECORD: Final = r"1 ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([a-z0-9][a-z0-9_.-]{0,62})"
 _ANSWER: Final = r"(?: ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([0-9a-f]{1,16}) ([0-3]))?"
@@ -26,6 +26,7 @@ _read: Final = re.compile(rf"{_RECORD}{_ANSWER}{_POSITION}{_REACHED}{_MANUAL}(?:
 NO_RECORD: Final = "1"
 """The payload of a running PostgreSQL manager that has not recorded any primary yet."""
 _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
+BRANCHES_MAX: Final = 16
 EVERY_MS: Final = 1000
 COARSE: Final = 1 << 20
 """Outside a failover, relayed positions are rounded down to this, so that payloads rarely change. A
@@ -80,6 +81,15 @@ class KeeperPayload(NamedTuple):
     pair: PairNote | None = None
     """Only in a two-node cluster."""
     disk: StandbyDisk | None = None
+    is_restored: bool = False
+    """The sender's data conflicts with the record, and may be what the operator wants."""
+    is_declared: bool = False
+    """An operator has declared the sender's server the primary, which is not confirmed yet."""
+    declared_in: int = 0
+    is_stopped: bool = False
+    """These two are as in `KeeperRecord`."""
+    extent: WalExtent | None = None
+    """The sender's WAL, with its latest branches. It is sent only while a peer is restored."""
 
     def has_primary(self, record: PrimaryRecord) -> bool:
         """Return True if the sender's server runs as a primary on the timeline of `record`."""
@@ -109,6 +119,11 @@ def write(payload: KeeperPayload) -> str:
         "confirmed": payload.is_confirmed,
         "lacks_standbys": payload.lacks_standbys,
         "pair": payload.pair,
+        "restored": payload.is_restored,
+        "declared": payload.is_declared,
+        "declared_in": payload.declared_in,
+        "stopped": payload.is_stopped,
+        "extent": payload.extent and [*payload.extent[:3], payload.extent.branches[-BRANCHES_MAX:]],
     }
     present = {key: value for key, value in extension.items() if value}
     return f"{text} {json.dumps(present, separators=(',', ':'))}" if present else text
@@ -144,6 +159,16 @@ def _disk(value: object) -> StandbyDisk | None:
     return None
 
 
+def _extent(value: object) -> WalExtent | None:
+    match value:
+        case [int(system), int(timeline), int(position), [*rows], *_]:
+            pairs = (
+                row for row in rows if isinstance(row, list) and [*map(type, row)] == [int] * 2
+            )
+            return WalExtent(system, timeline, position, tuple((x, y) for x, y in pairs))
+    return None
+
+
 def read(text: str, node: str) -> KeeperPayload | None:
     """Decode the PostgreSQL state that `node` has sent; None if it is empty or unparsable."""
     found = _read.fullmatch(text)
@@ -173,6 +198,11 @@ def read(text: str, node: str) -> KeeperPayload | None:
         is_confirmed=extension.get("confirmed") is True,
         lacks_standbys=extension.get("lacks_standbys") is True,
         pair=pair_note_of(extension.get("pair")),
+        is_restored=extension.get("restored") is True,
+        is_declared=extension.get("declared") is True,
+        declared_in=epoch if isinstance(epoch := extension.get("declared_in"), int) else 0,
+        is_stopped=extension.get("stopped") is True,
+        extent=_extent(extension.get("extent")),
     )
 
 

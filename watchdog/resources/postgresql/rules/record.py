@@ -22,6 +22,19 @@ class PrimaryRecord(NamedTuple):
     node: str
 
 
+class Provenance(NamedTuple):
+    """What the local data was when quorumdog last accepted it (`provenance`)."""
+
+    timeline: int | None = None
+    """The timeline on which the server was a primary; 0 for a standby; None if never seen."""
+    backup: int = 0
+    """`DataOrigin.backup`."""
+    stopped_at: int = 0
+    """The end of the WAL, if that primary was shut down cleanly; else 0."""
+    restored_in: int = 0
+    """The epoch of the primary record under which other data was found; 0 if none was."""
+
+
 class KeeperRecord(NamedTuple):
     """The PostgreSQL manager's state on disk. It is written atomically, with these field names."""
 
@@ -32,7 +45,7 @@ class KeeperRecord(NamedTuple):
     node's commits: the server became a primary, or was about to, and no quorum has confirmed it."""
     member_in: int = 0
     """The epoch of the last primary record under which the local server was the primary or a
-    standby; 0 if unknown. A second primary is stopped only if this proves its data outdated."""
+    standby; 0 if unknown."""
     promoted_in: int = 0
     """The epoch in which this node promoted the server to timeline `fork`; 0 if it did not. If no
     other node has had the primary since, the server has all commits."""
@@ -47,6 +60,11 @@ class KeeperRecord(NamedTuple):
     lacks."""
     promise_ms: int = 0
     """In a pair: the longest promise that the standby may hold."""
+    provenance: Provenance = Provenance()
+    declared_in: int = 0
+    """The last epoch in which an operator declared a server the primary; 0 if unknown."""
+    is_stopped: bool = False
+    """The recorded primary was last seen while it was stopped on purpose, or during a pause."""
 
 
 def describe_record(record: PrimaryRecord | None) -> str:

@@ -4,8 +4,9 @@ A server is only ever started as a standby, so starting quorumdog never creates 
 primary becomes a standby of the new one. After an outage of all nodes, the old primary starts as a
 standby without an upstream, and an ordinary failover (`takeover`) promotes it.
 
-If cron or an operator starts or promotes a second primary, it is stopped and made a standby too.
-Otherwise clients that connect to it directly would make commits that are later lost.
+If cron or an operator starts an old primary, it is stopped and made a standby too. Otherwise
+clients that connect to it directly would make commits that are later lost. None of this applies to
+a server that `restore` holds.
 """
 
 from typing import Final
@@ -45,6 +46,7 @@ class RecoveryPolicy:
         now_ms: int,
         *,
         is_led: bool,
+        is_superseded: bool = False,
     ) -> Action | None:
         """Return the action that starts, rewinds or re-clones the local server, if one is due.
 
@@ -53,7 +55,7 @@ class RecoveryPolicy:
         PostgreSQL does not notice a divergence between two timelines with the same ID.
         """
         record = stored.line
-        if is_led and is_rival(server, stored, cluster) and is_outdated(server, stored):
+        if is_led and is_rival(server, stored, cluster):
             self._rival_polls += now_ms != self._polled_ms
         else:
             self._rival_polls = 0
@@ -68,7 +70,7 @@ class RecoveryPolicy:
                 return Rejoin(record.node) if self._rival_polls >= RIVAL_POLLS else None
             needs_start = server.role is ServerRole.ABSENT or is_stuck
             is_stranded = is_fork(server, stored) and not server.is_streaming
-            if stored.fork and (needs_start or is_stranded):
+            if is_superseded or (stored.fork and (needs_start or is_stranded)):
                 return Rejoin(record.node)
             return StartStandby(record.node) if needs_start else None
         if self._alone_ms is None:
@@ -107,15 +109,3 @@ def is_rival(server: ServerState, stored: KeeperRecord, cluster: ClusterView) ->
     is_other = record is not None and record.node == cluster.coordinator and not cluster.epoch
     is_ours = record is not None and server.system == record.system
     return is_other and is_ours and server.role is ServerRole.PRIMARY and not cluster.paused
-
-
-def is_outdated(server: ServerState, stored: KeeperRecord) -> bool:
-    """Return True if the local server, a second primary, certainly has outdated data.
-
-    This is certain if its timeline is not newer than that of the cluster's recorded primary, or
-    began while the recorded primary was running. It is not certain when quorumdog first starts, or
-    after a manual promotion while quorumdog was stopped on all nodes.
-    """
-    record, epoch = stored.line, stored.member_in
-    is_old = record is not None and epoch > 0 and server.timeline <= record.timeline
-    return is_old or (record is not None and epoch == record.epoch)

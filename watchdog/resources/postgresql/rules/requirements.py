@@ -15,6 +15,13 @@ RECOVERY_TARGETS: Final = (
     "recovery_target_time",
     "recovery_target_xid",
 )
+RECOVERY_SETTINGS: Final = (
+    *RECOVERY_TARGETS,
+    "recovery_target_action",
+    "recovery_target_inclusive",
+    "recovery_target_timeline",
+)
+"""What backup tools leave in postgresql.auto.conf after a point-in-time recovery."""
 TLS_KEY: Final = "ssl_key_file"
 TLS_FILES: Final = ("ssl_cert_file", TLS_KEY, "ssl_ca_file", "ssl_crl_file")
 SETTINGS: Final = (
@@ -93,7 +100,7 @@ def space_problems(free: int, segment_size: int) -> Iterator[ReadinessProblem]:
     if free < 2 * segment_size:
         yield ReadinessProblem(
             "disk_full",
-            "less than two WAL segments are free on its disk, so a promotion would fail",
+            "less than two WAL segments are free on its disk, too little for a primary",
             "free some space; look for inactive replication slots and a failing archive_command",
         )
 

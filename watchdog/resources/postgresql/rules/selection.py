@@ -198,6 +198,8 @@ class Selection:
         view, record = self._view, self._view.last_record
         if record is not None and record == self._accepted:
             return CandidateChoice(view.node, "an operator has accepted the loss", self.lag or None)
+        if record is not None and (restored := self.awaited_restore(record)):
+            return CandidateChoice(None, f"waits for {restored}: its data has been restored")
         if self._stopped is None or record is None:
             return None
         if unknown := self._members_without_record():
@@ -205,10 +207,15 @@ class Selection:
             return CandidateChoice(None, f"waits for {', '.join(unknown)}: {why}")
         answers = self._answers()
         if answers is None:
-            return None
+            # Each election would make the answers outdated again, and so cause the next one.
+            is_absent = record.node not in (view.node, *view.payloads)
+            is_waiting = is_absent and self._is_restart(record) and not view.cluster.epoch
+            return CandidateChoice(None, f"waits for {record.node}") if is_waiting else None
         records: list[KeeperRecord | KeeperPayload] = [view.stored, *view.payloads.values()]
         policies = {one.policy for one in records if one.policy and is_same(record, one.line)}
-        last = LastPrimary(record, self._stopped.synchronous, view.reached, policies)
+        last = LastPrimary(
+            record, self._stopped.synchronous, view.reached, policies, view.is_stopped
+        )
         choice = choose(answers, last, self._members, self.lag_max)
         if choice.node != view.node or self._has_wal_of(record, answers):
             return choice
@@ -216,6 +223,18 @@ class Selection:
             return choice
         is_proof_coming = self.proof.can_ask_peer and not self.proof.is_peer_alone
         return None if is_proof_coming else CandidateChoice(None, obstacle)
+
+    def awaited_restore(self, record: PrimaryRecord) -> str:
+        """Return the node whose restored server may be meant to replace `record`; or "".
+
+        A restore on a standby's node does not hold up the failover of a running cluster.
+        """
+        view, is_restart = self._view, self._is_restart(record)
+        restored = (node for node, payload in view.payloads.items() if payload.is_restored)
+        return min((node for node in restored if is_restart or node == record.node), default="")
+
+    def _is_restart(self, record: PrimaryRecord) -> bool:
+        return self._view.is_stopped and record != self.seen_leading
 
     def _has_wal_of(self, record: PrimaryRecord, answers: list[Candidate]) -> bool:
         """Return True if the last primary has become a standby, with no more WAL than this one."""

@@ -66,6 +66,31 @@ class DiskState(NamedTuple):
         return self.is_tested and not self.is_stalled
 
 
+class WalExtent(NamedTuple):
+    """The WAL that a server is known to have. All fields are 0 if nothing is known."""
+
+    system: int = 0
+    timeline: int = 0
+    position: int = 0
+    branches: tuple[tuple[int, int], ...] = ()
+    """The ID and the first position of `timeline` and of its ancestors, except for timeline 1."""
+
+
+class DataOrigin(NamedTuple):
+    """The traces that a restore leaves in a data directory."""
+
+    backup: int = 0
+    """The start position of the base backup from which the data stems; 0 if unknown."""
+    needs_recovery: bool = False
+    """The server is not a primary, and has `recovery.signal` or the label of a base backup."""
+    is_restoring: bool = False
+    """It also lacks `standby.signal`, so that recovery ends with a new primary."""
+    starts_as_primary: bool = False
+    """The server is down, was last a primary, and lacks `standby.signal`."""
+    wal: WalExtent = WalExtent()
+    """For a server that is down, according to `pg_control`."""
+
+
 class ServerState(NamedTuple):
     """The result of one poll of the server."""
 
@@ -95,6 +120,14 @@ class ServerState(NamedTuple):
     names_override: str | None = None
     """The `synchronous_standby_names` in effect, while that is not the value in `policy`."""
     disk: DiskState = DiskState()
+    origin: DataOrigin = DataOrigin()
+
+    @property
+    def extent(self) -> WalExtent:
+        wal = self.origin.wal
+        if not self.is_known:
+            return wal
+        return WalExtent(self.system, self.timeline, self.position, wal.branches)
 
     @property
     def has_caught_up(self) -> bool:

@@ -21,6 +21,7 @@ from watchdog.resources.postgresql.rules.promotion import Promotion
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
 from watchdog.resources.postgresql.rules.recovery_policy import RecoveryPolicy, is_fork
 from watchdog.resources.postgresql.rules.replay import ReplayControl, Urgency
+from watchdog.resources.postgresql.rules.restore import RestoreHold
 from watchdog.resources.postgresql.rules.selection import Selection
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.view import KeeperView
@@ -110,7 +111,7 @@ class Takeover:
 
     # --- actions and their results
 
-    def next_action(self) -> Action | None:
+    def next_action(self, hold: RestoreHold | None = None) -> Action | None:
         view = self._view
         _, server, stored, cluster, *_ = view
         if cluster == NO_VIEW:
@@ -119,10 +120,19 @@ class Takeover:
         is_unkilled = view.now_ms - (self._unkilled_ms or view.now_ms) >= UNKILLED_MS
         if self.promotion.is_abandoned or is_unkilled:
             return actions.StopServer()
+        if hold and (hold.is_held or hold.is_declared):
+            return hold.next_action()
         wanted = (
             self.handover.next_action(),
             self.pair.next_action(),
-            self._recovery.next_action(server, stored, cluster, view.now_ms, is_led=view.is_led),
+            self._recovery.next_action(
+                server,
+                stored,
+                cluster,
+                view.now_ms,
+                is_led=view.is_led,
+                is_superseded=view.is_superseded,
+            ),
             self._standby_action() if server.role is ServerRole.STANDBY else None,
             self._replay.next_action(server, self._urgency(), stored.suspended_delay),
         )
@@ -286,6 +296,10 @@ class Takeover:
         known = f"at least {lag} bytes of WAL" if lag else "an unknown number of commits"
         if is_accepted:
             self.selection.accept_loss(record)
+        if restored := self.selection.awaited_restore(record):
+            kept = f"which stays there until you run `quorumdog rejoin` on {restored}"
+            lacks = "" if record.node == view.node else f"; this standby may lack {known}"
+            return True, f"the cluster continues without the restored data, {kept}{lacks}"
         cluster = view.cluster
         writer = cluster.pair_peer if record.node == view.node and cluster.two_node else record.node
         return True, loss_text(cluster, writer, known)
@@ -306,8 +320,10 @@ class Takeover:
         if is_complete and leader in (None, view.node, record.node):
             return ""
         if 0 < view.cluster.epoch == record.epoch:
-            return "a standby again, although it was the primary in this epoch"
+            return "the primary was restarted as a standby, and accepts no writes"
         if leader not in (None, view.node) and not selection.asked:
+            if view.is_led and not view.is_standby_on(record):
+                return f"a standby that has not reached the timeline of {leader}"
             return f"a standby of {leader}"
         if view.has_primary(record):
             return f"a standby, and the primary is on {record.node}"

@@ -17,7 +17,7 @@ from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
 from watchdog.resources.postgresql.rules.pair_note import PairState
 from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes, loss_text
-from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalProgress
+from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload, WalProgress
 from watchdog.resources.postgresql.rules.peer_record import PeerRecord
 from watchdog.resources.postgresql.rules.record import (
     KeeperRecord,
@@ -27,7 +27,8 @@ from watchdog.resources.postgresql.rules.record import (
     newest,
     record_of,
 )
-from watchdog.resources.postgresql.rules.recovery_policy import is_fork, is_outdated, is_rival
+from watchdog.resources.postgresql.rules.recovery_policy import is_fork, is_rival
+from watchdog.resources.postgresql.rules.restore import RestoreHold
 from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.view import KeeperView
@@ -72,6 +73,10 @@ class PrimaryValidator:
         self._peer_record = PeerRecord(node)
         self._is_rejoined = False
         """The server was rewound or re-cloned, but its unconfirmed timeline is still on disk."""
+        self._rejoined_in = self._action_in = 0
+        """The epochs of the stored record when the last rejoin, and the last action, began."""
+        self._view = KeeperView(node, stored=stored)
+        self.hold = RestoreHold(self._view, is_managed=takeover is not None)
 
     # --- inputs
 
@@ -88,6 +93,7 @@ class PrimaryValidator:
         is_conclusive = server.is_known or server.role is ServerRole.ABSENT or is_late
         if is_conclusive or server != polled or not self._server.is_known:
             self._server = server
+        self.hold.on_poll(server)
         self._rival_polls = self._rival_polls + 1 if self._is_rival() else 0
         self._update()
 
@@ -107,10 +113,11 @@ class PrimaryValidator:
         record = self._stored.line
         self._peer_record.update(self.cluster, record)
         self._progress.update(self._server, record, self._payloads.values(), self._now_ms)
+        facts = self._stored, self.cluster, self._payloads, self._now_ms
+        self._view = KeeperView(self._node, self._server, *facts, self._progress.reached)
+        self.hold.update(self._view)
         if self._takeover is not None:
-            facts = self._stored, self.cluster, self._payloads, self._now_ms
-            view = KeeperView(self._node, self._server, *facts, self._progress.reached)
-            self._takeover.update(view, self._last_poll)
+            self._takeover.update(self._view, self._last_poll)
 
     # --- outputs
 
@@ -129,28 +136,37 @@ class PrimaryValidator:
             promoted_at=self._promoted_at(fork),
             is_alone=is_alone,
             promise_ms=takeover.pair.longest_promise_ms if takeover else 0,
+            provenance=self.hold.provenance,
+            declared_in=self._declared_in(record),
+            is_stopped=self._is_stopped(record),
         )
         self._saving = wanted
         return wanted if wanted != self._stored else None
 
     def next_action(self) -> Action | None:
-        if self._takeover is None or self._is_rejoined:
+        is_unsaved = self._is_rejoined or self._rejoined_in > self._stored.member_in
+        if self._takeover is None or is_unsaved:
             return None
-        action = self._takeover.next_action()
+        action = self._takeover.next_action(self.hold)
         # A write in progress must not erase the stored unconfirmed timeline of this promotion.
         return None if isinstance(action, Promote) and not self._saving.fork else action
 
     def begun(self, action: Action) -> None:
+        self._action_in = self._stored.line.epoch if self._stored.line else 0
         if self._takeover is not None:
             self._takeover.begun(action)
 
     def done(self, action: Action, result: DetachResult | None) -> None:
         self._is_rejoined = isinstance(action, Rejoin) and self._stored.fork > 0
+        if isinstance(action, Rejoin) and self._view.is_superseded:
+            self._rejoined_in = self._action_in
+        self.hold.ended(action, is_done=True)
         if self._takeover is not None:
             self._takeover.done(action, result)
         self._update()
 
     def failed(self, action: Action, why: str) -> None:
+        self.hold.ended(action, is_done=False)
         if self._takeover is not None:
             self._takeover.failed(action, why)
         self._update()
@@ -178,7 +194,7 @@ class PrimaryValidator:
     def primary(self) -> str | None:
         """The coordinator's name once its server is the primary; None during a failover."""
         record, cluster = self._stored.line, self.cluster
-        if record is None or record.node != cluster.coordinator:
+        if record is None or record.node != cluster.coordinator or self.hold.is_held:
             return None
         if cluster.epoch:
             return record.node if self._is_confirmed else None
@@ -198,6 +214,10 @@ class PrimaryValidator:
 
     def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
         """Handle `quorumdog takeover`: return (True, what may be lost) or (False, why not)."""
+        if self._is_contested:
+            manual = (node for node, payload in self._payloads.items() if payload.is_manual)
+            members = self._takeover.members if self._takeover else manual
+            return self.hold.declare(members, is_accepted=is_accepted)
         if self._waits_for_peer():
             if is_accepted:
                 self._peer_record.accept_loss()
@@ -239,15 +259,19 @@ class PrimaryValidator:
         is_primary = self._last_poll.role is ServerRole.PRIMARY
         if epoch and not reason and is_primary and self._is_agreed():
             self._confirmed = self._own_record()
+            self.hold.on_confirmed()
         takeover, payload = self._takeover, payload_format.NO_RECORD
         registered_in = takeover.promotion.registered_in if takeover else 0
         if record is not None:
             payload = payload_format.write(self._payload(record, published))
+        # A primary that is overruled has no successor to wait for. The guardian kills it.
+        may_hand_over = not (self.hold.is_held or self._declared_peer)
+        handover = takeover.preparation if takeover and may_hand_over else HandoverProgress()
         return ResourceReport(
             ineligible=Reason(ReasonCode.POSTGRESQL, reason) if reason else None,
             ready_epoch=max(self.confirmed_epoch, registered_in),
             completed_epoch=self.confirmed_epoch if self._is_confirmed else 0,
-            handover=takeover.preparation if takeover else HandoverProgress(),
+            handover=handover,
             payload=payload,
             record="" if record is None else payload_format.header(record),
             warning=self._warning(),
@@ -260,10 +284,15 @@ class PrimaryValidator:
         takeover = self._takeover
         selection = takeover.selection if takeover else None
         is_asked = bool(selection and selection.detached_in)
+        answered = selection.answered if selection else None
+        is_withheld = self.hold.is_held and not self.cluster.epoch
+        if selection and is_withheld:
+            answered = DetachedState(max(selection.asked, record.epoch), None)
+        is_compared = any(x.is_restored for x in self._payloads.values())
         return KeeperPayload(
             record,
-            answered=selection.answered if selection else None,
-            wal_position=takeover.wal_position if takeover else None,
+            answered=answered,
+            wal_position=takeover.wal_position if takeover and not is_withheld else None,
             reached=self._progress.to_report(self._server, is_asked=is_asked),
             is_manual=self._has_server and takeover is None,
             published=published,
@@ -273,6 +302,11 @@ class PrimaryValidator:
             is_confirmed=self._is_confirmed,
             lacks_standbys=self._lacks_standbys,
             pair=takeover.pair_note if takeover else None,
+            is_restored=self.hold.is_held if takeover else self._is_contested,
+            is_declared=self.hold.is_declared and self.cluster.eligible,
+            declared_in=self._stored.declared_in,
+            is_stopped=self._stored.is_stopped,
+            extent=self._server.extent if is_compared else None,
         )
 
     @property
@@ -288,11 +322,15 @@ class PrimaryValidator:
         cluster, known = self.cluster, self._stored.line
         if cluster.epoch:
             claim = None if self._ineligibility_reason() else self._own_record()
+            if claim is not None and self.hold.is_declared:
+                return claim
         elif (missed := self._missed_record()) is not None:
             return missed
         else:
             payload = self._payloads.get(cluster.coordinator or "")
             claim = None if payload is None else payload.line
+            if payload and known and payload.line.epoch >= payload.declared_in > known.epoch:
+                return claim
             if payload and payload.is_confirmed and known and known.system == payload.line.system:
                 # A confirmed claim replaces one that never reached a quorum, whatever its timeline.
                 return newest(claim, known)
@@ -310,8 +348,31 @@ class PrimaryValidator:
         if payload is None or known is None:
             return None
         record = payload.line
-        is_newer = record.system == known.system and record.epoch > known.epoch
+        is_related = record.system == known.system or payload.declared_in > known.epoch
+        is_newer = is_related and record.epoch > known.epoch
         return record if is_newer and record.node == peer else None
+
+    def _declared_in(self, record: PrimaryRecord | None) -> int:
+        is_declared = self.hold.is_declared and record == self._own_record()
+        return max(self._view.declared_in, self.cluster.epoch if is_declared else 0)
+
+    def _is_stopped(self, record: PrimaryRecord | None) -> bool:
+        """Return True if the primary was last seen in a pause or in a planned handover.
+
+        This is stored before the server is shut down, as all daemons may exit right after that.
+        """
+        cluster, stored = self.cluster, self._stored
+        was_stopped = stored.is_stopped and record == stored.line
+        if record is None or record.node != cluster.coordinator:
+            return was_stopped
+        if cluster.epoch:
+            is_planned, is_running = cluster.must and cluster.preparation > 0, self._is_confirmed
+        elif (payload := self._payloads.get(record.node)) is not None:
+            is_planned = payload.wal_position is not None or record.node in cluster.stopping
+            is_running = payload.has_primary(record)
+        else:
+            return was_stopped
+        return is_planned or cluster.paused or (was_stopped and not is_running)
 
     def _unshared_timeline(self, record: PrimaryRecord | None) -> int:
         """Return the local timeline if the peer, which `record` names, may have reused its ID."""
@@ -393,6 +454,8 @@ class PrimaryValidator:
         if record is None:
             return 0
         is_following = server.role is ServerRole.STANDBY and server.system == record.system
+        if self._view.is_superseded and self._takeover and record != self._own_record():
+            return max(known.member_in, self._rejoined_in)
         if is_following or record.node == self._node:
             return record.epoch
         if known.line is not None and known.line.node == self._node:
@@ -415,19 +478,43 @@ class PrimaryValidator:
         is_incomplete = promotion and (promotion.is_abandoned or promotion.has_failed)
         if is_incomplete and self.cluster != NO_VIEW:
             return "PostgreSQL: its promotion did not complete"
+        if self.hold.is_declared:
+            return ""
+        if declared := self._declared_peer:
+            return f"PostgreSQL: an operator has declared the server of {declared} the primary"
         own = self._own_record()
         if own is None:
             if self._is_excused:
                 return ""
             why = self._why_no_primary()
             return why and f"PostgreSQL: {why}"
-        known = newest(self._stored.line, *(payload.line for payload in self._payloads.values()))
-        why = conflict(own, known)
-        is_unconfirmed = is_fork(self._server, self._stored) and not is_same(own, known)
-        if is_unconfirmed and not why and not self._was_promoted_after(known):
-            why = "it became a primary without the lead, so rows of other nodes may be missing"
-        why = why or self._waits_for_peer()
+        if self.hold.is_held:
+            why = self.hold.ineligibility_reason() or self._peer_record.obstacle
+        else:
+            why = self._conflict(own) or self._waits_for_peer()
         return why and f"PostgreSQL: {why}"
+
+    @property
+    def _declared_peer(self) -> str:
+        return next((node for node, payload in self._payloads.items() if payload.is_declared), "")
+
+    def _conflict(self, own: PrimaryRecord) -> str:
+        """Return why the latest record rules out the local primary; "" if it does not."""
+        known = self._view.last_record
+        if why := conflict(own, known):
+            return why
+        if self._view.is_superseded:
+            return "an old primary: an operator has declared another one since"
+        is_unconfirmed = is_fork(self._server, self._stored) and not is_same(own, known)
+        if is_unconfirmed and not self._was_promoted_after(known):
+            return "it became a primary without the lead, so rows of other nodes may be missing"
+        return ""
+
+    @property
+    def _is_contested(self) -> bool:
+        """True if the local server is held, or is a primary that the record rules out."""
+        own = self._own_record()
+        return self.hold.is_held or bool(own and self._conflict(own))
 
     def _waits_for_peer(self) -> str:
         """Return why the running last primary of a pair may have been replaced; or ""."""
@@ -440,7 +527,11 @@ class PrimaryValidator:
         cluster, record = self.cluster, self._stored.line
         leads = record is not None and 0 < cluster.epoch == record.epoch
         is_paused = cluster.paused or self._was_paused
-        if is_paused and leads and self._server.role is not ServerRole.STANDBY:
+        if (
+            is_paused
+            and leads
+            and (self.hold.is_held or self._server.role is not ServerRole.STANDBY)
+        ):
             return True
         return self._takeover is not None and self._takeover.handover.is_excused
 
@@ -450,6 +541,8 @@ class PrimaryValidator:
         return epoch > 0 and (known is None or known.epoch <= epoch)
 
     def _why_no_primary(self) -> str:
+        if self.hold.is_held:
+            return self.hold.ineligibility_reason()
         if self._server.role is ServerRole.STANDBY:
             return "a standby" if self._takeover is None else self._takeover.ineligibility_reason()
         return self._server.why
@@ -467,11 +560,11 @@ class PrimaryValidator:
             return f"PostgreSQL: {self._server.why}; nothing moves during the pause"
         if self._rival_polls >= FORK_POLLS and is_rival(self._server, self._stored, self.cluster):
             assert self._stored.line is not None, "a second primary without a primary record"
-            if not is_outdated(self._server, self._stored):
+            if not self._stored.member_in or self._takeover is None:
                 node, leader = self._node, self._stored.line.node
                 return (
                     f"PostgreSQL: two primaries run, on {node} and on {leader}, which leads. Stop "
-                    f"the server of {node} if its data is not needed"
+                    "the one whose data is not needed"
                 )
         is_odd = self._last_poll.role is ServerRole.REFUSING and self._server.is_known
         return f"PostgreSQL does not let the keeper in: {self._last_poll.why}" if is_odd else ""

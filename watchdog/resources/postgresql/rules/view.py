@@ -51,7 +51,24 @@ class KeeperView(NamedTuple):
         """True if the server's timeline is unconfirmed, and not in the latest primary record."""
         record, own = self.last_record, (self.node, self.server.timeline)
         is_claimed = record is not None and (record.node, record.timeline) == own
-        return is_fork(self.server, self.stored) and not is_claimed
+        return self.is_superseded or (is_fork(self.server, self.stored) and not is_claimed)
+
+    @property
+    def declared_in(self) -> int:
+        """The last epoch in which an operator is known to have declared a primary; or 0."""
+        return max([self.stored.declared_in, *(one.declared_in for one in self.payloads.values())])
+
+    @property
+    def is_superseded(self) -> bool:
+        """True if the local data predates a declared primary, so its timeline ID means nothing."""
+        return 0 < max(self.stored.member_in, self.stored.promoted_in) < self.declared_in
+
+    @property
+    def is_stopped(self) -> bool:
+        """True if any reachable node remembers that the last primary was stopped on purpose."""
+        record = self.last_record
+        records: list[KeeperRecord | KeeperPayload] = [self.stored, *self.payloads.values()]
+        return any(one.is_stopped and one.line == record for one in records)
 
     @property
     def is_led(self) -> bool:

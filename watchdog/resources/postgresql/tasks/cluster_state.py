@@ -31,6 +31,9 @@ class ClusterState:
         """The epoch in which an operator may restart the local primary as a primary; 0: none."""
         self.restart_allowed = asyncio.Event()
         """Set while there is such an epoch."""
+        self.is_held = False
+        """The data is restored, or not yet known not to be, and must be left as it is."""
+        self.restore_problem: ReadinessProblem | None = None
         self.pair = PairState()
         self.flushed = 0
         """The last known WAL position of the local server."""

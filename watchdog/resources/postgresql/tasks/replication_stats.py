@@ -119,6 +119,8 @@ class ReplicationStats:
             *self._rules.findings(facts, self._sampler.settings, self._sampler.failure),
             *(ObservedProblem(self._node, one, readiness.BRIEF_MS) for one in state.problems),
         ]
+        if state.restore_problem is not None:  # it explains all others
+            findings = [ObservedProblem(self._node, state.restore_problem)]
         lasting = self._grace.update(findings, now_ms, state.primary, is_paused=state.is_paused)
         rows = postgresql.encode(NodeProblem(one.node, *one.problem) for one in lasting)
         before = postgresql.decode(state.published.get(postgresql.KEY))

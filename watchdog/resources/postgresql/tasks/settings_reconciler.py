@@ -2,12 +2,13 @@
 
 - A stopped server starts as a standby, and only quorumdog starts it.
 - The server keeps old WAL and replication slots for the other members, up to a limit.
-- A primary has the replication user that it would need as a standby.
+- A primary has the replication user that it would need as a standby, and no recovery target.
 """
 
 import asyncio
 import contextlib
 import os
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -24,7 +25,7 @@ from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules import conninfo
+from watchdog.resources.postgresql.rules import conninfo, requirements, settings
 from watchdog.resources.postgresql.rules.local_state import SHARED_FILES, LocalState
 from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
 from watchdog.resources.postgresql.tasks.slot_maintainer import SlotMaintainer
@@ -99,7 +100,7 @@ class SettingsReconciler:
                 is_exempt = self._state.restart_epoch or (
                     self._state.is_paused and not (was_primary or start_lock.is_locked(self._data))
                 )
-                if present != adopted and (pid or not is_exempt):
+                if present != adopted and (pid or not (is_exempt or self._state.is_held)):
                     await self._admin.run("adopt")
                     adopted = present
                 self._failures.pop("adopt", None)
@@ -137,6 +138,7 @@ class SettingsReconciler:
                         await alter_system.restore_log_level(session)
                         await self._keep_wal(session, local)
                         await self._inherit_login(session, local)
+                        await self._forget_recovery_target(session, local)
                     await self._slots.maintain(session)
             self._failures.pop("settings", None)
         except PG_ERRORS as error:
@@ -161,6 +163,13 @@ class SettingsReconciler:
         (kept,) = await session.ask(KEPT)
         if int(kept or 0) < self._wal_keep_mib:
             await alter_system.apply(session, {"wal_keep_size": value})
+
+    async def _forget_recovery_target(self, session: PgSession, local: LocalState) -> None:
+        """Remove the target of a finished recovery, which clones of this primary would inherit."""
+        if not local.is_standby and self._state.primary == local.node:
+            present = await alter_system.stored_values(session)
+            if left := dict.fromkeys(present.keys() & requirements.RECOVERY_SETTINGS):
+                await alter_system.rewrite(session, partial(settings.changed, values=left))
 
     async def _inherit_login(self, session: PgSession, local: LocalState) -> None:
         """Give a primary the `primary_conninfo` user and TLS options of a standby, if unset."""

@@ -364,7 +364,7 @@ def test_a_lifecheck_that_comes_or_goes_does_not_cancel_a_request_to_a_manager()
         keeper = stage.join("keeper", 1, uid=26)
         stage.registry.report(keeper, report())
         async with asyncio.TaskGroup() as tasks:
-            asked = tasks.create_task(stage.registry.take_over(accept_loss=True))
+            asked = tasks.create_task(stage.registry.choose_data("takeover", accept_loss=True))
             await asyncio.sleep(0)
             stage.registry.gone(stage.join("lifecheck", 2).channel)
             rid = pushed(keeper)[-1][1]["rid"]

@@ -24,6 +24,7 @@ from watchdog.resources.postgresql.rules.actions import (
     ResumeReplay,
     SetApplyDelay,
     ShutDown,
+    StartPrimary,
     StartStandby,
     StopServer,
     TerminateQueries,
@@ -103,7 +104,9 @@ class Node:
         if seen.role is ServerRole.ABSENT:
             why = "it does not run"
             seen = (
-                seen._replace(why=why) if seen.is_shut_down else ServerState(ServerRole.ABSENT, why)
+                seen._replace(why=why)
+                if seen.is_shut_down
+                else ServerState(ServerRole.ABSENT, why, origin=seen.origin)
             )
         self.validator.on_poll(seen, now_ms)
 
@@ -270,7 +273,9 @@ class Cluster:
             return
         name = type(action).__name__
         node.orders.append(SHORT_NAMES.get(name, name.lower()))
-        if node.is_broken and isinstance(action, StartStandby | Rejoin | RestartPrimary):
+        if node.is_broken and isinstance(
+            action, StartStandby | Rejoin | RestartPrimary | StartPrimary
+        ):
             node.validator.failed(action, "planted")
             node.poll(self.now_ms)
             return
@@ -300,6 +305,8 @@ class Cluster:
                 result = self._shut_down(node, node.server)
             case ReleaseServer():
                 pass
+            case StartPrimary():
+                self.change(node.name, role=ServerRole.PRIMARY, is_shut_down=False)
             case RestartPrimary():
                 assert node.server.is_shut_down, "it was not shut down"
                 node.server = node.server._replace(role=ServerRole.STANDBY, is_shut_down=False)

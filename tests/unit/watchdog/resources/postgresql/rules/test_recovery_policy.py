@@ -89,12 +89,15 @@ def test_an_old_primary_that_was_started_at_boot_is_stopped_and_rejoined() -> No
     assert cluster.nodes["a"].orders == ["rejoin", "follow"]
 
 
-def test_a_standby_that_was_promoted_beside_the_primary_is_rejoined() -> None:
+def test_a_standby_that_was_promoted_beside_the_primary_is_rejoined_on_request() -> None:
     """Also if its keeper was restarted since."""
     cluster = settled()
     cluster.change("c", role=ServerRole.PRIMARY, timeline=2)
     cluster.nodes["c"].start()
     assert settle_often(cluster) == "a"
+    assert cluster.nodes["c"].server.role is ServerRole.ABSENT
+    cluster.nodes["c"].validator.hold.discard(is_accepted=True)
+    cluster.settle()
     assert (cluster.nodes["c"].server.role, cluster.nodes["c"].server.timeline) == (
         ServerRole.STANDBY,
         1,
@@ -109,11 +112,13 @@ def test_neither_of_two_primaries_at_the_first_start_is_stopped() -> None:
     assert cluster.nodes["b"].orders == []
     assert "two primaries run, on b and on a" in cluster.nodes["b"].validator.decide().warning
     cluster.crash("b")
+    assert (cluster.settle(), cluster.nodes["b"].orders) == ("a", [])
+    cluster.nodes["b"].validator.hold.discard(is_accepted=True)
     assert cluster.settle() == "a"
     assert cluster.nodes["b"].server.role is ServerRole.STANDBY
 
 
-def test_a_standby_that_was_promoted_while_all_daemons_were_stopped_keeps_running() -> None:
+def test_a_standby_that_was_promoted_while_all_daemons_were_stopped_keeps_its_data() -> None:
     """It may have the newest commits, although the old primary was elected first."""
     cluster = settled()
     cluster.lose("a", "b", "c", "w")
@@ -125,7 +130,8 @@ def test_a_standby_that_was_promoted_while_all_daemons_were_stopped_keeps_runnin
         cluster.settle()
     assert settle_often(cluster) == "a"
     assert "rejoin" not in cluster.nodes["b"].orders
-    assert "two primaries run" in cluster.nodes["b"].validator.decide().warning
+    assert cluster.nodes["b"].server.role is ServerRole.ABSENT
+    assert cluster.nodes["b"].validator.hold.problem.code == "restored"
 
 
 def test_during_a_pause_a_second_primary_is_left_alone() -> None:

@@ -249,7 +249,7 @@ def test_a_coordinator_whose_server_became_a_standby_gives_up_the_vips_first() -
     cluster = Cluster()
     cluster.settle()
     cluster.change("a", role=ServerRole.STANDBY)
-    assert "a standby again" in cluster.why("a")
+    assert "restarted as a standby" in cluster.why("a")
     assert cluster.settle() == "a"
     assert cluster.epoch > 1
     server = cluster.nodes["a"].server

@@ -1,0 +1,75 @@
+"""Recognizes data that was restored, replaced or promoted without quorumdog ("restored" for short).
+
+Timeline IDs cannot tell such data from that of an old primary: a restore may keep its timeline, or
+get an ID that another server uses too. So each node stores on which timeline it has let its own
+server write, and from which base backup the data stems. Any other data that has been a primary's
+is an operator's work. The verdict is stored as well, because `standby.signal` hides the evidence.
+"""
+
+from typing import Final
+
+from watchdog.resources.postgresql.rules.record import KeeperRecord, Provenance
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState, WalExtent, text_of
+
+NOT_A_PRIMARY: Final = 0
+
+
+def trusted(known: Provenance, server: ServerState) -> Provenance:
+    """Return the provenance that accepts the running `server` as it is."""
+    timeline = server.timeline if server.role is ServerRole.PRIMARY else NOT_A_PRIMARY
+    return Provenance(timeline, server.origin.backup or known.backup)
+
+
+def observed(known: Provenance, server: ServerState, stored: KeeperRecord, node: str) -> Provenance:
+    """Return the provenance of the data on `node` after the poll `server`."""
+    if stored.line is None or known.restored_in:
+        return known
+    if _is_restored(known, server, stored, node):
+        return known._replace(restored_in=stored.line.epoch)
+    if server.is_shut_down and server.timeline == known.timeline:
+        return known._replace(stopped_at=server.position)
+    return trusted(known, server) if server.is_known else known
+
+
+def _is_restored(known: Provenance, server: ServerState, stored: KeeperRecord, node: str) -> bool:
+    origin, record, wal = server.origin, stored.line, server.extent
+    assert record is not None, "a restore before the first primary"
+    if origin.is_restoring:  # until it runs, this may be an unfinished `pg_basebackup -R`
+        return server.is_known
+    is_writable = server.role is ServerRole.PRIMARY or origin.starts_as_primary
+    is_new_backup = known.timeline is not None and origin.backup not in (0, known.backup)
+    if is_new_backup and (is_writable or record.node == node):  # a standby may be re-cloned
+        return True
+    has_final_position = server.role is ServerRole.PRIMARY or server.is_shut_down
+    if has_final_position and server.position < known.stopped_at:
+        return True
+    if not is_writable:
+        return False
+    if wal.system != record.system:
+        return stored.member_in >= stored.declared_in or wal.timeline != known.timeline
+    if stored.promoted_in:  # the promotion may have skipped IDs, or not have completed
+        return wal.timeline < stored.fork - 1
+    if known.timeline is None:
+        is_member = stored.member_in > 0 or record.node == node
+        return not is_member or wal.timeline > record.timeline
+    return wal.timeline != known.timeline
+
+
+def describe_loss(node: str, lost: WalExtent | None, kept: WalExtent | None) -> str:
+    """Return what `node`, which has the WAL `lost`, gives up by following a server with `kept`."""
+    if lost is None or kept is None or not (lost.system and kept.system):
+        return f"{node} loses every commit that only it has; the amount is unknown"
+    if lost.system != kept.system:
+        return f"{node} has another database cluster, which you must replace with pg_basebackup -R"
+    shared = max({*lost.branches} & {*kept.branches}, default=(0, 0))  # a peer omits old branches
+    forks = [begin for number, begin in lost.branches + kept.branches if number > shared[0]]
+    fork = min(forks, default=kept.position)
+    if forks and lost.position > fork:
+        return (
+            f"{node} loses all commits after {text_of(fork)}: at least {lost.position - fork} "
+            f"bytes of WAL on timeline {lost.timeline}"
+        )
+    if forks:
+        return f"{node} loses any commit after {text_of(fork)}; none is known"
+    at = f"it is at {text_of(lost.position)}, and the other at {text_of(kept.position)}"
+    return f"{node} loses all commits since the two copies of timeline {lost.timeline} parted: {at}"
