@@ -84,7 +84,7 @@ class PostmasterRegistration:
     async def on_stopping(self) -> None:
         """Decide the next role of a server that is stopping or down. Raises OSError.
 
-        When this returns outside a pause, the server cannot be started as a primary.
+        If a pause has ended while the server was unlocked, wait for `standby.signal`.
         """
         if epoch := self._state.restart_epoch:
             if self._is_unlocked_for_restart:
@@ -146,10 +146,10 @@ class PostmasterRegistration:
     async def leave(self, pid: int) -> None:
         """Unregister the server, so that lease expiry no longer kills it. Raises OSError."""
         self._is_left = True
-        self._start_lock.release(as_standby=False)
         why = await self._guard.ask(ServerFound(0, pid, is_primary=False, is_alone=False))
         if why:
             raise OSError(0, why)
+        self._start_lock.release(as_standby=False)
 
 
 def has_own_cgroup(server: int) -> bool:

@@ -20,15 +20,15 @@ from typing import Final
 
 from watchdog.resources.postgresql import standby_signal
 from watchdog.resources.postgresql.binaries import LAST_START
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
 from watchdog.system import procfs
 
 SOURCE: Final = "start_lock"
 NOT_LOCKED: Final = (
-    "cannot make /proc/{pid}/cwd/postmaster.opts read-only: {why}. If this primary is killed, a "
-    "manual start can cause two primaries. Run the server with its owner's primary group and "
-    "without capabilities, check the SELinux or AppArmor log, then restart it"
+    "a manual start after a failover would cause two primaries: cannot make "
+    "/proc/{pid}/cwd/postmaster.opts read-only: {why}"
 )
+REMEDY: Final = "check the file's owner, the server's group, and the SELinux or AppArmor log"
 
 
 def is_locked(data: Path) -> bool:
@@ -100,13 +100,15 @@ class StartLock:
             last.result()
         except OSError as error:
             if procfs.stat(pid) and not procfs.is_exiting(pid):
-                self._state.set_advice(SOURCE, [NOT_LOCKED.format(pid=pid, why=error.strerror)])
+                cause = NOT_LOCKED.format(pid=pid, why=error.strerror)
+                problem = ReadinessProblem("start_lock_failed", cause, REMEDY)
+                self._state.set_problems(SOURCE, [problem])
         else:
-            self._state.set_advice(SOURCE, ())
+            self._state.set_problems(SOURCE, ())
 
     def release(self, *, as_standby: bool) -> None:
         """Unlock in the background. After a failure the admin program does it, or logs why not."""
-        self._state.set_advice(SOURCE, ())
+        self._state.set_problems(SOURCE, ())
         if self._locked_pid != 0:
             self._locked_pid = 0
             self._thread.submit(self._unlock, unlock_as_standby if as_standby else unlock)

@@ -80,7 +80,7 @@ class SettingsReconciler:
         """The last postmaster that was adopted, or 0, and the label of its exclusive backup."""
         streamed = 0
         """The last postmaster that was seen streaming."""
-        was_primary = False
+        was_primary = True  # the previous keeper process may have unlocked it for a restart
         while True:
             pause_s = POLL_S
             try:

@@ -100,7 +100,7 @@ def test_the_lock_stays_if_standby_signal_cannot_be_created(lock, tmp_path, monk
 
 
 @pytest.mark.parametrize("end", ["exit", "unregistered", "retry"])
-def test_a_failure_to_lock_is_a_warning_while_it_lasts(end, server, tmp_path, monkeypatch):
+def test_a_failure_to_lock_is_a_problem_while_it_lasts(end, server, tmp_path, monkeypatch):
     """The kernel denies /proc/PID/cwd if, for example, the server runs with another group."""
 
     def deny(path, flags, real_open=os.open):
@@ -112,22 +112,22 @@ def test_a_failure_to_lock_is_a_warning_while_it_lasts(end, server, tmp_path, mo
     with monkeypatch.context() as patch:
         patch.setattr(os, "open", deny)
         asyncio.run(lock.acquire(server.pid))
-    (warning,) = state.advice
-    assert f"/proc/{server.pid}/cwd/{LAST_START}" in warning
-    assert "Permission denied" in warning
+    (problem,) = state.problems
+    assert f"/proc/{server.pid}/cwd/{LAST_START}" in problem.cause
+    assert "Permission denied" in problem.cause
     if end == "retry":
         asyncio.run(lock.acquire(server.pid))
     else:
         lock.release(as_standby=end == "exit")
-    assert not state.advice
+    assert not state.problems
     lock.release(as_standby=False)
 
 
 @pytest.mark.parametrize("is_reaped", [True, False], ids=["gone", "zombie"])
-def test_a_postmaster_that_has_already_exited_is_no_warning(is_reaped, server, tmp_path):
+def test_a_postmaster_that_has_already_exited_is_no_problem(is_reaped, server, tmp_path):
     server.kill()
     os.waitid(os.P_PID, server.pid, os.WEXITED | os.WNOWAIT)
     if is_reaped:
         server.wait()
     asyncio.run(StartLock(tmp_path, state := ClusterState()).acquire(server.pid))
-    assert not state.advice
+    assert not state.problems
