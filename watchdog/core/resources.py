@@ -16,6 +16,7 @@ from watchdog.timing.instant import MS, Instant
 
 ALARMS: Final = (
     "SERVICE_FAILED",
+    "SERVICE_REPLICATION",
     "SERVICE_STRAY",
     "SERVICE_UNCONTAINED",
     "SERVICE_STOP_FAILED",

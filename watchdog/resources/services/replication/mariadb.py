@@ -176,6 +176,7 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
         why=why,
         is_receiving=io != "No",
         has_relay_log=has_relay_log,
+        is_stopped=sql == "No",
     )
 
 

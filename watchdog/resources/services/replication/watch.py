@@ -78,7 +78,7 @@ class ReplicationWatch:
         service = self._service
         if not service.is_up:
             self._may_be_blocked = service.is_blocked = False
-            service.replication = ReplicationSample()
+            service.replication, service.broken_ms = ReplicationSample(), None
         elif not service.is_changing:
             leader = self._followed
             await self._sample()
@@ -104,6 +104,7 @@ class ReplicationWatch:
             service.why = loss
             self._log.error("service_writes_lost", service=service.plan.name, why=loss)
         if (job.verb, state) == ("monitor", "failed") and service.replication.backlog:
+            self._log.warning("service_not_following", service=service.plan.name, why=why)
             return "running", ""  # a lost primary can fail the monitor; a restart drops the backlog
         return state, why
 
@@ -142,7 +143,7 @@ class ReplicationWatch:
         if isinstance(self._server, MariadbServer) and choice.tracker.rank.is_forced:
             await self._sample(self._server.discard_relay_log)
         amount = self._service.plan.lag_text(count)
-        return f"it was promoted without at least {amount} of the former primary" if count else ""
+        return f"the promotion lost at least {amount} that the old primary wrote" if count else ""
 
     async def _sample(self, action: Callable[[], Awaitable[None]] | None = None) -> None:
         """Run `action`, block or unblock the writes as the planner wants, and read the position."""
@@ -167,6 +168,8 @@ class ReplicationWatch:
             sample = sample._replace(is_final=is_final, why=why)
             if sample != service.replication or self._was_urgent:
                 self._wake()
+            is_broken = not sample.is_known or (sample.is_stopped and sample.lag > 0)
+            service.broken_ms = (service.broken_ms or now) if is_broken else None
             service.replication, service.sampled_ms = sample, now
             service.is_blocked, service.acknowledged = (
                 blocks and sample.is_known,

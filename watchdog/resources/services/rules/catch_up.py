@@ -22,7 +22,7 @@ from watchdog.resources.services.rules.positions import Position, ReplicationSam
 from watchdog.resources.services.rules.state import ServiceState
 
 Phase = Literal["serving", "blocked", "demoted"]
-LAST_CHANCE_MS: Final = 500
+OVERDUE_BLOCK_MS: Final = 500
 """How long a stop blocks the writes for a replica that has not caught up while they went on."""
 NOT_RUNNING: Final = ReplicationSample(why="it is not running")
 
@@ -54,7 +54,7 @@ class CatchUp:
         """Services that are handed over without proof, with the reason. The runner logs them."""
         self._has_database = has_database
         self._election = ElectionState()
-        self._occasion: object = None
+        self._handover_key: object = None
         self._progress: dict[str, _Progress] = {}
         self._now = self._began_ms = 0
 
@@ -64,15 +64,15 @@ class CatchUp:
             x for x in services if x.plan.lag_unit and (election.is_leaving or x.must_restart)
         ]
         is_probing = any(x.state == "unknown" for x in leaving)
-        occasion = election.epoch, election.preparation, bool(leaving), is_probing
-        if occasion != self._occasion:
-            self._occasion, self._began_ms, self.failure = occasion, now, ""
+        handover_key = election.epoch, election.preparation, bool(leaving), is_probing
+        if handover_key != self._handover_key:
+            self._handover_key, self._began_ms, self.failure = handover_key, now, ""
             promoted = (x for x in leaving if x.state == "promoted" and x.epoch)
             self._progress = {x.plan.name: _Progress(x, now) for x in promoted}
             if not (self._candidates or election.successor):
                 self._progress = {}
         for name, progress in list(self._progress.items()):
-            if not progress.service.is_up or (self._must and not self._candidates):
+            if not progress.service.is_up or (self._is_mandatory and not self._candidates):
                 del self._progress[name]  # the rules of a failover apply
             elif not self.failure:
                 self._advance(progress)
@@ -98,7 +98,7 @@ class CatchUp:
     def keeps_serving(self) -> bool:
         """True if no service may be stopped for the handover."""
         is_checking = any(x.phase == "serving" and not x.is_passed for x in self._progress.values())
-        return is_checking or (bool(self.failure) and not self._must)
+        return is_checking or (bool(self.failure) and not self._is_mandatory)
 
     @property
     def is_done(self) -> bool:
@@ -117,7 +117,7 @@ class CatchUp:
         return [name for name in eligible if name in complete] or list(eligible)
 
     @property
-    def _must(self) -> bool:
+    def _is_mandatory(self) -> bool:
         return self._election.must_leave or not self._election.is_leaving
 
     @property
@@ -126,29 +126,31 @@ class CatchUp:
         found = [
             peer
             for peer in self._election.peers
-            if peer.payload and (self._must or self._election.successor in ("", peer.name))
+            if peer.payload and (self._is_mandatory or self._election.successor in ("", peer.name))
             if all((x := peer.payload.rows.get(n)) and x.state == "running" for n in self._progress)
         ]
         eligible = [x for x in found if x.is_eligible or self._has_database]
-        found = eligible or (found if self._must else [])
+        found = eligible or (found if self._is_mandatory else [])
         return [x for x in found if x.payload and x.payload.replication] or found
 
     @property
     def _complete(self) -> list[str]:
         pending = self._progress.values()
-        return [x.name for x in self._candidates if not any(self._deficit(x, y) for y in pending)]
+        found = [x.name for x in self._candidates if not any(self._deficit(x, y) for y in pending)]
+        needs_all = self._has_database and not self._election.successor  # PostgreSQL chooses later
+        return [] if needs_all and len(found) < len(self._candidates) else found
 
     def _advance(self, progress: _Progress) -> None:
         service, now = progress.service, self._now
         if service.status == "running" and progress.phase != "demoted":
             progress.begin("demoted", now)
-        if progress.is_passed and (self._must or progress.phase != "demoted"):
+        if progress.is_passed and (self._is_mandatory or progress.phase != "demoted"):
             return
         self._read_mark(progress)
-        is_hopeless = progress.is_overdue and progress.mark is not None
-        is_late = now - progress.since_ms >= (LAST_CHANCE_MS if is_hopeless else CATCH_UP_MS)
+        is_overdue = progress.is_overdue and progress.mark is not None
+        is_late = now - progress.since_ms >= (OVERDUE_BLOCK_MS if is_overdue else CATCH_UP_MS)
         is_reached = progress.mark is not None and bool(self._complete)
-        if self._must and progress.phase == "serving" and progress.mark is not None:
+        if self._is_mandatory and progress.phase == "serving" and progress.mark is not None:
             progress.is_overdue = now - self._began_ms >= CATCH_UP_AT_STOP_MS
             progress.is_passed = progress.is_overdue or (is_reached and not is_late)
             if is_reached and not progress.is_passed:  # too much may have been written meanwhile
@@ -157,7 +159,7 @@ class CatchUp:
             if progress.phase == "blocked":
                 self._warn_of_older_peers(progress)
             progress.is_passed, progress.since_ms = True, now
-        elif self._must and (is_late or progress.phase == "demoted"):
+        elif self._is_mandatory and (is_late or progress.phase == "demoted"):
             self._give_up(progress)
         else:
             progress.is_passed = False
@@ -206,7 +208,9 @@ class CatchUp:
         if not sample.is_known:
             return f"the position of {plan.name} on {peer.name} is unknown{cause}"
         count = missing(progress.mark, sample.applied)
-        if self._must and progress.phase != "serving":  # it applies the rest before its promotion
+        if (
+            self._is_mandatory and progress.phase != "serving"
+        ):  # it applies the rest before its promotion
             count = sample.lacks(progress.mark)
         return (
             f"{plan.name} on {peer.name} is {plan.lag_text(count)} behind{cause}" if count else ""
@@ -221,6 +225,6 @@ class CatchUp:
         if not (candidates := self._candidates):
             return f"{self._election.successor or 'the replica'} can no longer take over {name}"
         found = (self._deficit(x, y) for x in candidates for y in self._progress.values())
-        late = "writes arrived after the demotion: " if progress.phase == "demoted" else ""
+        late = "after the demotion, " if progress.phase == "demoted" else ""
         why = "; ".join(filter(None, found))
-        return why and (why if self._must else late + why)
+        return why and (why if self._is_mandatory else late + why)

@@ -257,8 +257,13 @@ def _rank(row: list[Any]) -> DataRank:
 
 def _sample(row: list[Any]) -> ReplicationSample:
     sample = ReplicationSample(*_typed(ReplicationSample(), row))
-    counts = (*sample.received.values(), *sample.applied.values(), sample.lag, sample.lag_s)
-    if not all(isinstance(count, int) and 0 <= count <= GENERATION_MAX for count in counts):
+    counts: tuple[Any, ...] = (
+        *sample.received.values(),
+        *sample.applied.values(),
+        sample.lag,
+        sample.lag_s,
+    )
+    if not all(type(count) is int and 0 <= count <= GENERATION_MAX for count in counts):
         raise ValueError(row)
     return sample._replace(why=cut(sample.why))
 

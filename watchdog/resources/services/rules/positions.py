@@ -28,6 +28,8 @@ class ReplicationSample(NamedTuple):
     """MariaDB is read-only, and still replicates or has transactions to apply."""
     is_final: bool = False
     """No instance was promoted when the server was asked."""
+    is_stopped: bool = False
+    """MariaDB's SQL thread does not run."""
     lag: int = 0
     lag_s: int = 0
 

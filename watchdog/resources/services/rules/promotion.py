@@ -336,7 +336,7 @@ def _remedy(choice: PromotionChoice, me: str, *, is_paused: bool) -> str:
         return force
     if is_paused:
         return f"run `quorumdog switchover --to {better}`, or, {force}"
-    return f"waiting until {better} can take over; {force}"
+    return f"waiting until {better} can take over (it must be healthy and not drained); {force}"
 
 
 class PromotionPolicy:

@@ -75,6 +75,8 @@ class ServiceState:
         self.replication = ReplicationSample()
         self.sampled_ms = 0
         """When the server was asked for `replication`."""
+        self.broken_ms: int | None = None
+        """Since when the server has not reported its position, or has applied nothing."""
         self.acknowledged: dict[str, Position] = {}
         """The positions of the replicas according to this server, by address."""
         self.must_block = self.is_blocked = False

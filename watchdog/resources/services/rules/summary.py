@@ -13,6 +13,8 @@ from watchdog.status.failover import RESET_REMEDY
 
 STRAY_MS: Final = 60_000
 """How long the alarm SERVICE_STRAY stays raised."""
+BROKEN_MS: Final = 30_000
+"""How long replication must be broken before the alarm SERVICE_REPLICATION is raised."""
 WAITING_SIZE_MAX: Final = 300
 
 
@@ -98,6 +100,11 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
             found["SERVICE_FAILED"] = (
                 f"{name} has failed here (fail count {service.fail_count}): {service.why}"
                 f"{RESET_REMEDY}{name}"
+            )
+        if service.broken_ms is not None and planner.now - service.broken_ms >= BROKEN_MS:
+            what = "does not replicate" if service.replication.is_known else "reports no position"
+            found["SERVICE_REPLICATION"] = (
+                f"{name} {what} here, which can block a failover: {service.replication.why}"
             )
         if service.stray_ms is not None and planner.now - service.stray_ms < STRAY_MS:
             found["SERVICE_STRAY"] = (

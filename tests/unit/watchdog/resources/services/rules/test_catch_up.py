@@ -8,7 +8,7 @@ from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster,
 from watchdog.plan.services import CATCH_UP_AT_STOP_MS, CATCH_UP_MS
 from watchdog.resources.api import ClusterView
 from watchdog.resources.services.rules import summary
-from watchdog.resources.services.rules.catch_up import LAST_CHANCE_MS
+from watchdog.resources.services.rules.catch_up import OVERDUE_BLOCK_MS
 from watchdog.resources.services.rules.positions import ReplicationSample
 from watchdog.resources.services.rules.promotion import SETTLE_MS
 
@@ -19,8 +19,8 @@ APP = service("app", after=("db",))
 class LaggingCluster(Cluster):
     """Each instance has received and applied some transactions; only the test changes that."""
 
-    def __init__(self) -> None:
-        super().__init__(DB, APP)
+    def __init__(self, **options) -> None:
+        super().__init__(DB, APP, **options)
         self.received, self.applied = dict.fromkeys(NAMES, 10), dict.fromkeys(NAMES, 10)
         self.older, self.unreadable, self.can_block = set(), set(), True
         self.settle()
@@ -105,6 +105,20 @@ def test_a_drain_or_stop_chooses_the_replica_that_has_everything(cluster, to, mu
     assert cluster.report[2:] == (1, "c", "")
 
 
+@pytest.mark.parametrize("to", ["", "c"])
+def test_every_replica_that_postgresql_may_choose_must_catch_up(to):
+    cluster = LaggingCluster(has_database=True)
+    cluster.reach("ac", 12)
+    assert ("a demote db" in cluster.leave(to)) == bool(to)
+
+
+def test_replication_that_stays_broken_raises_an_alarm(cluster):
+    cluster.nodes["b"].services["db"].broken_ms = cluster.now
+    assert not summary.alarms_of(cluster.nodes["b"])
+    cluster.settle(summary.BROKEN_MS)
+    assert "db does not replicate" in summary.alarms_of(cluster.nodes["b"])["SERVICE_REPLICATION"]
+
+
 def test_the_last_writes_of_a_dependent_service_are_awaited(cluster):
     assert cluster.leave_with_a_write_before("a stop app") == ["a stop app"]
     assert cluster.is_blocked
@@ -150,7 +164,7 @@ def test_a_stop_serves_for_a_bounded_time_and_reports_the_loss(cluster):
     cluster.reach("a", 13)
     assert cluster.leave(must=True) + cluster.settle(CATCH_UP_MS) == []
     assert cluster.settle(CATCH_UP_AT_STOP_MS) == ["a stop app"]
-    assert cluster.settle(LAST_CHANCE_MS) == ["a demote db"]
+    assert cluster.settle(OVERDUE_BLOCK_MS) == ["a demote db"]
     assert cluster.report[2:] == (1, "", "")
     ((_, why),) = cluster.nodes["a"].catch_up.warnings
     assert "3 transactions behind" in why
