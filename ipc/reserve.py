@@ -1,10 +1,11 @@
-"""Spare file descriptors, used to reject connections when the process has run out.
+"""Accepts connections, and keeps spare file descriptors to reject them when there are no others.
 
 Without a free descriptor a connection cannot be accepted. It would stay in the backlog, the client
 would wait in vain, and the listening socket would wake the event loop continuously. Used by the
 control socket and the peer port.
 """
 
+import asyncio
 import os
 import socket
 from collections.abc import Iterator
@@ -14,6 +15,26 @@ from typing import Final
 KEPT: Final = 16
 TURNED_AWAY_MAX: Final = 256
 """Maximum number of connections rejected per call; the next call handles the rest."""
+
+
+async def next_connection(listener: socket.socket) -> tuple[socket.socket, str]:
+    """Accept a client; return its non-blocking socket and its IP address, if any. Raises OSError.
+
+    A cancellation leaves the client in the backlog. `loop.sock_accept` may have accepted it
+    already, and then neither returns nor closes the connection.
+    """
+    loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+    while True:
+        with suppress(BlockingIOError):
+            connection, address = listener.accept()
+            connection.setblocking(False)
+            return connection, address[0] if isinstance(address, tuple) else ""
+        is_readable.clear()
+        loop.add_reader(fd := listener.fileno(), is_readable.set)
+        try:
+            await is_readable.wait()
+        finally:
+            loop.remove_reader(fd)
 
 
 class Reserve:

@@ -37,7 +37,7 @@ from ipc.messages import (
 )
 from ipc.outbox import Outbox
 from ipc.requests import INTERNAL, SERVED, body_of, parse_request
-from ipc.reserve import Reserve
+from ipc.reserve import Reserve, next_connection
 from ipc.words import AUTH_KEY_FIELD, NATIVE, OK, find
 
 ACCEPT_PAUSE_S: Final = 0.1
@@ -124,10 +124,9 @@ class Server:
         await asyncio.wait([before])
 
     async def _accept(self) -> None:
-        loop = asyncio.get_running_loop()
         while True:
             try:
-                connection, _ = await loop.sock_accept(self._listener)
+                connection, _ = await next_connection(self._listener)
             except OSError as error:
                 # No free descriptor, or the client has already gone: try again after a pause.
                 self.counts.turned_away[errno.errorcode.get(error.errno or 0, "error")] += 1
@@ -136,7 +135,7 @@ class Server:
                 await asyncio.sleep(ACCEPT_PAUSE_S)
                 continue
             self._receive(connection)
-            # sock_accept does not yield while connections are pending, so let other tasks run.
+            # Accepting does not yield while connections are pending, so let other tasks run.
             await asyncio.sleep(0)
 
     def _turn_away(self) -> None:

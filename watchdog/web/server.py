@@ -11,6 +11,7 @@ from typing import Final, Protocol
 
 from aiohttp import web
 
+from ipc.reserve import next_connection
 from watchdog.plan.model import Listen
 from watchdog.timing import clock
 from watchdog.web.connection_limiter import QUIET_S, ClientConnection, ConnectionLimiter
@@ -150,11 +151,11 @@ class ConnectionAcceptor(Protocol):
 async def accept(
     listener: socket.socket, acceptor: ConnectionAcceptor, limiter: ConnectionLimiter, log: WebLog
 ) -> None:
-    loop, errors = asyncio.get_running_loop(), 0
+    errors = 0
     async with asyncio.TaskGroup() as tasks:
         while True:
             try:
-                connection, address = await loop.sock_accept(listener)
+                connection, address = await next_connection(listener)
             except OSError as error:
                 # No free descriptor, or the client has already gone: try again after a pause.
                 errors += 1
@@ -162,7 +163,7 @@ async def accept(
                     log.warning("accept_failed", why=error.strerror or str(error), count=errors)
                 await asyncio.sleep(ACCEPT_PAUSE_S)
                 continue
-            client = limiter.enter(address[0], clock.boot_s())
+            client = limiter.enter(address, clock.boot_s())
             if client is None:
                 _reject(connection, acceptor.full)
             else:

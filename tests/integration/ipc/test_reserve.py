@@ -8,9 +8,11 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from ipc.binding import bind
 from ipc.messages import Channel, Client, Register, Reply, Request, ok
-from ipc.reserve import KEPT, Reserve
+from ipc.reserve import KEPT, Reserve, next_connection
 from ipc.server import Server
 from tests.integration.links import PATIENCE_S, TestNode, nodes
 from watchdog.shell.transport.refusals import RefusalKind
@@ -142,3 +144,22 @@ def test_the_control_socket_reports_missing_descriptors(tmp_path: Path) -> None:
                 task.cancel()
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("turns", range(5))
+def test_a_cancelled_accept_loses_no_client(tmp_path: Path, turns: int) -> None:
+    async def accept() -> socket.socket:
+        async with asyncio.TaskGroup() as tasks:
+            task = tasks.create_task(next_connection(listener))
+            await asyncio.sleep(0)
+            client.connect(str(tmp_path / "s"))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            task.cancel()
+        return (listener.accept() if task.cancelled() else task.result())[0]
+
+    with bind(tmp_path / "s") as listener, socket.socket(socket.AF_UNIX) as client:
+        listener.setblocking(False)
+        with asyncio.run(accept()) as connection:
+            client.send(b"x")
+            assert connection.recv(1) == b"x"

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Final
 
-from ipc.reserve import Reserve
+from ipc.reserve import Reserve, next_connection
 from watchdog.shell.transport.connection import Connection, set_options
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 
@@ -151,10 +151,9 @@ class PeerListener:
     async def run(self) -> None:
         self.open()
         assert self._socket is not None
-        loop = asyncio.get_running_loop()
         while True:
             try:
-                sock, name = await loop.sock_accept(self._socket)
+                sock, address = await next_connection(self._socket)
             except OSError as error:
                 if error.errno in _EXHAUSTED:
                     self.exhausted += 1
@@ -163,7 +162,7 @@ class PeerListener:
                 else:
                     await asyncio.sleep(0)
                 continue
-            await self._accept(sock, name[0])
+            await self._accept(sock, address)
             await asyncio.sleep(0)
 
     def _close_waiting(self, listener: socket.socket) -> None:

@@ -9,8 +9,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from ipc.reserve import next_connection
 from tests.integration.handshakes import stranger
-from tests.integration.links import TestNode, free_port, linked, nodes, until
+from tests.integration.links import TestNode, linked, nodes, until
+from tests.integration.ports import free_port
 from watchdog.core.messages import StateRequest
 from watchdog.shell.transport import connection
 from watchdog.shell.transport.listener import ListenError, bound_socket
@@ -168,15 +170,14 @@ def test_without_a_free_descriptor_the_listener_pauses_and_recovers(
     """EMFILE must not keep the loop busy, or end the node process."""
 
     async def story() -> None:
-        loop = asyncio.get_running_loop()
-        accept, failures = loop.sock_accept, iter([errno.EMFILE, errno.ECONNABORTED, errno.ENFILE])
+        failures = iter([errno.EMFILE, errno.ECONNABORTED, errno.ENFILE])
 
-        async def failing(sock: socket.socket) -> tuple[socket.socket, tuple[str, int]]:
+        async def failing(sock: socket.socket) -> tuple[socket.socket, str]:
             if (code := next(failures, None)) is not None:
                 raise OSError(code, "injected")
-            return await accept(sock)
+            return await next_connection(sock)
 
-        monkeypatch.setattr(loop, "sock_accept", failing)
+        monkeypatch.setattr("watchdog.shell.transport.listener.next_connection", failing)
         pair = nodes("alpha", "beta")
         async with pair["alpha"].running() as alpha, pair["beta"].running() as beta:
             await linked(alpha, beta)
