@@ -4,12 +4,12 @@ import asyncio
 import contextlib
 import hashlib
 import random
-import socket
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from typing import Final
 
 from tests.integration.plans import plan_for
+from tests.integration.ports import free_port
 from watchdog.core.events import Event, LinkClosed, LinkOpened, MessageReceived
 from watchdog.core.messages import PROTOCOL, Hello, Message
 from watchdog.plan.model import Plan
@@ -30,14 +30,6 @@ AUTHKEY: Final = Secret(b"k" * 32)
 OTHER_AUTHKEY: Final = Secret(b"o" * 32)
 PATIENCE_S: Final = 10.0
 """Limit for waiting in tests. The tests do not measure time."""
-
-
-def free_port() -> int:
-    """A port that is free now on 127.0.0.1 to 127.0.0.4."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
 
 
 def hello(inc: bytes, seq: int = 1) -> Hello:

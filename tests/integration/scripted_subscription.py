@@ -2,7 +2,6 @@
 
 import socket
 import threading
-import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -60,20 +59,19 @@ class RegisteringDaemon:
                 if number:
                     self._listener.close()
                     self._path.unlink()
-                    time.sleep(self._gap_s)
+                    if self._done.wait(self._gap_s):
+                        return
                     self._listener = self._listen()
                 connection, _ = self._listener.accept()
                 with connection:
                     self._live(connection, lists)
                     if number == len(self._lives) - 1:
-                        self._done.wait(LINGER_S)
+                        self._done.wait()
 
     def _live(self, connection: socket.socket, lists: Iterable[NodeBody]) -> None:
         reader = FrameReader()
         while reader.feed(connection.recv(65536)) is None:
             pass
-        for number, body in enumerate(lists):
-            if number:
-                connection.sendall(pack_reply("4", {**body, "Event": "state"}))
-            else:
-                connection.sendall(pack_reply("7", body))
+        first, *later = lists
+        pushes = (pack_reply("4", {**body, "Event": "state"}) for body in later)
+        connection.sendall(pack_reply("7", first) + b"".join(pushes))

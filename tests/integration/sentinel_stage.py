@@ -195,10 +195,10 @@ class Stage:
         return sum(address.packed in ours for address in self._netlink.addresses())
 
     def go_on(self, hard_ms: int, ago_ms: float = 0) -> None:
-        """Have the sentinel watch, then add the VIPs."""
-        self.order("watch", ago_ms, hard_ms)
+        """Add the VIPs, then have the sentinel watch. It may remove them before this returns."""
         self.order("add")
         assert self.vips == len(VIPS)
+        self.order("watch", ago_ms, hard_ms)
 
     def signal(self, number: int) -> None:
         """Send a signal to the guardian, not to the sentinel."""

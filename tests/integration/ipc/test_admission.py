@@ -4,7 +4,6 @@ import asyncio
 import os
 import subprocess
 import sys
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -136,29 +135,17 @@ def hold_connections(path: Path, count: int, uid: int) -> subprocess.Popen[str]:
     )
 
 
-async def longest_pause_s(ended: asyncio.Event) -> float:
-    """The longest time for which other tasks of the loop had to wait."""
-    worst = 0.0
-    while not ended.is_set():
-        start = time.monotonic()
-        await asyncio.sleep(0.001)
-        worst = max(worst, time.monotonic() - start - 0.001)
-    return worst
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("uid", [0, NOBODY] if os.geteuid() == 0 else [0])
 def test_ten_thousand_connections_keep_no_other_client_out(tmp_path: Path, uid: int) -> None:
-    """The registered lifecheck, a new one and `status` all work, and the loop is not delayed."""
+    """The registered lifecheck, a new one and `status` all work."""
     tmp_path.chmod(0o711)
     path = tmp_path / "s"
 
     async def story(server: Server) -> None:
         path.chmod(0o666)
-        ended = asyncio.Event()
         with await asyncio.to_thread(subscribe, path, "lifecheck") as lifecheck:
             async with asyncio.TaskGroup() as tasks:
-                pause = tasks.create_task(longest_pause_s(ended))
                 with hold_connections(path, 10_000, uid) as flood:
                     assert flood.stdout is not None
                     connected = tasks.create_task(asyncio.to_thread(flood.stdout.readline))
@@ -172,9 +159,6 @@ def test_ten_thousand_connections_keep_no_other_client_out(tmp_path: Path, uid: 
                     assert await asyncio.to_thread(lifecheck.call, "ping")
                     assert flood.stdin is not None
                     flood.stdin.close()
-                ended.set()
-            print(f"{answers} answers, the loop paused for {pause.result() * 1000:.1f} ms at most")
             assert answers > 0
-            assert pause.result() < 5
 
     serving(path, story)

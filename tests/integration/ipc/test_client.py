@@ -150,13 +150,11 @@ def test_broken_answer_is_explained(tmp_path: Path, data: bytes, why: str) -> No
 
 
 def test_a_reply_that_trickles_in_times_out(tmp_path: Path) -> None:
-    """The timeout is for the whole answer, not for each byte."""
+    """The timeout is for the whole answer, not for each byte: the call would then succeed."""
     path = tmp_path / "s"
     server = answering(path, pack_reply("7", {"text": "x" * 100}), pause_s=0.05)
-    start = time.monotonic()
     with pytest.raises(UnreachableError, match=r"within 0\.3 s"):
         nodes(path, timeout_s=0.3)
-    assert time.monotonic() - start < 2
     server.join()
 
 

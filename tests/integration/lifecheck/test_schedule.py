@@ -92,7 +92,7 @@ def test_the_first_run_is_immediate_and_the_next_follows_the_interval() -> None:
     async def story(stage: Stage) -> None:
         started = asyncio.get_running_loop().time()
         await stage.until(1)
-        assert asyncio.get_running_loop().time() - started < 0.05
+        assert asyncio.get_running_loop().time() - started < 0.01
         await stage.until(3)
         assert asyncio.get_running_loop().time() - started >= 0.04
 

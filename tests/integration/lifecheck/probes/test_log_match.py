@@ -2,13 +2,13 @@
 
 import asyncio
 import os
-import time
 from pathlib import Path
 
 import pytest
 
 from lifecheck.probes import Probe, ProbeOutcome
-from lifecheck.probes.log_match import BEHIND_MAX, CHUNK, JUMP_TO, LogFollower
+from lifecheck.probes.log_match import BEHIND_MAX, CHUNK, JUMP_TO, LogFollower, LogMatchProbe
+from lifecheck.probes.pattern import BoundedPattern
 from tests.integration.probing import descriptors, look, probe, until
 
 
@@ -111,25 +111,31 @@ def test_a_closed_reader_keeps_no_descriptor(tmp_path: Path) -> None:
 
 
 def test_searching_megabytes_of_log_does_not_block_the_event_loop(tmp_path: Path) -> None:
-    """Other checks must not wait."""
+    """Other checks run after every few lines."""
     log = tmp_path / "log"
     log.write_text("")
+    lines_by_turn = [0]
 
-    async def story() -> float:
-        subject = _match(log, ".*PANIC.*")
+    class CountingPattern(BoundedPattern):
+        def first_of(self, texts):
+            lines_by_turn[-1] += len(texts)
+            return super().first_of(texts)
+
+    async def story() -> None:
+        subject = LogMatchProbe(str(log), CountingPattern(".*PANIC.*"), 60_000)
         await look(subject)
         _add(log, ("an ordinary line of some log, of the usual length\n" * 20_000) + "PANIC\n")
-        longest, last = 0.0, time.thread_time()
         async with asyncio.TaskGroup() as group:
             run = group.create_task(subject.run())
             while not run.done():
                 await asyncio.sleep(0)
-                longest, last = max(longest, time.thread_time() - last), time.thread_time()
+                lines_by_turn.append(0)
         assert not run.result().ok
         subject.close()
-        return longest
 
-    assert asyncio.run(story()) < 0.1, "of CPU time, so that a busy machine fails nobody"
+    asyncio.run(story())
+    assert sum(lines_by_turn) == 20_001
+    assert max(lines_by_turn) <= 64
 
 
 def test_long_lines_do_not_make_an_ordinary_pattern_too_slow(tmp_path: Path) -> None:

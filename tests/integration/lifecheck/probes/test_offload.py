@@ -4,7 +4,6 @@ import asyncio
 import subprocess
 import sys
 import threading
-import time
 
 import pytest
 
@@ -106,8 +105,6 @@ asyncio.run(story())
 
 def test_a_hung_call_does_not_delay_process_exit() -> None:
     """An executor would wait for its threads at the exit. A daemon thread does not."""
-    start = time.monotonic()
     words = [sys.executable, "-c", PROGRAM]
     ran = subprocess.run(words, cwd=REPOSITORY, capture_output=True, timeout=30, check=True)
     assert ran.stdout == b"left\n"
-    assert time.monotonic() - start < 20

@@ -5,6 +5,7 @@ import socket
 
 import pytest
 
+from tests.integration.ports import free_port
 from tests.integration.probing import (
     cancelled,
     listening,
@@ -22,12 +23,6 @@ async def _echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
     await writer.drain()
 
 
-def _free_port() -> int:
-    with socket.socket() as line:
-        line.bind(("127.0.0.1", 0))
-        return int(line.getsockname()[1])
-
-
 def test_a_listener_is_enough_when_nothing_is_expected() -> None:
     """As with a load balancer's check of a port."""
 
@@ -41,7 +36,7 @@ def test_a_listener_is_enough_when_nothing_is_expected() -> None:
 
 def test_a_refused_connection_is_reported_with_its_address() -> None:
     """The text shows which address has refused."""
-    port = _free_port()
+    port = free_port()
     outcome = once(probe("tcp", host="127.0.0.1", port=port))
     assert outcome == (False, f"connection refused by 127.0.0.1:{port}")
 

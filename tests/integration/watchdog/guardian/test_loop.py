@@ -29,11 +29,15 @@ def test_a_deadline_wakes_the_loop() -> None:
     assert turns
 
 
-def test_calls_come_in_their_order_and_once() -> None:
+def test_calls_come_in_their_order_and_once(monkeypatch) -> None:
     """Not before their time."""
     loop, said = EventLoop(), []
-    loop.call_in(2 * MS, lambda: said.append("late"))
-    loop.call_in(0, lambda: said.append("soon"))
+    now = clock.now()
+    with monkeypatch.context() as frozen:
+        frozen.setattr(clock, "now", lambda: now)
+        frozen.setattr(clock, "boot_ns", lambda: now.boot_ns)
+        loop.call_in(2 * MS, lambda: said.append("late"))
+        loop.call_in(0, lambda: said.append("soon"))
     for _ in range(10):
         loop.turn(clock.now().boot_ns + 5 * MS, lambda: None)
         if len(said) == 2:

@@ -1,9 +1,7 @@
 """The files of the history: bounded, usable after a torn write, a full disk or damage."""
 
 import errno
-import gc
 import os
-import time
 from pathlib import Path
 
 import pytest
@@ -158,14 +156,13 @@ def test_a_path_that_is_not_a_regular_file_is_refused(tmp_path: Path) -> None:
     assert not (tmp_path / "elsewhere").exists()
 
 
-def test_the_newest_page_of_100_000_entries_is_found_quickly(tmp_path: Path) -> None:
-    """Only the end of the file is read; a time in the middle needs one pass at most."""
+def test_a_page_of_100_000_entries_is_found_without_reading_them_all(tmp_path, monkeypatch) -> None:
     file = HistoryFile(tmp_path, 1 << 30)
     for start in range(0, 100_000, 10_000):
         file.append([packed(str(n), at_ms=n * 1000) for n in range(start, start + 10_000)])
-    gc.collect()  # otherwise the garbage of earlier tests may be collected during the query
-    began = time.process_time()
+    pread, sizes = os.pread, []
+    monkeypatch.setattr(os, "pread", lambda fd, size, at: sizes.append(size) or pread(fd, size, at))
     assert texts(file, HistoryQuery(65_536))[-1] == "99999"
-    assert time.process_time() - began < 0.05
+    assert sum(sizes) == 65_536
     assert texts(file, HistoryQuery(65_536, until_ms=5000))[-1] == "5"
-    assert time.process_time() - began < 1
+    assert sum(sizes) < (tmp_path / "history").stat().st_size / 4

@@ -22,6 +22,7 @@ from ipc.binding import SocketPathError
 from ipc.client import RefusedError, call
 from tests.integration.guardian import FakeGuardian
 from tests.integration.plans import changed, plan_json
+from tests.integration.ports import free_port
 from tests.unit.watchdog.recordings import replayed
 from tests.unit.watchdog.shell import samples
 from watchdog.child import packets
@@ -130,17 +131,9 @@ async def stop(stage: Stage) -> None:
 
 
 @pytest.fixture
-def plan(tmp_path: Path, unused_port: int) -> Plan:
+def plan(tmp_path: Path) -> Plan:
     """A cluster of one node."""
-    return lonely_plan(tmp_path, unused_port)
-
-
-@pytest.fixture
-def unused_port() -> int:
-    """A port that was free a moment ago."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    return lonely_plan(tmp_path, free_port())
 
 
 def test_a_single_node_bootstraps_escalates_and_stops_cleanly(plan: Plan) -> None:

@@ -5,6 +5,7 @@ pushes.
 """
 
 import asyncio
+import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -22,27 +23,27 @@ from ipc.client import (
     variable,
 )
 from tests.integration.plans import changed
+from tests.integration.ports import free_port
 from tests.integration.watchdog.shell.test_daemon import (
     Stage,
     _signals,
     lonely_plan,
     play,
     stop,
-    unused_port,
 )
 from watchdog.plan.model import LifecheckPlan, Plan
 from watchdog.shell.handlers import health
 
-__all__ = ["_signals", "unused_port"]
+__all__ = ["_signals"]
 
 PUSH_S = 5.0
 EXPECTED = LifecheckPlan(is_expected=True, method="heartbeat", on_loss="ignore", deadtime_ms=1000)
 
 
 @pytest.fixture
-def plan(tmp_path: Path, unused_port: int) -> Plan:
+def plan(tmp_path: Path) -> Plan:
     """A cluster of one node that expects a lifecheck."""
-    return changed(lonely_plan(tmp_path, unused_port), lifecheck=EXPECTED)
+    return changed(lonely_plan(tmp_path, free_port()), lifecheck=EXPECTED)
 
 
 def row(body: dict[str, Any]) -> dict[str, Any]:
@@ -67,10 +68,18 @@ def report(line: Subscription, verdict: str, reason: str = "", valid_ms: int = 1
     line.call("report", fields)
 
 
+def next_push(line: Subscription):
+    """Wait for `PUSH_S` on the daemon's virtual clock."""
+    end = time.monotonic() + PUSH_S
+    while (push := line.wait(0.5)) is None and time.monotonic() < end:
+        pass
+    return push
+
+
 def until_pushed(line: Subscription, event: str) -> dict[str, Any]:
     """Wait for a push with this event."""
     for _ in range(50):
-        push = line.wait(PUSH_S)
+        push = next_push(line)
         assert push is not None, f"never pushed: {event}"
         if event in (push.body.get("Event"), push.body.get("event")):
             return push.body
@@ -102,7 +111,7 @@ def test_a_registered_client_gets_every_change_of_a_node(plan: Plan) -> None:
 
     def talk(line: Subscription) -> list[str]:
         with line:
-            first = line.wait(PUSH_S)
+            first = next_push(line)
             assert first is not None
             # The first push is the state at the registration, which may be late on a busy machine.
             armed = first.body if "epoch" in first.body else until_pushed(line, "armed")

@@ -91,7 +91,7 @@ def test_a_child_in_its_own_session_survives() -> None:
     """It is a daemon that should stay. It may keep the pipe open."""
 
     async def story() -> None:
-        child = _sh("setsid sh -c 'echo $$; exec sleep 61' & sleep 0.2")
+        child = _sh("(setsid sh -c 'echo $$; exec sleep 61' &) | head -n 1")
         async with asyncio.timeout(3):
             assert await child.wait() == 0
         left = int(child.release())

@@ -1,20 +1,14 @@
 """The agent check of HAProxy: one line for each connection, whatever the client sends."""
 
 import asyncio
-import socket
 
 import pytest
 
+from tests.integration.ports import free_port
 from tests.integration.web import Stage, closed, play, until
 from tests.unit.watchdog.web import samples
 from watchdog.web import connection_limiter, server
 from watchdog.web.connection_limiter import PER_SOURCE_MAX
-
-
-def free_port() -> int:
-    """A port of loopback that no program uses."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return int(free.getsockname()[1])
 
 
 async def dial(stage: Stage) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

@@ -143,7 +143,7 @@ def test_a_hung_node_is_503_within_a_second_for_all_clients() -> None:
         seconds = loop.time() - begin
         assert {response.code for response in found} == {503}
         assert {"does not answer within 1 s" in response.body for response in found} == {True}
-        assert seconds < 10
+        assert seconds < 2
         assert len(stage.node.asked) <= 1 + seconds
 
     play(story)

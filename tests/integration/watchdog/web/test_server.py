@@ -146,7 +146,7 @@ def test_a_slow_writer_is_disconnected(
                 writer.write(bytes([byte]))
                 await writer.drain()
                 await asyncio.sleep(0.02)
-        assert loop.time() - begin < 20
+        assert loop.time() - begin < 2
         assert await is_ended(reader) == b""
         await closed(writer)
 

@@ -27,5 +27,6 @@ def test_the_width_is_that_of_the_terminal_and_a_pipe_gets_the_default(
             monkeypatch.setenv("COLUMNS", said)  # `watch quorumdog status` in a narrow terminal
             assert columns(writer, 100) == width
     finally:
+        monkeypatch.undo()  # pytest reads COLUMNS to print the result
         for fd in (ours, theirs, reader, writer):
             os.close(fd)

@@ -1,7 +1,10 @@
 """`quorumdog wait` with a scripted daemon that pushes, stops and comes back."""
 
+import itertools
 import threading
+import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,6 +14,13 @@ from tests.integration.scripted_subscription import RegisteringDaemon
 from tests.unit.watchdog.shell.samples import core_status, plan
 from watchdog.cli import main
 from watchdog.shell.views.pgpool import node_list
+
+
+@pytest.fixture(autouse=True)
+def _stepping_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each reading takes 40 ms, so a timeout allows a fixed number of attempts."""
+    stepping = SimpleNamespace(monotonic=itertools.count(0, 0.04).__next__, sleep=time.sleep)
+    monkeypatch.setattr("watchdog.cli.monitoring.wait.time", stepping)
 
 
 def nodes(**core: Any) -> dict[str, object]:
@@ -95,7 +105,7 @@ def test_a_starting_daemon_is_waited_for(tmp_path: Path) -> None:
 def test_an_unreachable_daemon_is_exit_3_at_the_deadline(tmp_path: Path) -> None:
     """Whether there was none, or it stopped and did not come back."""
     assert run(tmp_path / "none", "--quorum", "yes", "--timeout", "0s").exit_code == 3
-    with RegisteringDaemon(tmp_path / "s", [[nodes()], [nodes()]], gap_s=2.0):
+    with RegisteringDaemon(tmp_path / "s", [[nodes()], [nodes()]], gap_s=60):
         found = run(tmp_path / "s", "--coordinator", "beta", "--timeout", "300ms")
     assert found.exit_code == 3
     assert f"no answer at {tmp_path}/s" in found.stderr

@@ -7,13 +7,14 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.integration.ports import free_port
 from tests.unit.watchdog.cli.members.test_stored import write_state
 from tests.unit.watchdog.cli.runs import configured, run
 from watchdog.cli.common import running
 from watchdog.cli.daemon.make_plan import plan_or_exit
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="`check` tests these only for root")
-PORT = 19_437
+PORT = free_port()
 
 
 def lock(path, stack):

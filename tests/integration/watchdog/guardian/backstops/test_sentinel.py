@@ -195,15 +195,17 @@ def test_the_sentinel_does_not_disturb_a_new_tenure(well: Stage) -> None:
     well.go_on(HARD_MS)
     wait_for("off", lambda: well.vips == 0)
     well.order("unwatch")
-    well.go_on(LONG_MS)
+    well.order("watch", 0, LONG_MS)
+    well.order("add")
     time.sleep(QUIET_S)
     assert well.vips == len(VIPS)
 
 
 def test_the_sentinel_does_nothing_while_the_page_says_off(well: Stage) -> None:
     """While the page says off, old times in it do not matter."""
-    well.go_on(HARD_MS)
+    well.order("watch", 0, HARD_MS)
     well.order("unwatch")
+    well.order("add")
     time.sleep((HARD_MS + 200) / 1000)
     assert well.vips == len(VIPS)
 

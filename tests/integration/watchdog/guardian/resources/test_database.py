@@ -4,7 +4,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -180,11 +179,11 @@ def test_an_identity_from_a_previous_boot_is_ignored(text: str) -> None:
     assert ProcessKiller.of(text) is None
 
 
-def test_killing_takes_milliseconds_even_with_many_other_processes(tmp_path: Path) -> None:
+def test_killing_a_running_server_does_not_search_all_processes(tmp_path, monkeypatch) -> None:
     """The guardian does nothing else meanwhile."""
     with running(tmp_path) as server:
         ender = ProcessKiller(found(server, None))
-        began = time.process_time()
-        ender.end()
-        assert time.process_time() - began < 0.05
+        monkeypatch.setattr("watchdog.system.procfs.pids", lambda: pytest.fail("it lists /proc"))
+        assert ender.end()
+        wait_for("the server's exit", lambda: not server.alive)
         ender.close()

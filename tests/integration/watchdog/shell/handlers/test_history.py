@@ -4,7 +4,6 @@ import asyncio
 import base64
 import contextlib
 import socket
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -112,11 +111,16 @@ def test_a_node_of_an_earlier_version_is_asked_nothing(tmp_path: Path) -> None:
 
 def test_a_hung_node_is_reported_within_the_timeout(tmp_path: Path) -> None:
     """The others are shown all the same, and its late answer is ignored."""
+
+    async def timed() -> Reply:
+        began = asyncio.get_running_loop().time()
+        reply = await asked(world["c"], ALL)
+        assert ANSWER_S <= asyncio.get_running_loop().time() - began < ANSWER_S + 0.01
+        return reply
+
     with three(tmp_path) as world:
         world["a"].is_hanging = True
-        began = time.monotonic()
-        found = ask(world["c"])
-        assert ANSWER_S <= time.monotonic() - began < ANSWER_S + 1
+        found = asyncio.run(timed()).body["nodes"]
         assert found["a"] == {"fault": "it did not answer in time"}
         assert "page" in found["b"]
         world["c"].handler.received("a", HistoryReply(1, 0, 0, (b"late",)))

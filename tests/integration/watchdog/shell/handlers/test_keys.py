@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from ipc.messages import KeyCommand
-from tests.integration.links import AUTHKEY, CLUSTER_ID, TestNode, free_port, linked, until
+from tests.integration.links import AUTHKEY, CLUSTER_ID, TestNode, linked, until
 from tests.integration.plans import changed, plan_for
+from tests.integration.ports import free_port
 from tests.integration.watchdog.shell.transport.test_identity import authority, load
 from tests.integration.watchdog.shell.transport.test_peers import beacon
 from watchdog.core.key_rotation import EARLIER, KeyRing

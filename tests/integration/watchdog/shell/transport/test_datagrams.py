@@ -9,8 +9,9 @@ from dataclasses import replace
 import pytest
 
 from tests.integration.disks import FakeInbox
-from tests.integration.links import AUTHKEY, OTHER_AUTHKEY, free_port, hello, now_ns, until
+from tests.integration.links import AUTHKEY, OTHER_AUTHKEY, hello, now_ns, until
 from tests.integration.plans import changed, plan_for
+from tests.integration.ports import free_port
 from watchdog.core.events import MessageReceived
 from watchdog.core.messages import GONE_NO, Beacon, Message, Nack, Release, Tenure
 from watchdog.shell.transport import datagrams as module

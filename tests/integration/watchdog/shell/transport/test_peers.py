@@ -13,7 +13,6 @@ import pytest
 from tests.integration.links import (
     OTHER_AUTHKEY,
     TestNode,
-    free_port,
     hello,
     linked,
     nodes,
@@ -21,6 +20,7 @@ from tests.integration.links import (
     until,
 )
 from tests.integration.plans import plan_for, plan_json
+from tests.integration.ports import free_port
 from watchdog.core.events import LinkOpened, MessageReceived
 from watchdog.core.messages import Beacon, Hello, HistoryRequest, StateRequest, Tenure
 from watchdog.plan.model import parse_plan

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.integration.links import TestNode, free_port, hello, linked, until
+from tests.integration.links import TestNode, hello, linked, until
 from tests.integration.plans import changed, plan_for
+from tests.integration.ports import free_port
 from tests.integration.watchdog.shell.transport.test_router import rounds, turn
 from watchdog.core.events import AlarmReported, LinkOpened
 from watchdog.core.messages import ResignRequest

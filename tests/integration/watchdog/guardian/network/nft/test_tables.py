@@ -17,6 +17,8 @@ pytestmark = pytest.mark.root
 VIPS = (VipPlan("a", "10.8.0.100", 24, 4, "lo"), VipPlan("b", "fd00::100", 64, 6, "lo"))
 WIRED = (VipPlan("a", "10.8.0.100", 24, 4, "v0"), VipPlan("b", "fd00::100", 64, 6, "v1"))
 NAME = "quorumdog_test"
+LEASE_MS, TICKET_MS = 59_900, 120_000
+"""Timeouts that do not expire during a test."""
 
 
 @pytest.fixture
@@ -42,7 +44,7 @@ def wired(kernel: NftSocket) -> tables.GateTables:
     add_wire()
     found = tables.GateTables(NAME, WIRED, kernel)
     found.make()
-    found.open(1, 1, 5000)
+    found.open(1, 1, TICKET_MS)
     assert found.arm(1, 1, 600_000) == tables.GateResult("")
     return found
 
@@ -65,76 +67,76 @@ def nft(words: str) -> str:
 
 def has_lease() -> bool:
     """True if every table has a lease, False if none has."""
-    found = nft("list ruleset").count("timeout 900ms")
+    found = nft("list ruleset").count("timeout 59s900ms")
     assert found in {0, 3}
     return found == 3
 
 
 def test_a_ticket_opens_the_gate_only_once(made: tables.GateTables) -> None:
     assert not has_lease()
-    assert made.open(1, 1, 5000) == tables.GateResult("")
-    assert made.arm(1, 1, 900) == tables.GateResult("")
+    assert made.open(1, 1, TICKET_MS) == tables.GateResult("")
+    assert made.arm(1, 1, LEASE_MS) == tables.GateResult("")
     assert has_lease()
-    again = made.arm(1, 1, 900)
+    again = made.arm(1, 1, LEASE_MS)
     assert again == tables.GateResult("the ticket of round 1 has expired or was spent")
     assert has_lease()
 
 
 def test_only_the_ticket_of_that_round_and_tenure_arms(made: tables.GateTables) -> None:
     """Other tickets may exist."""
-    made.open(2, 7, 5000)
+    made.open(2, 7, TICKET_MS)
     for no, number in ((2, 8), (1, 7), (7, 2)):
-        assert made.arm(no, number, 900).why
+        assert made.arm(no, number, LEASE_MS).why
     assert not has_lease()
-    assert not made.arm(2, 7, 900).why
+    assert not made.arm(2, 7, LEASE_MS).why
 
 
 def test_an_expired_ticket_arms_nothing(made: tables.GateTables) -> None:
     """The kernel's clock decides."""
     made.open(1, 1, 20)
     time.sleep(0.1)
-    assert "expired" in made.arm(1, 1, 900).why
+    assert "expired" in made.arm(1, 1, LEASE_MS).why
     assert not has_lease()
 
 
 def test_a_ticket_with_the_same_number_replaces_the_old_one(made: tables.GateTables) -> None:
     """A new node process restarts its round numbers."""
     made.open(1, 1, 50)
-    assert made.open(1, 1, 5000) == tables.GateResult("")
+    assert made.open(1, 1, TICKET_MS) == tables.GateResult("")
     time.sleep(0.15)
-    assert not made.arm(1, 1, 900).why
-    assert made.arm(1, 1, 900).why
+    assert not made.arm(1, 1, LEASE_MS).why
+    assert made.arm(1, 1, LEASE_MS).why
 
 
 def test_a_renewal_adds_the_ticket_of_the_next_round(
     made: tables.GateTables, kernel: NftSocket
 ) -> None:
     """Each in one transaction. The ticket arms once, within its own timeout."""
-    made.open(1, 1, 5000)
+    made.open(1, 1, TICKET_MS)
     first = listing.generation(kernel.ask(listing.GENERATION))
     for number in (1, 2, 3):
-        assert made.arm(1, number, 900, number + 1, 5000) == tables.GateResult("")
-        assert made.arm(1, number, 900).why
+        assert made.arm(1, number, LEASE_MS, number + 1, TICKET_MS) == tables.GateResult("")
+        assert made.arm(1, number, LEASE_MS).why
     assert listing.generation(kernel.ask(listing.GENERATION)) == first + 3
-    assert made.arm(1, 4, 900, 5, 20) == tables.GateResult("")
+    assert made.arm(1, 4, LEASE_MS, 5, 20) == tables.GateResult("")
     time.sleep(0.1)
-    assert "expired" in made.arm(1, 5, 900).why
+    assert "expired" in made.arm(1, 5, LEASE_MS).why
 
 
 def test_a_renewal_that_is_refused_puts_no_ticket(made: tables.GateTables) -> None:
-    assert made.arm(1, 1, 900, 2, 5000).why
-    assert made.arm(1, 2, 900).why
+    assert made.arm(1, 1, LEASE_MS, 2, TICKET_MS).why
+    assert made.arm(1, 2, LEASE_MS).why
     assert not has_lease()
 
 
 def test_closing_deletes_lease_and_tickets_and_is_idempotent(made: tables.GateTables) -> None:
     for number in (1, 2, 3):
-        made.open(1, number, 5000)
-    made.arm(1, 1, 900)
+        made.open(1, number, TICKET_MS)
+    made.arm(1, 1, LEASE_MS)
     for _ in range(2):
         assert made.close() == tables.GateResult("")
         assert not has_lease()
-    assert made.arm(1, 2, 900).why
+    assert made.arm(1, 2, LEASE_MS).why
 
 
 def expires_ms(kernel: NftSocket) -> list[int]:
@@ -151,12 +153,12 @@ def expires_ms(kernel: NftSocket) -> list[int]:
 def test_every_renewal_restarts_the_timeout_in_all_tables(
     made: tables.GateTables, kernel: NftSocket
 ) -> None:
-    made.open(1, 1, 5000)
+    made.open(1, 1, TICKET_MS)
     made.arm(1, 1, 600_000)
     for number, timeout_ms in ((2, 600_000), (3, 500_000)):
         time.sleep(0.5)
         before = expires_ms(kernel)
-        made.open(1, number, 5000)
+        made.open(1, number, TICKET_MS)
         made.arm(1, number, timeout_ms)
         after = expires_ms(kernel)
         for old, new in zip(before, after, strict=True):
@@ -165,7 +167,7 @@ def test_every_renewal_restarts_the_timeout_in_all_tables(
 
 def test_the_first_lease_of_an_escalation_is_read_back(made: tables.GateTables) -> None:
     """Here it is deleted in between, so the kernel does not have what it has acknowledged."""
-    made.open(1, 1, 5000)
+    made.open(1, 1, TICKET_MS)
     transact = made._transact
 
     def transact_and_lose(how: leasing.BatchTemplate) -> None:
@@ -173,7 +175,7 @@ def test_the_first_lease_of_an_escalation_is_read_back(made: tables.GateTables) 
         nft(f"flush set arp {NAME} lease")
 
     made._transact = transact_and_lose  # type: ignore[method-assign]
-    assert "does not read back from arp" in made.arm(1, 1, 900).why
+    assert "does not read back from arp" in made.arm(1, 1, LEASE_MS).why
 
 
 def test_a_check_needs_one_query_if_no_other_program_changed_rules(
@@ -189,9 +191,9 @@ def test_a_check_needs_one_query_if_no_other_program_changed_rules(
 
     made._kernel.ask = counted  # type: ignore[method-assign]
     for number in range(1, 4):
-        made.open(1, number, 5000)
-        made.arm(1, number, 900)
-        made.arm(1, number, 900)
+        made.open(1, number, TICKET_MS)
+        made.arm(1, number, LEASE_MS)
+        made.arm(1, number, LEASE_MS)
     asked.clear()
     assert made.check() == tables.GateResult("")
     assert len(asked) == 1
@@ -224,7 +226,7 @@ def test_a_missing_interface_recreates_the_tables_only_once(wired: tables.GateTa
     assert "interface v0 has gone" in wired.check().remade
     for number in range(2, 5):
         assert wired.check() == tables.GateResult("")
-        wired.open(1, number, 5000)
+        wired.open(1, number, TICKET_MS)
         assert wired.arm(1, number, 600_000) == tables.GateResult("")
     add_wire()
     assert "interface v0 has come" in wired.check().remade
@@ -256,9 +258,9 @@ def test_a_change_after_closing_a_closed_gate_is_noticed(made: tables.GateTables
 def test_a_change_after_something_was_refused_is_seen(made: tables.GateTables) -> None:
     """Refused transactions do not raise the generation either."""
     for _ in range(2):
-        made.open(1, 1, 5000)
+        made.open(1, 1, TICKET_MS)
     for number in (2, 3):
-        assert made.arm(1, number, 900).why
+        assert made.arm(1, number, LEASE_MS).why
     nft(f"delete chain netdev {NAME} egress")
     assert "its netdev chain egress is gone" in made.check().remade
 
@@ -317,5 +319,5 @@ def test_a_transaction_refused_for_another_reason_is_reported(made: tables.GateT
         raise OSError(errno.ENOBUFS, "No buffer space available")
 
     made._transact = refuse  # type: ignore[method-assign]
-    for outcome in (made.open(1, 1, 900), made.arm(1, 1, 900), made.close()):
+    for outcome in (made.open(1, 1, LEASE_MS), made.arm(1, 1, LEASE_MS), made.close()):
         assert outcome == tables.GateResult("nf_tables: No buffer space available")

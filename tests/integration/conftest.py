@@ -1,0 +1,15 @@
+"""Fixtures of the integration tests."""
+
+import asyncio
+
+import pytest
+
+from tests.integration.virtual_time import VirtualClock
+
+
+@pytest.fixture(autouse=True)
+def _virtual_time():
+    """Make `asyncio.run` use a virtual clock."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(asyncio.events, "new_event_loop", VirtualClock(patch).new_event_loop)
+        yield

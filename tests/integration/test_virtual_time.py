@@ -1,0 +1,46 @@
+"""The virtual clock of the integration tests."""
+
+import asyncio
+import subprocess
+import time
+
+import pytest
+
+from watchdog.timing import clock
+
+
+def test_a_stall_takes_no_time_and_all_clocks_agree_on_a_sleep():
+    async def elapsed():
+        clocks = (asyncio.get_running_loop().time, time.monotonic, clock.boot_s)
+        before = [read() for read in clocks]
+        clock.pause(0.05)
+        await asyncio.sleep(1)
+        return [read() - start for read, start in zip(clocks, before, strict=True)]
+
+    assert asyncio.run(elapsed()) == pytest.approx([1, 1, 1], abs=0.001)
+
+
+def test_the_clock_continues_after_the_loop_has_closed():
+    before = clock.boot_s()
+    asyncio.run(asyncio.sleep(1))
+    time.sleep(0.02)
+    assert clock.boot_s() - before > 1.01
+
+
+def test_a_loop_that_never_waits_reaches_its_timeout():
+    async def spin():
+        async with asyncio.timeout(0.01):
+            while True:  # noqa: ASYNC110
+                await asyncio.sleep(0)
+
+    with pytest.raises(TimeoutError):
+        asyncio.run(spin())
+
+
+@pytest.mark.parametrize(("script", "real_s"), [("read line", 0.015), ("while :; do :; done", 0.2)])
+def test_a_child_process_slows_the_clock_down_but_does_not_stop_it(script, real_s):
+    with subprocess.Popen(["sh", "-c", script], stdin=subprocess.PIPE) as child:
+        began = time.perf_counter()
+        asyncio.run(asyncio.sleep(0.02))
+        child.kill()
+    assert time.perf_counter() - began > real_s
