@@ -49,11 +49,13 @@ demo: $(STAMP) ## three real nodes, faults, measured outages (ARGS=--stay keeps 
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network)
 	@$(VENV)/bin/quorumdog demo $(ARGS)
 
+# The parts that only compute run together. Each part with real timeouts has the machine for itself.
 test: $(STAMP) ## `check`, integration tests, scenarios, a simulation, a real cluster for each guarantee
 	@sh packaging/prerequisites.sh $(PYTHON) check $(if $(ROOT),network)
 	@$(MAKE) $(IN_PARALLEL) part-ruff
-	@$(MAKE) $(IN_PARALLEL) $(CHECK_PARTS) part-integration
-	@$(MAKE) $(IN_PARALLEL) part-scenarios part-simulation part-promises
+	@$(MAKE) $(IN_PARALLEL) $(CHECK_PARTS) part-scenarios part-simulation
+	@$(MAKE) --no-print-directory part-integration
+	@$(MAKE) --no-print-directory part-promises
 
 all: test long ## `test`, then `long`
 
@@ -81,10 +83,8 @@ check: $(STAMP) ## formatter, linters, types; unit, wire, compatibility and conv
 	@$(MAKE) $(IN_PARALLEL) $(CHECK_PARTS)
 
 # The parts split the tests by directory, because each xdist worker would collect all of them.
-# Parts that only compute are nice, so that they do not delay the tests with real timeouts.
 CHECK_PARTS := part-mypy part-shellcheck part-conventions part-unit-1 part-unit-2
 UNIT_1 := $(addprefix tests/unit/watchdog/,core resources)
-NICE := nice -n 5
 # The seed of the test order is in the command line, so a failed part can be repeated.
 # Nothing uses the global generator of `random`, so it is not reseeded for each test.
 PYTEST = $(PY) -m pytest -q -p no:logging --randomly-seed=$(strip $(shell od -An -N2 -tu2 /dev/urandom)) \
@@ -95,26 +95,26 @@ part-ruff::
 	$(VENV)/bin/ruff check .
 
 part-mypy::
-	$(NICE) $(VENV)/bin/mypy
+	$(VENV)/bin/mypy
 
 part-shellcheck::
-	$(NICE) shellcheck -x $(SHELL_FILES)
+	shellcheck -x $(SHELL_FILES)
 
 # One process, because the conventions and the compatibility tests share the parsed source tree.
 part-conventions::
-	$(NICE) $(PYTEST) tests/conventions tests/compatibility tests/wire
+	$(PYTEST) tests/conventions tests/compatibility tests/wire
 
 part-unit-1::
-	$(NICE) $(PYTEST) $(UNIT_1)
+	$(PYTEST) $(UNIT_1)
 
 part-unit-2::
-	$(NICE) $(PYTEST) tests/unit $(addprefix --ignore=,$(UNIT_1))
+	$(PYTEST) tests/unit $(addprefix --ignore=,$(UNIT_1))
 
 part-integration::
 	$(PYTEST) -n $(WORKERS) --dist worksteal tests/integration
 
 part-scenarios::
-	$(NICE) $(PYTEST) tests/scenarios
+	$(PYTEST) tests/scenarios
 
 part-simulation::
 	nice -n 19 $(PY) -m tests.simulation --hours 2 --jobs $(JOBS)

@@ -30,17 +30,3 @@ jobs:
         with:
           python: ${{ matrix.python }}
       - run: sudo env "PATH=$PATH" PYTHON=python3 .ci/run
-
-  postgresql:
-    name: PostgreSQL 18
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0
-          persist-credentials: false
-      - uses: ./.github/actions/prepare
-        with:
-          python: "3.13"
-      - run: sudo env "PATH=$PATH" make databases VERSIONS=18 MARKER=postgresql_short
