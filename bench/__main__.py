@@ -20,6 +20,7 @@ from bench import (
     ipc_rate,
     machine,
     many_vips,
+    operations,
     pairs,
     postgres_delays,
     postgres_killed,
@@ -84,6 +85,7 @@ MORE: Final = {
         lambda chosen: postgres_killed.measure(reps(chosen, "postgres killed")), report.postgres
     ),
     "ipc": Part(lambda _: ipc_rate.measure(), report.ipc),
+    "operations": Part(lambda _: operations.measure(), operations.table),
     "procd 2008": Part(lambda chosen: procd.measure(chosen.kills), report.procd),
     "detection": Part(_detection, report.detection),
     "scale": Part(lambda _: scale.measure(), scale.table),
