@@ -30,7 +30,9 @@ UNITS = {
     "gssd": f"PartOf=share.service\nConditionPathExists=/absent\n{DAEMON}",
     "front": f"Requires=back.service\nAfter=back.service\n{DAEMON}",
     "back": f"BindsTo=front.service\n{DAEMON}",
-    "app": f"Requires=cache.service queue.service\nAfter=cache.service queue.service\n{DAEMON}",
+    "app": f"Requires=cache.service queue.service\nAfter=cache.service queue.service\n"
+    f"Wants=exporter.service\n{DAEMON}",
+    "exporter": f"PartOf=app.service\n{DAEMON}\nRestart=always",
     "cache": f"Requires=broker.service\n{DAEMON}",
     "broker": f"{DAEMON}\nRestart=always",
     "queue": DAEMON,
@@ -44,7 +46,8 @@ pg_createcluster "$version" family -- --no-sync > /dev/null
 systemctl daemon-reload
 """
 DATABASE = "postgresql@*-family.service"
-EXCLUSIVE = ("mail@-", "vpn@a", "vpn@b\\x2dc", DATABASE, "mountd", "idmapd", "front", "back", "app")
+MONITORED = ("mail@-", "vpn@a", "vpn@b\\x2dc", DATABASE, "mountd", "idmapd", "front", "back")
+EXCLUSIVE = (*MONITORED, "app", "exporter")
 
 
 def configuration(*names):
@@ -102,7 +105,7 @@ def test_all_units_start_without_a_failure_or_an_alarm(pair):
     assert "share.service has no process to kill" in first.log(), "its stop is still required"
 
 
-@pytest.mark.parametrize("unit", [*EXCLUSIVE[:-1], "cache", "broker"])
+@pytest.mark.parametrize("unit", [*MONITORED, "cache", "broker"])
 def test_a_crash_is_reported_and_repaired(pair, unit):
     first, _ = pair
     name, logged = first.run("systemctl", "show", "-P", "Id", unit).strip(), len(first.log())
@@ -122,6 +125,14 @@ def test_a_restart_by_an_administrator_is_not_a_failure(pair, unit):
     first.run("systemctl", "restart", unit)
     wait_until_running(first)
     assert failures(first) == before
+
+
+def test_the_crash_of_a_sidecar_is_left_to_systemd(pair):
+    first, _ = pair
+    before = failures(first), main_pid(first, "app")
+    first.run("systemctl", "kill", "--signal=KILL", "exporter")
+    wait_until_running(first)
+    assert (failures(first), main_pid(first, "app")) == before
 
 
 def test_units_that_were_stopped_during_a_pause_start_without_a_failure(pair):

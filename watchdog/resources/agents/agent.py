@@ -4,6 +4,7 @@ Actions never raise: every error becomes an `AgentResult`. Callers run one actio
 """
 
 import asyncio
+import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -79,7 +80,13 @@ class Agent:
         self.family = replace(self.family, foreign=units)
 
     def monitor_also(self, units: Collection[str]) -> None:
-        self.family = replace(self.family, suspects=units)
+        """Monitor those of `units` that the unit's start commands, or their scripts, mention."""
+        words = self.family.main.start_words if units else []
+        files = (pid_files.text_of(x) for x in words if x.startswith("/") and Path(x).is_file())
+        text = " ".join([*words, *(file for file in files if file.startswith("#!"))])
+        names = {name.removesuffix(".service") for name in re.findall(r"[\w@.:\\-]+", text)}
+        named = [unit for unit in units if unit.removesuffix(".service") in names]
+        self.family = replace(self.family, suspects=named)
 
     async def start(self) -> AgentResult:
         """Start the service. A promotable service starts unpromoted."""
@@ -124,7 +131,7 @@ class Agent:
             self._monitored_ms = clock.now_ms()
         else:
             result = await self._act("monitor", monitor)
-            if self.family.members:
+            if self.family.related:
                 await self._show(monitor)
         if not self.unit_status.state or result.state == "failed":
             return result

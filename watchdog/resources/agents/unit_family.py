@@ -3,7 +3,8 @@
 A *part* is a unit that systemd both starts and stops with the service's unit, such as
 postfix@-.service with postfix.service, or nfs-mountd.service with nfs-server.service. It belongs to
 the service, so it is guarded, monitored and killed with it. A *dependency* is started with the unit
-but outlives it. Other programs may use it, so it is only monitored.
+but outlives it. Other programs may use it, so it is only monitored. A *sidecar* is a part that a
+daemon merely wants, such as an exporter. It is not monitored, so it cannot take the daemon down.
 """
 
 import re
@@ -16,6 +17,7 @@ from watchdog.resources.agents.results import UNIT_STATES, unit_cgroup, unit_pro
 from watchdog.resources.agents.unit_status import CLD_EXITED, UnitStatus
 
 _PROGRAMS: Final = re.compile(r"^Exec(?:Start|Stop)\w*=\{ path=(\S+)", re.MULTILINE)
+_START_ARGV: Final = re.compile(r"^ExecStart\w*=.* argv\[\]=(.*) ; ignore_errors=", re.MULTILINE)
 
 
 class ShownUnit:
@@ -37,6 +39,7 @@ class ShownUnit:
         self.remains = shown.get("RemainAfterExit") == "yes"
         does_nothing = all(path.endswith("/true") for path in _PROGRAMS.findall(output))
         self.is_wrapper = self.name.endswith(".target") or (self.remains and does_nothing)
+        self.start_words = " ".join(_START_ARGV.findall(output)).split()
         self.is_task = kind == "oneshot" and not self.remains
         self.is_on_demand = kind == "dbus" or bool(shown.get("TriggeredBy"))
         is_skipped = shown.get("Result") == "exec-condition" or (
@@ -103,13 +106,19 @@ class UnitFamily:
 
     @cached_property
     def members(self) -> list[ShownUnit]:
-        """The parts, followed by the dependencies."""
+        """The parts and dependencies that are monitored."""
         return self._known(self._watched[1:])
+
+    @property
+    def sidecars(self) -> list[str]:
+        return [name for name in self.owned if name not in self._watched]
 
     @cached_property
     def related(self) -> list[str]:
         """The units that must be shown besides `unit`. Showing them may reveal more."""
-        return replace(self, foreign=()).related if self.foreign else self._watched[1:]
+        if self.foreign:
+            return replace(self, foreign=()).related
+        return self.sidecars + self._watched[1:]
 
     @cached_property
     def links(self) -> UnitLinks:
@@ -126,9 +135,10 @@ class UnitFamily:
     def _watched(self) -> list[str]:
         def needs(one: ShownUnit) -> Iterable[str]:
             names = one.requires | one.starts if one.is_wrapper else one.requires
-            return (name for name in names if name.endswith(".service"))
+            names = names | one.starts.intersection(self.owned if one.remains else ())
+            return (name for name in names if name.endswith(".service") or name in self.owned)
 
-        return self._reach([*self.owned, *self.suspects], needs)
+        return self._reach([self.unit, *self.suspects], needs)
 
     @cached_property
     def _essential(self) -> list[str]:
@@ -196,7 +206,7 @@ class UnitFamily:
             status = status._replace(has_job=has_job)
         if not cause.is_up:
             return status
-        starts = (one.status.started_us for one in self.parts if not one.is_task)
+        starts = (one.status.started_us for one in self.parts if one in units and not one.is_task)
         return status._replace(pid=self.pid, started_us=max([status.started_us, *starts]))
 
     def revived_since(self, earlier: "UnitFamily") -> str:
@@ -209,10 +219,9 @@ class UnitFamily:
         status = one.status
         if not _is_missing(one):
             return False
-        is_part, is_essential = one.name in self.owned, one.name in self._essential
-        if one.may_be_script and not (is_part and is_essential):
-            return False
-        if not is_part and (status.has_job or (status.is_stop_requested and not one.has_failed)):
+        is_essential = one.name in self._essential
+        is_intended = status.has_job or (status.is_stop_requested and not one.has_failed)
+        if (is_intended or one.may_be_script) and not (is_essential and one.name in self.owned):
             return False
         # An instance that was configured after the start has never run, and has not failed.
         is_attempted = status.has_job or status.state != "inactive"

@@ -169,7 +169,7 @@ class ProcessTracker:
             family = self._agent.family
             for cgroup in family.cgroups if is_starting or groups.epoch_of(plan.name) else ():
                 groups.link(plan.name, groups.mount + cgroup)
-            if not await self._units.bind(family.unit, plan, family.owned[1:]):
+            if not await self._units.bind(family.unit, plan, family.owned[1:], family.sidecars):
                 return
             await self._agent.show_unit()
 

@@ -57,7 +57,7 @@ class UnitDropIns:
             PERSISTENT_DIRECTORY: f"zz-{PREFIX}{zlib.crc32(data_dir.encode()):08x}.conf",
         }
         self._groups = groups
-        self._claims: dict[tuple[str, str], tuple[ServicePlan, Sequence[str]]] = {}
+        self._claims: dict[tuple[str, str], tuple[ServicePlan, Sequence[str], Sequence[str]]] = {}
         """The arguments of `bind`, by the names of the service and the unit."""
         self._bound: dict[str, list[str]] = {}
         """The services in each unit's drop-in; none while systemd may not have loaded it."""
@@ -67,14 +67,21 @@ class UnitDropIns:
         """Return the NAME=VALUE that is in the environment of the unit of the service `name`."""
         return f"QUORUMDOG_UNIT_OF={self._groups.name}/{name}"
 
-    async def bind(self, unit: str, service: ServicePlan, parts: Sequence[str] = ()) -> bool:
+    async def bind(
+        self,
+        unit: str,
+        service: ServicePlan,
+        parts: Sequence[str] = (),
+        sidecars: Sequence[str] = (),
+    ) -> bool:
         """Install drop-ins so that only the lease holder can start `unit` and its `parts`.
 
-        Return True if systemd had to reload its units. Raises OSError.
+        systemd may still restart the `sidecars` among them, under the lease. Return True if it had
+        to reload its units. Raises OSError.
         """
         if (service.name, unit) not in self._claims and self._groups.epoch_of(service.name):
             self._groups.allow_start(service.name)  # an earlier process has started it
-        self._claims[service.name, unit] = service, parts
+        self._claims[service.name, unit] = service, parts, sidecars
         return await self._update()
 
     async def _update(self) -> bool:
@@ -144,7 +151,7 @@ class UnitDropIns:
     def _owners(self) -> dict[str, list[ServicePlan]]:
         """Return the services that each unit belongs to, beginning with one that names it."""
         found: dict[str, list[ServicePlan]] = {}
-        for (_, unit), (service, parts) in self._claims.items():
+        for (_, unit), (service, parts, _) in self._claims.items():
             found.setdefault(unit, []).insert(0, service)
             for part in parts:
                 found.setdefault(part, []).append(service)
@@ -166,7 +173,9 @@ class UnitDropIns:
         text += "".join(f"Wants={trigger}\n" for trigger in sorted(triggers))
         if unit.endswith(".service") and service.where != "everywhere":
             variables = " ".join(f"{name}={value}" for name, value in NO_LOGIN_SESSION.items())
-            text += f"[Service]\nRestart=no\nEnvironment={variables} {self.mark(service.name)}\n"
+            text += f"[Service]\nEnvironment={variables} {self.mark(service.name)}\n"
+            is_sidecar = sum(unit in x for _, _, x in self._claims.values()) == len(services)
+            text += "" if is_sidecar else "Restart=no\n"
         is_persistent = bool(triggers) and service.where == "coordinator"
         self._write(unit, text, is_persistent=is_persistent)
         for trigger in triggers:  # unlike an assertion, a condition does not fail the boot

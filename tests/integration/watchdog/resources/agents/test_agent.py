@@ -7,6 +7,7 @@ import pytest
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.agents.unit_family import UnitFamily
 
 
 def script(directory, text) -> str:
@@ -71,3 +72,15 @@ def test_pacemaker_tools_have_stubs(line, said, tmp_path) -> None:
     """Agents that can be promoted call them."""
     agent = agent_of(tmp_path, line, where="promoted", notify_timeout_ms=60_000)
     assert asyncio.run(agent.follow("beta")).text.endswith(said)
+
+
+def test_a_unit_that_appeared_during_a_start_is_monitored_only_if_the_start_names_it(tmp_path):
+    script = tmp_path / "start"
+    script.write_text("#!/bin/sh\nsystemctl start one.service $1\n")
+    wrapper = Agent(
+        ServicePlan("w", "systemd:w", "systemd", "w.service"), AgentContext("a", {}, "")
+    )
+    shown = f"ExecStart={{ path={script} ; argv[]={script} two ; ignore_errors=no }}"
+    wrapper.family = UnitFamily.parse("w.service", shown)
+    wrapper.monitor_also(["one.service", "cron.service", "two.service"])
+    assert wrapper.family.related == ["one.service", "two.service"]

@@ -25,8 +25,9 @@ NO_OP = {
     "ExecStart": "{ path=/bin/true ;",
     "MainPID": 0,
 }
-OPTIONAL = {"Wants": "a.service b.service", "ConsistsOf": "a.service b.service"}
-WRAPPER = NO_OP | OPTIONAL
+SIDECARS = {"Wants": "a.service b.service", "ConsistsOf": "a.service b.service"}
+WRAPPER = NO_OP | SIDECARS
+OPTIONAL = WRAPPER | {"ExecStart": "{ path=/usr/sbin/rpc.nfsd ;"}
 REQUIRES = {"Requires": "a.service sysinit.target system.slice"}
 
 
@@ -64,11 +65,13 @@ def test_a_quoted_name_is_unescaped():
         (WRAPPER, NEW, False),
         (WRAPPER, SKIPPED, False),
         (WRAPPER, RETURNED | {"Type": "oneshot"}, False),
+        (SIDECARS, KILLED, False),
         (OPTIONAL, KILLED, True),
+        (OPTIONAL, STOPPED, False),
         (OPTIONAL, REFUSED, False),
         (OPTIONAL, RETURNED | {"Type": "simple"}, False),
         (WRAPPER, RETURNED | {"Type": "simple"}, True),
-        (OPTIONAL | {STARTED: 40}, STOPPED, False),
+        (OPTIONAL | {STARTED: 40}, KILLED, False),
         (REQUIRES, KILLED, True),
         (REQUIRES, KILLED | {"ActiveState": "activating"}, True),
         (REQUIRES, REFUSED, True),
@@ -122,7 +125,7 @@ def test_the_unit_of_another_service_is_left_to_it():
     ],
 )
 def test_a_crash_of_any_unit_is_told_from_a_restart(main, part, evidence):
-    now, before = family(OPTIONAL | main, a=part), family(OPTIONAL)
+    now, before = family(SIDECARS | REQUIRES | main, a=part), family(SIDECARS | REQUIRES)
     assert evidence_of(now.status, before.status) is OutsideEvidence[evidence]
 
 
