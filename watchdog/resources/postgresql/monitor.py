@@ -8,6 +8,7 @@ import contextlib
 import json
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -98,21 +99,23 @@ class ServerMonitor:
         """Why the last new connection was refused, while the open one still works."""
 
     async def poll(self) -> ServerState:
-        server = await self._poll_in_time()
-        return server._replace(origin=restore_files.origin_of(self._data, server))
-
-    async def _poll_in_time(self) -> ServerState:
         try:
             async with asyncio.timeout(POLL_TIMEOUT_S):
-                if self._session is not None:
-                    # The session may have been closed since the last poll. If so, reconnect.
-                    with contextlib.suppress(OSError):
-                        return await self._poll()
-                    self.close()
-                return await self._poll()
+                server = await self._poll_or_explain()
+                read = partial(restore_files.origin_of, server=server)
+                return server._replace(origin=await in_thread(read, self._data))
         except TimeoutError:
             self.close()
             return ServerState(ServerRole.STARTING, f"no answer within {POLL_TIMEOUT_S:g} s")
+
+    async def _poll_or_explain(self) -> ServerState:
+        try:
+            if self._session is not None:
+                # The session may have been closed since the last poll. If so, reconnect.
+                with contextlib.suppress(OSError):
+                    return await self._poll()
+                self.close()
+            return await self._poll()
         except PgRefusedError as refused:
             self.close()
             role = ServerRole.STARTING if refused.code in NOT_YET else ServerRole.REFUSING

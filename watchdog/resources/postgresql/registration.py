@@ -17,6 +17,7 @@ from watchdog.child.guardian_client import GuardianClient
 from watchdog.child.packets import PromotionWanted, ServerFound, VipsWanted
 from watchdog.resources.postgresql import postmaster, standby_signal
 from watchdog.resources.postgresql.admin_requests import AdminRequests
+from watchdog.resources.postgresql.rules.restore import UNFINISHED
 from watchdog.resources.postgresql.start_lock import StartLock
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 from watchdog.system import procfs
@@ -101,7 +102,8 @@ class PostmasterRegistration:
                 await self._admin.run("adopt")
             self._is_unlocked_for_restart = postmaster.find(self._data) is not None
         else:
-            self._start_lock.release(as_standby=True)
+            # With `standby.signal`, an operator's interrupted recovery would never end.
+            self._start_lock.release(as_standby=self._state.restore_problem != UNFINISHED)
 
     async def _has_lease(self, epoch: int) -> bool:
         if not self._has_guardian_support:

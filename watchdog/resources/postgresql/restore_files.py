@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import diverged_wal, files, standby_signal
+from watchdog.resources.postgresql import diverged_wal, files, postmaster, standby_signal
 from watchdog.resources.postgresql.rules import control, timelines
 from watchdog.resources.postgresql.rules.server import (
     DataOrigin,
@@ -25,11 +25,12 @@ _base_backup: Final = re.compile(
 def origin_of(data: Path, server: ServerState) -> DataOrigin:
     """Return what the files add to the poll `server`; nothing if they cannot be read."""
     with suppress(OSError):
-        wal, was_primary = server.extent, False
+        wal, was_primary = WalExtent(), False
         if server.role is ServerRole.ABSENT:
             wal, was_primary = _stopped(data)
-        history = _text(data / "pg_wal" / timelines.history_name(wal.timeline))
-        spans = timelines.lineage(wal.timeline, history)[1:]
+        timeline = wal.timeline or server.timeline
+        history = _text(data / "pg_wal" / timelines.history_name(timeline))
+        spans = timelines.lineage(timeline, history)[1:]
         # PostgreSQL renames the label when recovery begins.
         label = _backup_start(data / files.BACKUP_LABEL)
         backup = label or _backup_start(data / f"{files.BACKUP_LABEL}.old")
@@ -41,6 +42,7 @@ def origin_of(data: Path, server: ServerState) -> DataOrigin:
             needs_recovery,
             is_restoring=needs_recovery and is_unmarked,
             starts_as_primary=was_primary and is_unmarked,
+            is_incomplete=server.role is ServerRole.ABSENT and not (data / control.FILE).exists(),
             wal=wal._replace(branches=tuple((span.timeline, span.begin) for span in spans)),
         )
     return DataOrigin()
@@ -53,6 +55,21 @@ def is_being_restored(data: Path) -> bool:
     """
     is_complete = (data / control.FILE).exists()
     return not is_complete or origin_of(data, ServerState(ServerRole.STARTING)).is_restoring
+
+
+def remove_unused_signal(data: Path) -> None:
+    """Remove a `recovery.signal` that the running server ignores. Raises OSError, ValueError.
+
+    `standby.signal` takes precedence, and a promotion may leave the other file behind. That primary
+    would look like an unfinished restore whenever it is down.
+    """
+    file = data / RECOVERY_SIGNAL
+    if file.exists():
+        is_primary = (
+            postmaster.is_up(data) and files.control_of(data).state == control.IN_PRODUCTION
+        )
+        if is_primary or (data / standby_signal.FILE).exists():
+            file.unlink(missing_ok=True)
 
 
 def _stopped(data: Path) -> tuple[WalExtent, bool]:
@@ -79,5 +96,5 @@ def _backup_start(label: Path) -> int:
 def _text(file: Path) -> str:
     try:
         return file.read_bytes().decode(errors="replace")
-    except FileNotFoundError:
+    except OSError:
         return ""

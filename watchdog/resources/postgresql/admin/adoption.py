@@ -96,6 +96,7 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     is_own_label = label and postmaster.is_up(instance.data)  # a restored one is gone by then
     state.update(data=str(instance.data), node=node, backup_label=label if is_own_label else "")
     standby.override(instance, {})
+    restore_files.remove_unused_signal(instance.data)
     command = binaries.last_start(instance.data, instance.owner.uid)
     state.remember_start(LastStart(command, _environment_of(found.pid)))
     if units.SYSTEMD.exists():

@@ -10,6 +10,7 @@ from typing import Final
 
 from watchdog.resources.postgresql.rules.record import KeeperRecord, Provenance
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState, WalExtent, text_of
+from watchdog.resources.postgresql.rules.view import KeeperView
 
 NOT_A_PRIMARY: Final = 0
 
@@ -20,31 +21,47 @@ def trusted(known: Provenance, server: ServerState) -> Provenance:
     return Provenance(timeline, server.origin.backup or known.backup)
 
 
-def observed(known: Provenance, server: ServerState, stored: KeeperRecord, node: str) -> Provenance:
-    """Return the provenance of the data on `node` after the poll `server`."""
-    if stored.line is None or known.restored_in:
+def observed(known: Provenance, server: ServerState, view: KeeperView) -> Provenance:
+    """Return the provenance of the local data after the poll `server`."""
+    record = view.stored.line
+    if record is None or known.restored_in:
         return known
-    if _is_restored(known, server, stored, node):
-        return known._replace(restored_in=stored.line.epoch)
+    if _is_restored(known, server, view.stored, view.node):
+        return known._replace(restored_in=record.epoch)
+    if is_in_progress(known, server, view):
+        return known
     if server.is_shut_down and server.timeline == known.timeline:
         return known._replace(stopped_at=server.position)
     return trusted(known, server) if server.is_known else known
 
 
+def is_in_progress(known: Provenance, server: ServerState, view: KeeperView) -> bool:
+    """Return True if the data is being restored, unless it turns out to be a new standby's.
+
+    That is not stored: `pg_basebackup -R` writes `standby.signal` last, and the node of a re-cloned
+    old primary learns only later that it has been replaced.
+    """
+    origin, record = server.origin, view.last_record
+    is_last_primary = record is not None and record.node == view.node
+    is_emptied = origin.is_incomplete and view.stored.is_stopped
+    return origin.is_restoring or (
+        is_last_primary and (is_emptied or _is_new_backup(known, server))
+    )
+
+
+def _is_new_backup(known: Provenance, server: ServerState) -> bool:
+    return known.timeline is not None and server.origin.backup not in (0, known.backup)
+
+
 def _is_restored(known: Provenance, server: ServerState, stored: KeeperRecord, node: str) -> bool:
-    origin, record, wal = server.origin, stored.line, server.extent
+    record, wal = stored.line, server.extent
     assert record is not None, "a restore before the first primary"
-    if origin.is_restoring:  # until it runs, this may be an unfinished `pg_basebackup -R`
+    if server.origin.is_restoring:
         return server.is_known
-    is_writable = server.role is ServerRole.PRIMARY or origin.starts_as_primary
-    is_new_backup = known.timeline is not None and origin.backup not in (0, known.backup)
-    if is_new_backup and (is_writable or record.node == node):  # a standby may be re-cloned
+    if server.role is not ServerRole.PRIMARY and not server.origin.starts_as_primary:
+        return server.is_shut_down and server.position < known.stopped_at
+    if _is_new_backup(known, server) or wal.position < known.stopped_at:
         return True
-    has_final_position = server.role is ServerRole.PRIMARY or server.is_shut_down
-    if has_final_position and server.position < known.stopped_at:
-        return True
-    if not is_writable:
-        return False
     if wal.system != record.system:
         return stored.member_in >= stored.declared_in or wal.timeline != known.timeline
     if stored.promoted_in:  # the promotion may have skipped IDs, or not have completed
@@ -72,4 +89,4 @@ def describe_loss(node: str, lost: WalExtent | None, kept: WalExtent | None) -> 
     if forks:
         return f"{node} loses any commit after {text_of(fork)}; none is known"
     at = f"it is at {text_of(lost.position)}, and the other at {text_of(kept.position)}"
-    return f"{node} loses all commits since the two copies of timeline {lost.timeline} parted: {at}"
+    return f"{node} loses any commit that only its copy of timeline {lost.timeline} has: {at}"

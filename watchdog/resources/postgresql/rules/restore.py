@@ -48,21 +48,21 @@ class RestoreHold:
         self._was_standby = False
         """The running server has been an ordinary standby, so it was promoted and not restored."""
         self._rival_polls = self._streaming_polls = 0
-        self._overruled: PrimaryRecord | None = None
+        self._to_replace: PrimaryRecord | None = None
         """The primary that an operator has chosen to replace with the local server."""
-        self._preferred: PrimaryRecord | None = None
+        self._rejoin_source: PrimaryRecord | None = None
         """The primary for which an operator has given up the local data."""
 
     def on_poll(self, server: ServerState) -> None:
-        node, _, stored, cluster, *_ = view = self._view
+        view = self._view
         self._seen = server
         if not self._is_managed:
             return
-        self.provenance = provenance.observed(self.provenance, server, stored, node)
+        self.provenance = provenance.observed(self.provenance, server, view)
         if server.role in (ServerRole.STANDBY, ServerRole.ABSENT) or server.origin.is_restoring:
             self._was_standby = server.role is ServerRole.STANDBY and not self.is_held
         is_led = self.is_held and view.is_led
-        is_second = is_led and is_rival(server, stored, cluster)
+        is_second = is_led and is_rival(server, view.stored, view.cluster)
         self._rival_polls = self._rival_polls + 1 if is_second else 0
         is_following = is_led and server.is_streaming
         self._streaming_polls = self._streaming_polls + 1 if is_following else 0
@@ -72,15 +72,15 @@ class RestoreHold:
     def update(self, view: KeeperView) -> None:
         """Cancel an operator's choice if the cluster has got another primary since."""
         self._view, record = view, view.last_record
-        is_replaced = record and record != self._overruled and record.node != view.node
+        is_replaced = record and record != self._to_replace and record.node != view.node
         if is_replaced or view.server.role is ServerRole.STANDBY:
-            self._overruled = None
-        if record != self._preferred or not self.is_held:
-            self._preferred = None
+            self._to_replace = None
+        if record != self._rejoin_source or not self.is_held:
+            self._rejoin_source = None
 
     def on_confirmed(self) -> None:
         """A quorum has recorded the local server as the primary."""
-        self._overruled, self._was_standby = None, False
+        self._to_replace, self._was_standby = None, False
         if self._is_managed:
             self.provenance = provenance.trusted(self.provenance, self._seen)
 
@@ -88,16 +88,19 @@ class RestoreHold:
 
     @property
     def is_held(self) -> bool:
-        is_restoring = self._is_managed and self._seen.origin.is_restoring
-        return is_restoring or self.provenance.restored_in > 0
+        is_restoring = provenance.is_in_progress(self.provenance, self._seen, self._view)
+        return (self._is_managed and is_restoring) or self.provenance.restored_in > 0
 
     @property
     def is_declared(self) -> bool:
-        return self._overruled is not None
+        return self._to_replace is not None
 
     @property
     def _is_unfinished(self) -> bool:
-        return self._seen.origin.needs_recovery or self._seen.role is ServerRole.STANDBY
+        origin = self._seen.origin
+        return (
+            origin.is_incomplete or origin.needs_recovery or self._seen.role is ServerRole.STANDBY
+        )
 
     @property
     def may_lead(self) -> bool:
@@ -116,12 +119,16 @@ class RestoreHold:
     @property
     def problem(self) -> ReadinessProblem | None:
         """What the operator must do, if anything."""
-        if not self.is_held or self.is_declared or self._preferred or self.may_lead:
+        if not self.is_held or self.is_declared or self._rejoin_source or self.may_lead:
             return None
         if self._is_unfinished:
             return UNFINISHED
         node = self._view.node
-        discard = "`quorumdog rejoin` there" if self._view.is_led else "it on another node"
+        discard = (
+            "`quorumdog rejoin` there"
+            if self._view.is_led
+            else "`quorumdog takeover` on another node"
+        )
         remedy = f"to keep that data, run `quorumdog takeover` on {node}; otherwise run {discard}"
         return ReadinessProblem(RESTORED, UNDECIDED, remedy)
 
@@ -141,7 +148,7 @@ class RestoreHold:
         if refusal := self._refusal():
             return False, refusal
         if is_accepted:
-            self._overruled, self._preferred = view.last_record, None
+            self._to_replace, self._rejoin_source = view.last_record, None
         extents = {node: payload.extent for node, payload in view.payloads.items()}
         others = (node for node in members if node != view.node)
         losses = [provenance.describe_loss(x, extents.get(x), self._seen.extent) for x in others]
@@ -182,7 +189,7 @@ class RestoreHold:
             return False, "no primary runs: run `quorumdog takeover` on the node to keep first"
         is_possible = own.system in (0, leader.line.system)
         if is_accepted and is_possible:
-            self._overruled, self._preferred = None, view.last_record
+            self._to_replace, self._rejoin_source = None, view.last_record
         return is_possible, provenance.describe_loss(view.node, own, leader.extent)
 
     # --- actions
@@ -192,8 +199,8 @@ class RestoreHold:
         if self.is_declared:
             is_due = view.cluster.epoch and view.server.role is ServerRole.ABSENT
             return actions.StartPrimary(view.cluster.epoch) if is_due else None
-        if self._preferred and view.is_led:
-            return actions.Rejoin(self._preferred.node)
+        if self._rejoin_source and view.is_led:
+            return actions.Rejoin(self._rejoin_source.node)
         # A server that has never been a member may be the real primary of a new installation.
         if self._rival_polls >= RIVAL_POLLS and view.stored.member_in:
             return actions.StopServer("because another primary is confirmed")
@@ -201,6 +208,6 @@ class RestoreHold:
 
     def ended(self, action: Action, *, is_done: bool) -> None:
         if isinstance(action, actions.StartPrimary) and not is_done:
-            self._overruled = None  # the other nodes must not wait for a server that cannot start
-        elif isinstance(action, actions.Rejoin) and is_done and self._preferred:
+            self._to_replace = None  # the other nodes must not wait for a server that cannot start
+        elif isinstance(action, actions.Rejoin) and is_done and self._rejoin_source:
             self.provenance = Provenance(provenance.NOT_A_PRIMARY)

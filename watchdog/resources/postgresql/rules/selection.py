@@ -48,6 +48,8 @@ class Selection:
         self._has_fetched = False
         self._accepted: PrimaryRecord | None = None
         """The primary whose unreplicated commits an operator has agreed to lose."""
+        self._restored: PrimaryRecord | None = None
+        """The primary whose node has last reported a restore, even if it is unreachable now."""
         self.seen_leading: PrimaryRecord | None = None
         """The last primary that this process saw running on the coordinator."""
 
@@ -58,6 +60,8 @@ class Selection:
             self.seen_leading = record
             if view.cluster.two_node:  # the primary keeps its epoch while it runs alone
                 self._accepted = None
+        if record and (payload := view.payloads.get(record.node)):
+            self._restored = record if payload.is_restored else None
         self.proof.update(view)
         if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._forget_position()
@@ -229,6 +233,8 @@ class Selection:
 
         A restore on a standby's node does not hold up the failover of a running cluster.
         """
+        if record == self._restored:
+            return record.node
         view, is_restart = self._view, self._is_restart(record)
         restored = (node for node, payload in view.payloads.items() if payload.is_restored)
         return min((node for node in restored if is_restart or node == record.node), default="")

@@ -87,8 +87,10 @@ class DataOrigin(NamedTuple):
     """It also lacks `standby.signal`, so that recovery ends with a new primary."""
     starts_as_primary: bool = False
     """The server is down, was last a primary, and lacks `standby.signal`."""
+    is_incomplete: bool = False
+    """`pg_control` is missing. Backup tools write it last."""
     wal: WalExtent = WalExtent()
-    """For a server that is down, according to `pg_control`."""
+    """From `pg_control` if the server is down; otherwise only `branches` is set."""
 
 
 class ServerState(NamedTuple):

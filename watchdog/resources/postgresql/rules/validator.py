@@ -188,7 +188,11 @@ class PrimaryValidator:
     def is_urgent(self) -> bool:
         """True if the server must be polled soon: peers await its LSN, or a pause just ended."""
         is_asked = self._takeover is not None and self._takeover.is_urgent
-        return is_asked or self._was_paused
+        # A declared primary must be bound to the lease as soon as its postmaster exists.
+        is_starting = self.hold.is_declared and self.cluster.epoch > 0
+        return (
+            is_asked or self._was_paused or (is_starting and self._server.role is ServerRole.ABSENT)
+        )
 
     @property
     def primary(self) -> str | None:

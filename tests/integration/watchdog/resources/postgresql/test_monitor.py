@@ -10,7 +10,7 @@ from tests.integration.scripted_postgresql import FakeServer, play, primary_row,
 from tests.unit.watchdog.resources.postgresql.speech import AUTHENTICATION_OK, READY, error, message
 from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.monitor import ServerMonitor
-from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import DataOrigin, ServerRole, ServerState
 
 PRIMARY, STANDBY = primary_row(), standby_row()
 
@@ -97,7 +97,9 @@ def test_a_server_exit_is_noticed_immediately(tmp_path: Path) -> None:
             group.create_task(poller.sleep(60))
             group.create_task(server.hang_up())
         server.write_pid_file(pid=1)
-        assert await poller.poll() == ServerState(ServerRole.ABSENT, "it does not run")
+        assert await poller.poll() == ServerState(
+            ServerRole.ABSENT, "it does not run", origin=DataOrigin(is_incomplete=True)
+        )
         await poller.sleep(0)
 
     play(tmp_path, story)
@@ -138,7 +140,9 @@ def test_a_missing_data_directory_is_named(tmp_path: Path) -> None:
     """Its volume may not be mounted."""
     place = tmp_path / "none"
     found = asyncio.run(ServerMonitor(str(place), "postgres").poll())
-    assert found == ServerState(ServerRole.ABSENT, f"there is no {place}")
+    assert found == ServerState(
+        ServerRole.ABSENT, f"there is no {place}", origin=DataOrigin(is_incomplete=True)
+    )
 
 
 def test_the_timeline_of_a_standby_is_that_of_its_last_wal_file(tmp_path):

@@ -27,3 +27,10 @@ def test_a_restore_is_unfinished_until_its_recovery_has_ended(tmp_path, contents
     (tmp_path / "global").mkdir()
     (tmp_path / "global/pg_control").touch()
     assert restore_files.is_being_restored(tmp_path) == is_restore
+
+
+def test_recovery_signal_is_removed_only_where_the_server_ignores_it(tmp_path):
+    for name, is_kept in (("recovery.signal", True), ("standby.signal", False)):
+        (tmp_path / name).touch()
+        restore_files.remove_unused_signal(tmp_path)
+        assert (tmp_path / "recovery.signal").exists() == is_kept

@@ -113,6 +113,29 @@ def test_an_unfinished_restore_is_left_alone_and_awaited(role):
     assert cluster.settle() == "a"
 
 
+@pytest.mark.parametrize("origin", [RESTORING, DataOrigin(is_incomplete=True)])
+def test_a_restore_is_awaited_after_its_pause_has_expired_and_its_node_is_lost(origin):
+    cluster = settled()
+    cluster.is_paused = True
+    cluster.settle()
+    restore(cluster, "a", role=ServerRole.ABSENT, origin=origin)
+    assert cluster.settle() == "a"
+    cluster.is_paused = False
+    assert cluster.settle() is None
+    cluster.lose("a")
+    assert cluster.settle() is None
+    assert take_over(cluster, "b") == "b"
+
+
+def test_an_old_primary_that_was_cloned_while_its_daemon_was_down_is_started():
+    cluster = settled()
+    cluster.lose("a")
+    cluster.settle()
+    restore(cluster, "a", role=ServerRole.ABSENT, origin=DataOrigin(40, needs_recovery=True))
+    assert start(cluster, "a") == "b"
+    assert cluster.nodes["a"].orders == ["start", "follow"]
+
+
 def held(timeline: int = 2) -> Cluster:
     """Return a cluster in which `b` leads on timeline 2, and has stopped the restored `c`."""
     cluster = settled()
@@ -180,7 +203,7 @@ def test_an_old_primary_with_the_state_of_an_earlier_release_rejoins():
     [
         (WalExtent(7, 1, 116), "after 0/10: at least 100 bytes"),
         (WalExtent(7, 2, 116, ((2, 80),)), "after 0/10: at least 100 bytes"),
-        (WalExtent(7, 2, 116, ((2, 16),)), "two copies of timeline 2"),
+        (WalExtent(7, 2, 116, ((2, 16),)), "its copy of timeline 2"),
         (WalExtent(7, 1, 8), "none is known"),
         (WalExtent(8, 1, 8), "another database cluster"),
         (None, "unknown"),
