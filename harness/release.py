@@ -11,16 +11,29 @@ import sys
 import sysconfig
 import venv
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from harness.processes import REPOSITORY
 from watchdog.cli.demo.cluster import DemoCluster
 
 V0_2_0: Final = "9795431b"
 V0_3_0: Final = "e8f70936"
-RELEASES: Final = {"0.2.0": V0_2_0, "0.3.0": V0_3_0}
-"""The commits of the versions from which the tests upgrade."""
 PACKAGES: Final = ("watchdog", "ipc", "lifecheck")
+
+
+class Release(NamedTuple):
+    """The commit of a release, and the modules as which its guardian starts two children."""
+
+    commit: str
+    keeper: bytes = b"watchdog.resources.postgresql"
+    runner: bytes = b"watchdog.resources.services"
+
+
+RELEASES: Final = {
+    "0.2.0": Release(V0_2_0, b"watchdog.keeper", b"watchdog.runner"),
+    "0.3.0": Release(V0_3_0),
+}
+"""The versions from which the tests upgrade."""
 
 
 def export(commit: str, directory: Path) -> None:

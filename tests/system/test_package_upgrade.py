@@ -22,7 +22,10 @@ from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import managed, table
 from watchdog.cli.demo.lab import VIP
 
-pytestmark = [pytest.mark.root, pytest.mark.parametrize("version", RELEASES)]
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.parametrize("release", RELEASES.values(), ids=list(RELEASES)),
+]
 TIMEOUT_S = 120.0
 POSTGRESQL = """
 [postgresql]
@@ -68,9 +71,9 @@ esac
 class UpgradedInPlace:
     """A cluster that starts on a release."""
 
-    def __init__(self, cluster, version):
+    def __init__(self, cluster, release):
         self.cluster = cluster
-        self._released = ReleasedNodes(cluster.cluster, RELEASES[version])
+        self._released = ReleasedNodes(cluster.cluster, release.commit)
         self._guardians = {}
         self._killed = 0
         self._checked = dict.fromkeys(cluster.names, 0)
@@ -133,9 +136,9 @@ class UpgradedInPlace:
             assert (running.pid, running.exit_code) == (pid, None)
 
 
-def test_an_old_guardian_runs_new_children_with_postgresql_and_checks(version):
+def test_an_old_guardian_runs_new_children_with_postgresql_and_checks(release):
     with run_cluster(3, start=False, tables=POSTGRESQL) as cluster:
-        daemons, databases = UpgradedInPlace(cluster, version), Databases(cluster)
+        daemons, databases = UpgradedInPlace(cluster, release), Databases(cluster)
 
         def checks_are_up(name):
             rows = (cluster.cluster.status(name) or {}).get("lifecheck", {}).get("checks", [])
@@ -168,7 +171,7 @@ def test_an_old_guardian_runs_new_children_with_postgresql_and_checks(version):
                 assert cluster.status(first)["epoch"] == epoch
                 daemons.forget_exits()
 
-                for module in (b"lifecheck", b"watchdog.web", b"watchdog.keeper"):
+                for module in (b"lifecheck", b"watchdog.web", release.keeper):
                     assert daemons.replace(first, module) == first
                 daemons.wait("the new lifecheck", lambda: checks_are_up(first))
                 daemons.wait("the port", lambda: health.ask(cluster, first, "/leader").code == 200)
@@ -199,12 +202,12 @@ def is_standby(databases, name):
     return databases.try_query(databases.address(name), sql) == "streaming"
 
 
-def test_an_old_guardian_runs_new_children_with_services_and_a_fence(version):
+def test_an_old_guardian_runs_new_children_with_services_and_a_fence(release):
     made = []
 
     def use_release(lab):
         put_script(lab.shared / "ocf", OCF_AGENT)
-        made.append(UpgradedInPlace(lab.cluster, version))
+        made.append(UpgradedInPlace(lab.cluster, release))
 
     tables = table("app", "shared_storage = true") + OCF_SERVICE
     with managed(tables, 'fence = ["{shared}/fence"]', before_start=use_release) as lab:
@@ -219,7 +222,7 @@ def test_an_old_guardian_runs_new_children_with_services_and_a_fence(version):
         assert lab.row(first, "ocf")["fail_count"] == 0, lab.row(first, "ocf")
         daemons.reload(first)
 
-        assert daemons.replace(first, b"watchdog.runner") == first
+        assert daemons.replace(first, release.runner) == first
         assert (lab.events(), lab.pid(first)) == ([], pid), "the service was restarted"
         daemons.reload(first)
 

@@ -49,10 +49,10 @@ def fail_over(testbed: NemesisTestbed, leader: str) -> None:
         testbed.site.wait_commit(PATIENCE_S)
 
 
-@pytest.mark.parametrize("version", RELEASES)
-def test_a_cluster_of_a_release_upgrades_without_losing_a_row(version: str) -> None:
+@pytest.mark.parametrize("release", RELEASES.values(), ids=list(RELEASES))
+def test_a_cluster_of_a_release_upgrades_without_losing_a_row(release) -> None:
     """While versions are mixed, the primary fails over and switches over in both directions."""
-    with opened(Topology(postgresql="sync", release=RELEASES[version])) as testbed:
+    with opened(Topology(postgresql="sync", release=release.commit)) as testbed:
         first, second, third = testbed.names
         assert testbed.released.installed(first) == testbed.released.source
         move_to(testbed, first)
@@ -71,7 +71,7 @@ def test_a_cluster_of_a_release_upgrades_without_losing_a_row(version: str) -> N
         settle(testbed)
         testbed.released.upgrade(first)
         logged = len(testbed.cluster.log(first))
-        os.kill(testbed.cluster.helper_pid(first, b"watchdog.keeper"), signal.SIGKILL)
+        os.kill(testbed.cluster.helper_pid(first, release.keeper), signal.SIGKILL)
         testbed.wait(
             "the new keeper",
             lambda: "event=keeper_started" in testbed.cluster.log(first)[logged:],

@@ -49,12 +49,12 @@ def test_a_witness_passes_stop_and_start_on_to_a_node_that_was_down():
         assert lab.serving() == first
 
 
-@pytest.mark.parametrize("version", RELEASES)
-def test_stop_and_start_pass_between_this_version_and_a_release(version):
+@pytest.mark.parametrize("release", RELEASES.values(), ids=list(RELEASES))
+def test_stop_and_start_pass_between_this_version_and_a_release(release):
     releases = []
 
     def use_release(lab):
-        releases.append(ReleasedNodes(lab.cluster.cluster, RELEASES[version]))
+        releases.append(ReleasedNodes(lab.cluster.cluster, release.commit))
 
     def command(node, action):
         lab.command(node, "service", action, "app")
@@ -78,7 +78,7 @@ def test_stop_and_start_pass_between_this_version_and_a_release(version):
 
         # A new runner under an old node process.
         releases[0].upgrade(partly)
-        os.kill(cluster.helper_pid(partly, b"watchdog.runner"), signal.SIGKILL)
+        os.kill(cluster.helper_pid(partly, release.runner), signal.SIGKILL)
         lab.wait(lambda: cluster.log(partly).count("event=helper_exited"))
         cluster.wait_healthy(60)
         for node in names:
@@ -88,10 +88,10 @@ def test_stop_and_start_pass_between_this_version_and_a_release(version):
 
         # An old runner under a new node process.
         releases[0].upgrade(old)
-        runner, node_pid = cluster.helper_pid(old, b"watchdog.runner"), cluster.node_pid(old)
+        runner, node_pid = cluster.helper_pid(old, release.runner), cluster.node_pid(old)
         cluster.kill(old)
         lab.wait(lambda: lab.status(old) and cluster.node_pid(old) != node_pid)
         cluster.wait_healthy(60)
-        assert cluster.helper_pid(old, b"watchdog.runner") == runner
+        assert cluster.helper_pid(old, release.runner) == runner
         command(old, "start")
         command(new, "stop")
