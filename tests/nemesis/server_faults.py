@@ -15,6 +15,7 @@ from typing import Final
 from tests.nemesis.faults import FAULTS, MUST, NEVER, SERVERS, Does, Fault, Injection
 from tests.nemesis.victims import NotInjectedError
 from tests.nemesis.writer import Client, Target
+from watchdog.cli.demo.lab import LabError
 
 FREE: Final = (0, 3)
 """The VIP may move, or come back: what counts are the rows."""
@@ -72,11 +73,22 @@ def backend_killed(it: Injection) -> Iterator[None]:
     yield
 
 
+def restart(it: Injection) -> None:
+    """`pg_ctl restart`, as after a change of the configuration. Raises LabError."""
+    server = it.testbed.site.databases.instance(it.victim)
+    server.run("pg_ctl", "restart", "-w", "-l", str(it.testbed.site.manual_log(it.victim)))
+
+
 @contextmanager
 def restarted(it: Injection) -> Iterator[None]:
-    """`pg_ctl restart`, as after a change of the configuration."""
-    server = it.testbed.site.databases.instance(it.victim)
-    server.run("pg_ctl", "restart", "-w", "-l", str(server.data / "log"))
+    """Outside a pause, the start gives a standby, or is refused by the start lock."""
+    log = it.testbed.site.manual_log(it.victim)
+    size = log.stat().st_size
+    try:
+        restart(it)
+    except LabError:
+        if b"postmaster.opts" not in log.read_bytes()[size:]:
+            raise
     yield
 
 

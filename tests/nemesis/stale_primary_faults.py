@@ -12,7 +12,7 @@ from typing import Final
 
 from tests.nemesis import victims
 from tests.nemesis.faults import MUST, NEVER, SERVER_DISKS, SERVERS, Does, Fault, Injection, killed
-from tests.nemesis.server_faults import FREE, RECOVERY_S, operate, restarted, signalled
+from tests.nemesis.server_faults import FREE, RECOVERY_S, operate, restart, signalled
 from tests.nemesis.victims import NotInjectedError
 from watchdog.cli.demo.lab import LabError
 
@@ -81,8 +81,8 @@ def start_after_keeper_kill(it: Injection) -> Iterator[None]:
 def start_after_resume(start: Does, it: Injection) -> Iterator[None]:
     """The primary is restarted during a pause, which must work. `start` follows `resume`."""
     operate(it, "pause", "--for", "5m")
-    with restarted(it):
-        it.testbed.site.wait_commit(FAILOVER_S)
+    restart(it)
+    it.testbed.site.wait_commit(FAILOVER_S)
     assert it.testbed.site.primary() == it.victim, "a restart during a pause caused a failover"
     operate(it, "resume")
     with start(it):

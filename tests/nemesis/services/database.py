@@ -66,6 +66,9 @@ class ReplicatedDatabase(Protocol):
     def relayed(self, replica: ServiceMachine) -> set[int]:
         """Return the writes that a replica has stored in order to apply them."""
 
+    def received_from(self, promoted: ServiceMachine, replica: ServiceMachine) -> set[int]:
+        """Return writes that have reached a replica, even if only its connection's buffer."""
+
 
 def connect(
     database: ReplicatedDatabase, namespace: str, address: str, timeout_s: float

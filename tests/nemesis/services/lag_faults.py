@@ -23,7 +23,7 @@ from tests.system.manager import UNIT
 LAG_S: Final = 20.0
 """Outlasts a move that ignores the lag, also on a busy machine."""
 HANDOVER_LAG_S: Final = 45.0
-"""This costs no time, because a correct handover is complete or refused much earlier."""
+"""Outlasts the catch-up of a stopping daemon. A switchover or drain ends much earlier."""
 LONG_LAG_S: Final = 110.0
 """Outlasts the 90 s that the MariaDB agent's `notify` action gets to apply the relay log."""
 BEHIND_WRITES: Final = 4
@@ -110,14 +110,18 @@ def _stop_daemon(lag: Lag, scene: FaultScene) -> None:
     with lag.applied(scene):
         scene.record_received()
         scene.leader.run("systemctl", "stop", "--no-block", UNIT)
-        _allow_move(scene, lag.limit_s)
+        _allow_move(scene, HANDOVER_LAG_S)
     scene.until_failover()
     scene.leader.run("systemctl", "start", UNIT)
 
 
 def _power_loss(lag: Lag, scene: FaultScene) -> None:
+    """No connection is closed, so the replicas also keep what they have only buffered."""
+    database = scene.cluster.database
     with ExitStack() as later:
         with lag.applied(scene):
+            for machine in (scene.replica, scene.other):
+                scene.durability.received |= database.received_from(scene.leader, machine)
             later.enter_context(scene.powered_off(scene.leader))
             _allow_move(scene, lag.limit_s)
         scene.until_failover()

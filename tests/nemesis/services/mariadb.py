@@ -168,3 +168,6 @@ class MariadbDatabase:
             with suppress(FileNotFoundError):  # it has been applied
                 found.update(map(int, LOGGED_WRITE.findall(file.read_bytes())))
         return found
+
+    def received_from(self, promoted: ServiceMachine, replica: ServiceMachine) -> set[int]:
+        return self.relayed(replica)

@@ -1,6 +1,8 @@
 """Redis with Debian's configuration and snapshots, and a minimal client for its protocol."""
 
+import re
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Any, Final
@@ -67,6 +69,11 @@ class RedisSession:
     def numbers(self) -> set[int]:
         return set(map(int, self.call("SMEMBERS", "writes")))
 
+    def offset(self, field: str) -> int:
+        """Return a replication offset; -1 if the instance has none of that name in its role."""
+        found = re.search(rf"{field}:(\d+)", self.call("INFO", "replication"))
+        return int(found[1]) if found else -1
+
     def close(self) -> None:
         self._input.close()
         self._line.close()
@@ -121,3 +128,10 @@ class RedisDatabase:
     def relayed(self, replica: ServiceMachine) -> set[int]:
         """Redis has no relay log. It discards unapplied input when the link closes."""
         return set()
+
+    def received_from(self, promoted: ServiceMachine, replica: ServiceMachine) -> set[int]:
+        with closing(connect_locally(self, promoted)) as session:
+            numbers, sent = session.numbers(), session.offset("master_repl_offset")
+        time.sleep(CONFIRM_MS / 1000)
+        with closing(connect_locally(self, replica)) as session:
+            return numbers if session.offset("slave_read_repl_offset") >= sent else set()
