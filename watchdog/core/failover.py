@@ -172,6 +172,7 @@ POSTGRESQL_IMPACTS: Final = {
     "replay_paused": Impact.NONE,
     "rewind_login_failed": Impact.NONE,
     "settings_not_stored": Impact.NONE,
+    "start_lock_failed": Impact.NONE,
     "slot_abandoned": Impact.NONE,
     "slot_missing": Impact.NONE,
     "synchronous_bypassed": Impact.NONE,
