@@ -171,7 +171,9 @@ class OcfEnvironment:
         if state == "promoted":
             notifier.notify_locally("post", job.verb)
         elif state in ("running", "stopped"):
-            await self._announce(service, "post", job.verb, waits=job.verb == "demote")
+            # A stopping daemon does not wait: each peer handles this before its own promotion.
+            waits = job.verb == "demote" and not self._planner.election.must_leave
+            await self._announce(service, "post", job.verb, waits=waits)
         return state, why
 
     async def _announce(
