@@ -189,6 +189,12 @@ soak: $(STAMP) ## every timing profile under tenfold CPU overload (as root)
 bench: $(STAMP) ## measure outages, idle cost and scaling; compare with goals and other products (as root)
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system peers)
 	$(PY) -m bench $(ARGS)
+	@$(if $(ARGS),,! command -v micromamba >/dev/null || $(MAKE) bench-delays)
+
+.PHONY: bench-delays
+bench-delays: $(STAMP) ## the benchmark `postgres delays` on PostgreSQL 18.3 (as root)
+	sh tests/system/install_postgresql.sh $(CACHE)/postgresql-18.3 18.3
+	POSTGRESQL=$(CACHE)/postgresql-18.3 $(PY) -m bench --only 'postgres delays' $(ARGS)
 
 install: ## install or upgrade (as root); DESTDIR=/stage stages the files there
 	@sh packaging/prerequisites.sh $(PYTHON) venv

@@ -294,7 +294,7 @@ def test_a_slow_archive_is_a_problem_until_it_responds(pair, monkeypatch) -> Non
     monkeypatch.setattr(archive, "SLOW_S", 1.0)
     slow, keeper = pair.servers.folder / "slow", pair.keepers["a"]
     pair.restart("a", restore_command=f"test -e '{slow}' && sleep 1.1; cp /absent/%f %p")
-    probe = ArchiveProbe(str(pair.servers.data("a")), "postgres", keeper.replication)
+    probe = ArchiveProbe(str(pair.servers.data("a")), "postgres", keeper.replication, log=None)
     slow.touch()
     for expected in ([], ["archive_unresponsive"]):
         asyncio.run(probe.probe(keeper.server))

@@ -71,7 +71,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         replication = Replication(node.name, servers.addresses, state)
         vips = [vip.address for vip in plan.vips]
         finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)
-        archive = ArchiveProbe(data, user, replication)
+        archive = ArchiveProbe(data, user, replication, log)
         background = [
             registration,
             SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, admin, log),

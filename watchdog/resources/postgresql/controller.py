@@ -141,7 +141,7 @@ class ServerController:
         try:
             async with timeout:
                 if isinstance(action, actions.Promote | actions.Follow | actions.Fetch):
-                    await self._settle_archive(is_promoting=isinstance(action, actions.Promote))
+                    await self._await_archive(is_promoting=isinstance(action, actions.Promote))
                 session = await PgSession.log_in(await self._running(), self._user)
                 try:
                     # The postmaster is looked up after the login, so the session cannot belong to a
@@ -154,14 +154,14 @@ class ServerController:
         finally:
             timer.cancel()
 
-    async def _settle_archive(self, *, is_promoting: bool) -> None:
+    async def _await_archive(self, *, is_promoting: bool) -> None:
         """Let replay use the archive if that responds, and otherwise free replay from it."""
         if not self._archive.was_suspended:
             return
         with contextlib.closing(
             await PgSession.log_in(await self._running(), self._user)
         ) as session:
-            if not await self._archive.settle(session, is_promoting=is_promoting):
+            if not await self._archive.await_response(session, is_promoting=is_promoting):
                 return
             await recovery.restart_replay(session)
         while True:

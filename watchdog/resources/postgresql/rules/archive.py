@@ -15,8 +15,8 @@ from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
 SLOW_S: Final = 3.0
 """A slower `restore_command` is reported, because a promotion calls it about ten times."""
 HUNG_S: Final = 10.0
-PATIENCE_MIN_S: Final = 1.0
-PATIENCE_FACTOR: Final = 3
+RESPONSE_MIN_S: Final = 1.0
+RESPONSE_FACTOR: Final = 3
 ABSENT_FILE: Final = "FFFFFFFF.history"
 """A file that no archive contains. Probes request it to time `restore_command`."""
 SUSPENDED: Final = "exit 1 # suspended by quorumdog until the archive responds"
@@ -29,14 +29,14 @@ UNRESPONSIVE: Final = ReadinessProblem(
 )
 
 
-def patience_s(usual_s: float | None, *, may_lack_wal: bool) -> float:
+def response_timeout_s(usual_s: float | None, *, may_lack_wal: bool) -> float:
     """Return how long a failover waits for the archive, whose last response took `usual_s`.
 
     The wait is short only if the standby has all WAL that the primary is known to have written.
     """
     if may_lack_wal or usual_s is None:
         return HUNG_S
-    return min(HUNG_S, max(PATIENCE_MIN_S, PATIENCE_FACTOR * usual_s))
+    return min(HUNG_S, max(RESPONSE_MIN_S, RESPONSE_FACTOR * usual_s))
 
 
 def expand_command(command: str, values: Mapping[str, str]) -> str:

@@ -42,7 +42,7 @@ class DiskPolicy:
 
     def update(self, view: KeeperView, disk: DiskState) -> None:
         self._view, self._disk = view, disk
-        is_replaceable = disk.is_stalled and self._has_successor()
+        is_replaceable = disk.stalled_ms > 0 and self._has_successor()
         self._successor_ms = (self._successor_ms or view.now_ms) if is_replaceable else None
         is_settled = view.is_led or (self._leads and not view.cluster.preparation)
         if is_settled and (self._leads or view.server.is_streaming):
@@ -56,22 +56,25 @@ class DiskPolicy:
         if isinstance(action, actions.Detach | actions.Follow | actions.Promote):
             self._assumed_ms = _rounded(2 * max(self.sync_ms, SYNC_STEPS_MS[0]))
 
-    def judged(self, server: ServerState) -> ServerState:
+    def effective_state(self, server: ServerState) -> ServerState:
         """Return the poll `server`, or a failed poll if the local primary is to be given up."""
-        since_ms, view = self._successor_ms, self._view
-        is_replaceable = since_ms is not None and view.now_ms - since_ms >= SUCCESSOR_MS
-        if server.disk.is_hung and is_replaceable and not view.cluster.paused:
+        if server.disk.is_hung and self._is_replaceable and not self._view.cluster.paused:
             return ServerState(ServerRole.STARTING, HUNG, disk=server.disk)
         return server
 
-    def explains_silence(self, server: ServerState) -> bool:
-        """Return True if the primary's disk has stalled, so that `judged` decides its fate."""
-        return self._leads and server.disk.is_stalled
+    def must_keep_primary(self, server: ServerState) -> bool:
+        """Return True if the primary's disk has stalled, and no standby could take over."""
+        return self._leads and server.disk.is_stalled and not self._is_replaceable
+
+    @property
+    def _is_replaceable(self) -> bool:
+        since_ms = self._successor_ms
+        return since_ms is not None and self._view.now_ms - since_ms >= SUCCESSOR_MS
 
     @property
     def obstacle(self) -> str:
-        """Why the local standby must not lead, or "". One that already leads gets more time."""
-        is_unfit = self._disk.is_hung if self._view.cluster.epoch else self._disk.is_stalled
+        """Why the local standby must not lead, or ""."""
+        is_unfit = self._disk.bars_promotion(is_elected=self._view.cluster.epoch > 0)
         return STALLED if is_unfit else ""
 
     @property

@@ -65,6 +65,10 @@ class Selection:
         self.proof.update(view)
         if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._forget_position()
+        at, server = self._stopped, view.server
+        if at and at.timeline == server.timeline and not server.is_streaming:
+            # The archive may supply more WAL, which acknowledges nothing to the old primary.
+            self._stopped = at._replace(position=max(at.position, server.position))
 
     def begun(self, action: Action) -> None:
         """Discard the reported WAL position if `action` may make the server stream again."""
@@ -140,12 +144,13 @@ class Selection:
     def profile(self) -> CandidateProfile:
         """What the peers need besides the WAL position to rank this server in a failover."""
         node, server, stored, cluster, *_ = self._view
+        is_stalled = server.disk.bars_promotion(is_elected=cluster.epoch > 0)
         facts = {
             Drawback.BACKLOG: not server.has_caught_up,
             Drawback.PAUSED: server.replay is ReplayState.PAUSED,
             Drawback.FAILED: self._promotion.has_failed_recently,
             Drawback.DELAYED: bool(server.apply_delay or stored.suspended_delay),
-            Drawback.INELIGIBLE: not cluster.eligible or bool(server.why) or server.disk.is_hung,
+            Drawback.INELIGIBLE: not cluster.eligible or bool(server.why) or is_stalled,
         }
         drawbacks = Drawback(sum(drawback.value for drawback, is_so in facts.items() if is_so))
         name = (server.policy.application_name or node) if server.is_known else ""

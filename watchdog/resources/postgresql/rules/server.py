@@ -61,6 +61,10 @@ class DiskState(NamedTuple):
     def is_hung(self) -> bool:
         return self.stalled_ms >= HUNG_MS
 
+    def bars_promotion(self, *, is_elected: bool) -> bool:
+        """A standby whose node is already elected gets as much time as a primary."""
+        return self.is_hung if is_elected else self.is_stalled
+
     @property
     def works(self) -> bool:
         return self.is_tested and not self.is_stalled

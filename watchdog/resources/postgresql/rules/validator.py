@@ -83,11 +83,11 @@ class PrimaryValidator:
     def on_poll(self, server: ServerState, now_ms: int) -> None:
         polled = server.with_idle_carried_over(self._last_poll)
         disks = self._takeover.disks if self._takeover else None
-        server = disks.judged(polled) if disks else polled
+        server = disks.effective_state(polled) if disks else polled
         self._last_poll, self._now_ms = server, now_ms
         self._was_paused = False
         is_silent = server.role is ServerRole.STARTING
-        is_silent &= not (disks and disks.explains_silence(server))
+        is_silent &= not (disks and disks.must_keep_primary(server))
         self._silent_ms = (self._silent_ms or now_ms) if is_silent else None
         is_late = self._silent_ms is not None and now_ms - self._silent_ms >= HUNG_MS
         is_conclusive = server.is_known or server.role is ServerRole.ABSENT or is_late

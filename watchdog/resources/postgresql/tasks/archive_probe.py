@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from watchdog.log.writer import LogWriter
 from watchdog.resources.postgresql import alter_system, postmaster, recovery
 from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
 from watchdog.resources.postgresql.monitor import in_thread
@@ -45,7 +46,8 @@ CALLS_PER_SYNC: Final = 0.25
 
 
 class ArchiveProbe:
-    def __init__(self, data: str, user: str, replication: Replication) -> None:
+    def __init__(self, data: str, user: str, replication: Replication, log: LogWriter) -> None:
+        self._log = log
         self._data = Path(data)
         self._user = user
         self._replication = replication
@@ -58,7 +60,7 @@ class ArchiveProbe:
         self._suspended_at: float | None = None
         """When a failover suspended the command; None once the archive has responded."""
         self.was_suspended = False
-        """`settle` is needed before a promotion."""
+        """`await_response` is needed before a promotion."""
         self._is_due = asyncio.Event()
 
     async def run(self) -> None:
@@ -90,13 +92,14 @@ class ArchiveProbe:
         async with asyncio.timeout(LIMIT_S + LIMIT_SYNCS * self._state.sync_s):
             with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
                 command, suspended, is_alone = await session.ask(COMMAND)
-                self._command = command
+                self._command, suspended_at = command, self._suspended_at
                 took_s = await _time(session, command) if is_alone == "t" else archive.HUNG_S
                 await session.ask(UNLOCK)
                 self._failures = self._failures + 1 if took_s > archive.SLOW_S else 0
                 problems = [archive.UNRESPONSIVE] * (self._failures >= FAILURES_MIN)
                 self._state.set_problems("archive", problems)
-                if took_s >= archive.HUNG_S:
+                # A call that began before a failover proves nothing about the archive since then.
+                if took_s >= archive.HUNG_S or (suspended_at is None and self._suspended_at):
                     return
                 self._usual_s, self._suspended_at = {command: took_s}, None
                 self._state.archive_sync_ms = int(1000 * CALLS_PER_SYNC * took_s)
@@ -117,7 +120,7 @@ class ArchiveProbe:
         self.was_suspended = True
         self._is_due.set()
 
-    async def settle(self, session: PgSession, *, is_promoting: bool) -> bool:
+    async def await_response(self, session: PgSession, *, is_promoting: bool) -> bool:
         """Wait for the outcome of `suspend`. Return True if the server is stuck in an older call.
 
         If the archive responds, a promotion that follows replays all WAL that it has.
@@ -136,9 +139,13 @@ class ArchiveProbe:
     async def _responds(self) -> bool:
         state, loop = self._state, asyncio.get_running_loop()
         may_lack_wal = not 0 < state.reached <= state.flushed
-        limit_s = archive.patience_s(self._usual_s.get(self._command), may_lack_wal=may_lack_wal)
+        limit_s = archive.response_timeout_s(
+            self._usual_s.get(self._command), may_lack_wal=may_lack_wal
+        )
         while self._suspended_at is not None:
             if loop.time() > self._suspended_at + limit_s:
+                why = f"restore_command did not respond within {limit_s:.1f} s"
+                self._log.warning("archive_skipped", why=why)
                 return False
             await asyncio.sleep(URGENT_POLL_S)
         return True

@@ -136,6 +136,8 @@ class DiskProbe:
             os.fdatasync(file)
         finally:
             os.close(file)
+            if directory not in (self._data, wal):  # a dropped tablespace must leave nothing behind
+                (path / FILE).unlink()
         return _ms_since(access.began_s)
 
 

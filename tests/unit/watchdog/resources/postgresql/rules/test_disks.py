@@ -7,7 +7,9 @@ from watchdog.resources.postgresql.rules import actions, archive, payload
 from watchdog.resources.postgresql.rules.disks import HUNG, SUCCESSOR_MS, DiskPolicy
 from watchdog.resources.postgresql.rules.durability import CommitPolicy
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, StandbyDisk
+from watchdog.resources.postgresql.rules.promotion import Promotion
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
+from watchdog.resources.postgresql.rules.selection import Selection
 from watchdog.resources.postgresql.rules.server import (
     HUNG_MS,
     STALLED_MS,
@@ -15,6 +17,7 @@ from watchdog.resources.postgresql.rules.server import (
     ServerRole,
     ServerState,
 )
+from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 from watchdog.resources.postgresql.rules.view import KeeperView
 
 RECORD = PrimaryRecord(5, 7, 1, "a")
@@ -37,7 +40,7 @@ def is_given_up(view, stalled_ms=HUNG_MS, available_ms=SUCCESSOR_MS):
     disk = WORKING._replace(stalled_ms=stalled_ms)
     policy = policy_at(view, disk)
     policy.update(view._replace(now_ms=view.now_ms + available_ms), disk)
-    return policy.judged(PRIMARY._replace(disk=disk)).why == HUNG
+    return policy.effective_state(PRIMARY._replace(disk=disk)).why == HUNG
 
 
 def test_a_primary_is_given_up_after_30_s_if_a_standby_has_been_available():
@@ -90,4 +93,21 @@ def test_time_limits_grow_during_a_failover_and_shrink_only_after_it():
     [(0.01, False, 1), (2, False, 6), (9, False, 10), (0.01, True, 10), (None, False, 10)],
 )
 def test_an_archive_gets_more_time_if_it_is_slow_or_needed(usual_s, may_lack_wal, expected_s):
-    assert archive.patience_s(usual_s, may_lack_wal=may_lack_wal) == expected_s
+    assert archive.response_timeout_s(usual_s, may_lack_wal=may_lack_wal) == expected_s
+
+
+@pytest.mark.parametrize("payloads", [{"b": FIT}, {}], ids=["successor", "none"])
+def test_a_stall_excuses_a_silent_primary_only_without_a_successor(payloads):
+    """Otherwise a disk that completes one write every 20 s would prevent any failover."""
+    view = LEADING._replace(payloads=payloads)
+    policy = policy_at(view, WORKING._replace(stalled_ms=1000))
+    disk = WORKING._replace(stalled_ms=STALLED_MS)
+    policy.update(view._replace(now_ms=STALLED_MS), disk)
+    assert policy.must_keep_primary(ServerState(ServerRole.STARTING, disk=disk)) == (not payloads)
+
+
+def test_wal_from_the_archive_advances_the_position_of_a_detached_standby():
+    selection = Selection(STANDBY, "abc", 1000, Promotion(has_guardian_support=True))
+    selection.ended(actions.Detach(6), actions.DetachResult(7, 1, 100, SynchronousStandbys()))
+    selection.update(STANDBY._replace(server=STANDBY.server._replace(position=5000)))
+    assert selection.answered.answer.position == 5000
