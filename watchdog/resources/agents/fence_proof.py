@@ -6,6 +6,7 @@ They were written for use beside Pacemaker, or beside a second agent that cuts t
 
 import re
 from collections.abc import Mapping, Sequence
+from fnmatch import fnmatch
 from typing import Final, NamedTuple
 
 from watchdog.resources.agents.fence_metadata import FenceMetadata
@@ -13,13 +14,13 @@ from watchdog.resources.agents.fence_metadata import FenceMetadata
 STATUS_OFF: Final = 2
 NON_FENCING_AGENTS: Final = (
     ("fence_sbd", "sbd_path", "only leaves a message for an sbd daemon that may not be running"),
-    ("fence_heuristics_", "ping_targets", "only tests a condition on the local node"),
+    ("fence_heuristics_*", "ping_targets", "only tests a condition on the local node"),
     ("fence_crosslink", "crosscableip", "takes an unanswered ping for a node that is off"),
     ("fence_compute", "record_only", "only marks the node as down in OpenStack"),
     ("fence_evacuate", "no_shared_storage", "only restarts the node's guests elsewhere"),
     ("fence_rcd_serial", "", "reports success even without a reset cable"),
 )
-"""The start of each name, a parameter that identifies a renamed copy, and what the agent does."""
+"""Each name, a parameter that identifies a renamed copy, and what the agent does."""
 UNSAFE_FLAGS: Final = {
     "help": "only prints its usage",
     "version": "only prints its version",
@@ -38,6 +39,12 @@ class FenceFlaw(NamedTuple):
     remedy: str
 
 
+POWER_CYCLE: Final = FenceFlaw(
+    "a reboot by the method `cycle` can report success before the node is off",
+    'set the parameter method = "onoff"',
+)
+
+
 def agent_name(argv: Sequence[str]) -> str:
     """Return the file name of the agent, which may follow a wrapper such as `sudo`."""
     names = [word.rpartition("/")[2] for word in argv]
@@ -47,8 +54,8 @@ def agent_name(argv: Sequence[str]) -> str:
 def agent_flaw(argv: Sequence[str], meta: FenceMetadata | None) -> FenceFlaw | None:
     """Return why this agent's success proves nothing, whatever its parameters are."""
     name = agent_name(argv)
-    for prefix, parameter, behaviour in NON_FENCING_AGENTS:
-        if name.startswith(prefix) or (meta and parameter in meta.parameters):
+    for pattern, parameter, behaviour in NON_FENCING_AGENTS:
+        if fnmatch(name, pattern) or (meta and parameter in meta.parameters):
             remedy = "use an agent that cuts the power, such as fence_ipmilan"
             return FenceFlaw(f"{name} cannot fence: it {behaviour}", remedy)
     return None
@@ -65,13 +72,31 @@ def parameter_flaw(action: str, params: Mapping[str, str], meta: FenceMetadata) 
     """Return why the agent's success proves nothing with these parameters."""
     for name in meta.canonical(params):
         if name in meta.parameters and name in UNSAFE_FLAGS:
-            problem = f"with `{name}`, the fence agent {UNSAFE_FLAGS[name]}"
-            return FenceFlaw(problem, "remove that parameter")
+            return _flag_flaw(name)
     method = meta.parameters.get("method")
     if method and action == "reboot" and _value(params, "method", method.default) == "cycle":
-        problem = "a reboot by the method `cycle` can report success before the node is off"
-        return FenceFlaw(problem, 'set the parameter method = "onoff"')
+        return POWER_CYCLE
     return None
+
+
+def apparent_flaw(argv: Sequence[str], params: Mapping[str, str]) -> FenceFlaw | None:
+    """Like `parameter_flaw`, without metadata that explains the call, as behind a wrapper."""
+    if not agent_name(argv).startswith("fence_"):
+        return None
+    words = [*argv[1:], *(f"--{name}={value}" for name, value in params.items())]
+    line = f" {' '.join(words)} ".lower().replace("_", "-").replace("=", " ")
+    for name in ("missing_as_off", "network_fencing"):  # the others could mean anything here
+        if f" --{name.replace('_', '-')} " in line:
+            return _flag_flaw(name)
+    action = re.search(r" (?:-o ?|--action )(\w+)", line)
+    is_reboot = action[1] == "reboot" if action else "method" not in params
+    return POWER_CYCLE if is_reboot and re.search(r" (-m ?|--method )cycle ", line) else None
+
+
+def _flag_flaw(name: str) -> FenceFlaw:
+    return FenceFlaw(
+        f"with `{name}`, the fence agent {UNSAFE_FLAGS[name]}", "remove that parameter"
+    )
 
 
 def _value(params: Mapping[str, str], name: str, default: str) -> str:

@@ -25,6 +25,7 @@ from watchdog.resources.agents.results import AgentResult, describe_exit
 FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
 STORAGE_AGENTS: Final = ("fence_scsi", "fence_mpath")
 CONTENT_MAX: Final = 4 << 20
+VERIFY_POLL_S: Final = 0.5
 NOT_SECRET: Final = ("key", "auth")
 """A reservation key, which only names a node, and the name of an authentication method."""
 _is_plain: Final = re.compile(r"[a-z0-9:][a-z0-9_.:-]*").fullmatch
@@ -108,9 +109,14 @@ class FenceAgent:
 
     def flaw_of(self, node: str) -> fence_proof.FenceFlaw | None:
         """Return why the agent could report success although `node` is not fenced."""
-        flaw = fence_proof.agent_flaw(self.plan.argv, self.meta)
-        if flaw or self.meta is None or node not in self.targets:
+        argv, tables = self.plan.argv, self.plan.params.values()
+        if flaw := fence_proof.agent_flaw(argv, self.meta):
             return flaw
+        if self.meta is None or not self.targets:
+            flaws = (fence_proof.apparent_flaw(argv, params) for params in tables or [{}])
+            return next(filter(None, flaws), None)
+        if node not in self.targets:
+            return None
         return fence_proof.parameter_flaw(self._action(node), self.targets[node].params, self.meta)
 
     def _action(self, node: str) -> str:
@@ -152,10 +158,20 @@ class FenceAgent:
         )
         if not result.ok or self._library_fences or not target or "status" not in self.actions:
             return result
-        if self._action(node) == "off" and (await self.poll(node)).state == "running":
-            text = f"the agent reported success, but its action `status` still shows {node} as on"
-            return AgentResult(False, "failed", text, result.took_ms)
-        return result
+        return await self._await_off(node, result) if self._action(node) == "off" else result
+
+    async def _await_off(self, node: str, success: AgentResult) -> AgentResult:
+        """Return `success` only if `status` confirms it within the rest of the fence timeout."""
+        try:
+            async with asyncio.timeout((self.plan.timeout_ms - success.took_ms) / 1000):
+                while (await self.poll(node)).state != "stopped":  # noqa: ASYNC110 a device
+                    await asyncio.sleep(VERIFY_POLL_S)
+        except TimeoutError:
+            text = (
+                f"the agent reported success, but its action `status` does not show {node} as off"
+            )
+            return AgentResult(False, "failed", text, self.plan.timeout_ms)
+        return success
 
     async def _act(
         self,

@@ -138,6 +138,8 @@ PLUGS = tables("plug = 1", "plug = 2")
         ("fence_sbd", 'devices = "/nonexistent"', "cannot fence"),
         ("fence_sbd --unknown {node}", "", "cannot fence"),
         ("/usr/bin/timeout 60 /usr/sbin/fence_sbd", "", "fence_sbd cannot fence"),
+        ("/usr/bin/timeout 60 fence_virsh", "missing_as_off = true", "cannot find as off"),
+        ("/usr/bin/timeout 60 fence_ipmilan -m cycle", "", "`cycle`"),
         ("fence_heuristics_ping", 'ping_targets = "127.0.0.1"', "cannot fence"),
         ("fence_crosslink", 'crosscableip = "127.0.0.1"', "cannot fence"),
         ("fence_compute", "", "cannot fence"),

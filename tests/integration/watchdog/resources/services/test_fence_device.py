@@ -44,11 +44,11 @@ esac
 class Standby:
     """Node b, which follows the coordinator a."""
 
-    def __init__(self, agent, params):
+    def __init__(self, agent, params, **plan):
         members = [MemberPlan(name, at, 1, 1, 1, False) for name, at in ADDRESSES.items()]
         node = SimpleNamespace(
             name="b",
-            fence=FencePlan((str(agent),), params=params),
+            fence=FencePlan((str(agent),), params=params, **plan),
             file_members=members,
             fence_delay_ms=0,
             fence_poll_ms=1000,
@@ -190,7 +190,7 @@ def test_the_library_must_report_the_node_as_off(action, code, outcome, tmp_path
         ("status", "grep on missing-file", "failed"),
         ("status", "echo 'usage: switch on|off'; exit 2", "failed"),
         ("off", "exit 2", "off"),
-        ("off", "exit 0", "failed"),
+        ("off", "[ -e late ] && exit 2; touch late", "off"),
     ],
 )
 def test_an_exit_code_does_not_count_if_the_agent_contradicts_it(action, status, outcome, tmp_path):
@@ -209,3 +209,14 @@ def test_a_device_that_calls_unknown_machines_off_must_have_shown_the_node_as_on
     standby.run_jobs()
     (tmp_path / "on").unlink()
     assert standby.take_over("off") == ("off", "")
+
+
+@pytest.mark.parametrize("status", ["exit 0", "exit 1", "sleep 60"])
+def test_a_success_that_the_status_never_confirms_is_a_failure(status, tmp_path):
+    put_script(tmp_path / "agent", READ_INPUT + POWER_SWITCH.replace("STATUS", status))
+    assert Standby(tmp_path / "agent", {}, timeout_ms=300).take_over("off")[0] == "failed"
+
+
+def test_an_own_program_is_not_refused_for_a_similar_name(tmp_path):
+    put_script(tmp_path / "fence_compute_node", "exit 0")
+    assert Standby(tmp_path / "fence_compute_node", {}).take_over("off") == ("off", "")
