@@ -296,10 +296,10 @@ def _control_of(_: object) -> SimpleNamespace:
     return SimpleNamespace(state=state, system=SYSTEM, timeline=timeline.number, end=end)
 
 
-def _origin_of(_: object, polled: ServerState) -> DataOrigin:
+def _origin_of(_: object, server: ServerState) -> DataOrigin:
     data = local_machine().postgres.data
     timeline, end = data.min_recovery
-    was_primary = polled.role is ServerRole.ABSENT and "recovery" not in data.cluster_state
+    was_primary = server.role is ServerRole.ABSENT and "recovery" not in data.cluster_state
     return DataOrigin(
         data.backup_start,
         starts_as_primary=was_primary and not data.has_standby_signal,
