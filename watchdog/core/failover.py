@@ -423,9 +423,9 @@ def _obstacles(
         found = _of_node(row, workloads)
         if name == leader:
             kept = (one for one in found if one.code != FailoverCode.INELIGIBLE)
-            for one in kept:
-                is_blocking = one.impact is Impact.FAILOVER or one.code in RESTORES
-                yield one._replace(impact=Impact.FAILOVER if is_blocking else Impact.NONE)
+            for obstacle in kept:
+                is_blocking = obstacle.impact is Impact.FAILOVER or obstacle.code in RESTORES
+                yield obstacle._replace(impact=Impact.FAILOVER if is_blocking else Impact.NONE)
         elif row["drained"]:
             remedy = f"when the work is done, run `quorumdog drain {name} --off`"
             yield Obstacle(name, FailoverCode.DRAINED, Impact.LEAD, f"{name} is drained", remedy)

@@ -231,7 +231,7 @@ class SimulatedStartLock:
     async def acquire(self, _: int) -> None:
         local_machine().postgres.data.is_locked = True
 
-    def release(self, *, as_standby: bool) -> None:
+    def remove(self, *, as_standby: bool) -> None:
         data = local_machine().postgres.data
         data.has_standby_signal |= as_standby and data.is_locked
         data.is_locked = False

@@ -325,7 +325,7 @@ def _wrapper_warning(path: Path, family: UnitFamily) -> Iterator[OptionProblem]:
 
 def _family_warnings(plans: list[ServicePlan]) -> Iterator[OptionProblem]:
     """Warn about the units that systemd starts together with those of `plans`."""
-    families = {plan.name: _unit_family(unit) for plan in plans if (unit := unit_of(plan))}
+    families = {plan.name: _unit_family(main) for plan in plans if (main := unit_of(plan))}
     order = UnitOrder(plans, {name: family.links for name, family in families.items()})
     for name, other in order.conflicts:
         yield OptionProblem(

@@ -161,15 +161,16 @@ class Agent:
     async def _show(self, monitor: MonitorPlan | None = None) -> CallExit:
         """Update `family` and `unit_status`. Return what systemd shows of the unit itself."""
         timeout_ms, family = (monitor or self.service.monitors[0]).timeout_ms, self.family
-        for _ in range(DEPTH_MAX):
-            asked = family.related
+        depth = 0
+        while True:
+            asked, depth = family.related, depth + 1
             shown = await self._run(systemctl("show", self.unit, timeout_ms, asked))
             if shown.code or shown.error:
                 self.unit_status = UnitStatus()
                 return shown
             known = self.family
             family = UnitFamily.parse(self.unit, shown.output, known.foreign, known.suspects)
-            if set(family.related) <= set(asked):
+            if set(family.related) <= set(asked) or depth == DEPTH_MAX:
                 break
         self.family, self.unit_status = family, family.status
         return shown._replace(output=shown.output.partition("\n\n")[0])

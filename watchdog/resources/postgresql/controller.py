@@ -128,6 +128,7 @@ class ServerController:
         """Perform `action` within `limit_s`, or `syncs` syncs if the disk is or becomes slow."""
         loop = asyncio.get_running_loop()
         start, limit_s = loop.time(), max(limit_s, syncs * self.sync_s)
+        timer: asyncio.TimerHandle
 
         def extend_or_expire() -> None:
             nonlocal limit_s, timer

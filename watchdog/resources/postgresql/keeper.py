@@ -173,11 +173,11 @@ class Keeper:
             return
         decide = self._validator.take_over if verb == "takeover" else self._validator.hold.discard
         is_done, text = decide(is_accepted=is_accepted)
-        fields = {"is_done": is_done, "is_accepted": is_accepted, "why": text.replace("\n", "; ")}
+        why = text.replace("\n", "; ")
         if verb == "takeover":
-            self._log.warning("takeover_ordered", **fields)
+            self._log.warning("takeover_ordered", is_done=is_done, is_accepted=is_accepted, why=why)
         else:
-            self._log.warning("rejoin_ordered", **fields)
+            self._log.warning("rejoin_ordered", is_done=is_done, is_accepted=is_accepted, why=why)
         self._node.reply(command, text, ok=is_done)
         self._on_change()
 
@@ -327,7 +327,9 @@ class Keeper:
         self._state.primary, self._state.peers = self._validator.primary, self._validator.published
         cluster = self._validator.cluster
         self._state.is_paused = cluster.paused
-        self._state.allow_restart(cluster.epoch if self._validator.may_restart else 0)
+        self._state.restart_epoch = cluster.epoch if self._validator.may_restart else 0
+        if self._state.restart_epoch:
+            self._state.on_restart_allowed()
         self._state.is_held = self._validator.hold.is_held or not self._has_polled
         self._state.restore_problem = self._validator.hold.problem
         self._state.pair = self._validator.pair_state

@@ -60,8 +60,12 @@ class PostmasterRegistration:
 
     async def run(self) -> None:
         """Follow a restart during a pause more closely than the regular polls do."""
+        allowed = asyncio.Event()
+        self._state.on_restart_allowed = allowed.set
         while True:
-            await self._state.restart_allowed.wait()
+            if not self._state.restart_epoch:
+                allowed.clear()
+                await allowed.wait()
             with suppress(OSError):  # the regular poll reports it
                 running = postmaster.find(self._data)
                 if running is None or running.is_stopping:
@@ -93,7 +97,7 @@ class PostmasterRegistration:
             # The guardian may have killed the server, and the view of the cluster may be stale.
             if await self._has_lease(epoch) and epoch == self._state.restart_epoch:
                 self._is_unlocked_for_restart = True
-                self._start_lock.release(as_standby=False)
+                self._start_lock.remove(as_standby=False)
         elif postmaster.find(self._data) is not None:
             if self._is_unlocked_for_restart and self._known.is_primary:
                 await self._lock_starts()
@@ -103,7 +107,7 @@ class PostmasterRegistration:
             self._is_unlocked_for_restart = postmaster.find(self._data) is not None
         else:
             # With `standby.signal`, an operator's interrupted recovery would never end.
-            self._start_lock.release(as_standby=self._state.restore_problem != UNFINISHED)
+            self._start_lock.remove(as_standby=self._state.restore_problem != UNFINISHED)
 
     async def _has_lease(self, epoch: int) -> bool:
         if not self._has_guardian_support:
@@ -151,7 +155,7 @@ class PostmasterRegistration:
         why = await self._guard.ask(ServerFound(0, pid, is_primary=False, is_alone=False))
         if why:
             raise OSError(0, why)
-        self._start_lock.release(as_standby=False)
+        self._start_lock.remove(as_standby=False)
 
 
 def has_own_cgroup(server: int) -> bool:

@@ -106,7 +106,7 @@ class StartLock:
         else:
             self._state.set_problems(SOURCE, ())
 
-    def release(self, *, as_standby: bool) -> None:
+    def remove(self, *, as_standby: bool) -> None:
         """Unlock in the background. After a failure the admin program does it, or logs why not."""
         self._state.set_problems(SOURCE, ())
         if self._locked_pid != 0:

@@ -173,7 +173,8 @@ async def stop_local_instances(state_file: Path) -> None:
                 while (await agent.monitor()).ok:  # noqa: ASYNC110 only the agent can tell
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
-            log.error("service_stop_failed", service=service.name, why="it is still running")  # noqa: TRY400
+            why = "it is still running"
+            log.error("service_stop_failed", service=service.name, why=why)  # noqa: TRY400
             continue
         took_ms = round((asyncio.get_running_loop().time() - began_s) * 1000)
         log.info("service_stopped", service=service.name, took_ms=took_ms)

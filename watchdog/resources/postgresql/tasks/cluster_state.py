@@ -4,7 +4,6 @@ Only `disk` affects the choice of a primary. Published values travel in every he
 they must be small and change rarely. A keeper of version 0.2.0 publishes nothing.
 """
 
-import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
@@ -29,8 +28,7 @@ class ClusterState:
         self.is_paused = False
         self.restart_epoch = 0
         """The epoch in which an operator may restart the local primary as a primary; 0: none."""
-        self.restart_allowed = asyncio.Event()
-        """Set while there is such an epoch."""
+        self.on_restart_allowed: Callable[[], None] = lambda: None
         self.is_held = False
         """The data is restored, or not yet known not to be, and must be left as it is."""
         self.restore_problem: ReadinessProblem | None = None
@@ -51,13 +49,6 @@ class ClusterState:
         self.on_publish: Callable[[], None] = lambda: None
         self._problems: dict[str, tuple[ReadinessProblem, ...]] = {}
         self._advice: dict[str, tuple[str, ...]] = {}
-
-    def allow_restart(self, epoch: int) -> None:
-        self.restart_epoch = epoch
-        if epoch:
-            self.restart_allowed.set()
-        else:
-            self.restart_allowed.clear()
 
     def publish(self, key: str, value: object) -> None:
         """Send a JSON value to the PostgreSQL managers of the other nodes."""

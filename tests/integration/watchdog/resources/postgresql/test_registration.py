@@ -26,7 +26,7 @@ class FakeServer:
     async def acquire(self, pid):
         self.changes.append(pid)
 
-    def release(self, *, as_standby):
+    def remove(self, *, as_standby):
         self.changes.append("standby" if as_standby else "unlocked")
 
 

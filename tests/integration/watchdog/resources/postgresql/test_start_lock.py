@@ -32,7 +32,7 @@ def lock(tmp_path, server):
     asyncio.run(acquired.acquire(server.pid))
     assert is_open(tmp_path)
     yield acquired
-    acquired.release(as_standby=False)
+    acquired.remove(as_standby=False)
 
 
 def is_open(directory):
@@ -55,7 +55,7 @@ def test_standby_signal_replaces_the_lock(of_directory, of_file, lock, server, t
     tmp_path.chmod(of_directory)
     server.kill()
     server.wait()
-    lock.release(as_standby=True)
+    lock.remove(as_standby=True)
     until("a closed directory", lambda: not is_open(tmp_path))
     assert (tmp_path / FILE).stat().st_mode & 0o777 == of_file
     assert not is_locked(tmp_path)
@@ -63,8 +63,8 @@ def test_standby_signal_replaces_the_lock(of_directory, of_file, lock, server, t
 
 def test_a_release_for_a_restart_leaves_a_primary_and_closes_its_directory(lock, tmp_path):
     """An operator may restart the primary, or unmount its file system."""
-    lock.release(as_standby=False)
-    lock.release(as_standby=True)
+    lock.remove(as_standby=False)
+    lock.remove(as_standby=True)
     until("a closed directory", lambda: not is_open(tmp_path))
     assert not is_locked(tmp_path)
     assert not (tmp_path / FILE).exists()
@@ -81,7 +81,7 @@ def test_a_hung_disk_keeps_the_lock_and_does_not_delay_the_keeper(lock, tmp_path
     responds, create = threading.Event(), standby_signal.create
     monkeypatch.setattr(standby_signal, "create", lambda fd: responds.wait() and create(fd))
     try:
-        lock.release(as_standby=True)
+        lock.remove(as_standby=True)
         assert is_locked(tmp_path)
     finally:
         responds.set()
@@ -94,7 +94,7 @@ def test_the_lock_stays_if_standby_signal_cannot_be_created(lock, tmp_path, monk
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     monkeypatch.setattr(standby_signal, "create", full)
-    lock.release(as_standby=True)
+    lock.remove(as_standby=True)
     until("a closed directory", lambda: not is_open(tmp_path))
     assert is_locked(tmp_path)
 
@@ -118,9 +118,9 @@ def test_a_failure_to_lock_is_a_problem_while_it_lasts(end, server, tmp_path, mo
     if end == "retry":
         asyncio.run(lock.acquire(server.pid))
     else:
-        lock.release(as_standby=end == "exit")
+        lock.remove(as_standby=end == "exit")
     assert not state.problems
-    lock.release(as_standby=False)
+    lock.remove(as_standby=False)
 
 
 @pytest.mark.parametrize("is_reaped", [True, False], ids=["gone", "zombie"])
