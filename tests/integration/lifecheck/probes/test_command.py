@@ -162,7 +162,7 @@ def test_a_command_that_floods_its_output_can_be_cancelled() -> None:
     """Other tasks of the loop ran meanwhile."""
 
     async def story() -> None:
-        await cancelled(_command("yes"), 0.3)
+        await cancelled(_command("yes"), 0.05)  # thousands of turns of the loop
 
     asyncio.run(story())
 
