@@ -105,9 +105,8 @@ def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
         server.write_pid_file(pid=1)
         with pytest.raises(ConnectionRefusedError):
             await make_controller(tmp_path).execute(Detach(9), wanted)
-        assert await make_controller(tmp_path).poll() == ServerState(
-            ServerRole.ABSENT, "it does not run"
-        )
+        found = await make_controller(tmp_path).poll()
+        assert found == ServerState(ServerRole.ABSENT, "it does not run", origin=found.origin)
 
     play(tmp_path, story)
 

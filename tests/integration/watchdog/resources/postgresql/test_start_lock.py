@@ -13,8 +13,9 @@ import pytest
 from harness.deadlines import until
 from watchdog.resources.postgresql import standby_signal
 from watchdog.resources.postgresql.binaries import LAST_START
+from watchdog.resources.postgresql.registration import StartLock
 from watchdog.resources.postgresql.standby_signal import FILE
-from watchdog.resources.postgresql.start_lock import StartLock, is_locked
+from watchdog.resources.postgresql.start_lock import is_locked
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 
 
