@@ -21,7 +21,9 @@ def test_a_server_that_was_shut_down_has_a_position(tmp_path: Path) -> None:
     (tmp_path / "global/pg_control").write_bytes(pg_control(0x28))
     found = asyncio.run(ServerMonitor(str(tmp_path), "postgres").poll())
     why = "it does not run"
-    assert found == ServerState(ServerRole.ABSENT, why, 7, 3, 0x28 + 120, is_shut_down=True)
+    assert found == ServerState(
+        ServerRole.ABSENT, why, 7, 3, 0x28 + 120, is_shut_down=True, origin=found.origin
+    )
 
 
 @pytest.mark.parametrize(("has_segment", "timeline"), [(False, 1), (True, 2)])
@@ -35,7 +37,8 @@ def test_a_standby_is_on_a_newer_timeline_only_if_it_has_wal_of_it(has_segment, 
     async def story(server: FakeServer) -> None:
         server.answer = standby_row(timeline=1, replayed="0/48")
         poller = ServerMonitor(str(tmp_path), "postgres")
-        assert await poller.poll() == ServerState(ServerRole.STANDBY, "", 7, timeline, 0x48)
+        found = await poller.poll()
+        assert found == ServerState(ServerRole.STANDBY, "", 7, timeline, 0x48, origin=found.origin)
         poller.close()
 
     play(tmp_path, story)
