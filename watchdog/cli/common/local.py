@@ -117,6 +117,11 @@ class DaemonSocket:
         problem = [self.file_problem] if self.file_problem else []
         fail(UNREACHABLE_CODE, str(error), *problem, *_advice(error, self.config))
 
+    def require_node(self) -> None:
+        """Exit if the daemon is not that of --node. For commands that need no status otherwise."""
+        if self.node is not None:
+            self.raw_status()
+
     def _verify_node(self, local: object) -> None:
         if self.node is not None and local != self.node:
             text = f"the daemon at {self.socket} is {local}, not {self.node}"

@@ -31,7 +31,9 @@ def command(*, accept_loss: bool, **where: Unpack[DaemonOptions]) -> None:
 
 def choose_data(verb: str, where: DaemonOptions, *, accept_loss: bool) -> None:
     """Send a command that loses data, and print the loss. Exit with 1 if it was only a preview."""
-    answer = find(**where).ask(verb, {"accept_loss": accept_loss}, timeout_s=REPLY_TIMEOUT_S)
+    daemon = find(**where)
+    daemon.require_node()
+    answer = daemon.ask(verb, {"accept_loss": accept_loss}, timeout_s=REPLY_TIMEOUT_S)
     for line in str(answer.get("MESSAGE", "")).split("\n"):
         click.echo(printable(line))
     if not accept_loss:

@@ -62,6 +62,7 @@ def command(*, without: str | None, yes: bool, **where: Unpack[DaemonOptions]) -
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
     daemon = find(**where)
+    daemon.require_node()
     if without is None:
         body = daemon.ask("form", timeout_s=TIMEOUT_S)
     else:

@@ -151,8 +151,7 @@ def _daemon(ctx: click.Context, file: str | None, socket: str | None) -> DaemonS
     """Return the daemon's socket; exit if it belongs to a node other than --node."""
     above = _above(ctx)
     daemon = find(file or above["file"], above["node"], above["settings"], socket)
-    if above["node"] is not None:
-        daemon.status()
+    daemon.require_node()
     return daemon
 
 

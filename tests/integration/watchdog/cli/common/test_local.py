@@ -135,3 +135,24 @@ def test_the_socket_option_works_with_any_configuration_file(tmp_path: Path, tex
     with ScriptedDaemon(tmp_path / "s", lambda body: ok({})):
         found = run("resume", "--config", config(tmp_path, text), "--socket", str(tmp_path / "s"))
     assert found.exit_code == 0
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "takeover --accept-loss",
+        "rejoin --accept-loss",
+        "form",
+        "switchover",
+        "switchover --cancel",
+        "key rotate",
+        "key retire",
+        "service reset",
+    ],
+)
+def test_a_daemon_of_another_node_gets_no_command(tmp_path: Path, command: str) -> None:
+    with ScriptedDaemon(tmp_path / "s", lambda body: ok({"local": "beta"})) as daemon:
+        found = run(*command.split(), "--node", "alpha", "--socket", str(tmp_path / "s"))
+    assert daemon.heard == [{"verb": "status"}]
+    assert found.exit_code == 3
+    assert "is beta, not alpha" in found.stderr
