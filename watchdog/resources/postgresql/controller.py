@@ -88,6 +88,10 @@ class ServerController:
                 await self._admin.run("start")
             case actions.StartPrimary():
                 await self._admin.run("declare")
+                await self.poll()  # registers and locks the server
+                if not is_wanted():
+                    await shutdown.stop_immediately(self._data)
+                    raise InterruptedError("the lease ended during the start, so it was stopped")
             case actions.StartStandby(node):
                 await self._admin.run("start", node)
             case actions.Rejoin(node):

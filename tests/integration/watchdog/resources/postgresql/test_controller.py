@@ -19,6 +19,7 @@ from watchdog.resources.postgresql.rules.actions import (
     Follow,
     Promote,
     RestartPrimary,
+    StartPrimary,
 )
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
@@ -109,6 +110,16 @@ def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
         assert found == ServerState(ServerRole.ABSENT, "it does not run", origin=found.origin)
 
     play(tmp_path, story)
+
+
+def test_a_declared_primary_is_stopped_if_its_start_outlasts_the_lease(tmp_path, monkeypatch):
+    recorder = Recorder()
+    monkeypatch.setattr(controller.shutdown, "stop_immediately", recorder.stop)
+    asyncio.run(make_controller(tmp_path).execute(StartPrimary(9), wanted))
+    assert not recorder.calls
+    with pytest.raises(InterruptedError):
+        asyncio.run(make_controller(tmp_path).execute(StartPrimary(9), lambda: False))
+    assert recorder.calls == {"stop": tmp_path}
 
 
 def test_a_promotion_times_out_before_the_election_does():
