@@ -122,7 +122,7 @@ class FaultScene:
         elif what == "server":
             machine.kill(machine.pids(self.cluster.database.server))
         else:
-            machine.kill(machine.pids("-I", "-m", MODULES[what]))
+            machine.kill(machine.pids("-m", MODULES[what]))
 
     def command(self, machine: ServiceMachine, *words: str) -> None:
         """Repeat a command until it succeeds. Raises NotInjectedError."""
