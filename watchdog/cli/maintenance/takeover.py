@@ -39,3 +39,4 @@ def choose_data(verb: str, where: DaemonOptions, *, accept_loss: bool) -> None:
     if not accept_loss:
         click.echo(f"to accept this, run `quorumdog {verb} --accept-loss`")
         sys.exit(REFUSED_CODE)
+    click.echo(f"the {verb} has begun; `quorumdog status` shows its progress")

@@ -12,7 +12,7 @@ a server that `restore` holds.
 from typing import Final
 
 from watchdog.resources.api import NO_VIEW, ClusterView
-from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartStandby
+from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartStandby, StopServer
 from watchdog.resources.postgresql.rules.record import KeeperRecord
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
 
@@ -61,6 +61,8 @@ class RecoveryPolicy:
             self._rival_polls = 0
         self._polled_ms = now_ms
         is_stuck = self._is_stuck(server, now_ms, is_led=is_led)
+        if cluster.paused and self._rival_polls >= RIVAL_POLLS:
+            return StopServer("because another primary is confirmed")  # it rejoins after the pause
         if record is None or cluster == NO_VIEW or cluster.epoch or cluster.paused:
             self._alone_ms = None  # no primary is recorded yet, or recovery does not apply now
             return None
@@ -108,4 +110,4 @@ def is_rival(server: ServerState, stored: KeeperRecord, cluster: ClusterView) ->
     record = stored.line
     is_other = record is not None and record.node == cluster.coordinator and not cluster.epoch
     is_ours = record is not None and server.system == record.system
-    return is_other and is_ours and server.role is ServerRole.PRIMARY and not cluster.paused
+    return is_other and is_ours and server.role is ServerRole.PRIMARY

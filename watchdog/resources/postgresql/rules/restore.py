@@ -45,6 +45,8 @@ class RestoreHold:
         self._is_managed = is_managed
         self.provenance = view.stored.provenance if is_managed else Provenance()
         self._seen = view.server
+        self._flushed = 0
+        """The last WAL position of the local primary. Only older data has a lower one."""
         self._was_standby = False
         """The running server has been an ordinary standby, so it was promoted and not restored."""
         self._rival_polls = self._streaming_polls = 0
@@ -58,11 +60,20 @@ class RestoreHold:
         self._seen = server
         if not self._is_managed:
             return
-        self.provenance = provenance.observed(self.provenance, server, view)
+        known = self.provenance
+        if server.role is ServerRole.PRIMARY:
+            if view.cluster.paused and server.position < self._flushed and not known.restored_in:
+                known = known._replace(stopped_at=self._flushed)  # no clean shutdown was seen
+            self._flushed = server.position
+        elif server.role is ServerRole.STANDBY:
+            self._flushed = 0
+        self.provenance = provenance.observed(known, server, view)
         if server.role in (ServerRole.STANDBY, ServerRole.ABSENT) or server.origin.is_restoring:
             self._was_standby = server.role is ServerRole.STANDBY and not self.is_held
         is_led = self.is_held and view.is_led
-        is_second = is_led and is_rival(server, view.stored, view.cluster)
+        is_second = (
+            is_led and is_rival(server, view.stored, view.cluster) and not view.cluster.paused
+        )
         self._rival_polls = self._rival_polls + 1 if is_second else 0
         is_following = is_led and server.is_streaming
         self._streaming_polls = self._streaming_polls + 1 if is_following else 0
@@ -111,8 +122,10 @@ class RestoreHold:
             return False
         if record.node != view.node:
             return self._was_standby and not view.stored.fork
-        is_claimed = (
-            record.epoch > self.provenance.restored_in or record.epoch == view.cluster.epoch
+        # A restore during a pause keeps the epoch, so only its timeline shows that it is claimed.
+        is_newer = own.timeline > (self.provenance.timeline or 0)
+        is_claimed = record.epoch > self.provenance.restored_in or (
+            is_newer and record.epoch == view.cluster.epoch
         )
         return is_claimed or own.timeline > record.timeline
 

@@ -283,6 +283,8 @@ class Takeover:
         """
         view = self._view
         record, server, leader = view.last_record, view.server, view.cluster.coordinator
+        if server.role is ServerRole.PRIMARY:
+            return False, "the local server is already a primary, so no takeover is needed"
         if server.role is not ServerRole.STANDBY:
             return False, f"the local server is not a standby: {server.why or server.role.value}"
         if record is None:

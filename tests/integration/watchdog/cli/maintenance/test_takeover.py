@@ -21,7 +21,7 @@ def test_without_confirmation_takeover_only_reports_the_possible_loss(tmp_path: 
     assert [body["accept_loss"] for body in daemon.heard] == [False, True]
     assert (asked.exit_code, done.exit_code) == (1, 0)
     assert asked.stdout == f"{LOSS}\nto accept this, run `quorumdog takeover --accept-loss`\n"
-    assert done.stdout == f"{LOSS}\n"
+    assert done.stdout.startswith(f"{LOSS}\nthe takeover has begun")
 
 
 def test_a_refusal_is_shown_with_its_reason(tmp_path: Path) -> None:

@@ -211,3 +211,32 @@ def test_an_old_primary_with_the_state_of_an_earlier_release_rejoins():
 )
 def test_the_loss_is_counted_from_where_the_histories_part(lost, text):
     assert text in describe_loss("b", lost, WalExtent(7, 2, 30, ((2, 16),)))
+
+
+@pytest.mark.parametrize("is_stop_seen", [True, False])
+def test_an_older_copy_that_is_started_during_a_pause_waits_for_the_operator(is_stop_seen):
+    cluster = settled()
+    cluster.is_paused = True
+    cluster.settle()
+    if is_stop_seen:
+        cluster.change("a", role=ServerRole.ABSENT, is_shut_down=True)
+        cluster.settle()
+    restore(cluster, "a")
+    cluster.settle()
+    cluster.is_paused = False
+    assert settle_often(cluster) is None
+    assert take_over(cluster, "a") == "a"
+
+
+def test_a_pause_does_not_protect_an_old_primary_that_is_started_beside_its_successor():
+    cluster = settled()
+    cluster.is_paused = True
+    cluster.settle()
+    cluster.lose("a")
+    successor = cluster.settle()
+    assert successor in ("b", "c")
+    cluster.change("a", role=ServerRole.PRIMARY)
+    start(cluster, "a")
+    assert settle_often(cluster) == successor
+    assert cluster.nodes["a"].server.role is ServerRole.ABSENT
+    assert "rejoin" not in cluster.nodes["a"].orders
