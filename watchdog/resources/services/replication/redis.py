@@ -5,6 +5,7 @@ The server is reached through the Unix socket, and with the password, that the a
 
 import asyncio
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -72,6 +73,14 @@ class RedisServer:
 
     async def unblock_writes(self) -> None:
         await self._ask("CLIENT UNPAUSE", may_fail=True)
+
+    async def resume_replication(self) -> None:
+        """End anyone's pause of this replica, so that it applies what it has received.
+
+        The agent pauses all clients briefly. Redis would extend that to the end of a longer pause.
+        """
+        with suppress(OSError):  # an ACL may forbid it; the backlog is then awaited
+            await self.unblock_writes()
 
     def close(self) -> None:
         self._password = b""

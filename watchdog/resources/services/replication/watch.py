@@ -103,15 +103,19 @@ class ReplicationWatch:
         if state == "promoted" and loss:
             service.why = loss
             self._log.error("service_writes_lost", service=service.plan.name, why=loss)
-        if (job.verb, state) == ("monitor", "failed") and service.replication.backlog:
+        # A lost primary can fail the monitor. A restart would drop the backlog, and keep this
+        # replica out of the comparison of positions.
+        sample = service.replication
+        is_needed = sample.backlog or (sample.has_relay_log and sample.is_final)
+        if (job.verb, state) == ("monitor", "failed") and is_needed:
             self._log.warning("service_not_following", service=service.plan.name, why=why)
-            return "running", ""  # a lost primary can fail the monitor; a restart drops the backlog
+            return "running", ""
         return state, why
 
     async def apply_relay_log(self) -> bool:
         """Stop receiving from a former primary. Return True if nothing is left to apply."""
         if not isinstance(self._server, MariadbServer):
-            await self._sample()
+            await self._sample(self._server.resume_replication)
             return not self._service.replication.backlog
         await self._sample(self._server.apply_relay_log)
         return self._service.replication.is_known and not self._service.replication.has_relay_log

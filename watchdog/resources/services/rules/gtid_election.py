@@ -7,6 +7,7 @@ never reconsiders that choice, and cannot break a tie in favour of the target of
 - a GTID counts only if it was read after the replica had applied its relay log;
 - a replica that is still applying it counts with what it has received, but gets no high score;
 - the choice counts only when every running instance has published its GTID;
+- a promotion also waits for starting instances, as a crashed primary may be behind its replica;
 - all instances with the newest GTID get the same score;
 - the promoted instance has a score, so that no election runs beside it.
 """
@@ -120,6 +121,8 @@ class GtidElection(NamedTuple):
                 f"waiting until {self.service} has compared the GTIDs of all running instances, "
                 f"and of at least {self._needed}"
             )
+        if starting := [node for node, state in self.states.items() if state == "starting"]:
+            return f"waiting for the GTID of {self.service} on {starting[0]}, which is starting"
         if self.me in newest or all(scores.get(node) == NEWEST for node in newest):
             return ""  # the scores decide
         return f"{self.service} has newer transactions on {newest[0]}"

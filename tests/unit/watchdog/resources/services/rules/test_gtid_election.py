@@ -76,3 +76,10 @@ def test_a_replica_with_a_backlog_is_awaited_only_if_it_has_received_more(receiv
 def test_the_promoted_instance_gets_a_score() -> None:
     vote = election({}, states=RUNNING | {"b": "promoting"})
     assert vote.corrections == {"reboot:b:master-db": "100"}
+
+
+def test_a_promotion_waits_for_the_gtid_of_an_instance_that_is_starting():
+    """Crash recovery removes transactions from a primary that this replica may have received."""
+    vote = election({"a": 6, "b": 7}, CHOICE, states=RUNNING | {"c": "starting"})
+    assert vote.promotion_wait({})
+    assert not vote._replace(states=RUNNING | {"c": "failed"}).promotion_wait({})
