@@ -20,7 +20,9 @@ HOST_NETWORK: Final = (
     "postgresql/test_rejoin.py",
     "postgresql/test_replication.py",
     "postgresql/test_session.py",
+    "postgresql/test_start_lock.py",
     "services/test_fence_agents.py",
+    "services/test_replicated_servers.py",
 )
 """These pick a free port outside of a namespace and bind it later."""
 CPU_INTENSIVE: Final = (
@@ -37,6 +39,8 @@ LONGEST: Final = (
     "two_node/test_gateway.py",
     "network/test_loss.py",
     "postgresql/test_replay.py",
+    "postgresql/test_restore.py",
+    "postgresql/test_disks.py",
     "two_node/test_changes.py",
     "operations/test_members.py",
     "services/test_faults.py",

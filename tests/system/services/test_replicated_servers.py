@@ -213,6 +213,6 @@ def test_a_paused_redis_replica_has_a_backlog():
         cli(replica, "CLIENT", "PAUSE", "600000", "WRITE")
         cli(primary, "SET", "key", "1")
         until("the backlog", lambda: asyncio.run(server.sample()).backlog, WAIT_S)
-        cli(replica, "CLIENT", "UNPAUSE")
+        asyncio.run(server.resume_replication())
         until("its end", lambda: not asyncio.run(server.sample()).backlog, WAIT_S)
         assert cli(replica, "GET", "key") == "1\n"
