@@ -19,7 +19,7 @@ SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packagin
 	tests/system/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
 
 .PHONY: help setup demo test long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
-	bench cover install uninstall deb rpm packages soak
+	bench delays cover install uninstall deb rpm packages soak
 .DEFAULT_GOAL := help
 # Targets run one at a time, even with -j. Only the parts of `check` and `test` run in parallel.
 ifeq ($(filter part-%,$(MAKECMDGOALS)),)
@@ -189,10 +189,9 @@ soak: $(STAMP) ## every timing profile under tenfold CPU overload (as root)
 bench: $(STAMP) ## measure outages, idle cost and scaling; compare with goals and other products (as root)
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system peers)
 	$(PY) -m bench $(ARGS)
-	@$(if $(ARGS),,! command -v micromamba >/dev/null || $(MAKE) bench-delays)
+	@$(if $(ARGS),,! command -v micromamba >/dev/null || $(MAKE) delays)
 
-.PHONY: bench-delays
-bench-delays: $(STAMP) ## the benchmark `postgres delays` on PostgreSQL 18.3 (as root)
+delays: $(STAMP) ## the benchmark `postgres delays` on PostgreSQL 18.3 (as root)
 	sh tests/system/install_postgresql.sh $(CACHE)/postgresql-18.3 18.3
 	POSTGRESQL=$(CACHE)/postgresql-18.3 $(PY) -m bench --only 'postgres delays' $(ARGS)
 
