@@ -13,9 +13,9 @@ def _chosen(*only: str, profiles: tuple[str, ...] = ("default",)) -> argparse.Na
 
 def test_all_is_measured_when_nothing_is_said() -> None:
     """What takes longest comes last."""
-    files = ["failover-default", "idle", "postgres-killed", "ipc", "procd-2008", "detection"]
-    files += ["scale", "many-vips", "peers", "pairs", "services", "postgres-ha", "slow-disks"]
-    files += ["idle-comparison", "soak"]
+    files = ["failover-default", "idle", "postgres-killed", "ipc", "operations", "procd-2008"]
+    files += ["detection", "scale", "many-vips", "peers", "pairs", "services", "postgres-ha"]
+    files += ["postgres-delays", "slow-disks", "idle-comparison", "soak"]
     assert list(parts(_chosen())) == files
 
 
