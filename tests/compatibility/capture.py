@@ -73,7 +73,9 @@ def scenario_recordings():
         class RecordedNode(Node):
             def step(self, now, event):
                 effects = super().step(now, event)
-                lines.append(recording.line({"step": recording.RecordedStep(now, event, effects)}))
+                if len(lines) < STEPS_MAX:
+                    step = recording.RecordedStep(now, event, effects)
+                    lines.append(recording.line({"step": step}))
                 return effects
 
         return RecordedNode(settings, record, amnesiac, Random(start.seed), now, wall_ms, inc)
@@ -83,7 +85,7 @@ def scenario_recordings():
         for story in STORIES:
             with suppress(StoryError):  # another seed may elect another node
                 run_story(commands_of(story.read_text(encoding="utf-8")))
-    texts = {name: "".join(lines[:STEPS_MAX]) for name, lines in recordings.items()}
+    texts = {name: "".join(lines) for name, lines in recordings.items()}
     unseen = {name: set(re.findall(r'"_":"(\w+)"', text)) for name, text in texts.items()}
     while unseen[best := max(unseen, key=lambda name: len(unseen[name]))]:
         yield best, texts[best]
