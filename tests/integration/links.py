@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import hashlib
 import random
+import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from typing import Final
@@ -189,7 +190,9 @@ async def linked(one: TestNode, other: TestNode) -> None:
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Wait until `condition` holds; fail after PATIENCE_S."""
-    async with asyncio.timeout(PATIENCE_S):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.005)
+    """Wait until `condition` holds; fail after PATIENCE_S of real time, which TCP's timers use."""
+    end = time.perf_counter() + PATIENCE_S
+    while not condition():
+        if time.perf_counter() > end:
+            raise TimeoutError
+        await asyncio.sleep(0.005)

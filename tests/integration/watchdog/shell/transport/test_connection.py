@@ -50,6 +50,9 @@ def test_a_peer_that_does_not_read_gets_the_newest_beacon_when_it_reads_again() 
             await linked(alpha, beta)
             reader = current(beta, "alpha")._transport
             assert reader is not None
+            # The reader must resume before the kernel drops it, however slowly this test runs.
+            sock = current(alpha, "beta")._transport.get_extra_info("socket")
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
             reader.pause_reading()
             requests = 0
             while not current(alpha, "beta").outbox_size:
