@@ -49,6 +49,8 @@ class NodeComponents:
         """Digests of the hook programs, for comparison with peers. They can change at run time."""
         self.self_test: tuple[tuple[str, str], ...] | None = None
         """The code and text of each problem that the last self-test found; None before any."""
+        self.facts: tuple[tuple[str, bytes], ...] = ()
+        """What this node publishes about itself, sorted by topic."""
         self.inherited = 0
         """The last epoch whose leader stopped its workloads cleanly for this node; 0 if none."""
         self.last_end: tuple[str, Reason] | None = None

@@ -142,6 +142,8 @@ class Hello:
     """The sender has the deciding vote. For display only."""
     standby_gap_ms: int = 0
     """The longest pause in the sender's messages to another standby that has the same value."""
+    facts: tuple[tuple[str, bytes], ...] = ()
+    """Topics and values for `watchdog.status.facts`. Add display data here, not as a new field."""
 
 
 @dataclass(frozen=True, slots=True)

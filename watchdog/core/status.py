@@ -14,6 +14,7 @@ from watchdog.core.states import State
 from watchdog.core.two_node.report import two_node_status, why_isolated
 from watchdog.resources.api import RUNNER, ClusterView, PeerFence, PeerView
 from watchdog.status import legacy
+from watchdog.status.facts import Facts
 from watchdog.status.reasons import ELSEWHERE_CODES, NO_REASON, Reason, ReasonCode
 from watchdog.status.reply import AlarmStatus, ElectionStatus, MembershipStatus, MemberStatus
 from watchdog.timing.instant import MS, Instant
@@ -55,6 +56,7 @@ class CoreNodeStatus(TypedDict):
     """The code and text of each failover problem that it reports; None if it reports none yet."""
     unreachable: tuple[str, ...] | None
     """The members that it does not hear; None if that is not known."""
+    facts: Facts
 
 
 class CoreStatus(ElectionStatus):
@@ -311,6 +313,7 @@ def _own(parts: NodeComponents, now: Instant) -> CoreNodeStatus:
         "alarms": sorted(parts.out.alarms),
         "config_differs": [],
         "findings": own_findings(parts, now),
+        "facts": dict(parts.facts),
         "unreachable": parts.roster.unreachable(now),
     }
 
@@ -344,6 +347,7 @@ def _peer(parts: NodeComponents, name: str, now: Instant) -> CoreNodeStatus:
         "alarms": list(hello.alarms) if hello else [],
         "config_differs": _differing(parts, name),
         "findings": findings,
+        "facts": dict(hello.facts) if hello and lost is None else {},
         "unreachable": hello.unreachable if hello and findings is not None else None,
     }
 

@@ -8,7 +8,17 @@ collection and unknown fields are dropped.
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
 from types import UnionType
-from typing import Any, Final, Union, cast, get_args, get_origin, get_type_hints, is_typeddict
+from typing import (
+    Any,
+    Final,
+    TypeVar,
+    Union,
+    cast,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+)
 
 from watchdog.status import legacy
 from watchdog.status.reasons import ReasonCode
@@ -22,6 +32,7 @@ ROWS_TOTAL_MAX: Final = 20_000
 REQUIRED: Final = ("local", "state", "phase", "coordinator", "epoch", "lease_left_ms", "escalated")
 REQUIRED_TEXTS: Final = ("memory", "unfit", "uplink")
 
+Record = TypeVar("Record")
 Converter = Callable[[object, Iterator[int]], object]
 """Takes a JSON value and the remaining item budget. Returns None if the value is invalid."""
 
@@ -30,9 +41,14 @@ class StatusError(ValueError):
     """A status reply lacks a field that health checks depend on."""
 
 
+def converted(kind: type[Record], value: object) -> Record | None:
+    """Return the JSON object `value` as the TypedDict `kind`; None if it is not an object."""
+    return cast("Record | None", _converter(cast("Any", kind))(value, iter(range(ROWS_TOTAL_MAX))))
+
+
 def normalize(body: Mapping[str, object]) -> StatusReply:
     """Return a copy of `body` in which every field exists and has its declared type."""
-    status = cast("StatusReply", _converter(StatusReply)(dict(body), iter(range(ROWS_TOTAL_MAX))))
+    status = cast("StatusReply", converted(StatusReply, dict(body)))
     # Fields that older daemons do not send.
     status["coordinator_ready"] = body.get("coordinator_ready") is not False
     status["may_form"] |= "may_form" not in body and status["memory"] == "amnesiac"

@@ -14,6 +14,7 @@ import msgpack
 from watchdog.core.messages import Hello, Message
 from watchdog.wire.errors import ProtocolError
 from watchdog.wire.fields import ITEMS_MAX, U64_MAX, describe
+from watchdog.wire.frames import FRAME_SIZE_MAX
 from watchdog.wire.layouts import LAYOUTS, REQUIRED, MessageLayout
 from watchdog.wire.limits import SHORT_SIZE, check_limits
 
@@ -91,7 +92,11 @@ def _packed(message: Message, layout: MessageLayout) -> Packed:
         except ValueError as error:
             raise ValueError(_field_error(layout, key, error, value)) from None
         body[key] = value
-    return Packed(_HEADS[layout.number], _pack(body))
+    packed = Packed(_HEADS[layout.number], _pack(body))
+    if "facts" in body and len(packed.numbered(U64_MAX)) > FRAME_SIZE_MAX:
+        del body["facts"]  # they are only displayed, and the rest always fits
+        return packed._replace(body=_pack(body))
+    return packed
 
 
 def decode(payload: bytes, peer: str) -> Message:
@@ -101,7 +106,7 @@ def decode(payload: bytes, peer: str) -> Message:
 
 def decode_numbered(payload: bytes, peer: str) -> tuple[int, Message]:
     """Decode `payload` into (sequence number, message). The number identifies duplicates."""
-    if payload.startswith(_HELLO_HEAD) and len(payload) <= SHORT_SIZE:
+    if payload.startswith(_HELLO_HEAD):
         return _decode_hello(payload, peer)
     return _decode(payload, peer)
 

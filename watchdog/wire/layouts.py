@@ -120,6 +120,7 @@ LAYOUTS: Final = (
         two_node_stored=added(FLAG),
         deciding=added(FLAG),
         standby_gap_ms=added(U64),
+        facts=added(many(pair(NAME, PIECE))),
     ),
     _layout(
         2,

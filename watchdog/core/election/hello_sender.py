@@ -59,9 +59,10 @@ class Announced(NamedTuple):
     may_exit: tuple[str, ...]
     two_node_stored: bool
     deciding: bool
+    facts: tuple[tuple[str, bytes], ...]
 
 
-Facts = tuple[object, ...]
+Snapshot = tuple[object, ...]
 """The fields of `Announced` as a plain tuple, which is cheaper to build in every step."""
 Digests = tuple[tuple[str, bytes], ...]
 
@@ -71,12 +72,12 @@ class HelloSender:
         self._parts = parts
         self._count = 0
         self._next_ns = 0
-        self._sent: Facts | None = None
-        self._hello: tuple[tuple[Facts, int, Reason, Digests], Hello] | None = None
+        self._sent: Snapshot | None = None
+        self._hello: tuple[tuple[Snapshot, int, Reason, Digests], Hello] | None = None
         self._grace_ns = parts.ctx.timing.beacon_ns // GRACE_DIVISOR
         self._standby_gap = parts.ctx.timing.standby_gap
 
-    def _facts(self, now: Instant) -> Facts:
+    def _snapshot(self, now: Instant) -> Snapshot:
         parts = self._parts
         guardian, eligibility = parts.guardian, parts.eligibility
         leader = parts.coordinator()
@@ -113,15 +114,16 @@ class HelloSender:
             parts.departures.may_exit,
             parts.deciding_vote.mode == (parts.ctx.settings.two_node or None),
             parts.deciding_vote.is_held,
+            parts.facts,
         )
 
     def hello(self, now: Instant) -> Hello:
         """Return the current peer status message; the same object until its contents change."""
-        announced, seq = self._facts(now), self._parts.ctx.store.durable_seq
+        announced, seq = self._snapshot(now), self._parts.ctx.store.durable_seq
         unfit = self._parts.eligibility.ineligibility_reason(now) or NO_REASON
-        facts = announced, seq, unfit, self._parts.hook_digests
-        if self._hello is None or self._hello[0] != facts:
-            self._hello = facts, self._make(Announced._make(announced), seq, facts[2])
+        snapshot = announced, seq, unfit, self._parts.hook_digests
+        if self._hello is None or self._hello[0] != snapshot:
+            self._hello = snapshot, self._make(Announced._make(announced), seq, snapshot[2])
         return self._hello[1]
 
     def _make(self, announced: Announced, seq: int, unfit: Reason) -> Hello:
@@ -181,6 +183,7 @@ class HelloSender:
             two_node_stored=announced.two_node_stored,
             deciding=announced.deciding,
             standby_gap_ms=ctx.roster.standby_gap_ms,
+            facts=announced.facts,
         )
 
     def renew(self) -> None:
@@ -192,9 +195,9 @@ class HelloSender:
 
     def tick(self, now: Instant) -> None:
         """Send the status message to the peers for which it is due, or to all if it has changed."""
-        facts = self._facts(now)
-        if facts != self._sent:
-            self._sent = facts
+        snapshot = self._snapshot(now)
+        if snapshot != self._sent:
+            self._sent = snapshot
             self._send_to_all(now)
         else:
             self.repeat(now)

@@ -7,10 +7,11 @@ reaches the same verdict on every node. They never influence an election.
 from typing import Final
 
 from watchdog.core.components import NodeComponents
-from watchdog.core.events import SelfTested
+from watchdog.core.events import FactReported, SelfTested
 from watchdog.core.health.sources import NOT_SEEN
 from watchdog.core.messages import truncated
 from watchdog.status import legacy
+from watchdog.status.facts import TOPICS_MAX
 from watchdog.status.failover import ALARM_CODES, RESET_REMEDY, WITHOUT_ALARM, FailoverCode
 from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import Instant
@@ -20,6 +21,12 @@ FINDINGS_MAX: Final = 8
 TEXT_BYTES_MAX: Final = 256
 
 Findings = tuple[tuple[str, str], ...]
+
+
+def record_fact(parts: NodeComponents, event: FactReported) -> None:
+    facts = dict(parts.facts) | {event.topic: event.value}
+    parts.facts = tuple(sorted((topic, value) for topic, value in facts.items() if value))
+    assert len(parts.facts) <= TOPICS_MAX, "released versions refuse a longer array"
 
 
 def record_self_test(parts: NodeComponents, event: SelfTested) -> None:

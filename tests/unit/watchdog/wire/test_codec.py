@@ -15,6 +15,7 @@ from watchdog.core.maintenance import split_for_0_2, with_short_texts
 from watchdog.core.members.membership import MemberEntry, Membership
 from watchdog.core.messages import Beacon, Hello, Message, StateRequest, Tenure, Vote
 from watchdog.core.resources import SHORT_NOTE_SIZE, pieces
+from watchdog.status import facts
 from watchdog.wire import codec
 from watchdog.wire.codec import HELLOS_MAX, decode, decode_numbered, encode, pack
 from watchdog.wire.errors import ProtocolError
@@ -225,10 +226,13 @@ def test_the_largest_hello_with_ascii_texts_fits_a_frame() -> None:
         note=note[:SHORT_NOTE_SIZE],
         note_rest=pieces(note[SHORT_NOTE_SIZE:]),
         runner_note=pieces(note),
+        facts=(("x" * 16, bytes(200)),) * facts.TOPICS_MAX,
     )
     packed = encode(hello, 2**64 - 1)
     assert len(packed) <= FRAME_SIZE_MAX
     assert decode(packed, "beta") == hello
+    too_large = replace(hello, facts=(("x", bytes(facts.SIZE_MAX)),) * facts.TOPICS_MAX)
+    assert decode(encode(too_large), "beta") == replace(hello, facts=())
 
 
 @pytest.mark.parametrize(

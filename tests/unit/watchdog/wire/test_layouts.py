@@ -55,6 +55,7 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "restarting"): False,
         ("Hello", "may_exit"): (),
         ("Hello", "standby_gap_ms"): 0,
+        ("Hello", "facts"): (),
         ("Hello", "two_node"): "",
         ("Hello", "two_node_stored"): False,
         ("Hello", "deciding"): False,
