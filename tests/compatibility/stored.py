@@ -25,7 +25,7 @@ from ipc.requests import parse_verb
 from ipc.words import OK
 from tests.compatibility.surface import MINIMAL_CONFIG
 from tests.conventions.sources import none
-from watchdog.cli import main
+from watchdog.cli.group import main
 from watchdog.config.local.membership import read_addresses
 from watchdog.guardian.programs import run_record
 from watchdog.guardian.storage import stored_vips

@@ -22,7 +22,7 @@ import click
 import ipc
 from tests.conventions.sources import product
 from tests.support import REPOSITORY
-from watchdog.cli import main
+from watchdog.cli.group import main
 from watchdog.config.options import OPTIONS
 from watchdog.web.pages import PATHS
 from watchdog.web.series import SERIES

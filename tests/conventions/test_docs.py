@@ -12,7 +12,7 @@ import pytest
 from tests.conventions import states
 from tests.conventions.sources import none, relative, texts
 from tests.support import REPOSITORY
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 COMMAND = re.compile(r"quorumdog(?: --config \S+)? ([a-z]+)\b")
 LINK = re.compile(r"\]\((?!https?:|mailto:|#)([^)#\s]+)")

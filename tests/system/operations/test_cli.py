@@ -15,7 +15,7 @@ from tests.unit.watchdog.cli.runs import configured
 def imported_by(*words: str) -> set[str]:
     """The top-level modules that a command imports, in a process of its own."""
     code = (
-        "import sys\nfrom watchdog.cli import main\n"
+        "import sys\nfrom watchdog.cli.group import main\n"
         f"try:\n    main({list(words)!r})\nexcept SystemExit:\n    pass\n"
         "print('\\n'.join({name.partition('.')[0] for name in sys.modules}))"
     )

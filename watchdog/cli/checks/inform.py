@@ -9,8 +9,8 @@ from typing import Unpack
 import click
 
 from watchdog.cli.common import hints
-from watchdog.cli.common.hints import HintingCommand, text
-from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions, find, printable
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand, text
+from watchdog.cli.common.local import DaemonOptions, find, printable
 
 
 @click.command(cls=HintingCommand)

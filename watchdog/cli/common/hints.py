@@ -1,4 +1,4 @@
-"""Tolerant argument parsing: hints for stray arguments, nodes by address, Latin-1 input."""
+"""Shared argument parsing: the daemon's options, hints for stray arguments, nodes by address."""
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
@@ -7,6 +7,15 @@ from typing import Any, Final
 
 import click
 
+from watchdog.cli.common.local import CONFIG_FILE, CONFIG_HELP, NODE_HELP, SET_HELP, SOCKET_HELP
+
+DAEMON_PARAMS: Final = (
+    click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=CONFIG_HELP),
+    click.Option(["--node"], metavar="NAME", help=NODE_HELP),
+    click.Option(["--set", "settings"], multiple=True, metavar="KEY=VALUE", help=SET_HELP),
+    click.Option(["--socket"], metavar="PATH", help=SOCKET_HELP),
+)
+"""The command-line options that select the local daemon."""
 HINTS: Final = {
     "status": "it shows the local node's view of the cluster: run it on the other node",
     "nodes": "it lists all nodes; to change them: `quorumdog node --help`",

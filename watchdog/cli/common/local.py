@@ -1,16 +1,13 @@
 """Finds the local daemon's control socket and sends requests to it.
 
-The configuration is not validated: `status` must finish within 100 ms, and must work even if the
-file is damaged or missing.
+The configuration is not validated: `status` must start quickly, and must work even if the file is
+damaged or missing. For the first reason, this module does not load click.
 """
 
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypedDict, TypeVar
-
-import click
+from typing import Any, Final, NamedTuple, NoReturn, TypedDict, TypeVar
 
 from ipc import client
 from ipc.client import RefusedError, UnreachableError
@@ -26,20 +23,12 @@ CONFIG_HELP: Final = "The configuration file."
 NODE_HELP: Final = "Fail unless the local daemon is this node."
 SET_HELP: Final = "The overrides passed to `run`; only cluster.run_dir and cluster.port are used."
 SOCKET_HELP: Final = "The control socket; by default derived from the configuration file."
-DAEMON_PARAMS: Final = (
-    click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=CONFIG_HELP),
-    click.Option(["--node"], metavar="NAME", help=NODE_HELP),
-    click.Option(["--set", "settings"], multiple=True, metavar="KEY=VALUE", help=SET_HELP),
-    click.Option(["--socket"], metavar="PATH", help=SOCKET_HELP),
-)
-"""The command-line options that select the local daemon."""
 T = TypeVar("T")
 UNREACHABLE_CODE: Final = 3
 REFUSED_CODE: Final = 1
 
 
-@dataclass(frozen=True, slots=True)
-class DaemonSocket:
+class DaemonSocket(NamedTuple):
     """A client for the local daemon's control socket that exits with a message on errors."""
 
     socket: Path
@@ -183,14 +172,14 @@ class DaemonOptions(TypedDict):
 def _parse_setting(setting: str) -> tuple[str, str]:
     key, equals, value = (part.strip() for part in setting.partition("="))
     if not equals or "." not in key:
+        import click
+
         raise click.UsageError(f"--set {setting}: write TABLE.KEY=VALUE, such as cluster.port=9001")
     return key, value
 
 
 def fail(code: int, what: str, *advice: str) -> NoReturn:
-    click.echo(f"quorumdog: {what}", err=True)
-    for line in advice:
-        click.echo(f"  {line}", err=True)
+    print(f"quorumdog: {what}", *advice, sep="\n  ", file=sys.stderr, flush=True)
     sys.exit(code)
 
 

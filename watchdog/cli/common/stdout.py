@@ -12,8 +12,6 @@ import sys
 from types import TracebackType
 from typing import Final, Self
 
-import click
-
 NOT_WRITTEN_CODE: Final = 4
 
 
@@ -78,7 +76,7 @@ class SafeStdout:
         """Exit with code 4 if any output could not be written."""
         self.restore()
         if self._pipe is not None and self._pipe.write_error:
-            click.echo(f"quorumdog: cannot write the output: {self._pipe.write_error}", err=True)
+            print(f"quorumdog: cannot write the output: {self._pipe.write_error}", file=sys.stderr)
             sys.exit(NOT_WRITTEN_CODE)
 
 

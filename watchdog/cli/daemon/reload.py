@@ -10,7 +10,6 @@ import os
 import sys
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, Unpack
 
@@ -18,9 +17,8 @@ import click
 
 from ipc import client
 from watchdog.cli.common import clusters, local, running
-from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
 from watchdog.cli.common.local import (
-    DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
     DaemonSocket,
@@ -145,5 +143,5 @@ def _find(
                 break
     daemon = DaemonSocket(path, None, config, file_problem=file_problem)
     with contextlib.suppress(OSError, ValueError):  # root needs no key
-        return replace(daemon, key=local.read_key(key_file))
+        return daemon._replace(key=local.read_key(key_file))
     return daemon

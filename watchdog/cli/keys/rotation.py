@@ -10,8 +10,8 @@ from typing import Final, Unpack
 
 import click
 
+from watchdog.cli.common.hints import DAEMON_PARAMS
 from watchdog.cli.common.local import (
-    DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
     DaemonSocket,

@@ -7,8 +7,8 @@ from typing import Final, Unpack
 
 import click
 
-from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions, find
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
+from watchdog.cli.common.local import DaemonOptions, find
 from watchdog.cli.maintenance import options
 
 NOTICE: Final = """\

@@ -4,8 +4,8 @@ from typing import Unpack
 
 import click
 
-from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
+from watchdog.cli.common.local import DaemonOptions
 from watchdog.cli.maintenance.takeover import ACCEPT_LOSS, choose_data
 
 

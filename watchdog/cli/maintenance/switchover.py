@@ -11,9 +11,8 @@ from typing import Final, Unpack
 import click
 
 from watchdog.cli.common import hints
-from watchdog.cli.common.hints import HintingCommand, text
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand, text
 from watchdog.cli.common.local import (
-    DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
     DaemonSocket,

@@ -5,8 +5,8 @@ from typing import Unpack
 
 import click
 
-from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import DAEMON_PARAMS, REFUSED_CODE, DaemonOptions, find, printable
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
+from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, find, printable
 
 REPLY_TIMEOUT_S = 10.0
 ACCEPT_LOSS = click.Option(

@@ -7,8 +7,8 @@ from typing import Final, Literal
 
 import click
 
-from watchdog.cli import CLUSTER, VERBS, main
 from watchdog.cli.common.hints import SUMMARY_MAX
+from watchdog.cli.group import CLUSTER, VERBS, main
 from watchdog.config.options import ANY, OPTIONS
 
 PROGRAM: Final = "quorumdog"

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from watchdog import __version__
-from watchdog.cli import SECTIONS
+from watchdog.cli.group import SECTIONS
 from watchdog.cli.manual import roff
 from watchdog.cli.manual.commands import HELP, Command, Option
 

@@ -9,9 +9,8 @@ from typing import Final, Unpack
 
 import click
 
-from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
 from watchdog.cli.common.local import (
-    DAEMON_PARAMS,
     DaemonOptions,
     DaemonSocket,
     fail,

@@ -6,8 +6,8 @@ from typing import Any, Final, Unpack
 import click
 
 from watchdog.cli.common import hints
-from watchdog.cli.common.hints import HintingGroup
-from watchdog.cli.common.local import DAEMON_PARAMS, REFUSED_CODE, DaemonOptions, fail, find
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingGroup
+from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, fail, find
 from watchdog.cli.common.times import Duration
 from watchdog.cli.members.node_change import MemberOperation
 from watchdog.config.local.addresses import broadcasts, interface_addresses

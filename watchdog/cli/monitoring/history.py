@@ -8,8 +8,8 @@ from typing import Final, Unpack
 
 import click
 
-from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import DAEMON_PARAMS, DaemonOptions, printable
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
+from watchdog.cli.common.local import DaemonOptions, printable
 from watchdog.cli.common.stdout import has_reader
 from watchdog.cli.common.times import moment, read_moment
 from watchdog.cli.monitoring.history_fetcher import HistoryFetcher

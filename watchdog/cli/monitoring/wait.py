@@ -9,9 +9,8 @@ import click
 
 from ipc.client import RefusedError, Subscription, UnreachableError
 from watchdog.cli.common import hints
-from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
 from watchdog.cli.common.local import (
-    DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
     fail,

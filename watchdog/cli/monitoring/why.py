@@ -6,8 +6,8 @@ from typing import Final, Unpack
 
 import click
 
-from watchdog.cli.common.hints import HintingCommand
-from watchdog.cli.common.local import DAEMON_PARAMS, REFUSED_CODE, DaemonOptions, fail, printable
+from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
+from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, fail, printable
 from watchdog.cli.common.times import moment, read_moment
 from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
 from watchdog.history.answers import why_json

@@ -13,8 +13,8 @@ import click
 from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.common import hints
 from watchdog.cli.common.configured import loaded_or_exit, refuse
+from watchdog.cli.common.hints import DAEMON_PARAMS
 from watchdog.cli.common.local import (
-    DAEMON_PARAMS,
     REFUSED_CODE,
     DaemonOptions,
     DaemonSocket,

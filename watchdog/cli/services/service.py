@@ -36,12 +36,12 @@ COMMAND_PARAMS: Final = (
         ["--reason"], default="", callback=maintenance.reason, help=maintenance.REASON_HELP
     ),
     click.Option(["--no-wait"], is_flag=True, help="Return as soon as the command is stored."),
-    *local.DAEMON_PARAMS,
+    *hints.DAEMON_PARAMS,
 )
 
 
 @click.group(
-    cls=hints.HintingGroup, invoke_without_command=True, params=[JSON, *local.DAEMON_PARAMS]
+    cls=hints.HintingGroup, invoke_without_command=True, params=[JSON, *hints.DAEMON_PARAMS]
 )
 @click.pass_context
 def command(ctx: click.Context, /, **options: Any) -> None:
@@ -57,7 +57,7 @@ def command(ctx: click.Context, /, **options: Any) -> None:
         ctx.default_map = {ctx.invoked_subcommand: given}
 
 
-@command.command("list", params=[JSON, *local.DAEMON_PARAMS])
+@command.command("list", params=[JSON, *hints.DAEMON_PARAMS])
 def show(*, as_json: bool, **where: Any) -> None:
     """List the services; the same as `service` alone."""
     raw = local.find(**where).raw_status()
@@ -100,7 +100,7 @@ def start(**options: Any) -> None:
     _execute("start", **options)
 
 
-@command.command(params=[click.Argument(["name"], required=False), *local.DAEMON_PARAMS])
+@command.command(params=[click.Argument(["name"], required=False), *hints.DAEMON_PARAMS])
 def reset(name: str | None, **where: Any) -> None:
     """Clear the fail counts of a service, or of all.
 
@@ -112,7 +112,7 @@ def reset(name: str | None, **where: Any) -> None:
     click.echo(_send(daemon, "reset", "" if name is None else _service_or_exit(body, name)["name"]))
 
 
-@command.command(params=[click.Argument(["name"]), *local.DAEMON_PARAMS])
+@command.command(params=[click.Argument(["name"]), *hints.DAEMON_PARAMS])
 def promote(name: str, **where: Any) -> None:
     """Promote a service on this node, whatever its data.
 
@@ -123,7 +123,7 @@ def promote(name: str, **where: Any) -> None:
     click.echo(_send(daemon, "promote", _service_or_exit(daemon.status(), name)["name"]))
 
 
-@command.command(params=[click.Argument(["name"], metavar="NODE"), *local.DAEMON_PARAMS])
+@command.command(params=[click.Argument(["name"], metavar="NODE"), *hints.DAEMON_PARAMS])
 def fenced(name: str, **where: Any) -> None:
     """Confirm that you have powered off a node.
 
@@ -134,7 +134,7 @@ def fenced(name: str, **where: Any) -> None:
     click.echo(_send(daemon, "fenced", hints.node(name, daemon.status()["nodes"])))
 
 
-@command.command(params=[click.Argument(["name"]), *local.DAEMON_PARAMS])
+@command.command(params=[click.Argument(["name"]), *hints.DAEMON_PARAMS])
 @click.option("--force", is_flag=True, help="Run even if the service may run on another node.")
 def test(name: str, *, force: bool, **where: Any) -> None:
     """Test the agent of a service on this node.

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from click.testing import CliRunner, Result
 
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 KEY = bytes(range(7, 250, 7))[:32]
 AS_MYSELF = ("--user", "root") if os.geteuid() == 0 else ()

@@ -6,7 +6,7 @@ import click
 import pytest
 
 from tests.support import REPOSITORY
-from watchdog.cli import VERBS, main
+from watchdog.cli.group import VERBS, main
 from watchdog.cli.manual import pages, roff
 from watchdog.cli.manual.commands import command_tree
 from watchdog.config.options import ANY, OPTIONS

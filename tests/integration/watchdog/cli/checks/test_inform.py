@@ -7,7 +7,7 @@ from click.testing import CliRunner, Result
 
 from ipc.messages import Reply, bad, ok
 from tests.integration.scripted import ScriptedDaemon
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 
 def run(path: Path, *arguments: str) -> Result:

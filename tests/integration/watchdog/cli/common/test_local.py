@@ -7,8 +7,8 @@ from click.testing import CliRunner, Result
 
 from ipc.messages import bad, ok
 from tests.integration.scripted import ScriptedDaemon
-from watchdog.cli import main
 from watchdog.cli.common import clusters
+from watchdog.cli.group import main
 
 
 def run(*arguments: str, env: dict[str, str] | None = None) -> Result:

@@ -13,7 +13,7 @@ NOT_UTF8 = {"LC_ALL": "C", "PYTHONUTF8": "0"}
 """Makes Python encode file names as in a Latin-1 locale, which few machines have installed."""
 RUN = """
 import resource, sys
-from watchdog.cli import main
+from watchdog.cli.group import main
 resource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard}))
 sys.executable = {guardian!r}
 main()

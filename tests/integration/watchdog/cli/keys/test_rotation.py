@@ -8,7 +8,7 @@ from click.testing import CliRunner, Result
 
 from ipc.messages import ok
 from tests.integration.scripted import ScriptedDaemon
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 KEY = {"used": "3f2a-91bc", "new": None, "waiting_for": {}, "unsaved": [], "pki": False}
 

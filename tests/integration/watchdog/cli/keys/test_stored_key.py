@@ -4,8 +4,8 @@ from pathlib import Path
 
 from click.testing import CliRunner
 
-from watchdog.cli import main
 from watchdog.cli.demo.cluster import ClusterLayout
+from watchdog.cli.group import main
 from watchdog.config.derived import cluster_id
 from watchdog.core.key_rotation import Key, KeyRing
 from watchdog.system import private_file

@@ -7,7 +7,7 @@ from click.testing import CliRunner, Result
 
 from ipc.messages import Reply, bad, ok
 from tests.integration.scripted import ScriptedDaemon
-from watchdog.cli import main
+from watchdog.cli.group import main
 from watchdog.cli.maintenance import drain
 
 NODES = [{"name": name, "address": f"10.0.0.{n}", "port": 9000} for n, name in enumerate("abc")]

@@ -6,7 +6,7 @@ from click.testing import CliRunner, Result
 
 from ipc.messages import Reply, ok
 from tests.integration.scripted import ScriptedDaemon
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 
 def run(socket: Path, verb: str, *arguments: str) -> Result:

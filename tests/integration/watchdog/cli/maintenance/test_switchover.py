@@ -7,7 +7,7 @@ from click.testing import CliRunner, Result
 from ipc.messages import Reply, bad, ok
 from tests.integration.scripted import Script, ScriptedDaemon
 from tests.unit.watchdog.status.test_services import with_app
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 
 def run(socket: Path, *arguments: str) -> Result:

@@ -6,7 +6,7 @@ from click.testing import CliRunner, Result
 
 from ipc.messages import bad, ok
 from tests.integration.scripted import ScriptedDaemon
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 LOSS = "what alpha has written last may be lost: at least 400 bytes of WAL"
 

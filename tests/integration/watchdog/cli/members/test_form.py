@@ -6,7 +6,7 @@ from click.testing import CliRunner
 
 from ipc.messages import ok
 from tests.integration.scripted import ScriptedDaemon
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 
 def test_form_prints_the_answer(tmp_path: Path) -> None:

@@ -3,7 +3,7 @@
 import pytest
 from click.testing import CliRunner
 
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from ipc.messages import Reply, bad, ok
 from ipc.requests import parse_verb
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.shell import samples
-from watchdog.cli import main
+from watchdog.cli.group import main
 from watchdog.shell.handlers.member_edit import EditError, prepare
 from watchdog.shell.views.status import ProcessState, view
 

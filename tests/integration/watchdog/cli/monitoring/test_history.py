@@ -10,7 +10,7 @@ from ipc.messages import Reply, bad, ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.history.answering import FakeDaemon
 from tests.unit.watchdog.history.nodes import Cluster
-from watchdog.cli import main
+from watchdog.cli.group import main
 from watchdog.history.moves import NodeHistory
 from watchdog.timing import clock
 

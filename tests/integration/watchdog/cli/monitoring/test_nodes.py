@@ -8,7 +8,7 @@ from click.testing import CliRunner, Result
 from ipc.messages import Reply, ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.shell.samples import core_status, plan
-from watchdog.cli import main
+from watchdog.cli.group import main
 from watchdog.shell.views.pgpool import node_list
 
 

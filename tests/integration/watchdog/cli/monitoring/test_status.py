@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 from ipc.messages import Reply, ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.cli.monitoring.test_status import body
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 
 def run(socket: Path, *arguments: str) -> Result:

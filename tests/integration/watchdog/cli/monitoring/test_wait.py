@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 
 from tests.integration.scripted_subscription import RegisteringDaemon
 from tests.unit.watchdog.shell.samples import core_status, plan
-from watchdog.cli import main
+from watchdog.cli.group import main
 from watchdog.shell.views.pgpool import node_list
 
 

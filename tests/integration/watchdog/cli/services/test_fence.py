@@ -10,7 +10,7 @@ from harness.fence_devices import simulated_bmc
 from harness.processes import put_script
 from tests.integration.watchdog.config.services.test_fence import tables, with_fence
 from tests.unit.watchdog.config.samples import loaded
-from watchdog.cli import main
+from watchdog.cli.group import main
 from watchdog.config.services.fence import fence_agent
 
 pytestmark = pytest.mark.slow

@@ -7,7 +7,7 @@ from click.testing import CliRunner
 from ipc.messages import ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.status.test_services import with_app
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 
 def run(folder, bodies, *words):

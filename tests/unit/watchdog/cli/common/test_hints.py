@@ -7,9 +7,9 @@ import pytest
 from click.testing import CliRunner
 
 from tests.unit.watchdog.cli.runs import run
-from watchdog.cli import main
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import RepeatedOptionsCommand, once
+from watchdog.cli.group import main
 
 ROWS = [
     {"name": "alpha", "address": "10.0.0.11", "port": 9000},

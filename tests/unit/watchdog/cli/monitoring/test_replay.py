@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from tests.unit.watchdog.recordings import record
-from watchdog.cli import main
+from watchdog.cli.group import main
 
 
 def replay(*words: str) -> Result:

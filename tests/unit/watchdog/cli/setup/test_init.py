@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.watchdog.cli.runs import run
-from watchdog.cli import VERBS
+from watchdog.cli.group import VERBS
 
 
 def test_help_lists_every_command_with_a_sentence() -> None:

@@ -16,7 +16,7 @@ OLD_PYTHON = """
 import fcntl, os, signal, socket
 del os.memfd_create, os.pidfd_open, os.P_PIDFD, os.MFD_CLOEXEC, os.MFD_ALLOW_SEALING
 del fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE, signal.pidfd_send_signal, socket.TCP_NOTSENT_LOWAT
-from watchdog.cli import main
+from watchdog.cli.group import main
 main()
 """
 """Runs the command line without the names that conda-forge's Python 3.13 lacks."""
