@@ -4,8 +4,8 @@ The values are public: they appear in peer messages, status replies and metrics
 (docs/reference/commands.md, "Failover readiness").
 """
 
-from enum import StrEnum
-from typing import Final
+from enum import IntEnum, StrEnum
+from typing import Final, NamedTuple
 
 from watchdog.status.reply import FailoverProblem, FailoverStatus, StatusReply
 
@@ -65,6 +65,56 @@ class FailoverCode(StrEnum):
     NO_QUORUM = "no_quorum"
     EXTERNAL = "external"
     OPERATOR_NEEDED = "operator_needed"
+
+
+class Severity(StrEnum):
+    """From the most to the least severe. Only the first two make `status` exit with 1."""
+
+    OUTAGE = "outage"
+    """Clients are affected now."""
+    PROBLEM = "problem"
+    WARNING = "warning"
+    NOTE = "note"
+    """Something cannot be verified, or is intended."""
+
+
+class Impact(IntEnum):
+    """Whether a problem keeps a node from leading, also from voting, or blocks every failover."""
+
+    NONE = 0
+    LEAD = 1
+    VOTE = 2
+    FAILOVER = 3
+
+
+class Problem(NamedTuple):
+    """A fault of `node`, or of the cluster. `text` is one sentence, and `remedy` one next step."""
+
+    node: str | None
+    code: str
+    impact: Impact
+    """On the coordinator, only FAILOVER has an effect."""
+    text: str
+    remedy: str
+    severity: Severity = Severity.PROBLEM
+    explains: tuple[str, ...] = ()
+    """The codes of its consequences on the same node or on none, which are then not listed."""
+    allows_switchover: bool = False
+    """Its impact applies only if the coordinator dies, not if it hands over."""
+
+    def encoded(self) -> FailoverProblem:
+        is_unfit = (
+            self.impact in (Impact.LEAD, Impact.VOTE) or self.code == FailoverCode.LAST_RESORT
+        )
+        return {
+            "node": self.node,
+            "code": str(self.code),
+            "text": self.text,
+            "remedy": self.remedy,
+            "blocking": self.impact > Impact.NONE,
+            "severity": self.severity.value,
+            "blocks_switchover": is_unfit and self.node is not None and not self.allows_switchover,
+        }
 
 
 POSTGRESQL_PREFIX: Final = "postgresql_"

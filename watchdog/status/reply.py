@@ -265,13 +265,16 @@ class PastAlarmStatus(AlarmStatus):
 
 
 class FailoverProblem(TypedDict):
-    """An obstacle to a failover. If `blocking`, it keeps a node from voting or taking over."""
+    """A problem of the cluster. If `blocking`, it keeps a node from voting or taking over."""
 
     node: str | None
     code: str
     text: str
     remedy: str
     blocking: bool
+    severity: str
+    blocks_switchover: bool
+    """A switchover to `node` would be refused, or would not restore the whole service."""
 
 
 class FailoverStatus(TypedDict):

@@ -7,6 +7,7 @@ from typing import Any, cast
 from watchdog.core import failover
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.messages import MaintenanceEntry
+from watchdog.core.readiness.evidence import Workloads
 from watchdog.core.status import CoreNodeStatus, CoreStatus
 from watchdog.plan.model import Plan
 from watchdog.shell.monitors.hook_digests import HOOK
@@ -92,7 +93,7 @@ def view(
     codes |= dict.fromkeys(_alarm_warnings(plan, core), "alarm")
     election["quorum"] = failover.voting_quorum(core)
     server, problems = plan.node.postgresql, _problems(process)
-    workloads = failover.Workloads(
+    workloads = Workloads(
         problems,
         bool(server and server.takes_over),
         has_fence=plan.node.fence is not None,

@@ -1,0 +1,214 @@
+"""Finds the problems in the state, the eligibility and the findings of each member."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from watchdog.core.readiness.evidence import Evidence, Workloads, hears
+from watchdog.core.states import State
+from watchdog.core.status import CoreNodeStatus
+from watchdog.status.failover import (
+    ALARM_CODES,
+    FailoverCode,
+    Impact,
+    Problem,
+    Severity,
+)
+from watchdog.status.reasons import Reason, ReasonCode
+
+_DISK: Final = "check the disk of data_dir on {node} (`dmesg`, `df`, `mount`)"
+_STATUS: Final = "run `quorumdog status` on {node}"
+_FENCE: Final = "run `quorumdog fence test` on {node}, and check the device and `fence_params`"
+FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
+    FailoverCode.DISK_FAILING: (Impact.VOTE, "{node} cannot write to its disk", _DISK),
+    FailoverCode.DISK_HUNG: (Impact.VOTE, "the disk of {node} does not respond", _DISK),
+    FailoverCode.STORAGE_BAD: (Impact.VOTE, "{node} cannot store its vote", _DISK),
+    FailoverCode.DISK_SLOW: (
+        Impact.NONE,
+        "the disk of {node} is slow, which delays a failover",
+        "reduce the load on that disk, or move data_dir to a faster one",
+    ),
+    FailoverCode.DISK_FULL: (Impact.NONE, "the disk of {node} is full", "free some space there"),
+    FailoverCode.STATE_FILE_UNUSABLE: (
+        Impact.NONE,
+        "the election state of {node} would not survive a restart",
+        "repair data_dir on {node}, then restart quorumdog there while the other nodes are up",
+    ),
+    FailoverCode.GUARDIAN_SILENT: (
+        Impact.LEAD,
+        "{node} cannot take over",
+        "check with `ps` on {node} whether quorumdog is stopped or the machine is overloaded",
+    ),
+    FailoverCode.CANNOT_ESCALATE: (
+        Impact.LEAD,
+        "{node} cannot take over",
+        "fix that on {node}, and verify it with `quorumdog check`",
+    ),
+    FailoverCode.HOOK_FAILED: (
+        Impact.NONE,
+        "the last takeover by {node} failed",
+        "run `quorumdog hook test escalation` on {node}",
+    ),
+    FailoverCode.VIP_LINK_DOWN: (
+        Impact.LEAD,
+        "{node} cannot serve a VIP",
+        "check `ip link` on {node}, the cable and the switch",
+    ),
+    FailoverCode.KEEPER_DOWN: (
+        Impact.VOTE,
+        "{node} cannot take part in a PostgreSQL failover",
+        "see quorumdog's log on {node}, or restart quorumdog there",
+    ),
+    FailoverCode.RUNNER_DOWN: (
+        Impact.LEAD,
+        "{node} cannot manage services or fencing",
+        "see quorumdog's log on {node}, or restart quorumdog there",
+    ),
+    FailoverCode.AGENT_UNUSABLE: (
+        Impact.LEAD,
+        "{node} cannot run an agent",
+        "install or repair it on {node}, and verify it with `quorumdog check`",
+    ),
+    FailoverCode.FENCE_UNUSABLE: (Impact.LEAD, "{node} cannot fence", _FENCE),
+    FailoverCode.FENCE_DEGRADED: (Impact.NONE, "{node} could not fence a standby", _FENCE),
+    FailoverCode.SERVICE_FAILED: (
+        Impact.NONE,
+        "a service has failed on {node}",
+        "repair it, then run `quorumdog service reset`",
+    ),
+    FailoverCode.CONFIG_FILE_INVALID: (
+        Impact.NONE,
+        "the configuration file of {node} would not survive a restart",
+        "run `quorumdog check` on {node}, and correct the file",
+    ),
+    FailoverCode.KEY_FILE_OUTDATED: (
+        Impact.NONE,
+        "the key file of {node} would not survive a restart",
+        "run `quorumdog key save` on {node}",
+    ),
+    FailoverCode.NOT_FOLLOWING: (
+        Impact.LEAD,
+        "PostgreSQL on {node} does not follow the primary yet",
+        "wait until it has rejoined, or see its server log",
+    ),
+    FailoverCode.ARP_CACHE: (
+        Impact.FAILOVER,
+        "no other node would take the VIPs from {node}",
+        'set on_conflict = "takeover" in [cluster]',
+    ),
+    FailoverCode.VIP_CONFLICT: (
+        Impact.NONE,
+        "another machine answers for a VIP of {node}",
+        "remove the address from that machine",
+    ),
+    FailoverCode.GATEWAY_SILENT: (
+        Impact.LEAD,
+        "{node} gets no answer from a gateway",
+        "check cluster.gateway and the network of the VIP on {node}",
+    ),
+    FailoverCode.TAKEOVER_BLOCKED: (
+        Impact.FAILOVER,
+        "no other node would take the VIPs from {node}",
+        'remove that answer, or add a witness instead of two_node = "gateway"',
+    ),
+    FailoverCode.VIP_UNSEEN: (
+        Impact.NONE,
+        "{node} could not tell a firewall from a dead coordinator",
+        'connect the nodes at layer 2, or add a witness instead of two_node = "gateway"',
+    ),
+    FailoverCode.STARTING: (
+        Impact.LEAD,
+        "{node} has not checked its services yet",
+        "wait a few seconds, or see quorumdog's log on {node}",
+    ),
+}
+"""The impact, the description and the remedy of each problem that a node reports about itself."""
+
+NO_VOTE_STATES: Final = {
+    State.LOADING.value: "it is starting, or recovering its election state",
+    State.IN_NW_TROUBLE.value: "its cluster address or interface is unusable",
+}
+NO_VOTE_REASONS: Final = (ReasonCode.STORAGE_BAD, ReasonCode.STOP)
+HIDDEN_REASONS: Final[dict[str, ReasonCode]] = {
+    FailoverCode.LAST_RESORT: ReasonCode.VETOED,
+    FailoverCode.INELIGIBLE: ReasonCode.OTHER,
+}
+"""The findings with which a PostgreSQL standby reports a second reason for being ineligible."""
+
+
+def problems(cluster: Evidence) -> Iterator[Problem]:
+    present = []
+    for row in cluster.rows:
+        name = row["name"]
+        yield from of_member(row, cluster.workloads)
+        if row is cluster.coordinator:
+            continue
+        if row["drained"]:
+            remedy = f"when the work is done, run `quorumdog drain {name} --off`"
+            text = f"{name} is drained"
+            yield Problem(name, FailoverCode.DRAINED, Impact.LEAD, text, remedy, Severity.NOTE)
+        elif row["reachable"] or any(hears(x, name) for x in cluster.rows if x is not row):
+            present.append(row)
+        else:
+            remedy = f"start quorumdog on {name}, or repair its network"
+            text = f"{name} is not reachable"
+            yield Problem(name, FailoverCode.UNREACHABLE, Impact.VOTE, text, remedy)
+    for one, other in ((x, y) for at, x in enumerate(present, 1) for y in present[at:]):
+        if False in (hears(one, other["name"]), hears(other, one["name"])):
+            text = f"{one['name']} and {other['name']} cannot reach each other"
+            remedy = "check the routes and firewalls between them"
+            yield Problem(None, FailoverCode.LINK_DOWN, Impact.LEAD, text, remedy)
+
+
+def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
+    """Yield the problems that a member reports about itself; none if it is unreachable."""
+    if not row["reachable"]:
+        return
+    name, (code, reason) = row["name"], _ineligibility(row)
+    found = [*_of_findings(row, workloads)]
+    yield from found
+    impact = max((one.impact for one in found), default=Impact.NONE)
+    remedy = _STATUS.format(node=name)
+    why = NO_VOTE_STATES.get(row["state"] or "", reason if code in NO_VOTE_REASONS else "")
+    if why and impact < Impact.VOTE:
+        text = f"{name} cannot vote: {why}"
+        yield Problem(name, FailoverCode.CANNOT_VOTE, Impact.VOTE, text, remedy)
+    elif impact or row["eligible"] or row["heir"] or row["role"] == "witness":
+        return
+    elif code is ReasonCode.VETOED:  # it yields only while a healthier node is alive
+        text = f"{name} would take over only as a last resort: {reason}"
+        yield Problem(name, FailoverCode.LAST_RESORT, Impact.NONE, text, remedy)
+    elif code is ReasonCode.ELSEWHERE or (code is ReasonCode.POSTGRESQL and not workloads.promotes):
+        yield Problem(name, FailoverCode.EXTERNAL, Impact.LEAD, reason, "")
+    else:
+        text = f"{name} is not eligible: {reason or 'it is still releasing the VIPs'}"
+        remedy = "wait a second" if code is ReasonCode.RECOVERING else remedy
+        yield Problem(name, FailoverCode.INELIGIBLE, Impact.LEAD, text, remedy)
+
+
+def _ineligibility(row: CoreNodeStatus) -> Reason:
+    """Return why a member cannot lead, preferring a reason that would outlast the coordinator."""
+    for code, text in row["findings"] or ():
+        if code in HIDDEN_REASONS:
+            return Reason(HIDDEN_REASONS[code], text)
+    return Reason(row["reason_code"], row["reason"])
+
+
+def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
+    name, findings = row["name"], row["findings"]
+    if findings is None:
+        raised = (alarm for alarm in ALARM_CODES if alarm in row["alarms"])
+        findings = tuple((ALARM_CODES[alarm], f"alarm {alarm}") for alarm in raised)
+    for code, detail in findings:
+        if code in HIDDEN_REASONS:
+            continue
+        # A code of a newer version is shown, and its alarm or eligibility tells the impact.
+        impact, what, remedy = FINDINGS.get(code, (Impact.NONE, "{node} has a problem", _STATUS))
+        if code == FailoverCode.RUNNER_DOWN and workloads.has_fence:
+            impact = Impact.VOTE  # a quorum of the runners must store who runs the services
+        elif code == FailoverCode.SERVICE_FAILED and row["vetoed"]:
+            impact = Impact.LEAD  # beside PostgreSQL, a banned service is only a veto
+        elif code == FailoverCode.ARP_CACHE and row["role"] != "coordinator":
+            impact = Impact.NONE
+        is_repeated = code == FailoverCode.GATEWAY_SILENT  # its detail is the problem and remedy
+        text = ": ".join(filter(None, (what.format(node=name), "" if is_repeated else detail)))
+        yield Problem(name, code, impact, text, remedy.format(node=name))
