@@ -1,4 +1,4 @@
-"""Encodes and decodes the problems that would prevent a PostgreSQL failover.
+"""Encodes and decodes the state and the problems of the PostgreSQL servers.
 
 The PostgreSQL manager appends the problems, as JSON, to the state that it sends to its peers. Each
 node process decodes them itself, so even a witness or a node whose manager is down reports them.
@@ -8,15 +8,19 @@ The sender may run another version, so malformed values count as missing.
 import json
 import re
 from collections.abc import Iterable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypedDict
 
 from watchdog.masking import mask
-from watchdog.status.reply import StatusReply
+from watchdog.status.reply import NodePostgresql, StatusReply
 
 KEY: Final = "problems"
 """The JSON key under which the PostgreSQL manager reports its problems."""
 SYNCHRONOUS_KEY: Final = "confirming"
 """The JSON key under which the primary's manager publishes which members confirm commits."""
+TOPIC: Final = "postgresql"
+FACT_KEY: Final = "summary"
+"""The topic of a `ServerFact`, and the key under which the manager gives it to its node process."""
+STANDBY: Final = "standby"
 RESTORED: Final = "restored"
 RESTORE_UNFINISHED: Final = "restore_unfinished"
 """The codes of a server that waits for an operator. The first also raises an alarm."""
@@ -50,6 +54,31 @@ class ConfirmingMembers(NamedTuple):
     nodes: tuple[str, ...] = ()
     awaited: int = 0
     """How many standbys each commit waits for, also on the next primary."""
+
+
+class ServerFact(TypedDict):
+    """What a node publishes about its server."""
+
+    role: str
+    detail: str
+    """What a rejoin or a handover is doing; "" if none is running."""
+    timeline: int | None
+    lags: dict[str, int]
+    """On a primary: the bytes of WAL that each connected standby lacks."""
+    synchronous: list[str]
+    stalled_s: int
+    """For how long its disk has completed no write; 0 if it works."""
+    replaced_in_s: int | None
+    """When a standby takes over because of that; None if none would."""
+
+
+def node_status(name: str, own: ServerFact, primary: ServerFact | None) -> NodePostgresql:
+    """Describe the server of node `name`. Only the primary knows its lag, and if commits wait."""
+    role = own["role"]
+    lag = primary["lags"].get(name) if primary and role.endswith(STANDBY) else None
+    if primary and role == STANDBY and lag is not None:
+        role = f"{'synchronous' if name in primary['synchronous'] else 'asynchronous'} {role}"
+    return {"role": role, "timeline": own["timeline"], "lag_bytes": lag}
 
 
 def encode(problems: Iterable[NodeProblem]) -> list[dict[str, str]]:

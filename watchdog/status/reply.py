@@ -149,6 +149,14 @@ class StandbyStatus(TypedDict):
     replay_behind_bytes: float | None
 
 
+class NodePostgresql(TypedDict):
+    """The server of one member. `role` is text for operators, such as "asynchronous standby"."""
+
+    role: str
+    timeline: int | None
+    lag_bytes: int | None
+
+
 class PostgresqlStatus(TypedDict):
     role: str
     synchronous: str
@@ -206,6 +214,7 @@ class NodeStatus(TypedDict):
     links: list[LinkStatus]
     checks: dict[str, CheckStatus]
     called_dead_by: list[str]
+    postgresql: NodePostgresql | None
     vetoed: bool
     config_differs: list[str]
     reason: str

@@ -13,7 +13,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.resources.api import ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.postgresql.client.session import PG_ERRORS
-from watchdog.resources.postgresql.rules import actions
+from watchdog.resources.postgresql.rules import actions, summary
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
 from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
 from watchdog.resources.postgresql.rules.record import KeeperRecord, describe_record
@@ -25,6 +25,7 @@ from watchdog.resources.postgresql.tasks.cluster_state import (
     ReadinessProblem,
     ServerMembers,
 )
+from watchdog.status import postgresql
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
 
@@ -37,14 +38,6 @@ RETRY_S: Final = 0.2
 RETRY_MAX_S: Final = 30.0
 SAVE_RETRY_MAX_S: Final = 2.0
 """Short, because the VIPs may be waiting for the record."""
-LONG_ACTIONS: Final = (
-    actions.ShutDown,
-    actions.RestartPrimary,
-    actions.StartPrimary,
-    actions.StartStandby,
-    actions.Rejoin,
-)
-"""Actions that may take long, or may need an operator after a failure."""
 LOG_REMEDY: Final = "it is retried; see the logs of quorumdog and PostgreSQL"
 ANSWER_S: Final = 2.0
 """How long a failover waits for a reachable node to report its WAL position."""
@@ -122,8 +115,8 @@ class Keeper:
         self._has_polled = monitor is None
         self._state.is_held = not self._has_polled
         self._logged_reason: str | None = None
-        self._progress: Callable[[], str] = str
-        """Returns the progress of a long action, for `status`."""
+        self._action: Action | None = None
+        """The action that is running."""
         self._may_save = asyncio.Event()
         self._may_act = asyncio.Event()
         self._may_allow_vips = asyncio.Event()
@@ -164,8 +157,7 @@ class Keeper:
         if report.ineligible_text != self._logged_reason:
             self._logged_reason = report.ineligible_text
             self._log.info("place", elsewhere=report.ineligible_text)
-        work = self._progress()
-        return report._replace(warning=report.warning or (work and f"PostgreSQL: {work}"))
+        return report
 
     def execute(self, command: Mapping[str, Any]) -> None:
         verb, is_accepted = command.get("verb"), command.get("accept_loss") is True
@@ -211,8 +203,21 @@ class Keeper:
 
     async def _status_loop(self, stats_source: StatsSource, node: NodeChannel) -> None:
         while True:
-            node.send_status(await stats_source.poll(clock.now_ms()))
+            stats = await stats_source.poll(clock.now_ms())
+            fact = self._summary(stats) if self._has_polled else None
+            node.send_status({**stats, postgresql.FACT_KEY: fact})
             await asyncio.sleep(POLL_INTERVAL_S)
+
+    def _summary(self, stats: Mapping[str, Any]) -> postgresql.ServerFact:
+        validator, action = self._validator, self._action
+        return summary.summarize(
+            validator.last_poll._replace(disk=self._state.disk),
+            stats,
+            action,
+            self._controller.progress if self._controller and action is not None else "",
+            is_held=validator.hold.problem is not None,
+            has_successor=validator.has_successor,
+        )
 
     async def _save_loop(self) -> None:
         """Write each change of the durable state to disk, and only then report it."""
@@ -277,14 +282,14 @@ class Keeper:
             return now.epoch == before.epoch and not is_cancelled
 
         self._validator.begun(action)
-        self._progress = (lambda: controller.progress) if isinstance(action, LONG_ACTIONS) else str
+        self._action = action
         try:
             result = await controller.execute(action, is_wanted)
         except PG_ERRORS as error:
             failure = str(error) or type(error).__name__
             if isinstance(error, TimeoutError):
                 self._validator.timed_out(action)
-        self._progress = str
+        self._action = None
         self._log_outcome(action, failure)
         # These two actions do not change the server.
         if not isinstance(action, actions.RegisterPromotion | actions.AwaitLease):

@@ -78,9 +78,9 @@ async def _prepare(
     """Run CHECKPOINT and wait for open write transactions. Return the logical WAL senders' pids."""
     session = await PgSession.log_in(server, user)
     try:
-        on_progress("writes a checkpoint")
+        on_progress("it writes a checkpoint")
         await session.ask("CHECKPOINT")
-        on_progress("waits for open write transactions")
+        on_progress("it waits for open write transactions")
         if await _drain(session, drain_s) > LATE_CHECKPOINT_S:
             await session.ask("CHECKPOINT")
         (pids,) = await session.ask(LOGICAL_SENDERS)
@@ -112,7 +112,7 @@ async def _stop(
     start, written = loop.time(), 0.0
     while await in_thread(postmaster.find, data) is not None:
         passed = loop.time() - start
-        on_progress(f"shuts down for {passed:.0f} s")
+        on_progress(f"it has been shutting down for {passed:.0f} s")
         while senders and passed > LOGICAL_S:
             with suppress(ProcessLookupError, PermissionError):
                 os.kill(senders.pop(), signal.SIGTERM)

@@ -8,6 +8,7 @@ from ipc.messages import NodeHealth
 from watchdog.core.events import (
     AlarmReported,
     Event,
+    FactReported,
     PeerFenceReported,
     PreparationReported,
     ResourceReported,
@@ -17,7 +18,7 @@ from watchdog.core.events import (
 from watchdog.plan.model import NodePlan
 from watchdog.resources.api import KEEPER, RUNNER, PeerFenceOutcome
 from watchdog.shell.inbox import Inbox
-from watchdog.status import postgresql
+from watchdog.status import facts, postgresql
 from watchdog.status.postgresql import NodeProblem
 from watchdog.wire.maintenance import read_service_commands
 
@@ -57,6 +58,7 @@ class ResourceRegistry:
         """What would prevent a PostgreSQL failover, as found on this node."""
         self.advice: list[str] = []
         self._has_restore_alarm = False
+        self._server_fact = b""
         self._keeper_report = ResourceReported("", 0)
         self._keeper_timer: asyncio.TimerHandle | None = None
 
@@ -86,9 +88,10 @@ class ResourceRegistry:
 
     def status_received(self, manager: str, body: dict[str, object]) -> None:
         if manager == self.keeper:
-            facts, advice = dict(body), body.get("advice")
-            self.problems = postgresql.decode(facts.pop(postgresql.KEY, None))
-            self.server = facts if "role" in facts else {}
+            stats, advice = dict(body), body.get("advice")
+            self._publish_server(stats.pop(postgresql.FACT_KEY, None))
+            self.problems = postgresql.decode(stats.pop(postgresql.KEY, None))
+            self.server = stats if "role" in stats else {}
             self.advice = advice if isinstance(advice, list) else []
             self._update_restore_alarm()
             return
@@ -107,6 +110,12 @@ class ResourceRegistry:
             is_steady, has_holder = (body.get(x) is True for x in ("is_steady", "has_other_holder"))
             self._inbox.put_local(ServicesReported(started, is_steady, texts, has_holder))
 
+    def _publish_server(self, fact: object) -> None:
+        encoded = facts.encode(fact) if isinstance(fact, dict) else b""
+        if encoded != self._server_fact:
+            self._server_fact = encoded
+            self._inbox.put_local(FactReported(postgresql.TOPIC, encoded))
+
     def _update_restore_alarm(self) -> None:
         is_raised = any(one.code == postgresql.RESTORED for one in self.problems)
         text = "choose with `quorumdog takeover` or `quorumdog rejoin` which data to keep"
@@ -117,6 +126,7 @@ class ResourceRegistry:
     def lost(self, manager: str) -> None:
         if manager == self.keeper:
             self.server, self.advice = {}, []
+            self._publish_server(None)
             self.expect_keeper(KEEPER_RESTART_S)
         else:  # withdraw its state, so that the peers do not wait for its answers
             self.services = None

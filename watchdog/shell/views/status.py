@@ -15,8 +15,8 @@ from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.transport.connection import CLOSED_BY_PEER, RESET_BY_PEER
 from watchdog.shell.views import health as health_view
 from watchdog.shell.views.health import NOTHING, LifecheckState
-from watchdog.status import legacy, postgresql, services
-from watchdog.status.postgresql import NodeProblem
+from watchdog.status import facts, legacy, postgresql, services
+from watchdog.status.postgresql import NodeProblem, ServerFact
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import (
     SCHEMA,
@@ -26,6 +26,7 @@ from watchdog.status.reply import (
     LinkStatus,
     MaintenanceStatus,
     MoveStatus,
+    NodePostgresql,
     NodeStatus,
     PostgresqlStatus,
     RefusalCount,
@@ -260,12 +261,19 @@ def _node(
         "called_dead_by": [
             m.name for m in plan.node.members if member.name in rows[m.name]["verdicts"]
         ],
+        "postgresql": _server(row, rows),
         "vetoed": row["vetoed"],
         "config_differs": row["config_differs"],
         "reason": error or row["reason"],
         "reason_code": link_code if error else row["reason_code"],
         "alarms": row["alarms"],
     }
+
+
+def _server(row: CoreNodeStatus, rows: Mapping[str, CoreNodeStatus]) -> NodePostgresql | None:
+    leader = next((one for one in rows.values() if one["role"] == "coordinator"), row)
+    own, primary = (facts.read(x["facts"], postgresql.TOPIC, ServerFact) for x in (row, leader))
+    return postgresql.node_status(row["name"], own, primary) if own and row["reachable"] else None
 
 
 def heartbeat(

@@ -63,6 +63,7 @@ def core_status() -> dict[str, Any]:
                 "alarms": [],
                 "heir": False,
                 "findings": (),
+                "facts": {},
                 "unreachable": (),
             }
             for number, name in enumerate(("alpha", "beta", "gamma"))

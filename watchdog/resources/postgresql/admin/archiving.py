@@ -20,6 +20,7 @@ from watchdog.resources.postgresql.admin.owner import AdminError, ProgressCallba
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.rules import timelines
 from watchdog.resources.postgresql.rules.archive import expand_command
+from watchdog.resources.postgresql.rules.summary import RejoinStep
 
 BUDGET_S: Final = 20.0
 """No further file is archived after this time, because commits may be waiting for this standby."""
@@ -62,7 +63,7 @@ def _archive(instance: Installation, names: Collection[str], on_progress: Progre
     umask = "027" if instance.data.stat().st_mode & stat.S_IRGRP else "077"  # as the server's
     with suppress(AdminError):
         while pending and command and time.monotonic() < end:
-            on_progress(f"{len(pending)} WAL files are being archived")
+            on_progress(RejoinStep.STOP.report(f"{len(pending)} WAL files are being archived"))
             name = pending[0]
             call = expand_command(command, {"f": name, "p": f"pg_wal/{name}"})
             try:

@@ -19,6 +19,7 @@ from watchdog.resources.postgresql.admin import durable, node_files, standby
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.owner import AdminError
 from watchdog.resources.postgresql.admin.source import SourceServer
+from watchdog.resources.postgresql.rules.summary import RejoinStep
 
 STAGE: Final = "pgsql_tmp.quorumdog"
 """Base backups of this server skip names with this prefix."""
@@ -65,7 +66,11 @@ def fetch(instance: Installation, source: SourceServer, on_progress: Callable[[s
                     f"no space for a copy beside the old data: {data} has {free // MIB} MiB free, "
                     f"and {needed // MIB} MiB are needed"
                 )
-            on_progress(f"pg_basebackup copies the data: {percent}% of {int(size_kib) // 1024} MiB")
+            on_progress(
+                RejoinStep.COPY.report(
+                    f"pg_basebackup copies the data: {percent}% of {int(size_kib) // 1024} MiB"
+                )
+            )
 
     try:
         for volume in VOLUMES:

@@ -32,6 +32,7 @@ from watchdog.resources.postgresql.admin.state import AdoptionFile
 from watchdog.resources.postgresql.files import BACKUP_LABEL
 from watchdog.resources.postgresql.rules import archive, requirements, timelines
 from watchdog.resources.postgresql.rules.control import IN_PRODUCTION, SHUT_DOWN
+from watchdog.resources.postgresql.rules.summary import RejoinStep
 
 TARGET: Final = "recovery_target_timeline"
 TARGET_ACTION: Final = "recovery_target_action"
@@ -92,7 +93,7 @@ class StandbyStarter:
             if not isinstance(error, ForeignClusterError) and not self._is_standby():
                 stopping.stop(instance.data)
             raise
-        self._on_progress("the server is being stopped to rejoin")
+        self._on_progress(RejoinStep.STOP.report("the server is being stopped"))
         stopping.stop(instance.data)
         self._forget_recovery_target()
         wal, source = LocalWal(instance), self._source()
@@ -188,7 +189,7 @@ class StandbyStarter:
 
     def _stop_standby(self) -> None:
         self._require_standby()
-        self._on_progress("the server is being restarted")
+        self._on_progress(RejoinStep.STOP.report("the server is being restarted"))
         stopping.stop(self._instance.data)
 
     def _follow(self, source: SourceServer, cause: RebuildCause | None) -> None:
@@ -228,7 +229,7 @@ class StandbyStarter:
     def _launch(self, timeline: int) -> None:
         """Start a standby that targets `timeline`; raise `max_connections` etc. if WAL needs it."""
         instance = self._instance
-        self._on_progress("the server is being started")
+        self._on_progress(RejoinStep.START.report("the server is being started"))
         standby.mark(instance.data)
         standby.override(instance, {})
         self._point()

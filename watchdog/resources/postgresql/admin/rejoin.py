@@ -28,6 +28,7 @@ from watchdog.resources.postgresql.admin.state import AdoptionFile
 from watchdog.resources.postgresql.files import BACKUP_LABEL
 from watchdog.resources.postgresql.rules import timelines
 from watchdog.resources.postgresql.rules.control import SHUT_DOWN
+from watchdog.resources.postgresql.rules.summary import RejoinStep
 
 NEW: Final = ".quorumdog-new"
 OLD: Final = ".quorumdog-old"
@@ -104,16 +105,16 @@ class DataRebuild:
         obstacle = self._rewind_obstacle(cause)
         if obstacle:
             self._require_clone(obstacle)
-        self._on_progress("the server is being stopped to rejoin")
+        self._on_progress(RejoinStep.STOP.report("the server is being stopped"))
         stopping.stop(instance.data)
         if cause.diverged_at is not None:
-            self._on_progress("the diverged WAL is being saved")
+            self._on_progress(RejoinStep.SAVE_WAL.report("the diverged WAL is being saved"))
             evidence.save(instance, LocalWal(instance), cause.diverged_at)
         obstacle = obstacle or self._try_rewind(cause.diverged_at or 0)
         if not obstacle:
             return
         self._require_clone(obstacle)
-        self._on_progress("pg_basebackup copies the data")
+        self._on_progress(RejoinStep.COPY.report("pg_basebackup copies the data"))
         try:
             clone.fetch(instance, self._source, self._on_progress)
         except AdminError as error:
@@ -145,7 +146,7 @@ class DataRebuild:
             return "pg_rewind needs checksums, or wal_log_hints = on before the divergence"
         try:
             self._source.require_privileges()
-            self._on_progress("the rejoin waits for a checkpoint on the primary")
+            self._on_progress(RejoinStep.COPY.report("it waits for a checkpoint on the primary"))
             self._source.wait_for_checkpoint()
         except AdminError as error:
             return str(error)
@@ -177,9 +178,11 @@ class DataRebuild:
         if wal.control.state != SHUT_DOWN:
             self._recover(wal)
         standby.block_starts(instance.data)  # pg_rewind deletes standby.signal
-        self._on_progress("pg_rewind compares the data with that of the primary")
+        self._on_progress(
+            RejoinStep.COPY.report("pg_rewind compares the data with that of the primary")
+        )
         source.transfer("pg_rewind", *args, "--dry-run")
-        self._on_progress("pg_rewind rewinds the data")
+        self._on_progress(RejoinStep.COPY.report("pg_rewind rewinds the data"))
         self._state.update(half_done=HALF_DONE)
         with LocalWal(instance).preserving(fork):
             source.transfer("pg_rewind", *args)
@@ -191,7 +194,7 @@ class DataRebuild:
     def _recover(self, wal: LocalWal) -> None:
         """Replay all local WAL and write a checkpoint: `pg_rewind` reads the timeline from it."""
         instance = self._instance
-        self._on_progress("the server recovers before pg_rewind")
+        self._on_progress(RejoinStep.COPY.report("the server recovers before pg_rewind"))
         standby.change(instance, NO_POSTMASTER)  # undone when the node's files are restored
         for name in (standby.SIGNAL, "recovery.signal"):  # single-user mode is for primaries
             (instance.data / name).unlink(missing_ok=True)

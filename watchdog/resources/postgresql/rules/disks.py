@@ -58,16 +58,16 @@ class DiskPolicy:
 
     def effective_state(self, server: ServerState) -> ServerState:
         """Return the poll `server`, or a failed poll if the local primary is to be given up."""
-        if server.disk.is_hung and self._is_replaceable and not self._view.cluster.paused:
+        if server.disk.is_hung and self.is_replaceable and not self._view.cluster.paused:
             return ServerState(ServerRole.STARTING, HUNG, disk=server.disk)
         return server
 
     def must_keep_primary(self, server: ServerState) -> bool:
         """Return True if the primary's disk has stalled, and no standby could take over."""
-        return self._leads and server.disk.is_stalled and not self._is_replaceable
+        return self._leads and server.disk.is_stalled and not self.is_replaceable
 
     @property
-    def _is_replaceable(self) -> bool:
+    def is_replaceable(self) -> bool:
         since_ms = self._successor_ms
         return since_ms is not None and self._view.now_ms - since_ms >= SUCCESSOR_MS
 

@@ -176,6 +176,16 @@ class PrimaryValidator:
             self._takeover.disks.timed_out(action)
 
     @property
+    def last_poll(self) -> ServerState:
+        return self._last_poll
+
+    @property
+    def has_successor(self) -> bool:
+        """True if a standby will replace the local primary unless its stalled disk recovers."""
+        takeover = self._takeover
+        return takeover is not None and takeover.disks.is_replaceable and not self.cluster.paused
+
+    @property
     def reached(self) -> int:
         return self._progress.reached
 

@@ -251,7 +251,7 @@ def test_a_successor_polls_immediately_when_its_position_is_requested(descriptor
 class FakeHand:
     """A controller whose actions fail."""
 
-    progress = "copies the data: 7% of 900 MiB"
+    progress = "step 3: copies the data: 7% of 900 MiB"
 
     def __init__(self) -> None:
         self.may_fail = asyncio.Event()
@@ -272,14 +272,15 @@ def test_a_long_action_reports_its_progress_and_its_failure(
     """An operator sees it in `status`."""
 
     async def story(stage: Stage) -> None:
-        controller = FakeHand()
+        controller = stage.keeper._controller = FakeHand()
         monkeypatch.setattr(stage.validator, "next_action", lambda: Rejoin("b"))
         async with asyncio.TaskGroup() as group:
             work = group.create_task(stage.keeper._action_loop(controller))
             stage.keeper._may_act.set()
             await asyncio.sleep(0)
             stage.node.repeat()
-            assert stage.link.sent[-1]["reason"] == f"PostgreSQL: {controller.progress}"
+            assert stage.link.sent[-1]["reason"] == "", "progress is not a warning"
+            assert stage.keeper._summary({})["role"] == "rejoining (step 3 of 4)"
             controller.may_fail.set()
             await asyncio.sleep(0)
             await asyncio.sleep(0)

@@ -40,7 +40,7 @@ def test_long_transactions_are_waited_for_and_short_ones_not(
         assert signals == [signal.SIGINT]
         assert server.asked[0] == "CHECKPOINT"
         assert sum("pg_stat_activity" in text for text in server.asked) > 30
-        assert said[:2] == ["writes a checkpoint", "waits for open write transactions"]
+        assert said[:2] == ["it writes a checkpoint", "it waits for open write transactions"]
 
     play(tmp_path, story)
 

@@ -1,0 +1,41 @@
+"""The PostgreSQL columns of `status`."""
+
+import pytest
+
+from tests.unit.watchdog.resources.postgresql.rules.samples import sample, sender
+from watchdog.resources.postgresql.rules import actions, stats
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.summary import RejoinStep, summarize
+from watchdog.status.postgresql import node_status
+
+PRIMARY = ServerState(ServerRole.PRIMARY, timeline=3)
+STANDBY = ServerState(ServerRole.STANDBY, timeline=3, is_streaming=True)
+
+
+@pytest.mark.parametrize(
+    ("server", "seen", "role", "lag"),
+    [
+        (STANDBY, sample(sender("b", 7)), "asynchronous standby", 7),
+        (STANDBY, sample(sender("b", sync="quorum")), "synchronous standby", 0),
+        (
+            STANDBY,
+            sample(sender("b", sync="sync"), synchronous_commit="local"),
+            "asynchronous standby",
+            0,
+        ),
+        (STANDBY, sample(), "standby", None),
+        (STANDBY._replace(is_streaming=False), sample(), "disconnected standby", None),
+        (STANDBY._replace(apply_delay="1h"), sample(sender("b")), "delayed standby", 0),
+    ],
+)
+def test_the_primary_supplies_the_kind_and_the_lag_of_a_standby(server, seen, role, lag):
+    primary = summarize(PRIMARY, stats.facts(seen, {"b": "10.0.0.2"}, {}))
+    shown = node_status("b", summarize(server, {}), primary)
+    assert shown == {"role": role, "timeline": 3, "lag_bytes": lag}
+
+
+def test_a_rejoin_shows_its_step_but_not_the_error_of_an_earlier_attempt():
+    down, rejoin = ServerState(ServerRole.ABSENT), actions.Rejoin("a")
+    copying = summarize(down, {}, rejoin, RejoinStep.COPY.report("7%"))
+    assert (copying["role"], copying["detail"]) == ("rejoining (step 3 of 4)", "7%")
+    assert summarize(down, {}, rejoin, "no space")["role"] == "stopped"
