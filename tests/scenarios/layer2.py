@@ -28,6 +28,10 @@ class Layer2:
         """The requests that the gateway answers."""
         self.sent: list[tuple[str, str]] = []
         """The sender and kind ("echo" or "arp") of each request."""
+        self.on_second_vip: dict[str, bytes] = {}
+        """The claim of each stranger that has only a VIP for which gateway probes do not ask."""
+        self.next_ignored: dict[str, tuple[bytes, ...]] = {}
+        self._ignored: dict[str, tuple[bytes, ...]] = {}
         self._probing: set[str] = set()
         self._ranks: dict[str, int] = {}
 
@@ -42,11 +46,18 @@ class Layer2:
         return [m.name for m in self._neighbours(name) if m.has_vip] + strangers
 
     def ask_for_vip(self, machine: "Machine") -> None:
-        if machine.name in self._probing and (who := self.answering(machine.name)):
+        ignored, second = self._ignored.get(machine.name, ()), self.on_second_vip
+        who = [
+            name
+            for name in self.answering(machine.name)
+            if name not in second or not (machine.has_vip or second[name] in ignored)
+        ]
+        if machine.name in self._probing and who:
             self._report(machine, packets.VipAnswered(who[0], machine.has_vip))
 
     def send(self, machine: "Machine", probe: packets.ProbeGateway) -> None:
         self._probing.add(machine.name)
+        self._ignored[machine.name] = self.next_ignored.pop(machine.name, ())
         self._ranks |= {machine.name: probe.rank} if probe.rank else {}
         if machine.has_vip and probe.rank:
             for other in self._neighbours(machine.name):

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from tests.scenarios.gate import Gate
-from tests.scenarios.machine import Disk, Machine, Plan
+from tests.scenarios.machine import Disk, Machine, Plan, mac_of
 from tests.scenarios.world import World
 from tests.unit.watchdog.core.support import unchanged
 from watchdog.child.packets import ASK_ECHO, ASK_NEIGHBOUR
@@ -395,7 +395,12 @@ class Story:
         self.machine(name).post(ev.Stranded())
 
     def do_stranger(self, name: str, how: str = "") -> None:
-        """`stranger printer`: it has the VIP by mistake. `stranger printer gone`: no longer."""
+        """`stranger printer`: it has the VIP by mistake. `stranger printer gone`: no longer.
+
+        `stranger printer second`: it has a second VIP instead.
+        """
+        if how == "second":
+            self.world.layer2.on_second_vip[name] = mac_of(name) + bytes(16)
         if how == "gone":
             self.world.strangers.remove(name)
         else:

@@ -115,6 +115,19 @@ class ProbeGateway(NamedTuple):
     rank: int
 
 
+class IgnoreClaims(NamedTuple):
+    """Lists the machines outside the cluster that answer for a VIP, for the next ProbeGateway."""
+
+    claims: tuple[bytes, ...]
+
+
+class ProbeNeighbour(NamedTuple):
+    """Asks the guardian to send an ARP or NDP request for `address` on the interface of a VIP."""
+
+    interface: str
+    address: str
+
+
 class CheckReady(NamedTuple):
     """Asks the guardian whether this node could add the VIPs and run its hooks now."""
 
@@ -253,6 +266,13 @@ class RivalSeen(NamedTuple):
     rank: int
 
 
+class NeighbourAnswered(NamedTuple):
+    """The address of an earlier ProbeNeighbour has answered."""
+
+    interface: str
+    address: str
+
+
 class ReadyChecked(NamedTuple):
     """The guardian's reply on whether this node could acquire the VIPs now, and if not, why."""
 
@@ -354,12 +374,14 @@ ToGuardian = (
     | ArmExitRelease
     | ProbeVip
     | ProbeGateway
+    | IgnoreClaims
+    | ProbeNeighbour
     | CheckReady
     | Notify
     | Reannounce
     | ConnectionBatch
 )
-ToNode = (
+ToCore = (
     Welcome
     | RoundOpened
     | ExtendRefused
@@ -373,6 +395,7 @@ ToNode = (
     | VipClaims
     | ProbeAnswer
 )
+ToNode = ToCore | NeighbourAnswered
 
 FromKeeper = ServerFound | ServerWanted | VipsWanted | PromotionWanted
 """The requests from a resource manager to the guardian. `ticket` is the request ID."""
@@ -393,6 +416,8 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (11, TickleConnections, "b"),
     (12, AbortConnections, "b"),
     (13, ProbeGateway, "qqq"),
+    (14, IgnoreClaims, "c"),
+    (15, ProbeNeighbour, "tt"),
     (33, RestartWanted, "qt"),
     (65, Welcome, "q???"),
     (66, RoundOpened, "qq"),
@@ -409,6 +434,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (77, VipAnswered, "r?"),
     (78, ContenderSeen, "q"),
     (79, RivalSeen, "qq"),
+    (80, NeighbourAnswered, "tt"),
     (97, RestartEnded, "q?r"),
     (161, ServerFound, "qq??"),
     (162, ServerWanted, "qtt"),

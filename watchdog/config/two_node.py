@@ -51,6 +51,10 @@ _RISKS: Final = {
         ),
     ),
 }
+GATEWAY_CHOICE: Final = (
+    "use a router's own address, never one that routers share by VRRP, HSRP or anycast: that "
+    "answers on both sides of a split network"
+)
 _EPOCH_RISK: Final = "QUORUMDOG_EPOCH is certain to rise in a takeover only if the clocks agree"
 
 
@@ -145,12 +149,11 @@ def _gateway_mode(cluster: ClusterConfig, partial: PartialConfig) -> Iterator[Op
             MODE,
             'two_node = "gateway" needs `gateway`',
             "its answers tell a node whether it or its peer has lost the network",
-            'add the router of the VIP\'s network to [cluster], such as gateway = ["10.0.0.1"] '
-            "(see `ip route show default`)",
+            f'add for example gateway = ["10.0.0.1"] to [cluster]; {GATEWAY_CHOICE}',
         )
     if len(gateways_of(cluster)) > GATEWAYS_MAX:
         what = f"`cluster.gateway` may have at most {GATEWAYS_MAX} addresses"
-        yield OptionProblem(GATEWAY, what, "", "keep the routers of the VIP's network")
+        yield OptionProblem(GATEWAY, what, "", "keep those on one switch")
     if partial.hooks is not None and partial.timing is not None:
         soft_ms = in_ms(timing_of(cluster, partial.hooks, partial.timing))["soft"]
         if soft_ms < GATEWAY_SOFT_MIN_MS:
@@ -184,7 +187,7 @@ def _gateway_addresses(cluster: ClusterConfig, partial: PartialConfig) -> Iterat
                 GATEWAY,
                 f"the gateway {gateway} is {what}",
                 "only a third device can show that a node is still connected to the network",
-                "write the address of the router (see `ip route show default`)",
+                GATEWAY_CHOICE,
             )
 
 
@@ -244,11 +247,14 @@ def notices(cluster: ClusterConfig, partial: PartialConfig) -> Iterator[OptionPr
         )
     if mode:
         guarantee, risk = _RISKS[mode]
+        hint = "a witness gives automatic failover without these risks: see docs/two-node.md"
+        if mode == "gateway":
+            hint = f"{GATEWAY_CHOICE}, as do gateways on different switches. {hint.capitalize()}"
         yield OptionProblem(
             MODE,
             f'with two_node = "{mode}", {guarantee}',
             f"{risk}. {_EPOCH_RISK}",
-            "a witness gives automatic failover without these risks: see docs/two-node.md",
+            hint,
         )
     elif mode_of(cluster):
         yield OptionProblem(

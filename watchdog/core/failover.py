@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from watchdog.core.maintenance import PAUSE
-from watchdog.core.readiness import members, requirements
+from watchdog.core.readiness import members, network, requirements
 from watchdog.core.readiness import workloads as workload_rules
 from watchdog.core.readiness.evidence import Evidence, Rule, Workloads, hears
 from watchdog.core.readiness.workloads import NO_STREAMING, NO_WAL_POSITION
@@ -26,6 +26,7 @@ RULES: Final[tuple[Rule, ...]] = (
     workload_rules.problems,
     members.problems,
     requirements.problems,
+    network.problems,
 )
 """Of a node's problems with the same impact, that of the earliest rule counts as the main cause."""
 PROBLEMS_MAX: Final = 64

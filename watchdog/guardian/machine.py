@@ -11,8 +11,11 @@ from watchdog.child.packets import (
     AbortConnections,
     ArmExitRelease,
     CheckReady,
+    IgnoreClaims,
+    NeighbourAnswered,
     NodeUp,
     PacketError,
+    ProbeNeighbour,
     TickleConnections,
     ToNode,
     Welcome,
@@ -465,6 +468,11 @@ class Machine:
             self._tickles.send(packet.records)
         if isinstance(packet, AbortConnections) and not self._deadline.is_on:
             tcp_reset.abort(self._plan.held_vips, packet.records)
+        if isinstance(packet, IgnoreClaims):
+            self._gateways.ignore(packet.claims)
+        if isinstance(packet, ProbeNeighbour):
+            answer = act.ProbeAnswered(NeighbourAnswered(*packet))
+            self._vips.probe_neighbour(*packet, lambda: self._feed(answer))
         self._feed(act.FromNode(packet))
 
     def _on_node_exited(self, code: int) -> None:

@@ -286,6 +286,8 @@ class NodePlan:
     """The path and start-up stamp of each file that a restart needs; () with older guardians."""
     reset_connections: bool = False
     """Whether to reset TCP connections after a VIP move. Older guardians cannot, hence False."""
+    probes_neighbours: bool = False
+    """Whether the guardian accepts ProbeNeighbour and IgnoreClaims, as it does since 0.4.0."""
 
     @property
     def peers(self) -> tuple[MemberPlan, ...]:

@@ -54,6 +54,7 @@ from watchdog.shell.inbox import Inbox
 from watchdog.shell.members import is_outside, with_members
 from watchdog.shell.monitors.clones import CloneMonitor
 from watchdog.shell.monitors.hook_digests import HookDigests, hooks_of
+from watchdog.shell.monitors.host_network import HostNetworkMonitor
 from watchdog.shell.monitors.moves import MoveTracker
 from watchdog.shell.monitors.restart_files import RestartFileMonitor
 from watchdog.shell.monitors.rtt import RttMonitor
@@ -164,7 +165,17 @@ class NodeDaemon:
         )
         self._rtt_monitor = RttMonitor(plan, self._peers.stats, log)
         self._hook_digests = HookDigests(hooks_of(plan), dict(plan.node.hook_marks), self._inbox)
-        self._guard = GuardianLink(inputs.guard, self._inbox)
+        self._guard = GuardianLink(
+            inputs.guard, self._inbox, probes_neighbours=plan.node.probes_neighbours
+        )
+        self._network = HostNetworkMonitor(
+            self._inbox,
+            plan=lambda: self._plan,
+            interfaces=lambda: self._uplink.interfaces,
+            summary=self._summary,
+            to_guardian=self._guard.send,
+        )
+        self._guard.on_neighbour = self._network.answered
         self._lifecheck = HealthRegistry(plan, self._inbox, log)
         self._self_test = SelfTest(
             Path(plan.node.data_dir),
@@ -284,6 +295,7 @@ class NodeDaemon:
                     tasks.create_task(self._keys.run(), name="keys"),
                     tasks.create_task(self._checks.run(), name="checks"),
                     tasks.create_task(self._uplink.run(), name="uplink"),
+                    tasks.create_task(self._network.run(), name="host network"),
                     tasks.create_task(self._rtt_monitor.run(), name="rtt monitor"),
                     tasks.create_task(self._hook_digests.run(), name="hook digests"),
                     tasks.create_task(self._self_test.run(), name="self-test"),
@@ -397,6 +409,7 @@ class NodeDaemon:
         self._resetter.observe(event)
         if isinstance(event, MessageReceived):
             self._moves.observe(event.peer, event.message)
+            self._network.observe(event.peer, event.message)
         self._detect_move()
         if isinstance(event, UplinkChanged) and event.up:
             self._peers.wake()
@@ -510,6 +523,8 @@ class NodeDaemon:
     def _use_links(self) -> None:
         self._links.apply_plan(self._plan)
         self._uplink.use_second_address(self._links.address)
+        node = self._plan.node
+        self._uplink.use_two_node_mode(is_pair=node.two_node != "off" and len(node.peers) == 1)
         self._executor.rearm(self._exit_release())
 
     def _rekey(self, authkeys: tuple[Secret, ...]) -> None:

@@ -58,6 +58,7 @@ class EffectExecutor:
                 | packets.Escalate()
                 | packets.ProbeVip()
                 | packets.ProbeGateway()
+                | packets.IgnoreClaims()
                 | packets.CheckReady()
                 | packets.Reannounce()
             ):

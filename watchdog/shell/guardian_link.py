@@ -10,6 +10,7 @@ import fcntl
 import socket
 import termios
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 from watchdog.child import packets
@@ -18,16 +19,21 @@ from watchdog.shell.inbox import Inbox
 
 QUEUE_MAX: Final = 64
 RECEIVE_BURST: Final = 64
-_RENEWALS: Final = (packets.Extend, packets.OpenRound, packets.ProbeGateway)
+_SINCE_0_4: Final = (packets.IgnoreClaims, packets.ProbeNeighbour)
+_RENEWALS: Final = (packets.Extend, packets.OpenRound, packets.ProbeGateway, *_SINCE_0_4)
 
 
 class GuardianLink:
-    def __init__(self, connection: socket.socket, inbox: Inbox) -> None:
+    def __init__(
+        self, connection: socket.socket, inbox: Inbox, *, probes_neighbours: bool = False
+    ) -> None:
         connection.setblocking(False)
         self._connection = connection
         self._inbox = inbox
         self._queue: deque[packets.ToGuardian] = deque()
         self._is_open = False
+        self._unsupported = () if probes_neighbours else _SINCE_0_4
+        self.on_neighbour: Callable[[packets.NeighbourAnswered], None] = lambda _: None
         self.dropped = 0
 
     @property
@@ -41,7 +47,7 @@ class GuardianLink:
 
     def send(self, packet: packets.ToGuardian) -> None:
         """Send `packet`, or queue it if the socket is full. Do nothing if the link is closed."""
-        if not self._is_open:
+        if not self._is_open or isinstance(packet, self._unsupported):
             return
         if not self._queue and self._try_send(packet):
             return
@@ -102,7 +108,11 @@ class GuardianLink:
                 self.stop()
                 self._inbox.put_local(GuardianLost())
                 return
-            self._inbox.put_local(packets.unpack_to_node(data))
+            packet = packets.unpack_to_node(data)
+            if isinstance(packet, packets.NeighbourAnswered):
+                self.on_neighbour(packet)
+            else:
+                self._inbox.put_local(packet)
 
     def stop(self) -> None:
         """Stop reading but keep the socket open: on EOF, the parent process kills this one."""

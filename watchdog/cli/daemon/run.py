@@ -81,6 +81,7 @@ def command(
         # An empty stamp makes the guardian check the file, and so raise the alarm.
         stamps |= firewall.stamps | dict.fromkeys(firewall.with_gate, "")
         plan["watched_files"] = list(stamps.items())
+    plan["probes_neighbours"] = True
     become_guardian(plan)
 
 

@@ -34,7 +34,7 @@ from watchdog.config.local.addresses import (
 from watchdog.config.local.files import key_fingerprint
 from watchdog.config.local.interfaces import interface_problems
 from watchdog.config.local.second_address import second_address_problems
-from watchdog.config.local.two_node import gateway_problems, single_link_problems
+from watchdog.config.local.two_node import gateway_problems
 from watchdog.config.plan import timing_ms
 from watchdog.config.schema import Config
 from watchdog.config.services.local import lag_notices
@@ -114,7 +114,6 @@ def _interfaces(report: ConfigReport) -> None:
         held = interface_addresses()
         report.warn(interface_problems(report.config, report.name, held))
         report.warn(gateway_problems(report.config, report.name, held))
-        report.warn(single_link_problems(report.config, report.name, held))
 
 
 def _second_address(report: ConfigReport) -> None:

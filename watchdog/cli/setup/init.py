@@ -30,7 +30,7 @@ from watchdog.config.load import LoadedConfig, validate
 from watchdog.config.local.addresses import interface_addresses, is_local, machine_addresses
 from watchdog.config.local.interfaces import gateways
 from watchdog.config.timing import PROFILES
-from watchdog.config.two_node import AUTOMATIC
+from watchdog.config.two_node import AUTOMATIC, GATEWAY_CHOICE
 from watchdog.config.values import is_name
 from watchdog.system import file_errors
 
@@ -97,7 +97,8 @@ class TwoNodeOptions(TypedDict):
     "routers",
     multiple=True,
     metavar="ADDRESS",
-    help="The router of the VIP's network, for --two-node gateway or fence; repeatable.",
+    help="The router of the VIP's network, for --two-node gateway or fence; repeatable. With "
+    "gateway, not an address that several routers share (VRRP, HSRP).",
 )
 @click.option(
     "--fence",
@@ -246,7 +247,8 @@ def _two_node_lines(options: TwoNodeOptions, members: dict[str, str]) -> list[st
         lines += [f'#fence_params.{_key(name)} = {{ ip = "ADDRESS" }}' for name in members]
     if mode in AUTOMATIC and not routers:
         known = min(gateways(is_default=True), key=lambda one: (":" in one, one), default="")
-        hint = f"; the default route here suggests --gateway {known}" if known else ""
+        hint = f" (the default route here uses {known})" if known else ""
+        hint += f"; {GATEWAY_CHOICE}" if mode == "gateway" else ""
         raise click.UsageError(
             f"--two-node {mode} needs --gateway ADDRESS, a router whose answers tell a node that "
             f"its own network works{hint}"

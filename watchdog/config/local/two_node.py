@@ -12,11 +12,10 @@ from watchdog.config.errors import OptionProblem
 from watchdog.config.local.addresses import InterfaceAddress, broadcasts
 from watchdog.config.schema import Config
 from watchdog.config.services.local import service_plan
+from watchdog.system.netlink import IFF_WITHOUT_NEIGHBOURS
 
 _SIOCGIFFLAGS: Final = 0x8913
 _IFREQ: Final = struct.Struct("@16sH22x")
-_WITHOUT_NEIGHBOURS: Final = 0x8 | 0x10 | 0x80
-"""IFF_LOOPBACK, IFF_POINTOPOINT and IFF_NOARP."""
 
 
 def mode_errors(config: Config, node: str) -> Iterator[OptionProblem]:
@@ -36,28 +35,7 @@ def _lacks_neighbours(interface: str) -> bool:
             answer = fcntl.ioctl(sock, _SIOCGIFFLAGS, _IFREQ.pack(interface.encode(), 0))
     except OSError:
         return False  # a missing interface has its own warning
-    return bool(_IFREQ.unpack(answer)[1] & _WITHOUT_NEIGHBOURS)
-
-
-def single_link_problems(
-    config: Config, node: str, held: Sequence[InterfaceAddress]
-) -> Iterator[OptionProblem]:
-    """Yield a warning if the only link of a pair may be a direct cable: it carries no VIP."""
-    own = config.nodes[node]
-    if not two_node.active_mode(config.cluster, config.nodes) or own.second_address:
-        return
-    names = {vip.interface_on(node) for vip in config.vip.values()}
-    numbers = {number for number, name in socket.if_nameindex() if name in names}
-    links = {at.interface for at in held if at.address == own.address}
-    is_loopback = ipaddress.ip_address(own.address).is_loopback
-    if links and numbers and not links & numbers and not is_loopback:
-        yield OptionProblem(
-            ("nodes", node, "address"),
-            f"the only link between the nodes, {own.address}, is not on the interface of a VIP",
-            "if it is a direct cable, a power loss of either node takes the carrier from the "
-            "other one, which then releases the VIPs and cannot take over",
-            "give each node a `second_address` on the network of the VIPs",
-        )
+    return bool(_IFREQ.unpack(answer)[1] & IFF_WITHOUT_NEIGHBOURS)
 
 
 def gateway_problems(
@@ -86,5 +64,5 @@ def gateway_problems(
             two_node.GATEWAY,
             f"the gateway {gateway} {what}",
             "it cannot show that this node is connected to the network of the VIPs",
-            "write the address of that network's router (see `ip route show default`)",
+            two_node.GATEWAY_CHOICE,
         )

@@ -440,11 +440,18 @@ class OperatorHandler:
             self._reply(command.rid, objection, ok=False)
 
     def _form(self, command: CommandReceived, now: Instant) -> None:
-        bootstrap = self._parts.bootstrap
-        if bootstrap.force():
+        bootstrap, roster = self._parts.bootstrap, self._parts.roster
+        peer = None if roster.weights.has_quorum([roster.me.name]) else roster.pair_peer
+        if bootstrap.recovery is RecoveryState.AMNESIAC and peer in bootstrap.waiting_for():
+            text = (
+                f"two nodes have no quorum until both have met: start quorumdog on {peer}, or "
+                f"make sure that {peer} is off and run `quorumdog form --without {peer}`"
+            )
+            self._reply(command.rid, text, ok=False)
+        elif bootstrap.force():
             text = "forms with a quorum, without the missing members"
             if not bootstrap.may_form(now):
-                text += "; but no quorum has answered yet"
+                text = "the cluster will form as soon as a quorum of its members has answered"
             self._reply(command.rid, text, ok=True)
         else:
             is_intact = bootstrap.recovery is RecoveryState.INTACT

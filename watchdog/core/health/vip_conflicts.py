@@ -63,6 +63,10 @@ class VipConflicts:
         """Return True if all hosts that answered for a VIP are known to be outside the cluster."""
         return bool(claims) and not self.suspects(claims, now_ns)
 
+    def outsiders(self, now_ns: int) -> tuple[bytes, ...]:
+        """Return the (MAC, VIP) pairs that are known to be outside the cluster."""
+        return tuple(claim for claim in self.foreign if self.may_override([claim], now_ns))
+
     def suspects(self, claims: Collection[bytes], now_ns: int) -> list[str]:
         """Return the MAC addresses that answered for a VIP and may belong to a cluster member.
 

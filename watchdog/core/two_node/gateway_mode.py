@@ -29,7 +29,7 @@ from watchdog.timing.instant import Instant, elapsed_hi
 class GatewayMode:
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
-        self._probes = GatewayProbes(parts.ctx)
+        self._probes = GatewayProbes(parts.ctx, parts.vip_conflicts)
         self._test = GatewayTakeover(parts, self._probes)
         self._readiness = GatewayReadiness(parts, self._probes)
         self._was_in_effect = False

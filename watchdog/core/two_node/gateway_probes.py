@@ -7,9 +7,17 @@ about once a second with the default timing, and only a few retries follow an un
 from collections import OrderedDict
 from typing import Final, NamedTuple
 
-from watchdog.child.packets import ASK_ECHO, ASK_NEIGHBOUR, ASK_NONE, ProbeGateway
+from watchdog.child.packets import (
+    ASK_ECHO,
+    ASK_NEIGHBOUR,
+    ASK_NONE,
+    CLAIMS_MAX,
+    IgnoreClaims,
+    ProbeGateway,
+)
 from watchdog.core.context import NodeContext
 from watchdog.core.election.guardian_state import LeaseRound
+from watchdog.core.health.vip_conflicts import VipConflicts
 from watchdog.timing.instant import MS, Instant, elapsed_hi
 
 ATTEMPTS: Final = 5
@@ -26,7 +34,8 @@ class SentProbe(NamedTuple):
 
 
 class GatewayProbes:
-    def __init__(self, ctx: NodeContext) -> None:
+    def __init__(self, ctx: NodeContext, conflicts: VipConflicts) -> None:
+        self._conflicts = conflicts
         self._ctx = ctx
         self._pending: OrderedDict[int, SentProbe] = OrderedDict()
         self._method = ASK_ECHO
@@ -85,6 +94,8 @@ class GatewayProbes:
 
     def _send(self, probe: ProbeGateway, now: Instant) -> None:
         self.vip_due_ns = now.boot_ns + VIP_GAP_NS
+        if outsiders := self._conflicts.outsiders(now.boot_ns):
+            self._ctx.out.put(IgnoreClaims(outsiders[:CLAIMS_MAX]))
         self._ctx.out.put(probe)
 
     def take_answer(self, rid: int) -> SentProbe | None:

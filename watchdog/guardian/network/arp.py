@@ -148,19 +148,21 @@ FrameField = tuple[int, int, int]
 """The offset, size in bytes and value of a field in a frame."""
 
 
-def claim_filter(addresses: list[bytes]) -> bytes:
+def claim_filter(addresses: list[bytes], neighbours: Iterable[bytes] = ()) -> bytes:
     """Build a classic BPF program that passes ARP or NDP announcements of `addresses`.
 
     All addresses must be of one family. Only their last four bytes are compared, so the caller must
     check an IPv6 address. A longer program would exceed `net.core.optmem_max`, which is 20 KiB
-    before Linux 6.9.
+    before Linux 6.9. Of `neighbours`, only replies pass.
     """
     required = [(12, 2, ETH_IPV6), (20, 1, ICMPV6), (54, 1, ND_ADVERTISEMENT)]
     offset = _ND_TARGET + 12
     if addresses and len(addresses[0]) == 4:
         required, offset = [(12, 2, ETH_ARP)], _ARP_SENDER
     words = sorted({int.from_bytes(packed[-4:]) for packed in addresses})
-    program = [*_requiring(required), (_LOAD_WORD, 0, 0, offset)]
+    is_reply = [(20, 2, ARP_REPLY)] if offset == _ARP_SENDER else []
+    replies = [[*is_reply, (offset, 4, int.from_bytes(packed[-4:]))] for packed in neighbours]
+    program = [*_requiring(required), *_passing(replies), (_LOAD_WORD, 0, 0, offset)]
     for start in range(0, len(words), _JUMP_MAX):
         *others, last = words[start : start + _JUMP_MAX]
         program += [(_JUMP_EQUAL, len(others) - at, 0, word) for at, word in enumerate(others)]
@@ -174,13 +176,17 @@ def filter_of(cases: list[list[FrameField]], required: Iterable[FrameField] = ()
     BPF jumps have a short range. Each test jumps at most to the end of its own case, so that range
     does not limit the number of cases.
     """
-    program = _requiring(required)
+    return _assembled(_requiring(required) + _passing(cases))
+
+
+def _passing(cases: list[list[FrameField]]) -> list[_Instruction]:
+    program: list[_Instruction] = []
     for fields in cases:
         for index, (offset, size, value) in enumerate(fields):
             to_next_case = 2 * (len(fields) - index) - 1
             program += [(_LOADS[size], 0, 0, offset), (_JUMP_EQUAL, 0, to_next_case, value)]
         program.append((_RETURN, 0, 0, _WHOLE))
-    return _assembled(program)
+    return program
 
 
 def _requiring(fields: Iterable[FrameField]) -> list[_Instruction]:

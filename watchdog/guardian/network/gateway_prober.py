@@ -3,6 +3,9 @@
 A gateway is asked only on an interface that has a VIP, and each request follows a broadcast on
 that interface. So its answer shows that the network of the VIP works. A probe asks one gateway and
 for one VIP, however many there are; it asks all gateways only after an unanswered request.
+
+Every answer for that VIP counts, because a proxy may answer instead of forwarding the broadcast.
+For the other VIPs, machines that are known to be outside the cluster are ignored.
 """
 
 import contextlib
@@ -26,7 +29,7 @@ from watchdog.child.packets import (
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.network import challenge, gateway_frames
-from watchdog.guardian.network.arp import VipClaim
+from watchdog.guardian.network.arp import VipClaim, key_of
 from watchdog.guardian.network.gateway_frames import (
     ContenderFrame,
     EchoReply,
@@ -85,6 +88,8 @@ class GatewayProber:
         self._unanswered = 0
         self._claimed: bytes | None = None
         """The VIP for which another machine has answered since the last probe."""
+        self._outsiders: tuple[bytes, ...] = ()
+        self._next_outsiders: tuple[bytes, ...] = ()
         self._count = 0
         self._own_rank = 0
         self._reported: Counter[type] | None = None
@@ -116,11 +121,16 @@ class GatewayProber:
 
     # --- requests
 
+    def ignore(self, outsiders: tuple[bytes, ...]) -> None:
+        """Name the machines outside the cluster, from the next probe until the one after it."""
+        self._next_outsiders = outsiders
+
     def send(self, probe: ProbeGateway, *, has_vips: bool) -> None:
         if not self._vips:
             return
         for sockets in self._sockets.values():
             sockets.read()  # an earlier reply must not count for this probe
+        self._outsiders, self._next_outsiders = self._next_outsiders, ()
         claimed, self._claimed, self._reported = self._claimed, None, Counter()
         self._holder_frames = {}
         self._own_rank = probe.rank or self._own_rank
@@ -151,6 +161,10 @@ class GatewayProber:
         self._sockets[interface].listen([*gateways, *self._firsts[interface].values()])
         return self._sockets[interface]
 
+    def _first_vip(self, interface: str) -> bytes:
+        firsts = self._firsts[interface]
+        return firsts.get(4) or firsts[6]
+
     def _vip_frame(
         self, interface: str, claimed: bytes | None, rank: int, *, has_vips: bool
     ) -> bytes:
@@ -159,8 +173,7 @@ class GatewayProber:
         Every other request has no sender address. A host answers those whatever its routes and
         firewall say about this node, but a switch that inspects ARP may drop them.
         """
-        firsts = self._firsts[interface]
-        vip = firsts.get(4) or firsts[6]
+        vip = self._first_vip(interface)
         if claimed is not None and self._vips[claimed].interface == interface:
             vip = claimed if len(claimed) == len(vip) else vip
         # The route to an address of this host says nothing about the interface.
@@ -247,6 +260,10 @@ class GatewayProber:
         self._feed(act.ProbeAnswered(GatewayAnswered(rid)))
 
     def _vip_answered(self, claim: VipClaim, frame_type: type = NeighbourFrame) -> None:
+        is_outsider = frame_type is NeighbourFrame and key_of(claim) in self._outsiders
+        probed = (self._first_vip(gateway.interface) for gateway in self._gateways)
+        if is_outsider and self._vips and claim.packed not in probed:
+            return
         self._claimed = claim.packed if claim.packed in self._vips else None
         detail = f"{text_of(claim.packed)} at {claim.mac.hex(':')}"
         self._report(frame_type, VipAnswered(detail, self._has_vips()))

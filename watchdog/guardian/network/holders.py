@@ -40,15 +40,22 @@ class Suspect(NamedTuple):
     claim: VipClaim
 
 
-def find_holders(suspects: Sequence[Suspect], port: int | None) -> list[Suspect]:
+def find_holders(
+    suspects: Sequence[Suspect], port: int | None, *, by_ip: bool = False
+) -> list[Suspect]:
     """Return the ARP or NDP answers from real VIP holders, not caches or proxies. Raises OSError.
 
     The test includes pings and a TCP SYN to `port`. If `port` is None, no IP packet is sent. That
     predicts how another node would judge answers with this host's MAC address after this host died.
+    With `by_ip`, only an IP packet from the VIP counts as evidence.
     """
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_ALL)) as packet:
         evidence = _Examination(packet, suspects, port).run()
-    return [suspect for suspect, found in zip(suspects, evidence, strict=True) if found.is_holder]
+    return [
+        suspect
+        for suspect, found in zip(suspects, evidence, strict=True)
+        if (found.has_ip_reply if by_ip else found.is_holder)
+    ]
 
 
 def source_for(interface: str, packed: bytes, port: int, *, is_routed: bool) -> ChallengeSource:
@@ -91,10 +98,7 @@ class _Examination:
 
     def run(self) -> list[HolderEvidence]:
         """Query an unused MAC address, then the tested ones; only timing tells replies apart."""
-        sources = [
-            source_for(interface, claim.packed, self._own_port, is_routed=bool(self._port))
-            for interface, claim in self._suspects
-        ]
+        sources = [self._source(interface, claim.packed) for interface, claim in self._suspects]
         decoy = b"\x02" + os.urandom(5)
         self._socket.setblocking(False)
         enlarge_buffers(self._socket)
@@ -115,6 +119,14 @@ class _Examination:
                 self._receive(0)  # the replies for many VIPs would overflow the socket
             self._receive(end_s)
         return self._evidence
+
+    def _source(self, interface: str, vip: bytes) -> ChallengeSource:
+        source = source_for(interface, vip, self._own_port, is_routed=bool(self._port))
+        if source.packed != vip or not self._port:
+            return source
+        # This host has the VIP too, and the suspect would not reply to its own address.
+        beside = vip[:-1] + bytes([vip[-1] ^ 1])
+        return source_for(interface, beside, self._own_port, is_routed=True)
 
     def _receive(self, end_s: float) -> None:
         while self._poll.poll(max(0.0, end_s - clock.boot_s()) * 1000):

@@ -13,7 +13,7 @@ import fcntl
 import socket
 import struct
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Final
 
 from watchdog.guardian.network import arp, ipv6
@@ -29,6 +29,7 @@ PACKET_OUTGOING: Final = 4
 FRAME_MAX: Final = 2048
 BURST: Final = 3
 """Copies of each announcement, because a frame may be lost."""
+NEIGHBOURS_MAX: Final = 32
 MACS_MAX: Final = 8
 """Number of previous hardware addresses remembered, since frames sent with them may return."""
 
@@ -52,6 +53,8 @@ class PacketSocket:
             raise
         self._socket = packet
         self._macs: deque[bytes] = deque([self.mac], maxlen=MACS_MAX)
+        self._neighbours: dict[bytes, Callable[[], None] | None] = {}
+        """The other addresses that pass the filter, and what to call at their next answer."""
         self.own_claims: set[arp.VipClaim] = set()
         """Received claims with this interface's MAC address: from a cache, or reflected frames."""
 
@@ -67,7 +70,7 @@ class PacketSocket:
 
     def set_vips(self, addresses: list[bytes]) -> None:
         if addresses != self._addresses:
-            attach_filter(self._socket, arp.claim_filter(addresses))
+            attach_filter(self._socket, arp.claim_filter(addresses, self._neighbours))
             self._addresses = addresses
 
     def announce(self) -> None:
@@ -91,6 +94,16 @@ class PacketSocket:
             if only is None or packed in only:
                 self._socket.send(arp.probe(mac, packed))
 
+    def probe_neighbour(self, sender: bytes, packed: bytes, answered: Callable[[], None]) -> None:
+        """Ask for an address that is not a VIP, as a client would. Raises OSError."""
+        if packed not in self._neighbours:
+            if len(self._neighbours) >= NEIGHBOURS_MAX:
+                del self._neighbours[next(iter(self._neighbours))]
+            program = arp.claim_filter(self._addresses, [*self._neighbours, packed])
+            attach_filter(self._socket, program)
+        self._neighbours[packed] = answered
+        self._socket.send(arp.request(self._current_mac(), sender, packed))
+
     def _current_mac(self) -> bytes:
         mac = self.mac
         if mac not in self._macs:
@@ -105,9 +118,13 @@ class PacketSocket:
             except BlockingIOError:
                 break
             claim = arp.parse_claim(frame)
+            is_for_us = sender[2] not in (PACKET_OTHERHOST, PACKET_OUTGOING)
+            answer = claim or arp.parse_advertisement(frame)  # an anycast router does not override
+            if answer and is_for_us and (answered := self._neighbours.get(answer.packed)):
+                self._neighbours[answer.packed] = None
+                answered()
             if claim and claim.packed not in self._addresses:
                 continue
-            is_for_us = sender[2] not in (PACKET_OTHERHOST, PACKET_OUTGOING)
             if claim and is_for_us and claim.mac not in self._macs:
                 found.append(claim)
             elif claim and is_for_us and claim.mac == self._macs[-1]:

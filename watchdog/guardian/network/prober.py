@@ -6,12 +6,16 @@ could not be verified counts as coming from a host that has the VIP.
 
 A coordinator also verifies answers that carry its own MAC address. If a successor would mistake
 them for a live host, failover would be blocked, so the coordinator raises an alarm in advance.
+
+`on_conflict = "takeover"` is for routers that answer for every address. With it, a coordinator
+reports a conflict only with a machine that also replies to IP packets for the VIP.
 """
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+from watchdog.child.packets import CLAIMS_MAX
 from watchdog.guardian.background_jobs import BackgroundJobs
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
@@ -68,6 +72,8 @@ class VipProber:
         self._self_test_due_ns = 0
         self._cached: bytes | None = None
         """The VIP for which the alarm about a cache was raised."""
+        self._is_proxy: dict[arp.VipClaim, bool] = {}
+        self._proxy_test_due_ns = 0
 
     def start(self, rid: int, duration_ms: int, *, held_epoch: int) -> None:
         """Start a probe. `held_epoch` is 0 unless this node holds the VIPs."""
@@ -90,6 +96,7 @@ class VipProber:
         self._loop.call_in(duration_ns, lambda: self._finish(probe))
         if holds_vips:
             self._loop.call_in(duration_ns, self._test_own_address)
+            self._loop.call_in(duration_ns, lambda: self._test_proxies(list(probe.answers)))
 
     def on_claim(self, detail: str, claim: arp.VipClaim) -> None:
         self._rotation.repeat(claim.packed)
@@ -121,8 +128,33 @@ class VipProber:
         if ignored := [probe.answers.pop(claim) for claim in probe.disproved]:
             why = f"{min(ignored)}, but the answer comes from a cache or a proxy"
             self._log.info("vip_answer_ignored", why=why, count=len(ignored))
-        detail, keys = next(iter(probe.answers.values()), ""), map(arp.key_of, probe.answers)
-        self._feed(act.VipsProbed(probe.rid, bool(probe.answers), detail, tuple(keys)))
+        # Proxies stay in the list of claims, from which the peers learn that they are no members.
+        keys = tuple(map(arp.key_of, probe.answers))
+        is_harmless = self._plan().takeover if len(keys) <= CLAIMS_MAX else self._overrides_answers
+        is_proxy = self._is_proxy if is_harmless and probe.only is not None else {}
+        details = [text for claim, text in probe.answers.items() if not is_proxy.get(claim)]
+        self._feed(act.VipsProbed(probe.rid, bool(details), next(iter(details), ""), keys))
+
+    @property
+    def _overrides_answers(self) -> bool:
+        """True if no answer blocks a failover. A pair's takeover test ignores `on_conflict`."""
+        plan = self._plan()
+        is_pair = len(plan.node.file_members or plan.node.members) == 2
+        return plan.takeover and not (is_pair and plan.node.two_node in ("fence", "gateway"))
+
+    def _test_proxies(self, claims: list[arp.VipClaim]) -> None:
+        now_ns = clock.boot_ns()
+        is_due = now_ns >= self._proxy_test_due_ns or set(claims) - self._is_proxy.keys()
+        suspects = self._suspects(claims) if is_due and self._plan().takeover else []
+        if not suspects or self._jobs.is_busy:
+            return
+
+        def on_examined(holders: list[Suspect]) -> None:
+            hosts = {one.claim for one in holders}
+            self._is_proxy = {claim: claim not in hosts for claim in claims}
+
+        self._proxy_test_due_ns = now_ns + SELF_TEST_GAP_NS
+        self._examine(suspects, self._plan().node.port, on_examined, on_error=suspects, by_ip=True)
 
     def _test_own_address(self) -> None:
         """Test whether an ARP or NDP cache that answers for this host would block a failover."""
@@ -130,7 +162,7 @@ class VipProber:
             return
         suspects = self._suspects(self._vips.take_own_claims())
         now_ns = clock.boot_ns()
-        if not suspects or self._plan().takeover:
+        if not suspects or self._overrides_answers:
             self._report_cache([])
         elif now_ns >= self._self_test_due_ns:
             self._self_test_due_ns = now_ns + SELF_TEST_GAP_NS
@@ -164,13 +196,14 @@ class VipProber:
         done: Callable[[list[Suspect]], None],
         *,
         on_error: list[Suspect],
+        by_ip: bool = False,
     ) -> None:
         """Find the real VIP holders in a thread; pass them, or `on_error` on failure, to `done`."""
         holders: list[Suspect] = []
 
         def work() -> str:
             try:
-                holders.extend(find_holders(suspects, port))
+                holders.extend(find_holders(suspects, port, by_ip=by_ip))
             except OSError as error:
                 return error.strerror or str(error)
             return ""

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from watchdog.guardian.network import arp, ipv6
 from watchdog.guardian.network.addresses import Address, AddressRank, AddressSocket, is_link_local
+from watchdog.guardian.network.holders import source_for
 from watchdog.guardian.network.link import PacketSocket
 from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
 from watchdog.log.line import abridged
@@ -282,6 +283,20 @@ class VipSet:
     def probe(self, only: Collection[bytes] | None = None) -> str:
         """Ask by ARP or NDP who has the VIPs; answers arrive later. Return an error, or ""."""
         return self._each_link(lambda link: link.probe(only))
+
+    def probe_neighbour(self, interface: str, address: str, answered: Callable[[], None]) -> None:
+        """Ask by ARP or NDP for another host on the interface of a VIP. An error is no answer."""
+        key = interface, 6 if ":" in address else 4
+        vip = next((vip for vip in self._vips if _link_key(vip) == key), None)
+        if vip is None:
+            return
+        with contextlib.suppress(OSError, ValueError):
+            packed = socket.inet_pton(_family(vip), address)
+            sender = source_for(interface, packed, 0, is_routed=True).packed
+            if sender in self._ours:
+                sender = source_for(interface, packed, 0, is_routed=False).packed
+            if self._ours.isdisjoint((sender, packed)):  # a request announces its sender
+                self._link(vip).probe_neighbour(sender, packed, answered)
 
     def take_own_claims(self) -> list[arp.VipClaim]:
         """Return and clear the received ARP or NDP answers that carry this host's MAC address."""

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from watchdog.child.packets import (
     ArmExitRelease,
+    NeighbourAnswered,
     Notify,
     ProbeAnswer,
     ProbeGateway,
@@ -180,9 +181,9 @@ class VipsProbed(NamedTuple):
 
 
 class ProbeAnswered(NamedTuple):
-    """A result of SendProbe, for the node process."""
+    """A result of SendProbe or ProbeNeighbour, for the node process."""
 
-    answer: ProbeAnswer
+    answer: ProbeAnswer | NeighbourAnswered
 
 
 class TicketOpened(NamedTuple):

@@ -22,11 +22,13 @@ from watchdog.child.packets import (
     Escalate,
     Extend,
     ExtendRefused,
+    IgnoreClaims,
     NodeUp,
     Notify,
     OpenRound,
     ProbeFinished,
     ProbeGateway,
+    ProbeNeighbour,
     ProbeVip,
     ReadyChecked,
     Reannounce,
@@ -341,7 +343,7 @@ class Deadline:
                 self._epoch_rid = rid
             case CheckReady(rid):
                 self._on_check_ready(rid)
-            case TickleConnections() | AbortConnections():
+            case TickleConnections() | AbortConnections() | IgnoreClaims() | ProbeNeighbour():
                 pass  # these do not affect the lease; `machine` executes them
             case _:
                 assert_never(packet)
@@ -374,7 +376,7 @@ class Deadline:
             return
         text = (
             f"a network cache answers for {vip} like a live host, and would block a failover; "
-            'set cluster.on_conflict = "takeover"'
+            "turn off ARP suppression for it"
         )
         self._out.append(act.RaiseAlarm("arp_cache", text))
 

@@ -8,6 +8,7 @@ without error. Replies are matched to their dump by sequence number. After an er
 
 import ipaddress
 import socket
+import sys
 from enum import IntEnum
 from typing import Final, NamedTuple
 
@@ -16,6 +17,7 @@ from watchdog.system.netlink import (
     ERROR,
     IFA_ADDRESS,
     IFA_LOCAL,
+    IFF_WITHOUT_NEIGHBOURS,
     LINK,
     NLM_F_DUMP,
     NLM_F_DUMP_INTR,
@@ -27,6 +29,7 @@ from watchdog.system.netlink import (
 
 _IFLA_ADDRESS: Final = 1
 _IFLA_IFNAME: Final = 3
+_IFLA_MTU: Final = 4
 _IFLA_PERM_ADDRESS: Final = 54
 _ADDRESSES: Final = (_IFLA_ADDRESS, _IFLA_PERM_ADDRESS)
 _MAC_SIZE: Final = 6
@@ -72,6 +75,7 @@ class Interfaces:
     def __init__(self) -> None:
         self._names: dict[int, str] = {}
         self._flags: dict[int, int] = {}
+        self.mtus: dict[int, int] = {}
         self._macs: dict[tuple[int, int], bytes] = {}
         """Maps (interface index, attribute type) to the current or the permanent MAC address."""
         self._addresses: dict[_AddressEntry, bool] = {}
@@ -139,6 +143,23 @@ class Interfaces:
     def has_anywhere(self, address: str) -> bool:
         return any(entry.address == address for entry in self._addresses)
 
+    def with_address(self, address: str) -> set[int]:
+        return {entry.interface for entry in self._addresses if entry.address == address}
+
+    def addresses_of(self, index: int) -> list[str]:
+        entries = self._addresses.items()
+        return [
+            e.address for e, is_duplicate in entries if e.interface == index and not is_duplicate
+        ]
+
+    def has_neighbours(self, index: int) -> bool:
+        """Return whether the interface uses ARP and NDP."""
+        return not self._flags.get(index, 0) & IFF_WITHOUT_NEIGHBOURS
+
+    @property
+    def names(self) -> dict[int, str]:
+        return self._names
+
     def check_any_address(self, version: int) -> tuple[bool, str]:
         """Return (usable, reason) for any IPv4 or IPv6 address except loopback and link-local."""
         parsed = (ipaddress.ip_address(entry.address) for entry in self._addresses if entry.address)
@@ -188,6 +209,8 @@ class Interfaces:
         for number, value in attributes(body[LINK.size :]):
             if number == _IFLA_IFNAME:
                 self._names[index] = value.rstrip(b"\0").decode("ascii", "replace")
+            elif number == _IFLA_MTU:
+                self.mtus[index] = int.from_bytes(value, sys.byteorder)
             elif number in _ADDRESSES:
                 self._macs[index, number] = value
         self._flags[index] = flags
@@ -197,6 +220,7 @@ class Interfaces:
         if family != socket.AF_UNSPEC:
             return
         self._flags.pop(index, None)
+        self.mtus.pop(index, None)
         for number in _ADDRESSES:
             self._macs.pop((index, number), None)
         self._names.pop(index, None)

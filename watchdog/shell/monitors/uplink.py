@@ -4,6 +4,10 @@ The cluster network is usable if this node's address is on an interface with a c
 address always is. With a second address, one of the two is enough. A VIP needs an interface that
 exists, is up and has a carrier.
 
+A direct cable loses its carrier with the peer's power. So in a two-node mode, a node whose cluster
+links carry no VIP also has a network while the interfaces of all VIPs are usable. The loss of those
+links is then a partition in which the VIPs answer, like a firewall between the nodes.
+
 Behind 1:1 NAT no interface has the node's address, and the listen address takes its place; a
 wildcard stands for any address. A node that has had its own address once is not behind NAT, so the
 loss of that address is still noticed.
@@ -80,6 +84,9 @@ class InterfaceWatch:
         self._timer: asyncio.TimerHandle | None = None
         self._pause_s = _PAUSE_S
         self._second_address = ""
+        self._is_pair = False
+        self._cluster_links: dict[str, set[int]] = {}
+        """Where each cluster address was last seen. It may be removed along with the carrier."""
         self._usable: tuple[bool, ...] = (True,)
         self.on_link_restored: Callable[[], None] = lambda: None
         """Called when one of two links becomes usable again."""
@@ -103,6 +110,16 @@ class InterfaceWatch:
             self._has_vips.set()
         if self._interfaces.is_complete:
             self._evaluate_vips()
+            self._evaluate_uplink()
+
+    @property
+    def interfaces(self) -> Interfaces:
+        return self._interfaces
+
+    def use_two_node_mode(self, *, is_pair: bool) -> None:
+        self._is_pair = is_pair
+        if self._interfaces.is_complete:
+            self._evaluate_uplink()
 
     def use_second_address(self, address: str) -> None:
         """Count the network as usable also while only `address` is; "" if there is none."""
@@ -192,6 +209,8 @@ class InterfaceWatch:
         links = [self._check_uplink()]
         if self._second_address:
             links.append(self._interfaces.check_address(self._second_address))
+        if self._has_separate_vip_network():
+            links.append((True, "the interfaces of the VIPs are up"))
         before, self._usable = self._usable, tuple(is_up for is_up, _ in links)
         if len(links) > 1 and sum(self._usable) > sum(before):
             self.on_link_restored()
@@ -200,6 +219,21 @@ class InterfaceWatch:
         if is_up != self.is_up:
             self.is_up = is_up
             self._inbox.put_local(UplinkChanged(is_up, self.why))
+
+    def _has_separate_vip_network(self) -> bool:
+        interfaces = self._interfaces
+        self._cluster_links = {
+            address: interfaces.with_address(address) or self._cluster_links.get(address, set())
+            for address in filter(None, (self.local_address, self._second_address))
+        }
+        cluster = set[int]().union(*self._cluster_links.values())
+        return bool(self._is_pair and self._vips and cluster & interfaces.names.keys()) and all(
+            index is not None
+            and index not in cluster
+            and interfaces.has_neighbours(index)
+            and not interfaces.link_problem(index)
+            for index in map(self._find, self._vips)
+        )
 
     def _check_uplink(self) -> tuple[bool, str]:
         interfaces = self._interfaces

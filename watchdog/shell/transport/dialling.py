@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import os
 import socket
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -76,5 +77,6 @@ def error_text(route: Route, error: OSError) -> str:
             return f"timed out: no answer from {where}"
         case _ if error.errno == errno.EADDRNOTAVAIL:
             return f"our address {route.source} is not on this machine"
-        case _:
-            return f"{(error.strerror or str(error)).lower()}: {where}"
+        case _:  # asyncio replaces the system's text with its own
+            what = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
+            return f"{what.lower()}: {where}"

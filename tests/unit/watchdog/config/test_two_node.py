@@ -1,6 +1,5 @@
 """The rules for `two_node` and `gateway`, and what `check` says about each mode."""
 
-import socket
 from pathlib import Path
 
 import pytest
@@ -8,7 +7,7 @@ import pytest
 from tests.unit.watchdog.config.samples import errors, loaded
 from watchdog.config.budget import budget, failover_ms
 from watchdog.config.local.addresses import InterfaceAddress
-from watchdog.config.local.two_node import gateway_problems, mode_errors, single_link_problems
+from watchdog.config.local.two_node import gateway_problems, mode_errors
 
 MANUAL = 'two_node = "manual"'
 FENCE = 'two_node = "fence"\nfence = ["/bin/true"]'
@@ -129,23 +128,8 @@ def test_a_gateway_must_be_a_neighbour(gateway, problems, tmp_path: Path) -> Non
     assert [one.what.removeprefix(f"the gateway {gateway} ") for one in found] == problems
 
 
-@pytest.mark.parametrize(
-    ("cluster", "second", "has_own_interface", "is_warned"),
-    [
-        (MANUAL, "", True, True),
-        (MANUAL, "", False, False),
-        (MANUAL, ', second_address = "10.1.0.2"', True, False),
-        ("", "", True, False),
-    ],
-)
-def test_an_only_link_without_a_vip_may_be_a_direct_cable(
-    cluster, second, has_own_interface, is_warned, tmp_path: Path
-) -> None:
-    config = loaded(tmp_path, pair(cluster, VIP.replace("eth0", "lo"), b=second)).config
-    interface = socket.if_nametoindex("lo") + has_own_interface
-    held = [InterfaceAddress(interface, "10.0.0.12", 24, True, "10.0.0.12")]
-    found = ["direct cable" in one.why for one in single_link_problems(config, "b", held)]
-    assert found == [True] * is_warned
+def test_gateway_mode_advises_against_the_shared_address_of_routers(tmp_path: Path) -> None:
+    assert any("VRRP" in one.hint for one in loaded(tmp_path, with_gateway("10.0.0.1")).notices)
 
 
 def test_gateway_mode_needs_no_ping_check_beside_a_second_link(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from harness.deadlines import until
-from tests.integration.namespaces import private_cable
+from tests.integration.namespaces import ip, private_cable
 from tests.integration.plans import changed, plan_for
 from watchdog.child.packets import ASK_NONE, ProbeGateway, RivalSeen, VipAnswered
 from watchdog.guardian.log import GuardianLog
@@ -105,3 +105,31 @@ def test_a_holder_asks_for_a_few_vips_in_turn_and_for_those_in_conflict(cable: C
         prober.on_claim("", arp.VipClaim(PEER, PACKED[9]))
         assert asked(7) == sorted(2 * [*PACKED[:4], PACKED[9]])
         assert set(asked(0)) == set(PACKED)
+
+
+def test_an_outsider_is_ignored_for_one_probe_but_never_for_the_probed_vip(cable: Cable) -> None:
+    first, second, third = (arp.VipClaim(PEER, packed) for packed in PACKED[:3])
+
+    def reported() -> list[str]:
+        prober.send(ProbeGateway(0, ASK_NONE, 3), has_vips=False)
+        for claim in (first, second, third):
+            prober.on_claim(claim)
+        return [one.answer.detail.split()[0] for one in cable.take_fed(1)]
+
+    with gateway_prober(cable, epoch=0) as prober:
+        prober.ignore((arp.key_of(first), arp.key_of(second)))
+        assert reported() == ["10.77.1.1", "10.77.1.3"]
+        assert reported() == ["10.77.1.1", "10.77.1.2", "10.77.1.3"]
+
+
+def test_a_request_for_a_neighbour_never_names_a_vip_and_is_answered_once(cable: Cable) -> None:
+    router = socket.inet_aton("10.77.0.1")
+    ip("address add 10.77.1.1/16 dev v0")
+    vips = VipSet(VIPS, cable.loop.watch, cable.loop.forget, lambda *_: cable.fed.append("claim"))
+    with contextlib.closing(vips):
+        for asked in ("v0 10.77.0.1", "v0 10.77.1.2", "v1 10.77.0.1", "v0 fd77::1", "v0 x"):
+            vips.probe_neighbour(*asked.split(), lambda: cable.fed.append("answer"))
+        assert cable.take_frames(arp.ETH_ARP) == [arp.probe(OWN, router)]
+        for packed in (router, router, PACKED[0]):
+            cable.far.send(arp.announcements(PEER, packed)[1])
+        assert cable.take_fed(2) == ["answer", "claim"]

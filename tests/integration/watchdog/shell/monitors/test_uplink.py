@@ -434,3 +434,30 @@ def test_mac_addresses_are_reported_if_there_are_vips(
         told = [e.macs for e in inbox.events if isinstance(e, OwnAddressesChanged)]
         macs = [(bytes((2, 0, 0, 0, 0, number)),) for number in (1, 7)]
         assert told == (macs if vips else [])
+
+
+@pytest.mark.parametrize(
+    ("is_pair", "vip_index", "vip_flags", "is_up"),
+    [
+        (True, 3, UP | RUNNING, True),
+        (False, 3, UP | RUNNING, False),
+        (True, 3, UP, False),
+        (True, 3, UP | RUNNING | 0x80, False),  # NOARP
+        (True, 2, UP | RUNNING, False),
+    ],
+)
+def test_a_node_of_a_pair_has_a_network_while_its_separate_vip_interface_works(
+    monkeypatch: pytest.MonkeyPatch, is_pair, vip_index, vip_flags, is_up
+) -> None:
+    kernel = FakeKernel([[link(2, UP | RUNNING) + link(3, vip_flags) + done(1)], GOOD[1]])
+    monkeypatch.setattr(shell_uplink, "_kernel", Kernels(kernel))
+    uplink = InterfaceWatch(ABSENT, FakeInbox(), {"main": "lan"}, lambda _: vip_index)
+    uplink.use_two_node_mode(is_pair=is_pair)
+
+    async def story() -> None:
+        await until(lambda: IS_UP in uplink.why)
+        kernel.say(address(2, ABSENT, RtnetlinkType.DELETE_ADDRESS))
+        await until(lambda: IS_UP not in uplink.why)
+
+    asyncio.run(beside(uplink.run(), story()))
+    assert uplink.is_up == is_up

@@ -4,7 +4,6 @@ import asyncio
 import errno
 import itertools
 import json
-import os
 import socket
 from dataclasses import replace
 
@@ -378,7 +377,7 @@ def test_a_failed_dial_is_reported_with_reason_and_address(code: int, words: str
     """`status` shows it beside the peer."""
     alpha = TestNode(plan_for("alpha", ("alpha", "beta"), 9000))
     link = alpha.peers._links["beta"]
-    assert error_text(alpha.peers.route(link, 0), OSError(code, os.strerror(code))) == words
+    assert error_text(alpha.peers.route(link, 0), OSError(code, "Connect call failed")) == words
 
 
 def test_an_incarnation_cannot_change_within_a_connection() -> None:

@@ -201,6 +201,14 @@ def test_a_request_for_an_older_tenure_is_stale() -> None:
 # --- form and stop
 
 
+def test_form_in_a_new_pair_is_refused_with_the_command_that_works() -> None:
+    rig = Rig(settings(names="ab", two_node="manual"), amnesiac=True)
+    command(rig, ev.Command.FORM)
+    ((_, is_done, text),) = replies(rig)
+    assert not is_done
+    assert "`quorumdog form --without b`" in text
+
+
 def test_form_is_for_a_node_that_lost_its_state() -> None:
     """The command goes to the running node, once."""
     rig = Rig(amnesiac=True)
@@ -208,8 +216,8 @@ def test_form_is_for_a_node_that_lost_its_state() -> None:
     rig.said_by["b"] = {"term": 0}
     rig.unanswered.update(set())
     command(rig, ev.Command.FORM)
-    forms = "forms with a quorum, without the missing members"
-    assert replies(rig) == [(1, True, f"{forms}; but no quorum has answered yet")]
+    forms = "the cluster will form as soon as a quorum of its members has answered"
+    assert replies(rig) == [(1, True, forms)]
     rig = standby()
     command(rig, ev.Command.FORM)
     ((_, is_done, text),) = replies(rig)

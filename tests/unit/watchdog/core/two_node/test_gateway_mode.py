@@ -91,7 +91,8 @@ def test_an_answer_to_an_unknown_probe_does_not_extend_the_lease() -> None:
 
 
 def test_an_answer_that_a_later_one_has_overtaken_is_discarded() -> None:
-    probes = GatewayProbes(fit_parts().ctx)
+    parts = fit_parts()
+    probes = GatewayProbes(parts.ctx, parts.vip_conflicts)
     for ms in (0, 100, 200):
         probes.ask(0, ready(ms))
     assert probes.take_answer(ready(100).boot_ns).at == ready(100)

@@ -285,7 +285,7 @@ def test_a_cache_that_would_block_a_failover_raises_an_alarm_until_it_is_gone() 
     rig = Rig(policy(**VIP_ONLY)).start().on()
     (alarm,) = only(act.RaiseAlarm, rig.feed(act.CacheTested(":".join(["fd77"] * 8))))
     assert alarm.name == "arp_cache"
-    assert alarm.text.endswith('on_conflict = "takeover"')
+    assert alarm.text.endswith("turn off ARP suppression for it")
     assert len(alarm.text) <= 160, "a packet truncates longer texts"
     assert rig.feed(act.CacheTested("")) == [act.SendToNode(Warned("arp_cache", ""))]
 

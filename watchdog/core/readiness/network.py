@@ -1,0 +1,199 @@
+"""Predicts whether a standby's answers for the VIPs would reach the clients.
+
+A standby must not send from a VIP even as a test, because switches and hosts learn from that where
+the address is. So the working coordinator is the reference, for each interface and address family:
+the standby must answer ARP or NDP, reach its routers, and route and forward what the coordinator
+does. A difference that may be harmless is only a warning.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple, TypedDict
+
+from watchdog.core.readiness.evidence import Evidence
+from watchdog.status import facts
+from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
+
+TOPICS: Final = ("network", "network.2", "network.3")
+ETHERNET_MTU: Final = 1500
+DIRECT: Final = "direct"
+ELSEWHERE: Final = "elsewhere"
+"""In place of a router's address: a connected network; and a route on another interface."""
+
+
+class LinkFact(TypedDict):
+    """One address family on the interface of a VIP. Empty fields are not sent."""
+
+    vip: str
+    """The lowest VIP, which identifies the link on all nodes."""
+    interface: str
+    address: str
+    mtu: int
+    arp_off: str
+    """The setting that keeps the kernel from answering for a VIP."""
+    rp_filter: bool
+    """Whether reverse path filtering is strict."""
+    forwards: bool
+    is_router: bool
+    routes: dict[str, str]
+    """The next hop for each destination that another node needs in order to replace this one."""
+    discards: list[str]
+    unrouted: list[str]
+    """The coordinator's destinations to which this node has no route."""
+    detours: dict[str, str]
+    """Those that it reaches through another interface, and the name of that."""
+    uncovered: list[str]
+    """Those for which it has only a wider route, with another router."""
+    routers: list[str]
+    answering: list[str]
+    silent: list[str]
+    """The routers and members that do not answer ARP or NDP. One in doubt is in neither list."""
+
+
+class NetworkFact(TypedDict):
+    links: list[LinkFact]
+    is_partial: bool
+
+
+class NodeLink(NamedTuple):
+    node: str
+    fact: LinkFact
+
+
+def encode(links: Sequence[LinkFact], *, is_partial: bool) -> dict[str, bytes]:
+    """Spread `links` over the topics, as far as they fit."""
+    left = [{key: value for key, value in link.items() if value} for link in links]
+    encoded = dict.fromkeys(TOPICS, b"")
+    for topic in TOPICS:
+        for count in range(len(left), 0, -1):
+            is_cut = topic == TOPICS[-1] and count < len(left)
+            if data := facts.encode({"links": left[:count], "is_partial": is_partial or is_cut}):
+                encoded[topic], left = data, left[count:]
+                break
+    return encoded
+
+
+def _parts(published: facts.Facts) -> list[NetworkFact]:
+    return [part for topic in TOPICS if (part := facts.read(published, topic, NetworkFact))]
+
+
+def links_of(published: facts.Facts) -> dict[str, LinkFact]:
+    return {link["vip"]: link for part in _parts(published) for link in part["links"]}
+
+
+def problems(cluster: Evidence) -> Iterator[Problem]:
+    leader = cluster.coordinator
+    if leader is None:
+        return
+    required = links_of(leader["facts"])
+    for row in cluster.standbys:
+        name, causes = row["name"], {}
+        for vip, link in links_of(row["facts"]).items():
+            if vip in required:
+                found = compare(NodeLink(name, link), NodeLink(leader["name"], required[vip]))
+                causes |= {one.text: one for one in found}  # both families have the same MTU
+        yield from causes.values()
+        if any(part["is_partial"] for part in _parts(row["facts"])):
+            text = f"{name} has too many routes or interfaces to compare them all"
+            yield _unverified(name, text)
+
+
+def compare(standby: NodeLink, leader: NodeLink) -> Iterator[Problem]:
+    yield from _neighbours(standby, leader)
+    yield from _routes(standby, leader)
+    name, own, reference = standby.node, standby.fact, leader.fact
+    if reference["is_router"] and not own["forwards"]:
+        setting = "ipv6.conf.all" if ":" in own["vip"] else "ipv4.conf.all"
+        text = f"{name} does not forward {_family(own)} packets, but {leader.node} is a router"
+        remedy = f"set the sysctl net.{setting}.forwarding = 1 on {name}"
+        yield _problem(name, FailoverCode.FORWARDING_OFF, text, remedy)
+    if own["mtu"] < reference["mtu"]:
+        text = (
+            f"{own['interface']} on {name} has an MTU of {own['mtu']}, and would drop packets "
+            f"that {leader.node} receives with {reference['mtu']}"
+        )
+        remedy = f"run `ip link set {own['interface']} mtu {reference['mtu']}` on {name}"
+        yield _problem(
+            name, FailoverCode.MTU_SMALLER, text, remedy, blocks=own["mtu"] < ETHERNET_MTU
+        )
+
+
+def _neighbours(standby: NodeLink, leader: NodeLink) -> Iterator[Problem]:
+    name, own, reference = standby.node, standby.fact, leader.fact
+    interface, requests = (
+        own["interface"],
+        "neighbour solicitations" if ":" in own["vip"] else "ARP",
+    )
+    is_silent = own["address"] in reference["silent"]
+    dead = [router for router in own["routers"] if router in own["silent"]]
+    # Silence is the standby's fault only if the coordinator's side of the network works.
+    is_routed = bool(reference["routers"]) and {*reference["routers"]} <= {*reference["answering"]}
+    hears_members = bool({*reference["answering"]} - {*reference["routers"]})
+    if own["arp_off"] and not reference["arp_off"]:
+        text = f"{name} would not answer {requests} for {own['vip']} because of {own['arp_off']}"
+        remedy = f"configure {interface} on {name} like {reference['interface']} on {leader.node}"
+        yield _problem(name, FailoverCode.ARP_UNANSWERED, text, remedy)
+    elif is_silent and (
+        reference["address"] in own["answering"] or hears_members or (dead and is_routed)
+    ):
+        if not (own["rp_filter"] and own["detours"]):  # that is reported as the cause
+            text = f"{name} does not answer {requests} on {interface}, so clients would not find it"
+            remedy = f"check the firewall of {name}, and the VLAN and filters of its switch port"
+            yield _problem(name, FailoverCode.ARP_UNANSWERED, text, remedy)
+    elif dead and is_routed:
+        text = f"{name} routes through {dead[0]}, which does not answer it on {interface}"
+        remedy = f"compare `{_ip(own)} route` on {name} and {leader.node}"
+        if dead[0] in reference["routers"]:
+            remedy = f"check the switches between {name} and that router"
+        yield _problem(name, FailoverCode.ROUTER_SILENT, text, remedy)
+    elif is_silent:
+        text = f"{name} and {leader.node} do not see each other's {requests} on {interface}"
+        yield _unverified(name, text)
+
+
+def _routes(standby: NodeLink, leader: NodeLink) -> Iterator[Problem]:
+    name, own, needed = standby.node, standby.fact, leader.fact["routes"]
+    remedy = f"compare `{_ip(own)} route` and `{_ip(own)} rule` on {name} and {leader.node}"
+    for destination, hop in needed.items():
+        is_default = destination.endswith("/0")
+        route = f"{_family(own)} default route" if is_default else f"route to {destination}"
+        via = "" if hop in (DIRECT, ELSEWHERE) else f" via {hop}"
+        if destination in own["unrouted"] or destination in own["uncovered"]:
+            text = f"{name} has no {route} for its answers, but {leader.node} has one{via}"
+            is_used = hop != ELSEWHERE or leader.fact["is_router"]
+            blocks = is_used and destination in own["unrouted"]
+            yield _problem(name, FailoverCode.ROUTE_MISSING, text, remedy, blocks=blocks)
+        elif other := own["detours"].get(destination):
+            text = f"the {route} of {name} uses {other} instead of {own['interface']}, so "
+            text += "rp_filter would drop requests" if own["rp_filter"] else "answers may be lost"
+            yield _problem(name, FailoverCode.ROUTE_DIFFERS, text, remedy, blocks=own["rp_filter"])
+    if own["rp_filter"] and not leader.fact["rp_filter"] and ELSEWHERE in own["routes"].values():
+        text = (
+            f"rp_filter on {name} would drop requests from other networks to {own['vip']}, because "
+            f"its default route does not use {own['interface']}"
+        )
+        loosen = f"set the sysctl net.ipv4.conf.all.rp_filter = 2 on {name}"
+        if not own["detours"]:
+            yield _problem(name, FailoverCode.ROUTE_DIFFERS, text, loosen, blocks=False)
+    for destination in own["discards"]:
+        if destination not in (*leader.fact["discards"], *own["unrouted"]):
+            text = f"{name} has a route that discards its answers to {destination}"
+            yield _problem(name, FailoverCode.ROUTE_DIFFERS, text, remedy, blocks=False)
+
+
+def _family(link: LinkFact) -> str:
+    return "IPv6" if ":" in link["vip"] else "IPv4"
+
+
+def _ip(link: LinkFact) -> str:
+    return "ip -6" if ":" in link["vip"] else "ip"
+
+
+def _problem(node: str, code: str, text: str, remedy: str, *, blocks: bool = True) -> Problem:
+    if blocks:
+        return Problem(node, code, Impact.LEAD, text, remedy)
+    return Problem(node, code, Impact.NONE, text, remedy, Severity.WARNING)
+
+
+def _unverified(node: str, text: str) -> Problem:
+    remedy = "`quorumdog drill` tests whether it can serve"
+    return Problem(node, FailoverCode.NETWORK_UNVERIFIED, Impact.NONE, text, remedy, Severity.NOTE)

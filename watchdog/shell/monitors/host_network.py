@@ -1,0 +1,357 @@
+"""Publishes how this host would answer for the VIPs, for `core/readiness/network` to compare.
+
+The coordinator and each standby ask each other, and their routers, by ARP or NDP. The neighbour
+table cannot replace that: a TCP connection keeps an entry valid without any request.
+
+Hooks and services may set up routes or forwarding in a takeover. So a node that has any requires of
+its successors only what it already had before it first led.
+"""
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable, Collection, Iterator
+from functools import lru_cache
+from ipaddress import ip_network
+from itertools import islice
+from typing import Final
+
+from watchdog.child.packets import NeighbourAnswered, ProbeNeighbour
+from watchdog.core.events import FactReported
+from watchdog.core.messages import Hello, Message
+from watchdog.core.readiness import network
+from watchdog.core.readiness.network import DIRECT, ELSEWHERE, LinkFact, NodeLink
+from watchdog.core.status import StatusSummary
+from watchdog.plan.model import Plan, VipPlan
+from watchdog.shell.inbox import Inbox
+from watchdog.shell.monitors import routes
+from watchdog.shell.monitors.interfaces import Interfaces
+from watchdog.shell.monitors.routes import Route, VipRouting
+from watchdog.shell.monitors.uplink import index_of
+from watchdog.system import procfs
+
+PERIOD_S: Final = 10.0
+RETRY_S: Final = 1.0
+START_S: Final = 0.02
+"""The first sample should precede the first takeover."""
+DOUBT_MISSES: Final = 2
+SILENT_MISSES: Final = 6
+"""A doubt makes the peers ask too. So by now none still lists a failed router as answering."""
+RETRIES_MAX: Final = 60
+LINKS_MAX: Final = 16
+ROUTES_MAX: Final = 6
+ROUTERS_MAX: Final = 2
+MEMBERS_MAX: Final = 8
+REQUEST_GAP_S: Final = 0.5
+"""Switches that inspect ARP limit its rate, so each further group of requests waits this long."""
+GROUP: Final = 2
+GUEST_INTERFACES: Final = (
+    *("docker", "br-", "podman", "cni", "cali", "cilium", "flannel", "kube"),
+    *("virbr", "lxc", "lxd", "incus", "tailscale"),
+)
+"""The programs that create interfaces with these prefixes turn forwarding on for themselves."""
+_ARP_IGNORE_SUBNET: Final = 2
+_ARP_IGNORE_ALL: Final = 8
+
+Dumps = tuple[tuple[bytes, ...], tuple[bytes, ...]]
+
+
+class HostNetworkMonitor:
+    def __init__(
+        self,
+        inbox: Inbox,
+        *,
+        plan: Callable[[], Plan],
+        interfaces: Callable[[], Interfaces],
+        summary: Callable[[], StatusSummary],
+        to_guardian: Callable[[ProbeNeighbour], None],
+    ) -> None:
+        self._inbox = inbox
+        self._plan = plan
+        self._interfaces = interfaces
+        self._summary = summary
+        self._to_guardian = to_guardian
+        self._changed = asyncio.Event()
+        self._heard: dict[str, object] = {}
+        self._peers: dict[str, dict[str, LinkFact]] = {}
+        self._misses: dict[ProbeNeighbour, int] = {}
+        self._answered: set[ProbeNeighbour] = set()
+        self._has_led = False
+        self._before_leading: dict[str, LinkFact] = {}
+        self._inputs: object = None
+        self._is_faulty = False
+        self._published: dict[str, bytes] = {}
+
+    def observe(self, peer: str, message: Message) -> None:
+        if not isinstance(message, Hello):
+            return
+        published = {topic: data for topic, data in message.facts if topic in network.TOPICS}
+        self._has_led |= message.leader == self._plan().node.name
+        if self._heard.get(peer) != (heard := (message.leader, published)):
+            self._heard[peer], self._peers[peer] = heard, network.links_of(published)
+            self._changed.set()
+
+    def answered(self, answer: NeighbourAnswered) -> None:
+        probe = ProbeNeighbour(*answer)
+        if probe in self._misses:
+            is_news = probe not in self._answered or self._misses[probe] > 1
+            self._misses[probe] = 0
+            self._answered.add(probe)
+            if is_news:
+                self.sample()
+
+    async def run(self) -> None:
+        await asyncio.sleep(START_S)
+        while True:
+            self._changed.clear()
+            self.sample()
+            for number, probe in enumerate([*self._misses]):
+                if number and not number % GROUP:
+                    await asyncio.sleep(REQUEST_GAP_S)
+                if probe in self._misses:
+                    self._misses[probe] += 1
+                    self._to_guardian(probe)
+            await asyncio.sleep(RETRY_S)
+            if not (self._is_faulty or any(0 < n < RETRIES_MAX for n in self._misses.values())):
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(PERIOD_S - RETRY_S):
+                        await self._changed.wait()
+
+    def sample(self) -> None:
+        """Inspect the host, select the neighbours to ask, and publish what has changed."""
+        plan, interfaces, summary = self._plan(), self._interfaces(), self._summary()
+        if not interfaces.is_complete:
+            return
+        self._has_led |= summary.coordinator == plan.node.name
+        firsts = _first_vips(plan.held_vips)
+        usable = {
+            vip: index
+            for vip in firsts[:LINKS_MAX]
+            if (index := index_of(vip.interface)) in interfaces.names
+            and index
+            and not interfaces.link_problem(index)
+        }
+        links = {vip: _inspect(vip, index, interfaces, plan) for vip, index in usable.items()}
+        dumps = {family: _dump(family) for family in {vip.family for vip in usable}}
+        states = [(min(n, SILENT_MISSES), one in self._answered) for one, n in self._misses.items()]
+        inputs = links, usable, dumps, summary, states, dict(self._heard), plan
+        if inputs == self._inputs:
+            return
+        self._inputs, self._is_faulty = inputs, False
+        described, asked = [], []
+        for vip, index in usable.items():
+            if not links[vip]["mtu"]:
+                continue
+            link, routing = links[vip].copy(), _routing(dumps[vip.family], vip, index)
+            asked += self._describe(link, routing, index, summary.coordinator or "")
+            described.append(link)
+        self._misses = {probe: self._misses.get(probe, 0) for probe in asked}
+        self._answered &= {*asked}
+        is_partial = len(firsts) > LINKS_MAX or None in dumps.values()
+        for topic, data in network.encode(described, is_partial=is_partial).items():
+            if data != self._published.get(topic, b""):
+                self._published[topic] = data
+                self._inbox.put_local(FactReported(topic, data))
+
+    def _describe(
+        self, link: LinkFact, routing: VipRouting | None, index: int, leader: str
+    ) -> list[ProbeNeighbour]:
+        """Complete `link` with its routes and neighbours, and return the requests for those."""
+        plan, vip, interfaces = self._plan(), link["vip"], self._interfaces()
+        known = ((one.name, self._peers.get(one.name, {}).get(vip)) for one in plan.node.peers)
+        peers = {name: fact for name, fact in known if fact}
+        reference, addresses = peers.get(leader), []
+        if routing:
+            members = {one["address"] for one in peers.values()}
+            members |= {one.address for one in plan.node.members} | {v.address for v in plan.vips}
+            _add_routes(link, routing, index, members)
+            if reference:
+                _add_differences(link, routing, index, reference["routes"], interfaces.names)
+            asked = (peers[name] for name in peers if leader in (name, plan.node.name))
+            addresses = [
+                one["address"] for one in asked if _is_adjacent(routing, one["address"], index)
+            ]
+        self._omit_takeover_effects(link)
+        may_ask = plan.node.probes_neighbours and link["address"] and not link["arp_off"]
+        probes = [
+            ProbeNeighbour(link["interface"], address)
+            for address in (*link["routers"], *addresses[:MEMBERS_MAX])
+            if may_ask and peers
+        ]
+        misses = {probe: self._misses.get(probe, 0) for probe in probes}
+        link["silent"] = [one.address for one, count in misses.items() if count >= SILENT_MISSES]
+        link["answering"] = [
+            one.address for one in probes if one in self._answered and misses[one] < DOUBT_MISSES
+        ]
+        if reference:
+            found = network.compare(NodeLink(plan.node.name, link), NodeLink(leader, reference))
+            self._is_faulty |= any(problem.impact for problem in found)
+        return probes
+
+    def _omit_takeover_effects(self, link: LinkFact) -> None:
+        plan = self._plan()
+        if not self._has_led:
+            self._before_leading[link["vip"]] = link
+        elif plan.hooks.escalation or plan.hooks.state_change or plan.node.services:
+            before = self._before_leading.get(link["vip"])
+            kept = before["routes"] if before else {}
+            link["routes"] = {to: hop for to, hop in link["routes"].items() if to in kept}
+            link["is_router"] &= before is not None and before["forwards"]
+
+
+@lru_cache(maxsize=1)
+def _first_vips(vips: tuple[VipPlan, ...]) -> list[VipPlan]:
+    """Return the lowest VIP of each interface and family."""
+    ordered = sorted(vips, key=lambda vip: vip.address, reverse=True)
+    return [*{(vip.interface, vip.family): vip for vip in ordered}.values()][::-1]
+
+
+# --- settings
+
+
+def _inspect(vip: VipPlan, index: int, interfaces: Interfaces, plan: Plan) -> LinkFact:
+    """Return the settings of a link. Its MTU is 0 if the address family is turned off there."""
+    name, vips = interfaces.names[index], {one.address for one in plan.vips}
+    own = [
+        address
+        for address in interfaces.addresses_of(index)
+        if (":" in address) == (vip.family == 6) and address not in vips
+    ]
+    arp_off = "" if interfaces.has_neighbours(index) else f"the flag NOARP on {name}"
+    is_strict = False
+    if vip.family == 4:
+        is_strict = max(_setting(4, scope, "rp_filter") for scope in ("all", name)) == 1
+        ignore, scope = max((_setting(4, scope, "arp_ignore"), scope) for scope in ("all", name))
+        if ignore == _ARP_IGNORE_ALL or (ignore == _ARP_IGNORE_SUBNET and vip.prefix == 32):
+            arp_off = f"net.ipv4.conf.{scope}.arp_ignore = {ignore}"
+    forwards = bool(_setting(vip.family, name if vip.family == 4 else "all", "forwarding"))
+    is_off = vip.family == 6 and not own and _setting(6, name, "disable_ipv6")
+    return {
+        "vip": vip.address,
+        "interface": vip.interface,
+        "address": min(own, key=lambda address: address.startswith("fe80:"), default=""),
+        "mtu": 0 if is_off else interfaces.mtus.get(index, 0),
+        "arp_off": arp_off,
+        "rp_filter": is_strict,
+        "forwards": forwards,
+        "is_router": forwards and _is_router(vip.family, interfaces, plan),
+        "routes": {},
+        "discards": [],
+        "unrouted": [],
+        "detours": {},
+        "uncovered": [],
+        "routers": [],
+        "answering": [],
+        "silent": [],
+    }
+
+
+def _setting(family: int, scope: str, name: str) -> int:
+    return int(procfs.read(f"/proc/sys/net/ipv{family}/conf/{scope}/{name}", 16) or 0)
+
+
+def _is_router(family: int, interfaces: Interfaces, plan: Plan) -> bool:
+    """Return whether a host with forwarding turned on needs it for the clients of its VIPs."""
+    served = {vip.interface for vip in plan.vips if vip.family == family}
+    if any(name.startswith(GUEST_INTERFACES) for name in {*interfaces.names.values()} - served):
+        return False
+    return len(served) > 1 or _has_forwarded(family)
+
+
+def _has_forwarded(family: int) -> bool:
+    if family == 6:
+        words = procfs.read("/proc/thread-self/net/snmp6", 1024).split()
+        names, values = words[::2], words[1::2]
+    else:
+        heading, _, rest = procfs.read("/proc/thread-self/net/snmp", 1024).partition(b"\n")
+        names, values = heading.split(), rest.split()
+    counters = zip(names, values, strict=False)
+    return any(name.endswith(b"ForwDatagrams") and value != b"0" for name, value in counters)
+
+
+# --- routes
+
+
+def _dump(version: int) -> Dumps | None:
+    family = socket.AF_INET if version == 4 else socket.AF_INET6
+    try:
+        return routes.dump(routes.GET_ROUTE, family), routes.dump(routes.GET_RULE, family)
+    except OSError:
+        return None
+
+
+@lru_cache(maxsize=2)
+def _parsed(dumps: Dumps) -> tuple[list[Route], list[routes.Rule]]:
+    return routes.parse_routes(dumps[0]), routes.parse_rules(dumps[1])
+
+
+def _routing(dumps: Dumps | None, vip: VipPlan, index: int) -> VipRouting | None:
+    return VipRouting(*_parsed(dumps), vip.address, vip.prefix, index) if dumps else None
+
+
+def _is_adjacent(routing: VipRouting, address: str, index: int) -> bool:
+    with contextlib.suppress(ValueError):
+        host = ip_network(address).network_address
+        connected = (one for one in routing.routes if one.interface == index and not one.gateway)
+        return any(host in route.destination for route in connected)
+    return False
+
+
+def _add_routes(link: LinkFact, routing: VipRouting, index: int, members: Collection[str]) -> None:
+    link["routes"] = dict(islice(_client_routes(routing, index, members), ROUTES_MAX))
+    hops = (hop for hop in link["routes"].values() if hop not in (DIRECT, ELSEWHERE))
+    link["routers"] = [*dict.fromkeys(hops)][:ROUTERS_MAX]
+    # DHCP clients discard the unused part of a delegated IPv6 prefix, which differs on each node.
+    discarding = (one.destination for one in routing.routes if one.discards and one.is_configured)
+    lost = (to for to in islice(discarding, ROUTES_MAX) if to.version == 4 and to.prefixlen)
+    link["discards"] = [str(to) for to in lost if routing.lookup(to) is None]
+
+
+def _client_routes(
+    routing: VipRouting, index: int, members: Collection[str]
+) -> Iterator[tuple[str, str]]:
+    """Yield the destinations in which clients may be, the widest first, with their next hops."""
+    wanted = {
+        route.destination
+        for route in routing.routes
+        if not route.destination.prefixlen
+        or (
+            route.interface == index
+            and route.is_configured
+            and route.destination.num_addresses > 1
+            and not route.destination.is_link_local
+            and (route.gateway or routing.vip in route.destination)
+        )
+    }
+    for destination in sorted(wanted, key=lambda one: (one.prefixlen, one))[: 2 * ROUTES_MAX]:
+        route = routing.lookup(destination)
+        if route is None or route.gateway in members:  # such as the network of a peer's containers
+            continue
+        if route.interface == index:
+            yield str(destination), route.gateway or DIRECT
+        elif not destination.prefixlen:
+            yield str(destination), ELSEWHERE
+
+
+def _add_differences(
+    link: LinkFact, routing: VipRouting, index: int, needed: dict[str, str], names: dict[int, str]
+) -> None:
+    link["unrouted"], link["detours"], link["uncovered"] = [], {}, []
+    for text, hop in islice(needed.items(), ROUTES_MAX):
+        try:
+            destination = ip_network(text)
+        except ValueError:
+            continue
+        route = routing.lookup(destination)
+        if route is None:
+            link["unrouted"].append(text)
+        elif hop == ELSEWHERE or not route.interface:
+            continue
+        elif route.interface != index:
+            link["detours"][text] = names.get(route.interface, "another interface")
+        elif (
+            route.gateway
+            and route.destination != destination
+            and hop not in (DIRECT, route.gateway)
+        ):
+            link["uncovered"].append(text)
