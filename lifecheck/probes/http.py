@@ -13,44 +13,24 @@ import contextlib
 import re
 import ssl
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
-from urllib.parse import urlsplit
+from typing import Any, Final
 
 import h11
 
 from lifecheck.probes import ProbeOutcome, messages
-from lifecheck.probes.endpoint import ConnectError, Endpoint, join
+from lifecheck.probes.endpoint import ConnectError, Endpoint
+from lifecheck.probes.http_protocol import Url, parse_status, parse_url, request, tls_context
 from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
 from lifecheck.probes.stream import PlainStream, TlsStream, handshake
 
 HEAD_MAX: Final = 16 * 1024
 BODY_MAX: Final = 64 * 1024
-URL_MAX: Final = 2048
 FEED_SIZE: Final = 256
 """Bytes fed to the h11 parser at once; parsing a header line can take 1000 times its size."""
 INTERIM: Final = (100, *range(102, 200))
 """Status codes that are followed by another response."""
 NO_TLS: Final = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 """OpenSSL error names for a reply that is not TLS."""
-
-
-class Url(NamedTuple):
-    tls: bool
-    host: str
-    port: int
-    target: str
-    """The path and query string for the HTTP request line."""
-
-    @property
-    def name(self) -> str:
-        """The URL as shown to users, without the query, which may hold a token."""
-        scheme = "https" if self.tls else "http"
-        return messages.clean(f"{scheme}://{self.host_header}{self.target.partition('?')[0]}", 100)
-
-    @property
-    def host_header(self) -> str:
-        full = join(self.host, self.port)
-        return full.rpartition(":")[0] if self.port == (443 if self.tls else 80) else full
 
 
 class _Body:
@@ -92,7 +72,7 @@ class HttpProbe:
                 stream: PlainStream | TlsStream = PlainStream(connection)
                 if self._url.tls:
                     self.doing = f"TLS handshake with {self._endpoint.name}"
-                    stream = await handshake(connection, _context(), self._url.host)
+                    stream = await handshake(connection, tls_context(), self._url.host)
                 return await self._ask(stream)
             except TooSlowError:
                 return ProbeOutcome(False, TOO_SLOW)
@@ -162,17 +142,6 @@ def _status_hint(status: int) -> str:
     return ": it asks for a password" if status in {401, 407} else ""
 
 
-def request(url: Url) -> bytes:
-    lines = (
-        f"GET {url.target} HTTP/1.0",
-        f"Host: {url.host_header}",
-        "User-Agent: quorumdog",
-        "Accept: */*",
-        "Connection: close",
-    )
-    return ("\r\n".join(lines) + "\r\n\r\n").encode("ascii")
-
-
 def split_head(received: bytes) -> tuple[bytes, bytes] | None:
     """Split an HTTP response into header and body; return None while the header is incomplete."""
     ends = [(received.find(mark), len(mark)) for mark in (b"\r\n\r\n", b"\n\n")]
@@ -183,14 +152,6 @@ def split_head(received: bytes) -> tuple[bytes, bytes] | None:
     return received[:at], received[at + size :]
 
 
-def parse_status(head: bytes) -> int | None:
-    """Return the status code in a response header, or None if it is not HTTP."""
-    parts = head.split(b"\n", 1)[0].split(None, 2)
-    if len(parts) < 2 or not parts[0].startswith(b"HTTP/") or not parts[1].isdigit():
-        return None
-    return int(parts[1]) if len(parts[1]) == 3 else None
-
-
 def content_length(head: bytes) -> int:
     """Return the Content-Length, or the probe's body size limit if it is missing or invalid."""
     for line in head.split(b"\n")[1:]:
@@ -199,28 +160,6 @@ def content_length(head: bytes) -> int:
         if name.strip().lower() == b"content-length" and digits.isdigit() and len(digits) < 19:
             return int(digits)
     return BODY_MAX
-
-
-def parse_url(text: str) -> Url:
-    """Parse a probe URL. Raises ValueError if it is invalid or unsupported."""
-    if len(text) > URL_MAX or not text.isascii() or not text.isprintable() or " " in text:
-        raise ValueError(f"url: at most {URL_MAX} printable ASCII characters without blanks")
-    parts = urlsplit(text)
-    if parts.scheme not in {"http", "https"} or not parts.hostname:
-        raise ValueError("url: must be http://HOST... or https://HOST...")
-    if "@" in parts.netloc:
-        raise ValueError("url: must not contain a user or password, which would be displayed")
-    target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-    tls = parts.scheme == "https"
-    port = parts.port if parts.port is not None else (443 if tls else 80)
-    return Url(tls, parts.hostname, port, target)
-
-
-def _context() -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
 
 
 def make(options: Mapping[str, Any]) -> HttpProbe:

@@ -64,6 +64,7 @@ class TlsStream:
             await self._connection.send(self._out.read())
 
     async def _fill(self) -> None:
+        await asyncio.sleep(0)  # a server that keeps sending must not hold up the event loop
         data = await self._connection.recv(RECORD)
         if data:
             self._in.write(data)
@@ -71,7 +72,9 @@ class TlsStream:
             self._in.write_eof()
 
 
-async def handshake(connection: socket.socket, context: ssl.SSLContext, host: str) -> TlsStream:
+async def handshake(
+    connection: socket.socket, context: ssl.SSLContext, host: str | bytes
+) -> TlsStream:
     inward, outward = ssl.MemoryBIO(), ssl.MemoryBIO()
     tls = context.wrap_bio(inward, outward, server_hostname=host)
     stream = TlsStream(PlainStream(connection), tls, inward, outward)

@@ -101,6 +101,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.history",
             "watchdog.resources.api",
             "watchdog.wire",
+            "lifecheck.probes",  # for the probes of URLs
             "ipc",
         ),
         ("cryptography",),
@@ -199,6 +200,7 @@ PURE = (
     "watchdog.guardian.network.challenge",
     "watchdog.guardian.network.nft.backlog",
     "watchdog.guardian.network.nft.expressions",
+    "watchdog.shell.probes.results",
     "watchdog.shell.views.health",
     "watchdog.shell.views.pgpool",
     "watchdog.shell.views.status",

@@ -128,6 +128,20 @@ class ProbeNeighbour(NamedTuple):
     address: str
 
 
+class ResolveAddress(NamedTuple):
+    """Asks the guardian to send one ARP or NDP request, and to report the answers after `wait_ms`.
+
+    Unless `is_routed`, its sender is 0.0.0.0 or the link-local address. An older guardian rejects
+    this packet, but its plan never has `vip_probes`.
+    """
+
+    rid: int
+    interface: str
+    address: str
+    is_routed: bool
+    wait_ms: int
+
+
 class CheckReady(NamedTuple):
     """Asks the guardian whether this node could add the VIPs and run its hooks now."""
 
@@ -236,6 +250,14 @@ class VipClaims(NamedTuple):
     """
 
     rid: int
+    claims: tuple[bytes, ...]
+
+
+class AddressResolved(NamedTuple):
+    """The answers to the ResolveAddress with ID `rid`, as in VipClaims. The core never gets it."""
+
+    rid: int
+    was_sent: bool
     claims: tuple[bytes, ...]
 
 
@@ -376,6 +398,7 @@ ToGuardian = (
     | ProbeGateway
     | IgnoreClaims
     | ProbeNeighbour
+    | ResolveAddress
     | CheckReady
     | Notify
     | Reannounce
@@ -400,7 +423,9 @@ ToNode = ToCore | NeighbourAnswered
 FromKeeper = ServerFound | ServerWanted | VipsWanted | PromotionWanted
 """The requests from a resource manager to the guardian. `ticket` is the request ID."""
 
-Packet = ToGuardian | ToNode | RestartWanted | RestartEnded | FromKeeper | RequestEnded
+Packet = (
+    ToGuardian | ToNode | AddressResolved | RestartWanted | RestartEnded | FromKeeper | RequestEnded
+)
 
 _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (1, NodeUp, "i"),
@@ -418,6 +443,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (13, ProbeGateway, "qqq"),
     (14, IgnoreClaims, "c"),
     (15, ProbeNeighbour, "tt"),
+    (20, ResolveAddress, "qtt?q"),
     (33, RestartWanted, "qt"),
     (65, Welcome, "q???"),
     (66, RoundOpened, "qq"),
@@ -435,6 +461,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (78, ContenderSeen, "q"),
     (79, RivalSeen, "qq"),
     (80, NeighbourAnswered, "tt"),
+    (90, AddressResolved, "q?c"),
     (97, RestartEnded, "q?r"),
     (161, ServerFound, "qq??"),
     (162, ServerWanted, "qtt"),
@@ -500,9 +527,9 @@ def unpack_to_guardian(data: bytes) -> ToGuardian:
     return cast("ToGuardian", _unpack(data, _BY_NODE, "the guardian"))
 
 
-def unpack_to_node(data: bytes) -> ToNode:
+def unpack_to_node(data: bytes) -> ToNode | AddressResolved:
     """Decode a packet from the guardian to the node process. Raises PacketError."""
-    return cast("ToNode", _unpack(data, _TO_NODE, "the node process"))
+    return cast("ToNode | AddressResolved", _unpack(data, _TO_NODE, "the node process"))
 
 
 def unpack_from_lifecheck(data: bytes) -> RestartWanted:

@@ -61,6 +61,7 @@ def resolve(
         "authkey_file": key_file(cluster.authkey_file, env or {}),
         "pki": cluster.pki.model_dump() if cluster.pki else None,
         "vips": _vips(config, node),
+        "vip_probes": {name: list(vip.probe) for name, vip in config.vip.items() if vip.probe},
         "vips_max": vips_max(timing_ms(config)["drop"]),
         "hooks": _hooks(config),
         "timing_ms": timing_ms(config),

@@ -121,10 +121,22 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     changes = [_line(name, old.get(name), new.get(name)) for name in differing if name not in kept]
     result = ReloadResult(plan, changes, restart)
     _reload_plain_options(result, wanted["options"])
+    _reload_probes(result, wanted["vip_probes"])
     if f"nodes.{running['node']}.second_address" not in old:
         _defer_second_addresses(result)
     changes.extend(services.effects(running, plan))
     return result
+
+
+def _reload_probes(result: ReloadResult, wanted: Options) -> None:
+    old, is_supported = result.plan.get("vip_probes", {}), "vip_probes" in result.plan
+    (result.changes if is_supported else result.restart).extend(
+        _line(f"vip.{name}.probe", old.get(name), wanted.get(name))
+        for name in {**old, **wanted}
+        if old.get(name) != wanted.get(name)
+    )
+    if is_supported:
+        result.plan["vip_probes"] = wanted
 
 
 def _defer_second_addresses(result: ReloadResult) -> None:

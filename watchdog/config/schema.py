@@ -18,6 +18,7 @@ from watchdog.config.checks.values import (
     Every,
     HostPort,
     Listen,
+    read_url,
 )
 from watchdog.config.services.schema import FenceParams, Flag, ServiceConfig
 from watchdog.config.timing import PROFILES
@@ -43,9 +44,11 @@ from watchdog.config.values import (
     read_duration,
     read_path,
     refuse,
+    shown,
 )
 from watchdog.plan.codec import LIVE, LOCAL, fields_of
 from watchdog.plan.model import (
+    NO_PROBES,
     WAL_MAX_MIB,
     HookPlan,
     HttpPlan,
@@ -58,6 +61,7 @@ from watchdog.plan.services import ServicePlan
 from watchdog.timing.duration import format_ms
 
 WATCHDOG_MAX_MS: Final = 300_000
+PROBES_MAX: Final = 8
 
 
 def _known_profile(value: str) -> str:
@@ -89,6 +93,30 @@ def _loss(value: object) -> int | str:
     return cast("int | str", value)
 
 
+def _probe_target(value: object) -> str:
+    if isinstance(value, str) and "://" in value:
+        return read_url(value)
+    if isinstance(value, str) and value.startswith("/"):
+        read_url(f"http://vip{value}")
+        return value
+    text = str(value)
+    if not (text.isascii() and text.isdecimal() and len(text) <= 5 and 0 < int(text) <= 65_535):
+        hint = 'write for example 443, "https://www.example.com/health", a list of those, or false'
+        refuse(f"needs a port from 1 to 65535 or a URL, found {shown(value)}", hint=hint)
+    return str(int(text))
+
+
+def _probe_targets(value: object) -> tuple[str, ...]:
+    listed = value if isinstance(value, list | tuple) else [value]
+    if len(listed) > PROBES_MAX:
+        refuse(f"has {len(listed)} entries", hint=f"keep the {PROBES_MAX} most important ones")
+    is_off = value is False or value == "false"  # the latter from the environment
+    return (NO_PROBES,) if is_off else tuple(dict.fromkeys(map(_probe_target, listed)))
+
+
+ProbeTargets = Annotated[
+    tuple[str, ...], ValueKind("port, URL or array"), BeforeValidator(_probe_targets)
+]
 Profile = Annotated[
     str, ValueKind(" | ".join(PROFILES)), BeforeValidator(need_text), AfterValidator(_known_profile)
 ]
@@ -159,6 +187,8 @@ class VipConfig(BaseModel):
     model_config = STRICT
     address: VipAddress
     interface: Interfaces
+    # Not in the digest of [vip], which must match that of a version without this option.
+    probe: ProbeTargets = Field((), exclude=True)
 
     def interface_on(self, node: str) -> str:
         """Return the VIP's interface on `node`; "" if none is configured, as for a witness."""

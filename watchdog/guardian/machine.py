@@ -9,6 +9,7 @@ from typing import Final, NamedTuple, assert_never
 from watchdog.child.packets import (
     STILL_VOTING,
     AbortConnections,
+    AddressResolved,
     ArmExitRelease,
     CheckReady,
     IgnoreClaims,
@@ -16,6 +17,7 @@ from watchdog.child.packets import (
     NodeUp,
     PacketError,
     ProbeNeighbour,
+    ResolveAddress,
     TickleConnections,
     ToNode,
     Welcome,
@@ -39,6 +41,7 @@ from watchdog.guardian.network.changes import AddressMonitor
 from watchdog.guardian.network.gate import Gate, clear
 from watchdog.guardian.network.gateway_prober import GatewayProber
 from watchdog.guardian.network.prober import VipProber
+from watchdog.guardian.network.resolver import AddressResolver
 from watchdog.guardian.network.vip import VipSet
 from watchdog.guardian.programs.children import InheritedDescriptors, NodeProcess, keeper_account
 from watchdog.guardian.programs.feeds import NODE, PlanFeeds
@@ -124,6 +127,7 @@ class Machine:
         self._tickles = tcp_reset.TickleSender(self._settled_vips, loop.call_in)
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
         self._gateways = GatewayProber(plan, loop, log, feed, self._held_epoch)
+        self._resolver = AddressResolver(loop, self._send_resolved)
         self._hardware = hardware_watchdog.HardwareWatchdog(
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
         )
@@ -473,6 +477,8 @@ class Machine:
         if isinstance(packet, ProbeNeighbour):
             answer = act.ProbeAnswered(NeighbourAnswered(*packet))
             self._vips.probe_neighbour(*packet, lambda: self._feed(answer))
+        if isinstance(packet, ResolveAddress):
+            self._resolver.ask(packet, self._plan.vips, has_vips=self._deadline.has_vips)
         self._feed(act.FromNode(packet))
 
     def _on_node_exited(self, code: int) -> None:
@@ -489,6 +495,10 @@ class Machine:
         if self._node and not self._node.write(pack(packet)):
             self._loop.forget(self._node.fd)
             self._feed(act.NodeClosed("it has stopped reading from its socket"))
+
+    def _send_resolved(self, packet: AddressResolved) -> None:
+        if self._node:
+            self._node.write(pack(packet))  # if it is lost, only a probe has no result
 
     # --- VIPs
 

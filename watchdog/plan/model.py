@@ -29,6 +29,9 @@ HANDOVER_MS: Final = 60_000
 STORED_NOTICE: Final = "running with the stored membership, not the file's: "
 """Prefix of the `status` notice that the stored member list overrides the configured one."""
 
+NO_PROBES: Final = "off"
+"""The only target of a VIP with `probe = false`."""
+
 When = Literal["always", "escalated"]
 
 
@@ -344,6 +347,13 @@ class Plan:
     failback: Annotated[bool, PlanKey("node_process.failback")]
     takeover: Annotated[bool, PlanKey("on_conflict", lambda policy: policy == "takeover")]
     """Whether to take a VIP even if another machine answers for it."""
+    vip_probes: Mapping[str, list[str]] | None = None
+    """The ports and URLs to probe, by the name of the VIP. None if the guardian cannot probe."""
+
+    @property
+    def vips_by_address(self) -> list[VipPlan]:
+        """The VIPs in an order that does not depend on this node's file."""
+        return sorted(self.vips, key=lambda vip: (vip.address, vip.name))
 
     @property
     def held_vips(self) -> tuple[VipPlan, ...]:

@@ -61,6 +61,10 @@ from watchdog.shell.monitors.rtt import RttMonitor
 from watchdog.shell.monitors.self_test import SelfTest
 from watchdog.shell.monitors.stranded import StrandedMonitor
 from watchdog.shell.monitors.uplink import InterfaceWatch
+from watchdog.shell.probes.network import ResolverClient
+from watchdog.shell.probes.observer import Observer
+from watchdog.shell.probes.outage_meter import OutageMeter
+from watchdog.shell.probes.prober import LocalWorkloads, Prober
 from watchdog.shell.recorder import Recorder
 from watchdog.shell.settings import MembershipError, reconfigured, settings_for
 from watchdog.shell.storage.key_store import KeyStore
@@ -183,6 +187,7 @@ class NodeDaemon:
             is_coordinator=lambda: self._summary().coordinator == plan.node.name,
             overdue_managers=self._lifecheck.overdue_managers,
         )
+        self._prober, self._outage_meter = self._create_probes()
         self._history = HistoryLink(inputs.questions)
         routes = MessageRouter(self._peers, self._datagrams, self._paths, clock.boot_ns)
         history = self._history_handler = HistoryHandler(
@@ -261,6 +266,22 @@ class NodeDaemon:
         self._keys.apply()
         self._election.begin(self._executor, self._recorder, self._after_step)
 
+    def _create_probes(self) -> tuple[Prober, OutageMeter]:
+        resolver = ResolverClient(self._guard.send_if_idle)
+        self._guard.on_resolved = resolver.received
+        observer, resources = Observer(resolver), self._lifecheck.resources
+        prober = Prober(
+            observer,
+            self._inbox,
+            plan=lambda: self._plan,
+            core=self._core_status,
+            interfaces=lambda: self._uplink.interfaces,
+            workloads=lambda: LocalWorkloads(
+                resources.keeper_note, resources.services, self._is_handing_over()
+            ),
+        )
+        return prober, OutageMeter(observer, prober, self._core_status)
+
     async def run(self) -> int:
         """Run until the election logic requests an exit, and return the requested exit code."""
         try:
@@ -299,6 +320,8 @@ class NodeDaemon:
                     tasks.create_task(self._rtt_monitor.run(), name="rtt monitor"),
                     tasks.create_task(self._hook_digests.run(), name="hook digests"),
                     tasks.create_task(self._self_test.run(), name="self-test"),
+                    tasks.create_task(self._prober.run(), name="probes"),
+                    tasks.create_task(self._outage_meter.run(), name="outage meter"),
                     tasks.create_task(self._reloads.run(), name="reloads"),
                     tasks.create_task(self._clones.run(), name="clones"),
                     tasks.create_task(control.run(), name="control"),
@@ -339,6 +362,7 @@ class NodeDaemon:
         self._inbox.put_local(reconfigured(plan))
         self._use_links()
         self._uplink.change({vip.name: vip.interface for vip in plan.vips})
+        self._prober.has_news.set()
         self._hook_digests.change(hooks_of(plan), dict(plan.node.hook_marks))
 
     def status(self) -> dict[str, object]:
@@ -407,6 +431,7 @@ class NodeDaemon:
     def _after_step(self, event: Event, _outcome: tuple[Effect, ...]) -> None:
         self._subscribers.notify()
         self._resetter.observe(event)
+        self._prober.observe(event, self._summary())
         if isinstance(event, MessageReceived):
             self._moves.observe(event.peer, event.message)
             self._network.observe(event.peer, event.message)

@@ -35,6 +35,7 @@ class GuardianLink:
         self._unsupported = () if probes_neighbours else _SINCE_0_4
         self.on_neighbour: Callable[[packets.NeighbourAnswered], None] = lambda _: None
         self.dropped = 0
+        self.on_resolved: Callable[[packets.AddressResolved], None] = lambda _: None
 
     @property
     def waiting(self) -> int:
@@ -111,6 +112,8 @@ class GuardianLink:
             packet = packets.unpack_to_node(data)
             if isinstance(packet, packets.NeighbourAnswered):
                 self.on_neighbour(packet)
+            elif isinstance(packet, packets.AddressResolved):
+                self.on_resolved(packet)
             else:
                 self._inbox.put_local(packet)
 

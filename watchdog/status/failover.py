@@ -51,6 +51,12 @@ class FailoverCode(StrEnum):
     TAKEOVER_BLOCKED = "takeover_blocked"
     VIP_UNSEEN = "vip_unseen"
 
+    # Found by the probes of the VIPs.
+    VIP_UNREACHABLE = "vip_unreachable"
+    VIP_NETWORK = "vip_network"
+    SERVICE_UNREACHABLE = "service_unreachable"
+    SERVICE_UNVERIFIED = "service_unverified"
+
     # Derived from the state of the cluster.
     UNREACHABLE = "unreachable"
     LINK_DOWN = "link_down"

@@ -114,6 +114,15 @@ def confirming_in_note(note: str) -> ConfirmingMembers:
             return ConfirmingMembers()
 
 
+def listener_in_note(note: str) -> tuple[int, bool]:
+    """Return the port of the sender's server, 0 if unknown, and whether it logs connections."""
+    match _split(note)[1]["published"].get("replication"):
+        case {"port": str(port), **rest} if port.isdecimal():
+            return int(port), rest.get("logs_connections") is True
+        case _:
+            return 0, False
+
+
 def replace_in_note(note: str, problems: Iterable[NodeProblem]) -> str:
     """Replace the problems in a PostgreSQL manager's published state, and keep the rest."""
     head, values = _split(note)

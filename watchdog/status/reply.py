@@ -222,10 +222,22 @@ class NodeStatus(TypedDict):
     alarms: list[str]
 
 
+class VipProbeStatus(TypedDict):
+    """Whether `node` reaches `target` at a VIP. `ok` is None if it cannot tell."""
+
+    node: str
+    target: str
+    ok: bool | None
+    detail: str
+    pending: bool
+    outage_s: float | None
+
+
 class VipStatus(TypedDict):
     name: str
     address: str
     held: bool
+    probes: list[VipProbeStatus]
 
 
 MoveStatus = TypedDict(

@@ -21,6 +21,8 @@ class Workloads(NamedTuple):
     confirming: ConfirmingMembers = ConfirmingMembers()
     services: Mapping[str, Collection[str]] = {}
     """The names of the services that each reachable node manages."""
+    vips: Sequence[str] = ()
+    """The sorted addresses of the VIPs."""
 
 
 class Evidence(NamedTuple):

@@ -32,6 +32,7 @@ from watchdog.child.packets import (
     ProbeVip,
     ReadyChecked,
     Reannounce,
+    ResolveAddress,
     TickleConnections,
     ToGuardian,
     ToNode,
@@ -343,7 +344,13 @@ class Deadline:
                 self._epoch_rid = rid
             case CheckReady(rid):
                 self._on_check_ready(rid)
-            case TickleConnections() | AbortConnections() | IgnoreClaims() | ProbeNeighbour():
+            case (
+                TickleConnections()
+                | AbortConnections()
+                | IgnoreClaims()
+                | ProbeNeighbour()
+                | ResolveAddress()
+            ):
                 pass  # these do not affect the lease; `machine` executes them
             case _:
                 assert_never(packet)

@@ -37,6 +37,7 @@ _IFA_F_DADFAILED: Final = 0x08
 """The address flag for failed IPv6 duplicate address detection; the address is unusable."""
 _IFF_UP: Final = 0x1
 _IFF_RUNNING: Final = 0x40
+_IFF_SLAVE: Final = 0x800
 
 
 class RtnetlinkType(IntEnum):
@@ -69,6 +70,16 @@ class _AddressEntry(NamedTuple):
     address: str
     prefix: int
     peer: bytes
+
+
+class Link(NamedTuple):
+    name: str
+    mac: str
+    is_up: bool
+    uses_arp: bool
+    is_bond_port: bool
+    addresses: list[tuple[str, int]]
+    """Each address with its prefix length."""
 
 
 class Interfaces:
@@ -198,6 +209,19 @@ class Interfaces:
     def macs(self) -> set[bytes]:
         """All MAC addresses of this host, including the permanent addresses of bond ports."""
         return {mac for mac in self._macs.values() if len(mac) == _MAC_SIZE and any(mac)}
+
+    def links(self) -> dict[int, Link]:
+        """Return all interfaces by their index."""
+        found = {}
+        for index, flags in self._flags.items():
+            mac = self._macs.get((index, _IFLA_ADDRESS), b"")
+            uses_arp = len(mac) == _MAC_SIZE and self.has_neighbours(index)
+            is_up, is_port = not self.link_problem(index), bool(flags & _IFF_SLAVE)
+            found[index] = Link(self._name(index), mac.hex(), is_up, uses_arp, is_port, [])
+        for entry in self._addresses:
+            if entry.address and entry.interface in found:
+                found[entry.interface].addresses.append((entry.address, entry.prefix))
+        return found
 
     def _name(self, index: int) -> str:
         return self._names.get(index, f"interface {index}")

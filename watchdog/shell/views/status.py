@@ -7,9 +7,10 @@ from typing import Any, cast
 from watchdog.core import failover
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.messages import MaintenanceEntry
+from watchdog.core.readiness import probe_facts
 from watchdog.core.readiness.evidence import Workloads
 from watchdog.core.status import CoreNodeStatus, CoreStatus
-from watchdog.plan.model import Plan
+from watchdog.plan.model import Plan, VipPlan
 from watchdog.shell.monitors.hook_digests import HOOK
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.transport.connection import CLOSED_BY_PEER, RESET_BY_PEER
@@ -33,6 +34,7 @@ from watchdog.status.reply import (
     ReloadStatus,
     ServicesStatus,
     StatusReply,
+    VipProbeStatus,
 )
 from watchdog.timing.clock import timestamp
 from watchdog.timing.instant import SECOND
@@ -97,6 +99,7 @@ def view(
     workloads = Workloads(
         problems,
         bool(server and server.takes_over),
+        vips=[vip.address for vip in plan.vips_by_address],
         has_fence=plan.node.fence is not None,
         confirming=postgresql.confirming_in_note(process.primary_note),
         services={name: services.names_in_note(x) for name, x in process.runner_notes.items()}
@@ -104,6 +107,7 @@ def view(
     )
     undrained = {name for name, row in rows.items() if not row["drained"]}
     working = [one._asdict() for one in problems if one.node in undrained]
+    probes = _probes(plan, core)
     return {
         "schema": SCHEMA,
         "cluster": plan.node.cluster,
@@ -127,6 +131,7 @@ def view(
                 "name": vip.name,
                 "address": f"{vip.address}/{vip.prefix}",
                 "held": is_on and vip.name not in process.absent,
+                "probes": probes[vip],
             }
             for vip in plan.vips
         ],
@@ -148,6 +153,12 @@ def view(
         "warnings": texts,
         "warning_codes": [codes.get(text, "other") for text in texts],
     }
+
+
+def _probes(plan: Plan, core: CoreStatus) -> dict[VipPlan, list[VipProbeStatus]]:
+    vips = plan.vips_by_address
+    rows = probe_facts.status_rows(core, [vip.address for vip in vips])
+    return dict(zip(vips, rows, strict=True))
 
 
 def _problems(process: ProcessState) -> list[NodeProblem]:

@@ -9,6 +9,7 @@ from watchdog.child.packets import (
     PACKET_SIZE_MAX,
     REASON_SIZE,
     AbortConnections,
+    AddressResolved,
     ArmExitRelease,
     CheckReady,
     ContenderSeen,
@@ -34,6 +35,7 @@ from watchdog.child.packets import (
     ReadyChecked,
     Reannounce,
     RequestEnded,
+    ResolveAddress,
     RestartEnded,
     RestartWanted,
     RivalSeen,
@@ -70,12 +72,13 @@ TO_GUARDIAN: list[ToGuardian] = [
     IgnoreClaims((bytes(range(22)),)),
     ProbeNeighbour("eth0", "fd77::1"),
     CheckReady(2),
+    ResolveAddress(2**62, "eth0", "fd00::100", True, 150),
     Reannounce(),
     TickleConnections(bytes(range(36))),
     AbortConnections(bytes(1008)),
     Notify("STANDBY", "COORDINATOR", "", "alpha", 7, "election won"),
 ]
-TO_NODE: list[ToNode] = [
+TO_NODE: list[ToNode | AddressResolved] = [
     Welcome(7, True),
     RoundOpened(1, 2),
     ExtendRefused(3),
@@ -91,6 +94,7 @@ TO_NODE: list[ToNode] = [
     VipAnswered("10.0.0.100 at 02:00:00:00:00:01", True),
     NeighbourAnswered("eth0", "10.0.0.1"),
     ContenderSeen(5),
+    AddressResolved(2**62, True, (bytes(range(22)),)),
     RivalSeen(1_700_000_000_000, 5),
     VipClaims(8, (bytes(range(22)), bytes(22))),
     VipClaims(9, (b"x" * 22,) * CLAIMS_MAX),

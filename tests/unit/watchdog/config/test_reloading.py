@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, loaded
+from watchdog.config.errors import ConfigError
 from watchdog.config.plan import resolve
 from watchdog.config.reloading import ReloadResult, obstacles, options_of, reloaded
 
@@ -111,3 +112,25 @@ def test_the_fence_mode_of_a_pair_waits_for_the_restart_that_adds_its_agent(tmp_
     assert after(tmp_path, text).plan["options"]["cluster.two_node"] == "off"
     found = after(tmp_path, text, started(tmp_path, cluster('fence = "/f"')))
     assert (found.plan["options"]["cluster.two_node"], found.restart) == ("fence", [])
+
+
+@pytest.mark.parametrize(
+    ("value", "targets"),
+    [("80", ["80"]), ("false", ["off"]), ('["/up", "https://shop/"]', ["/up", "https://shop/"])],
+)
+def test_probes_are_reloaded_and_change_no_digest(tmp_path: Path, value, targets) -> None:
+    running, text = started(tmp_path), f"{GOOD}probe = {value}\n"
+    plan, changes, _ = after(tmp_path, text, running)
+    assert (plan["vip_probes"], changes) == ({"db": targets}, ["vip.db.probe: added"])
+    assert plan["node_process"] == running["node_process"]
+    del running["vip_probes"]  # an older guardian would reject the packets
+    plan, _, restart = after(tmp_path, text, running)
+    assert ("vip_probes" in plan, restart) == (False, changes)
+
+
+@pytest.mark.parametrize(
+    "value", ["0", "65536", "true", '"web:80"', '"ftp://x/"', '"/a b"', "[false]", str([1] * 9)]
+)
+def test_an_invalid_probe_is_refused(tmp_path: Path, value) -> None:
+    with pytest.raises(ConfigError, match="probe"):
+        started(tmp_path, f"{GOOD}probe = {value}\n")

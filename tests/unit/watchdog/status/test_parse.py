@@ -29,7 +29,7 @@ def test_missing_and_invalid_fields_get_defaults() -> None:
         {"term": "9", "vips": [7, {"name": "db"}], "nodes": [{"reason": "state lost"}]}
     )
     assert (found["term"], found["membership"], found["lifecheck"]["checks"]) == (0, None, [])
-    assert found["vips"] == [{"name": "db", "address": "", "held": False}]
+    assert found["vips"] == [{"name": "db", "address": "", "held": False, "probes": []}]
     assert found["nodes"][0]["reason_code"] == "state_lost"
     assert found["coordinator_ready"]
     assert "hook_runs_s" not in found

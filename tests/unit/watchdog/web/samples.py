@@ -47,7 +47,7 @@ BODY: Final[dict[str, Any]] = {
         }
         for number, name in enumerate(("alpha", "beta", "gamma"))
     ],
-    "vips": [{"name": "db", "address": "10.0.0.100/24", "held": True}],
+    "vips": [{"name": "db", "address": "10.0.0.100/24", "held": True, "probes": []}],
     "planned_work": [
         {"kind": "drain", "node": "beta", "by": "root", "age_s": 60.5, "left_s": 7139.5},
         {"kind": "pause", "node": None, "by": "root", "age_s": 5.0, "left_s": None},

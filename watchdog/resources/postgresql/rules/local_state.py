@@ -18,6 +18,7 @@ SETTINGS: Final = (
     "port",
     "listen_addresses",
     "ssl_cert_file",
+    "log_connections",
     "synchronous_standby_names",
     "synchronized_standby_slots",
     "sync_replication_slots",
@@ -94,6 +95,7 @@ class MemberInfo(NamedTuple):
     failover_slots: tuple[str, ...] = ()
     awaited_slots: tuple[str, ...] = ()
     """The primary's `synchronized_standby_slots`, including those that it has yet to add."""
+    logs_connections: bool = False
 
     def describing(self, local: LocalState) -> "MemberInfo":
         """Return a copy of these published details, updated from the local server's state."""
@@ -110,6 +112,7 @@ class MemberInfo(NamedTuple):
             options=shared,
             application_name=topology.application_name(local.settings, local.node),
             slot=local.slot,
+            logs_connections=local.settings.get("log_connections", "") not in ("", "off"),
         )
 
 

@@ -79,14 +79,16 @@ def test_vips_are_held_by_an_escalated_node_only() -> None:
     """`held` is only about this node."""
     for is_on in (True, False):
         body = view(plan(), core_status() | {"escalated": is_on}, PROCESS, None)
-        assert body["vips"] == [{"name": "db", "address": "10.0.0.100/24", "held": is_on}]
+        assert body["vips"] == [
+            {"name": "db", "address": "10.0.0.100/24", "held": is_on, "probes": []}
+        ]
 
 
 def test_a_vip_missing_from_its_interface_is_not_held() -> None:
     """This node holds the other VIPs."""
     process = replace(PROCESS, absent=frozenset({"db"}))
     body = view(plan(), core_status() | {"escalated": True}, process, None)
-    assert body["vips"] == [{"name": "db", "address": "10.0.0.100/24", "held": False}]
+    assert body["vips"] == [{"name": "db", "address": "10.0.0.100/24", "held": False, "probes": []}]
 
 
 def test_differing_hooks_and_differing_tables_get_separate_warnings() -> None:

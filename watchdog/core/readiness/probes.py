@@ -1,0 +1,184 @@
+"""Decides from the probes of all nodes whether clients are affected, and which node has the fault.
+
+A node that gets no answer for a VIP cannot tell whose network is at fault. A third party decides:
+another observer, or a router that only one of the two nodes reaches. Without one, the problem
+says that it may be either. Nothing is reported while any observer's result is changing.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from watchdog.core.readiness import probe_facts
+from watchdog.core.readiness.evidence import Evidence
+from watchdog.core.readiness.probe_facts import (
+    ADDRESS,
+    POSTGRESQL,
+    ROUTER,
+    Outcome,
+    ProbeFact,
+    ProbeKey,
+    describe,
+    is_failure,
+    is_suspect,
+)
+from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
+
+LISTED_MAX: Final = 3
+CONSEQUENCES: Final = (
+    FailoverCode.VIP_UNSEEN,
+    FailoverCode.GATEWAY_SILENT,
+    FailoverCode.ARP_UNANSWERED,
+    FailoverCode.ROUTER_SILENT,
+    FailoverCode.NETWORK_UNVERIFIED,
+)
+"""What else is found on a node that is cut off from the network of a VIP."""
+Outcomes = Mapping[str, str]
+"""The outcome of one probe on each node."""
+
+
+class Fault(Enum):
+    COORDINATOR = auto()
+    OBSERVER = auto()
+    EITHER = auto()
+    UNVERIFIED = auto()
+
+
+class Finding(NamedTuple):
+    """A conclusion about one VIP. Equal findings for several VIPs become one problem."""
+
+    fault: Fault
+    target: str
+    observers: tuple[str, ...]
+    outcome: str
+    evidence: str = ""
+
+
+def problems(cluster: Evidence) -> Iterator[Problem]:
+    addresses, leader = cluster.workloads.vips, cluster.core["coordinator"] or ""
+    published = probe_facts.current(cluster.core, addresses)
+    seen: dict[ProbeKey, dict[str, str]] = {}
+    for node, fact in published.items():
+        for key, outcome in probe_facts.unpack(fact["results"], len(addresses)).items():
+            seen.setdefault(key, {})[node] = outcome
+    standbys = [row["name"] for row in cluster.standbys]
+    findings: dict[Finding, list[int]] = {}
+    for (vip, target), outcomes in sorted(seen.items()):
+        if target == ROUTER or Outcome.CHANGING in outcomes.values():
+            continue
+        if target == ADDRESS:
+            found = _of_address(outcomes, seen.get(ProbeKey(vip, ROUTER), {}), leader, standbys)
+        else:
+            found = _of_service(target, outcomes, seen.get(ProbeKey(vip, ADDRESS), {}), standbys)
+        for finding in found:
+            findings.setdefault(finding, []).append(vip)
+    for finding, vips in findings.items():
+        listed = _listed([addresses[vip] for vip in vips])
+        if finding.fault is Fault.UNVERIFIED:
+            yield _note(finding, listed)
+        elif finding.target == ADDRESS:
+            ports = {node: _interface(node, fact, vips[0]) for node, fact in published.items()}
+            yield _network_problem(finding, listed, leader, ports)
+        else:
+            yield _service_outage(finding, listed, leader)
+
+
+def _of_address(
+    outcomes: Outcomes, routers: Outcomes, leader: str, standbys: Sequence[str]
+) -> Iterator[Finding]:
+    reaching = [node for node, outcome in outcomes.items() if outcome == Outcome.OK]
+    failing = tuple(node for node, outcome in outcomes.items() if is_failure(outcome))
+    # A witness may be on any network, so its failure only supports that of a standby.
+    affected = [node for node in failing if node in standbys]
+    has_router = routers.get(leader) == Outcome.OK
+    connected = [node for node in failing if routers.get(node) == Outcome.OK]
+    cut_off = [node for node in failing if has_router and routers.get(node) == Outcome.SILENT]
+    is_holder_cut_off = bool(connected) and routers.get(leader) == Outcome.SILENT
+    if affected and is_holder_cut_off:
+        evidence = f", and the router there answers {connected[0]} but not {leader}"
+        yield Finding(Fault.COORDINATOR, ADDRESS, failing, Outcome.SILENT, evidence)
+    elif affected and not reaching and len(failing) - len(cut_off) > 1:
+        yield Finding(Fault.COORDINATOR, ADDRESS, failing, Outcome.SILENT)
+    else:
+        for node in affected:
+            evidence = ", nor the router there" if node in cut_off else ""
+            evidence = f", although {reaching[0]} can" if reaching else evidence
+            fault = Fault.OBSERVER if evidence else Fault.EITHER
+            yield Finding(fault, ADDRESS, (node,), outcomes[node], evidence)
+
+
+def _of_service(
+    target: str, outcomes: Outcomes, address: Outcomes, standbys: Sequence[str]
+) -> Iterator[Finding]:
+    usable = {node: one for node, one in outcomes.items() if not is_suspect(address.get(node, ""))}
+    failing = tuple(node for node, outcome in usable.items() if is_failure(outcome))
+    if Outcome.OK in outcomes.values():
+        # A firewall may admit only some hosts, and a standby need not be a client.
+        if excluded := tuple(node for node in failing if node in standbys):
+            yield Finding(Fault.UNVERIFIED, target, excluded, usable[excluded[0]])
+    elif failing:
+        yield Finding(Fault.COORDINATOR, target, failing, usable[failing[0]])
+    elif distant := tuple(node for node in standbys if usable.get(node) == Outcome.NO_PATH):
+        yield Finding(Fault.UNVERIFIED, target, distant, Outcome.NO_PATH)
+
+
+def _network_problem(finding: Finding, vips: str, leader: str, ports: Mapping[str, str]) -> Problem:
+    check, node = "check the VLAN, switch port and cable of", finding.observers[0]
+    if finding.fault is Fault.COORDINATOR:
+        text = f"{_listed(finding.observers)} cannot reach {vips} on {leader}{finding.evidence}"
+        remedy = f"run `quorumdog switchover`, then {check} {ports[leader]}"
+        code = FailoverCode.VIP_UNREACHABLE
+        return Problem(leader, code, Impact.NONE, text, remedy, Severity.OUTAGE, CONSEQUENCES)
+    text, remedy = f"{ports[node]} cannot reach {vips}{finding.evidence}", f"{check} {ports[node]}"
+    if finding.fault is Fault.EITHER:
+        text = (
+            f"{ports[node]} cannot reach {vips} on {leader}: one of the two nodes is cut off "
+            "from the clients' network, and no third node or router shows which"
+        )
+        remedy = f"try the VIP from a client; if it answers, {remedy}, otherwise of {ports[leader]}"
+    elif finding.outcome == Outcome.OTHER_INTERFACE:
+        text = f"{ports[node]} is connected to another network than {vips}"
+        remedy += ", and `interface` in [vip]"
+    return Problem(node, FailoverCode.VIP_NETWORK, Impact.LEAD, text, remedy, explains=CONSEQUENCES)
+
+
+def _service_outage(finding: Finding, vips: str, leader: str) -> Problem:
+    observers, outcome = _listed(finding.observers), finding.outcome
+    text = f"{_service(finding.target, vips)} on {leader} {describe(outcome)}"
+    remedy = f"check the service and its log on {leader}"
+    if outcome == Outcome.SILENT:
+        remedy = f"check the firewall and the routes of {leader}"
+        if len(finding.observers) == 1:
+            remedy += f"; if clients do get through, those of {observers}"
+    elif outcome == Outcome.REFUSED and finding.target == POSTGRESQL:
+        remedy = f"check listen_addresses and the firewall on {leader}"
+    elif outcome == Outcome.REFUSED:
+        remedy = f"check that the service on {leader} listens at the VIP, and the firewall there"
+    code = FailoverCode.SERVICE_UNREACHABLE
+    text += f", as seen from {observers}"
+    return Problem(leader, code, Impact.NONE, text, remedy, Severity.OUTAGE)
+
+
+def _note(finding: Finding, vips: str) -> Problem:
+    why = "may have no route to" if finding.outcome == Outcome.NO_PATH else "cannot use"
+    text = f"{_listed(finding.observers)} {why} {_service(finding.target, vips)}"
+    text += ", which works for another node" if is_failure(finding.outcome) else " to verify it"
+    code = FailoverCode.SERVICE_UNVERIFIED
+    return Problem(finding.observers[0], code, Impact.NONE, text, "", Severity.NOTE)
+
+
+def _service(target: str, vips: str) -> str:
+    name = f"port {target}" if target.isdecimal() else target
+    return name if vips in name else f"{'PostgreSQL' if target == POSTGRESQL else name} at {vips}"
+
+
+def _interface(node: str, fact: ProbeFact, vip: int) -> str:
+    masks = fact["interfaces"].items()
+    names = (name for name, mask in masks if probe_facts.bits_of(mask) >> vip & 1)
+    return f"{next(names, 'the VIP interface')} on {node}"
+
+
+def _listed(names: Sequence[str]) -> str:
+    rest = len(names) - LISTED_MAX
+    *others, last = [*names[:LISTED_MAX], f"{rest} more"] if rest > 0 else names
+    return f"{', '.join(others)} and {last}" if others else last

@@ -1,0 +1,256 @@
+"""Runs the periodic probes of the VIPs, and publishes the results or the coordinator's offer.
+
+A change of coordinator or of the VIPs abandons the running round and all results. When one node
+suspects a VIP, the others probe it at once, so that their results can be compared.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from watchdog.core.events import Event, FactReported, MessageReceived
+from watchdog.core.maintenance import PAUSE
+from watchdog.core.messages import Hello
+from watchdog.core.readiness import probe_facts
+from watchdog.core.readiness.probe_facts import (
+    ADDRESS,
+    ROUTER,
+    TOPIC,
+    Offer,
+    Outage,
+    ProbeFact,
+    ProbeKey,
+    Results,
+    is_suspect,
+    mask_of,
+)
+from watchdog.core.status import CoreStatus, StatusSummary
+from watchdog.plan.model import Plan, VipPlan
+from watchdog.shell.inbox import Inbox
+from watchdog.shell.monitors.interfaces import Interfaces
+from watchdog.shell.monitors.uplink import index_of
+from watchdog.shell.probes import network
+from watchdog.shell.probes.observer import Observer, Survey
+from watchdog.shell.probes.results import IN_TURN, ProbeHistory
+from watchdog.status import facts, postgresql
+from watchdog.status.parse import converted
+from watchdog.status.reply import ServicesStatus
+
+PERIOD_S: Final = 5.0
+MANY_VIPS_PERIOD_S: Final = 2.0
+RETRY_S: Final = 1.0
+"""The pause between rounds while a VIP is suspected, and the shortest one."""
+NEWS_DELAY_S: Final = 0.02
+"""Keeps this work out of an election, whose steps follow each other closely."""
+ROUTERS_MAX: Final = 2
+
+
+class LocalWorkloads(NamedTuple):
+    keeper_note: str
+    services: object
+    is_handing_over: bool
+
+
+class _LocalNetwork(NamedTuple):
+    vips: list[VipPlan]
+    attached: list[network.Attachment]
+    macs: dict[str, str]
+
+
+class Prober:
+    def __init__(
+        self,
+        observer: Observer,
+        inbox: Inbox,
+        *,
+        plan: Callable[[], Plan],
+        core: Callable[[], CoreStatus],
+        interfaces: Callable[[], Interfaces],
+        workloads: Callable[[], LocalWorkloads],
+    ) -> None:
+        self._observer = observer
+        self._inbox = inbox
+        self._plan = plan
+        self._core = core
+        self._interfaces = interfaces
+        self._workloads = workloads
+        self.survey: Survey | None = None
+        """None unless a coordinator offers the same VIPs as this node has."""
+        self._network: tuple[object, _LocalNetwork] | None = None
+        self._history = ProbeHistory({})
+        self._subject: object = None
+        """What `_history` is about."""
+        self._routers: Results = {}
+        self._suspected: set[ProbeKey] = set()
+        """The probes that are failing on any node."""
+        self._published = b""
+        self._digest = ""
+        """That of this node's VIPs; "" if it cannot probe."""
+        self._request = 0
+        self._requests: set[int] = set()
+        self._outage: Outage | None = None
+        self.has_request = asyncio.Event()
+        """Set when any node asks to measure the next move."""
+        self._seen: dict[str, object] = {}
+        """The facts of each peer, and under "" the summary of this node, as last observed."""
+        self.has_news = asyncio.Event()
+        self._has_suspect = asyncio.Event()
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                history = self._history
+                rounds = tasks.create_task(self._run_rounds(history))
+                while self._history is history:
+                    await self.has_news.wait()
+                    await asyncio.sleep(NEWS_DELAY_S)
+                    self.has_news.clear()
+                    self._refresh()
+                rounds.cancel()
+
+    def observe(self, event: Event, summary: StatusSummary) -> None:
+        """Wake up if a step of the core has changed the coordinator or any node's facts."""
+        seen = self._seen | {"": summary}
+        if isinstance(event, MessageReceived) and isinstance(event.message, Hello):
+            seen[event.peer] = event.message.facts
+        if seen == self._seen and not isinstance(event, FactReported):
+            return
+        if self.survey and self.survey.coordinator != summary.coordinator:
+            self.survey = self._subject = None
+        self._seen = seen
+        self.has_news.set()
+
+    def request_measurement(self, request: int) -> None:
+        self._request = request
+        self._publish()
+
+    def report_outage(self, outage: Outage) -> None:
+        self._outage = outage
+        self._publish()
+
+    def _refresh(self) -> None:
+        suspected, self._suspected = self._suspected, set()
+        survey = self.survey = self._survey()
+        subject = survey and (survey.id, survey.vips, survey.plan.vip_probes)
+        if subject != self._subject:
+            self._subject = subject
+            probed = {vip: survey.vips[vip].interface for vip in survey.probed} if survey else {}
+            self._history, self._routers = ProbeHistory(probed), {}
+            self._request, self._outage = 0, None
+            self.has_news.set()
+        if self._suspected - suspected:
+            self._has_suspect.set()
+        self._publish()
+
+    async def _run_rounds(self, history: ProbeHistory) -> None:
+        loop = asyncio.get_running_loop()
+        while (survey := self.survey) and self._history is history:
+            self._has_suspect.clear()
+            if not survey.is_holder:
+                vips = history.select({key.vip for key in self._suspected})
+                history.record(await self._observer.probe(survey, vips), loop.time())
+                self._publish()
+            if self._suspected or self._routers:
+                self._routers = await self._ask_routers(survey)
+                self._publish()
+            await self._pause(survey)
+            self._refresh()
+
+    async def _pause(self, survey: Survey) -> None:
+        loop = asyncio.get_running_loop()
+        earliest_s = loop.time() + RETRY_S
+        has_many = len(survey.vips) > IN_TURN and not survey.is_holder
+        if not self._history.suspects:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(MANY_VIPS_PERIOD_S if has_many else PERIOD_S):
+                    await self._has_suspect.wait()
+        if (left_s := earliest_s - loop.time()) > 0:
+            await asyncio.sleep(left_s)
+
+    async def _ask_routers(self, survey: Survey) -> Results:
+        results = {}
+        for vips in self._suspected_interfaces(survey).values():
+            outcome = await self._observer.router(survey, vips[0])
+            results |= {ProbeKey(vip, ROUTER): outcome for vip in vips}
+        return results
+
+    def _suspected_interfaces(self, survey: Survey) -> dict[str, list[int]]:
+        found: dict[str, list[int]] = {}
+        for vip in sorted(key.vip for key in self._suspected if key.target == ADDRESS):
+            found.setdefault(survey.vips[vip].interface, []).append(vip)
+        return dict(list(found.items())[:ROUTERS_MAX])
+
+    def _survey(self) -> Survey | None:
+        plan = self._plan()
+        if not plan.vips or plan.vip_probes is None:
+            self._digest = ""
+            return None
+        local = self._local_network(plan)
+        addresses = [vip.address for vip in local.vips]
+        self._digest = probe_facts.digest_of(addresses)
+        core = self._core()
+        leader = core["coordinator"]
+        if leader is None or not core["coordinator_ready"]:
+            return None
+        published = probe_facts.current(core, addresses)
+        requests = {fact["request"] for fact in published.values()} - {0}
+        if requests - self._requests:
+            self.has_request.set()
+        self._requests = requests
+        for fact in published.values():
+            failed = {k: v for k, v in fact["results"].items() if is_suspect(k.partition(" ")[0])}
+            keys = probe_facts.unpack(failed, len(addresses))
+            self._suspected.update(key for key in keys if key.target != ROUTER)
+        if leader == plan.node.name:
+            offer_id = f"{core['epoch']} {self._digest}"
+            own = self._offer(core, local)
+            return Survey(offer_id, leader, own, plan, local.vips, local.attached)
+        if published and (offer := published[leader]["offer"]):
+            return Survey(published[leader]["id"], leader, offer, plan, local.vips, local.attached)
+        return None
+
+    def _local_network(self, plan: Plan) -> _LocalNetwork:
+        interfaces = self._interfaces()
+        version = plan.vips, interfaces, interfaces.revision
+        if self._network is None or self._network[0] != version:
+            links, vips = interfaces.links(), plan.vips_by_address
+            attached = network.attachments(
+                vips, lambda name: links.get(index_of(name) or 0), plan.node.address
+            )
+            macs = network.offered_macs(attached, list(links.values()))
+            self._network = version, _LocalNetwork(vips, attached, macs)
+        return self._network[1]
+
+    def _offer(self, core: CoreStatus, local: _LocalNetwork) -> Offer:
+        workloads = self._workloads()
+        port, logs_connections = postgresql.listener_in_note(workloads.keeper_note)
+        services = converted(ServicesStatus, workloads.services)
+        is_paused = any(entry.kind == PAUSE for entry in core["planned_work"])
+        return {
+            "macs": local.macs,
+            "on_link": mask_of(vip for vip, one in enumerate(local.attached) if one.sources),
+            "postgresql_port": port,
+            "logs_connections": logs_connections,
+            "in_maintenance": is_paused or workloads.is_handing_over,
+            "has_stopped_service": bool(services and any(x["stopped"] for x in services["list"])),
+        }
+
+    def _publish(self) -> None:
+        encoded = facts.encode({"id": self._digest}) if self._digest else b""
+        if (survey := self.survey) and (survey.is_holder or self._history.has_run):
+            interfaces = self._suspected_interfaces(survey)
+            fact: ProbeFact = {
+                "id": survey.id,
+                "offer": survey.offer if survey.is_holder else None,
+                "results": {},
+                "request": self._request,
+                "outage": self._outage,
+                "interfaces": {name: mask_of(vips) for name, vips in interfaces.items()},
+            }
+            room = facts.SIZE_MAX - len(facts.encode(fact))
+            fact["results"] = probe_facts.pack(self._history.results | self._routers, room)
+            encoded = facts.encode(fact)
+        if encoded != self._published:
+            self._published = encoded
+            self._inbox.put_local(FactReported(TOPIC, encoded))

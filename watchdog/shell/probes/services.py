@@ -1,0 +1,118 @@
+"""Connects to a service at a VIP as a client would, and leaves as few traces as possible.
+
+A port is probed without completing the TCP handshake: the last ACK is held back, and a reset is
+sent instead. The server therefore never sees a connection, which MariaDB would count toward
+`max_connect_errors` and sshd would log. PostgreSQL silently closes a connection on which nothing
+was sent, which also proves that it can start a backend. No name is ever resolved.
+"""
+
+import asyncio
+import contextlib
+import errno
+import socket
+import struct
+from typing import Final
+
+from lifecheck.probes import http_protocol
+from lifecheck.probes.endpoint import join
+from lifecheck.probes.http_protocol import Url
+from lifecheck.probes.stream import PlainStream, TlsStream, handshake
+from watchdog.core.readiness.probe_facts import Outcome
+from watchdog.plan.model import VipPlan
+
+CONNECT_S: Final = 1.5
+"""Includes one retransmission of the SYN."""
+RESPONSE_S: Final = 3.0
+STATUS_LINE_MAX: Final = 256
+DENIED: Final = (401, 403, 429)
+"""HTTP errors with which a working server turns away only this client."""
+LOCAL_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL)
+_RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
+
+
+def label_of(target: str) -> str:
+    """Return a port or URL as it is shown: without the query, which may hold a token."""
+    return target.partition("?")[0][:100]
+
+
+def source_address(vip: VipPlan) -> str:
+    """Return the address from which this host would connect to `vip`; "" without a route."""
+    with contextlib.suppress(OSError), _socket(vip, socket.SOCK_DGRAM) as udp:
+        udp.connect(_destination(vip, 9))  # sends nothing
+        return str(udp.getsockname()[0]).partition("%")[0]
+    return ""
+
+
+async def probe(
+    vip: VipPlan, target: str, *, awaits_close: bool = False, connect_s: float = CONNECT_S
+) -> str:
+    """Return the outcome for a port, a URL or a URL's path. The host of a URL is only sent."""
+    is_connected = False
+    try:
+        whole = f"http://{join(vip.address, 80)}{target}" if target.startswith("/") else target
+        url = None if target.isdecimal() else http_protocol.parse_url(whole)
+        with _socket(vip, socket.SOCK_STREAM) as connection:
+            if not (url or awaits_close):
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
+                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+            async with asyncio.timeout(connect_s):
+                destination = _destination(vip, url.port if url else int(target))
+                await asyncio.get_running_loop().sock_connect(connection, destination)
+            is_connected = True
+            async with asyncio.timeout(RESPONSE_S):
+                if awaits_close:
+                    connection.shutdown(socket.SHUT_WR)
+                    return (
+                        Outcome.BAD_REPLY if await PlainStream(connection).recv(1) else Outcome.OK
+                    )
+                return await _get(connection, url) if url else Outcome.OK
+    except OSError as error:
+        return _outcome_of(error, is_connected=is_connected)
+    except (ValueError, OverflowError):
+        return Outcome.NOT_SENT
+
+
+def _outcome_of(error: OSError, *, is_connected: bool) -> Outcome:
+    if is_connected:
+        return Outcome.HANGS if isinstance(error, TimeoutError) else Outcome.BAD_REPLY
+    if isinstance(error, PermissionError) or error.errno in LOCAL_ERRORS:
+        return Outcome.NOT_SENT
+    return Outcome.REFUSED if isinstance(error, ConnectionError) else Outcome.SILENT
+
+
+async def _get(connection: socket.socket, url: Url) -> str:
+    stream: PlainStream | TlsStream = PlainStream(connection)
+    if url.tls:
+        host = url.host.encode()  # a str would load the IDNA codec from the disk
+        stream = await handshake(connection, http_protocol.tls_context(), host)
+    await stream.send(http_protocol.request(url))
+    head = b""
+    while b"\n" not in head and len(head) < STATUS_LINE_MAX:
+        if not (piece := await stream.recv(STATUS_LINE_MAX)):
+            break
+        head += piece
+    status = http_protocol.parse_status(head)
+    if status is None:
+        return Outcome.BAD_REPLY
+    await _drain(stream)
+    return Outcome.OK if status < 400 or status in DENIED else str(status)
+
+
+async def _drain(stream: PlainStream | TlsStream) -> None:
+    """Read the rest of a short response. Closing earlier is a reset, which servers log."""
+    with contextlib.suppress(OSError):
+        async with asyncio.timeout(0.2):
+            for _ in range(16):
+                if not await stream.recv(1 << 14):
+                    return
+
+
+def _socket(vip: VipPlan, kind: int) -> socket.socket:
+    family = socket.AF_INET if vip.family == 4 else socket.AF_INET6
+    return socket.socket(family, kind | socket.SOCK_NONBLOCK)
+
+
+def _destination(vip: VipPlan, port: int) -> tuple[str, int] | tuple[str, int, int, int]:
+    if vip.address.startswith("fe80:"):
+        return vip.address, port, 0, socket.if_nametoindex(vip.interface)
+    return vip.address, port
