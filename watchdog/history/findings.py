@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from watchdog.history.entry import HistoryEntry
+from watchdog.status import legacy
 
 
 def finding(entry: HistoryEntry) -> str:
@@ -99,7 +100,7 @@ def is_cpu_steal(entry: HistoryEntry) -> bool:
 def failed_handover(entry: HistoryEntry) -> str:
     """Describe an attempt to hand over that left the VIPs in place; "" for any other entry."""
     if entry.event == "transfer_refused":
-        why = entry.text("reason").removeprefix("is not eligible: ").removeprefix("not here: ")
+        why = legacy.clause(entry.text("reason").removeprefix("is not eligible: "))
         return f"a handover to {entry.text('to')} was refused: {why}"
     if entry.event == "alarm" and entry.text("name") in ("HANDOVER_FAILED", "SWITCHOVER_FAILED"):
         return f"a switchover failed: {entry.text('text')}"

@@ -82,6 +82,18 @@ def detail(text: str) -> str:
     return text.removeprefix(prefix) if prefix else text.partition(": ")[2] or text
 
 
+def clause(text: str) -> str:
+    """Return why a node is ineligible, without the prefixes that only older versions need."""
+    if not text.startswith(POSTGRESQL):
+        return text.removeprefix(NOT_HERE)
+    why = text.removeprefix(POSTGRESQL)
+    if why.startswith(("a standby", "an old primary")):
+        return f"its PostgreSQL server is {why}"
+    if why.startswith(("it ", "waits ")):
+        return f"its PostgreSQL server {why.removeprefix('it ')}"
+    return f"{why} (PostgreSQL)"
+
+
 def scheduling_delay(text: str) -> str:
     """Return how late a process woke according to a reason's text, as in `900 ms late`; or ""."""
     return text.partition(WOKE_LATE)[2]

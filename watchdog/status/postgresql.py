@@ -24,6 +24,14 @@ STANDBY: Final = "standby"
 RESTORED: Final = "restored"
 RESTORE_UNFINISHED: Final = "restore_unfinished"
 """The codes of a server that waits for an operator. The first also raises an alarm."""
+OUTAGES: Final = (
+    "commits_wait",
+    "commits_stalled",
+    "connections_exhausted",
+    "read_only",
+    "no_space",
+)
+"""The codes of a running server that fails its clients, whether or not failover is automatic."""
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
 ROWS_MAX: Final = 256

@@ -44,8 +44,9 @@ class SteppedKeeper:
 
     @property
     def codes(self) -> list[str]:
-        """The codes of its problems."""
-        return [problem.code for problem in self.state.problems]
+        """The codes of its problems, and of those that it has found on the other node."""
+        theirs = [f"{node} {one.code}" for node, one in self.state.peer_problems.items()]
+        return [problem.code for problem in self.state.problems] + theirs
 
     async def in_session(self, action: Callable[[PgSession, Postmaster], Awaitable[Any]]) -> Any:
         """Run `action` in a session, as the keeper does."""

@@ -4,8 +4,8 @@ import asyncio
 import json
 import os
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -21,6 +21,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.admin.owner import owner_of
+from watchdog.resources.postgresql.client.session import PgSession
 from watchdog.resources.postgresql.rules.requirements import rejoin_problems
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.tasks import sampler
@@ -29,6 +30,7 @@ from watchdog.resources.postgresql.tasks.replication_stats import ReplicationSta
 from watchdog.status.parse import normalize
 
 pytestmark = pytest.mark.root
+VIP = "127.0.0.100"
 
 
 class SurveyedPair:
@@ -43,7 +45,7 @@ class SurveyedPair:
         members = {name: servers.address(name) for name in "ab"}
         states = {name: ClusterState() for name in members}
         for name, state in states.items():
-            state.primary = "a"
+            state.primary, state.vips = "a", [VIP]
             state.peers = {other: states[other].published for other in states if other != name}
             plan = PostgresqlPlan(str(servers.data(name)), None, takes_over=True, lag_max_mib=1)
             limits = LeaseTimes(900, 100, 1200)
@@ -127,6 +129,8 @@ def frozen(pid: int) -> Iterator[None]:
         ("work_mem = lots", "b configuration_invalid"),
         ("huge_pages = maybe", "a configuration_invalid"),
         ("shared_preload_libraries = 'auto_explain, absent'", "a configuration_invalid"),
+        ("default_transaction_read_only = on", "a read_only"),
+        ("default_transaction_read_only = on", "b read_only"),
         ("ssl = on", "b configuration_invalid"),
         ("synchronous_standby_names = 'b'", "a synchronous_blocks_commits"),
     ],
@@ -241,6 +245,57 @@ def test_commits_that_do_not_wait_count_as_loss(pair: SurveyedPair) -> None:
         assert pair.facts["a"]["loss_bytes"] > 1 << 20
         assert "lowered for a role or database" in pair.facts["a"]["advice"][0]
     servers.ask("a", "alter role postgres reset synchronous_commit")
+
+
+@contextmanager
+def sessions(pair: SurveyedPair) -> Iterator[Callable[[str], None]]:
+    """Yield a function that starts a statement on the primary, in a session that stays open."""
+    server = postmaster.find(pair.servers.data("a"))
+    with ExitStack() as stack:
+
+        async def begin(statement: str) -> None:
+            session = await PgSession.log_in(server, "postgres")
+            stack.callback(session.close)
+            await session.begin(statement)
+
+        yield lambda statement: asyncio.run(begin(statement))
+
+
+@pytest.mark.postgresql_short
+def test_a_commit_that_a_connected_standby_does_not_confirm_is_an_outage(pair) -> None:
+    pair.expect()
+    receiver = int(pair.servers.ask("b", "select pid from pg_stat_wal_receiver"))
+    with pair.configured("a", "synchronous_standby_names = 'b'"), sessions(pair) as begin:
+        pair.expect("a synchronous_blocks_commits")
+        with frozen(receiver):
+            begin("insert into rows values (3)")
+            pair.expect("a synchronous_blocks_commits", "a commits_wait", "b not_streaming")
+
+
+@pytest.mark.postgresql_short
+def test_a_primary_with_only_reserved_connections_left_has_an_outage(pair) -> None:
+    pair.expect()
+    with sessions(pair) as begin:
+        for _ in range(int(pair.servers.ask("a", "show max_connections")) - 4):
+            begin("select 1")
+        pair.expect("a connections_exhausted")
+
+
+def test_a_read_only_database_is_an_outage_only_if_no_other_accepts_writes(pair) -> None:
+    ask = partial(pair.servers.ask, "a")
+    ask("create database archive")
+    ask("alter database archive set default_transaction_read_only = yes")
+    pair.expect("a read_only")
+    ask("create database app")
+    pair.expect()
+
+
+def test_a_standby_must_listen_at_a_vip_at_which_the_primary_does(pair) -> None:
+    with pair.configured("a", f"listen_addresses = '127.0.0.2,{VIP}'", "restart"):
+        pair.expect()  # both servers share this network, so the port is open for both
+        port = f"port = {pair.servers.port + 1}"
+        with pair.configured("b", port, "restart"):
+            pair.expect("b not_listening", "b port_differs")
 
 
 def test_every_node_reports_a_problem_until_its_node_is_drained() -> None:

@@ -114,8 +114,8 @@ def test_a_standby_of_the_vip_or_a_host_list_is_pinned_to_the_primary(pair) -> N
 
 def test_a_route_that_cannot_be_derived_is_reported_until_it_is_configured(pair) -> None:
     pair.restart("b", listen_addresses="127.9.0.3")
-    pair.until("a problem", lambda: pair.keepers["a"].codes == ["replication_login_failed"])
-    assert "hosts.b in [postgresql]" in pair.keepers["a"].state.problems[0].remedy
+    pair.until("a problem", lambda: pair.keepers["a"].codes == ["b server_unreachable"])
+    assert "hosts.b in [postgresql]" in pair.keepers["a"].state.peer_problems["b"].remedy
     pair.restart_keepers(b="127.9.0.3")
     pair.step(4)
     assert pair.keepers["a"].codes == []
@@ -137,9 +137,8 @@ def test_logins_that_only_a_failover_would_need_are_tested(pair) -> None:
     primary, standby = pair.keepers.values()
     pair.until("a problem", lambda: primary.codes == ["rewind_login_failed"])
     allow(pair.servers, "a", "host replication repl 127.0.0.0/8 reject")
-    pair.until("a problem", lambda: standby.codes == ["replication_login_failed"])
-    (problem,) = standby.state.problems
-    assert "synchronous_standby_names is not copied" in problem.cause
+    pair.until("a problem", lambda: standby.codes == ["a replication_refused"])
+    problem = standby.state.peer_problems["a"]
     assert "pg_hba.conf on a" in problem.remedy
     assert pair.receiver("b") == receiver
     standby.state.is_paused = True
@@ -231,6 +230,7 @@ def test_an_outdated_inline_password_is_reported_until_the_file_has_the_new_one(
     receiver, standby = pair.connect(f"host=127.0.0.2 {LOGIN}"), pair.keepers["b"]
     pair.servers.ask("a", "ALTER ROLE repl PASSWORD 'new'")
     pair.until("a problem", lambda: standby.codes == ["replication_login_failed"])
+    assert "synchronous_standby_names is not copied" in standby.state.problems[0].cause
     assert "the password in primary_conninfo" in standby.state.problems[0].remedy
     assert pair.receiver("b") == receiver
     file = pair.servers.data("b") / conninfo.PASSFILE

@@ -19,6 +19,7 @@ from watchdog.core.election.preparation import HANDOVER_FAILED
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.messages import Ready, Release, ResignReply, Tenure, Transfer
 from watchdog.core.settings import promise_covers
+from watchdog.status import legacy
 from watchdog.status.reasons import NO_REASON, Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
 
@@ -253,8 +254,9 @@ class Handover:
         if not (
             self._eligibility.is_eligible(now) or self._eligibility.is_eligible_after_stop(now)
         ):
-            unfit = self._eligibility.ineligibility_reason(now)
-            reason = unfit.text if unfit else "its guardian is not off"
+            is_standby = self._eligibility.is_waiting  # which is not what keeps it from leading
+            unfit = self._eligibility.ineligibility_reason(now, is_prepared=is_standby)
+            reason = legacy.clause(unfit.text) if unfit else "its guardian is not off"
             self._ctx.send(peer, Ready(tenure, ok=False, reason=reason[:200]), now)
             return
         self._check_rid += 1

@@ -51,7 +51,7 @@ a target: that very switchover may have made it the coordinator."""
 REPLICATION_WAIT_NS: Final = 1 * SECOND
 """How long the reply waits for all reachable nodes to confirm a command."""
 UNPLANNED: Final = "SWITCHOVER_FAILED"
-NO_LEADER: Final = "no coordinator is known here; try again"
+NO_LEADER: Final = "no coordinator is known here; `quorumdog status` shows why, and what to do"
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from typing import Final
 from watchdog.core.members.membership import MemberRole, Membership
 from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.core.settings import Member, Settings, promise_covers
+from watchdog.status import legacy
 from watchdog.timing.instant import MS, Instant
 
 INCARNATIONS_MAX: Final = 16
@@ -329,7 +330,9 @@ class Roster:
         if peer.hello is None or not peer.is_ranked:
             return "has not reported its state since it last resigned; try again in a moment"
         if not self._may_lead(peer.hello):
-            why = peer.hello.unfit
+            why = (
+                "its daemon is stopping" if peer.hello.stopping else legacy.clause(peer.hello.unfit)
+            )
             if why:
                 return f"is not eligible: {why}"
             return "is not eligible; `quorumdog status` on that node says why"

@@ -6,6 +6,8 @@ process must also have the data directory as its working directory.
 """
 
 import contextlib
+import ipaddress
+import struct
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -20,6 +22,7 @@ UP: Final = (b"ready", WARM_STANDBY.encode())
 ABSTRACT: Final = "@"
 """Since PostgreSQL 14, the prefix of a socket in the abstract namespace."""
 LOOPBACK: Final = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 not bound
+TCP_LISTEN: Final = "0A"
 SHARED: Final = "/dev/zero"
 """The name that /proc gives to shared memory of small pages. Huge pages are freed at once."""
 
@@ -119,3 +122,25 @@ def memory_of(pid: int) -> int:
                 begin, end = span.split("-")
                 size += int(end, 16) - int(begin, 16)
     return size
+
+
+def bound_addresses(server: Postmaster) -> list[str]:
+    """Return the addresses at which the server's port is open. Raises OSError.
+
+    `listen_addresses` does not tell: the server skips an address that is absent when it starts.
+    """
+    found = set()
+    ipv4, ipv6 = (Path(f"/proc/{server.pid}/net/{name}") for name in ("tcp", "tcp6"))
+    for table in (ipv4, ipv6) if ipv6.exists() else (ipv4,):
+        with table.open(encoding="ascii") as rows:
+            next(rows)
+            for row in rows:
+                _, local, _, state, *_ = row.split()
+                if state != TCP_LISTEN:  # the kernel lists the listening sockets first
+                    break
+                host, port = local.split(":")
+                if int(port, 16) == server.port:
+                    words = struct.iter_unpack(">I", bytes.fromhex(host))
+                    packed = b"".join(struct.pack("=I", *word) for word in words)
+                    found.add(str(ipaddress.ip_address(packed)))
+    return sorted(found)

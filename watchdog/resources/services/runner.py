@@ -81,7 +81,7 @@ class ServiceRunner:
         self._is_reloading = True
         self._order = UnitOrder((), {})
         self._administration = AdministrationTracker(self._planner, self._workers, log)
-        self._installation = InstallationCheck(node, self._inactive_services)
+        self._installation = InstallationCheck(context.plan, self._inactive_services)
         self._barrier = ShutdownBarrier(
             lambda: (x.plan for x in self._planner.services.values()), self._context, groups, log
         )
@@ -164,6 +164,7 @@ class ServiceRunner:
 
     def apply_plan(self, plan: Plan) -> None:
         self._node, self._is_reloading = plan.node, True
+        self._installation.plan = plan
         if self._fence:
             self._fence.apply_plan(plan.node)
         self._changed.set()

@@ -6,6 +6,7 @@ It uses plain non-blocking sockets because, unlike asyncio transports, they clos
 import asyncio
 import contextlib
 import socket
+from functools import partial
 from typing import Final, Self
 
 from watchdog.resources.postgresql.client import protocol
@@ -36,20 +37,26 @@ class PgSession:
         self._splitter = protocol.PgMessageSplitter()
 
     @classmethod
-    async def log_in(cls, server: Postmaster, user: str, *, replication: bool = False) -> Self:
+    async def log_in(
+        cls, server: Postmaster, user: str, *, replication: bool = False, writes: bool = True
+    ) -> Self:
         """Connect and log in. Raises PgRefusedError, OSError, PgProtocolError."""
+        settings = partial(session_settings.for_version, server.version, writes=writes)
         try:
-            return await cls._log_in(server, user, replication=replication, is_superuser=True)
+            return await cls._log_in(
+                server, user, settings(is_superuser=True), replication=replication
+            )
         except PgRefusedError as refused:
             if refused.code != INSUFFICIENT_PRIVILEGE:
                 raise
-        return await cls._log_in(server, user, replication=replication, is_superuser=False)
+        return await cls._log_in(
+            server, user, settings(is_superuser=False), replication=replication
+        )
 
     @classmethod
     async def _log_in(
-        cls, server: Postmaster, user: str, *, replication: bool, is_superuser: bool
+        cls, server: Postmaster, user: str, settings: dict[str, str], *, replication: bool
     ) -> Self:
-        settings = session_settings.for_version(server.version, is_superuser=is_superuser)
         session = cls(await _connected(server))
         with contextlib.ExitStack() as undo:
             undo.callback(session.close)

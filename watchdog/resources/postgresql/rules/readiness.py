@@ -8,10 +8,11 @@ numbers, because every change of a description is sent to all nodes and logged.
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.resources.postgresql.rules import control, requirements, synchronous
+from watchdog.resources.postgresql.rules import clients, control, requirements, synchronous
+from watchdog.resources.postgresql.rules.server import STALLED_MS
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
-from watchdog.status.postgresql import ConfirmingMembers
+from watchdog.status.postgresql import OUTAGES, ConfirmingMembers
 
 LIMITS_KEY: Final = "limits"
 NEXT_LIMITS_KEY: Final = "next_limits"
@@ -39,7 +40,9 @@ _NAMES: Final = (
 )
 _WANTED: Final = f"lower(name) = ANY ('{{{','.join(_NAMES)}}}')"
 RUNNING_SETTINGS: Final = f"""
-SELECT json_object_agg(name, setting), current_setting('is_superuser')
+SELECT jsonb_object_agg(name, setting)
+       || jsonb_build_object('{clients.READ_ONLY_KEY}', {clients.READ_ONLY}),
+       current_setting('is_superuser')
 FROM pg_settings WHERE {_WANTED}
 """  # noqa: S608 constants only
 FILE_SETTINGS: Final = f"""
@@ -50,7 +53,7 @@ FROM pg_file_settings
 DOWN: Final = ReadinessProblem(
     "server_down",
     "the server is not running",
-    "see `quorumdog status` on that node for a rejoin in progress, and the server log",
+    "see its server log; quorumdog keeps trying to start it",
 )
 NOT_ACCEPTING: Final = ReadinessProblem(
     "server_starting",
@@ -148,7 +151,7 @@ class GraceFilter:
             self._situation, self._settled_ms = (primary, is_paused), now_ms + SETTLE_MS
         current: dict[tuple[str, str], list[ObservedProblem]] = {}
         for finding in dict.fromkeys(findings):
-            if not (is_paused and finding.grace_ms):
+            if not (is_paused and finding.grace_ms) or finding.problem.code in OUTAGES:
                 condition = finding.condition or finding.problem.code
                 current.setdefault((finding.node, condition), []).append(finding)
         recent = self._previous | current
@@ -182,7 +185,9 @@ def login_refused(sqlstate: str, reason: str) -> ReadinessProblem:
     )
     if sqlstate == NO_SUCH_DATABASE:
         remedy = "run CREATE DATABASE postgres on the primary"
-    return ReadinessProblem("login_refused", f"the server refuses the keeper: {reason}", remedy)
+    return ReadinessProblem(
+        "login_refused", f"the server refuses quorumdog's login: {reason}", remedy
+    )
 
 
 def limits_of(settings: Mapping[str, str]) -> list[int | None]:
@@ -232,11 +237,17 @@ class ReadinessRules:
             yield ObservedProblem(node, failure, RECONNECT_MS, UNAVAILABLE)
         if primary is None or not settings.is_superuser:  # only a superuser sees replication
             return
+        if role == "standby" or (role and primary == node):
+            source = settings.running.get(clients.READ_ONLY_KEY, "")
+            for problem in clients.read_only_problems(source, is_primary=role == "primary"):
+                yield ObservedProblem(node, problem)
         if role == "standby":
             yield from self._standby(facts)
+            yield from self._listener(primary)
         elif role == "primary" and primary != node:
             yield ObservedProblem(node, SECOND_PRIMARY, RECONNECT_MS, UNAVAILABLE)
         elif role == "primary":
+            yield from self._commits(facts)
             yield from self._senders(facts)
             yield from self._pair()
             for problem in self._synchronous(facts):
@@ -314,6 +325,27 @@ class ReadinessRules:
             yield ObservedProblem(self._node, REPLAY_PAUSED, BRIEF_MS)
         elif facts["replay_behind_bytes"] and not is_delayed:
             yield ObservedProblem(self._node, REPLAY_BLOCKED, STALL_MS, facts["replay_lsn"])
+
+    def _listener(self, primary: str) -> Iterator[ObservedProblem]:
+        state = self._state
+        own, theirs = map(clients.listener_of, (state.published, state.peers.get(primary, {})))
+        if own and theirs:
+            for problem in clients.listener_problems(own, theirs, state.vips):
+                yield ObservedProblem(self._node, problem)
+
+    def _commits(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
+        """Yield why clients cannot commit. A wait counts only if the same one persists."""
+        node, sessions = self._node, facts["sessions"]
+        is_temporary = self._state.pair.falls_back or facts["names_overridden"]
+        waiting = clients.commits_wait(facts["synchronous"], ends_by_itself=is_temporary)
+        if clients.lacks_standbys(facts):
+            yield ObservedProblem(node, waiting, BRIEF_MS)
+        elif transaction := sessions["awaits_standby"]:
+            yield ObservedProblem(node, waiting, RECONNECT_MS, transaction)
+        if sessions["awaits_disk"]:
+            yield ObservedProblem(node, clients.COMMITS_STALLED, STALLED_MS, facts["flush_lsn"])
+        if sessions["free"] <= 0:
+            yield ObservedProblem(node, clients.NO_CONNECTIONS, BRIEF_MS)
 
     def _senders(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
         """Yield the standbys' problems as seen from the primary.

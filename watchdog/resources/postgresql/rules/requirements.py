@@ -34,6 +34,8 @@ SETTINGS: Final = (
     "hot_standby",
     "max_wal_senders",
 )
+FREE_MIN: Final = 64 << 10
+"""A disk with fewer free bytes is full."""
 FALSE: Final = ("off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0")
 PROGRAMS: Final = (
     "postgres",
@@ -95,13 +97,19 @@ def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator
         )
 
 
-def space_problems(free: int, segment_size: int) -> Iterator[ReadinessProblem]:
+def space_problems(free: int, segment_size: int, *, is_primary: bool) -> Iterator[ReadinessProblem]:
     """Yield a problem if `free` bytes are too few for a promotion, which creates a WAL segment."""
-    if free < 2 * segment_size:
+    remedy = "free some space; look for inactive replication slots and a failing archive_command"
+    if is_primary and free < FREE_MIN:
+        yield ReadinessProblem(
+            "no_space", "it cannot store new data, because its disk is full", remedy
+        )
+    elif free < 2 * segment_size:
         yield ReadinessProblem(
             "disk_full",
-            "less than two WAL segments are free on its disk, too little for a primary",
-            "free some space; look for inactive replication slots and a failing archive_command",
+            "it has less than two WAL segments of free disk space, "
+            + ("so writes will soon fail" if is_primary else "too little for a promotion"),
+            remedy,
         )
 
 

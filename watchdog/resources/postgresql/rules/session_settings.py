@@ -43,9 +43,11 @@ FOR_SUPERUSER: Final = {
 }
 
 
-def for_version(major: int, *, is_superuser: bool) -> dict[str, str]:
+def for_version(major: int, *, is_superuser: bool, writes: bool = True) -> dict[str, str]:
     """Return the session settings that version `major` supports; others would fail the login."""
     found = FOR_ANY_ROLE | (FOR_SUPERUSER if is_superuser and major >= 13 else {})
+    if not writes:  # such a session shows the default that clients get
+        del found["default_transaction_read_only"]
     if major >= 14:
         found["idle_session_timeout"] = "0"
     if major >= 17:

@@ -8,7 +8,7 @@ enough to ensure that.
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.resources.postgresql.rules import synchronous, topology
+from watchdog.resources.postgresql.rules import clients, names_override, synchronous, topology
 from watchdog.resources.postgresql.rules.durability import COMMITS_WAIT
 from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
@@ -20,6 +20,8 @@ SELECT json_build_object(
   'synchronous_commit', current_setting('synchronous_commit'),
   'commits_wait', {COMMITS_WAIT},
   'flush_lsn', CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() END,
+  'sessions', CASE WHEN NOT pg_is_in_recovery() THEN {clients.SESSIONS} END,
+  'names_overridden', coalesce(current_setting('{names_override.SAVED}', true), '') <> '',
   'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
   'behind_bytes', (SELECT greatest(0, latest_end_lsn - flushed_lsn)
                    FROM pg_stat_wal_receiver WHERE status = 'streaming'),
@@ -96,8 +98,8 @@ def facts(
     """
     standbys, others = _assign(sample["standbys"], members, names)
     # A standby that has reconnected may still have its old WAL sender.
-    clients = {_client(row) for row in others if row["sync"] != "async"}
-    outsiders = sorted(name for name, _ in clients - {*map(_client, standbys)})
+    confirming = {_client(row) for row in others if row["sync"] != "async"}
+    outsiders = sorted(name for name, _ in confirming - {*map(_client, standbys)})
     found = {**sample, "standbys": standbys, "other_receivers": len(others), "outsiders": outsiders}
     found["loss_bytes"] = found["loss_s"] = None
     if since is not None:

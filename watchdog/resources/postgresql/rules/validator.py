@@ -581,4 +581,4 @@ class PrimaryValidator:
                     "the one whose data is not needed"
                 )
         is_odd = self._last_poll.role is ServerRole.REFUSING and self._server.is_known
-        return f"PostgreSQL does not let the keeper in: {self._last_poll.why}" if is_odd else ""
+        return f"PostgreSQL refuses quorumdog's login: {self._last_poll.why}" if is_odd else ""

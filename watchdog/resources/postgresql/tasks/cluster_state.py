@@ -4,7 +4,7 @@ Only `disk` affects the choice of a primary. Published values travel in every he
 they must be small and change rarely. A keeper of version 0.2.0 publishes nothing.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from watchdog.plan.model import MemberPlan
@@ -32,6 +32,9 @@ class ClusterState:
         self.is_held = False
         """The data is restored, or not yet known not to be, and must be left as it is."""
         self.restore_problem: ReadinessProblem | None = None
+        self.peer_problems: Mapping[str, ReadinessProblem] = {}
+        """The faults of other servers that only a login from here reveals, by node."""
+        self.vips: Sequence[str] = ()
         self.pair = PairState()
         self.flushed = 0
         """The last known WAL position of the local server."""

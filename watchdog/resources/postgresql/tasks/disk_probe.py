@@ -6,6 +6,7 @@ other write that completes there counts as progress too.
 """
 
 import asyncio
+import errno
 import os
 import threading
 import time
@@ -32,6 +33,7 @@ SLOW: Final = (
     f"a sync takes more than {SLOW_MS // 1000} s on this server's disk, which delays commits and "
     "failovers; check its storage"
 )
+FAILING_REMEDY: Final = "check that disk (`dmesg`, `mount`)"
 REMEDY: Final = (
     f"check its storage. A primary is replaced after {HUNG_MS // 1000} s, provided that a standby "
     "with a working disk can take over"
@@ -55,6 +57,7 @@ class DiskProbe:
         self._took_ms: deque[int] = deque([0], maxlen=3)
         self._is_tested = False
         self._error = ""
+        self._is_failing = False
         self._progress: object = None
 
     async def run(self) -> None:
@@ -90,6 +93,8 @@ class DiskProbe:
         if access and self._state.disk.is_stalled:
             cause = f"the disk of {access.directory} completes no write"
             problems = [ReadinessProblem("disk_hung", cause, REMEDY)]
+        elif self._error and self._is_failing:
+            problems = [ReadinessProblem("disk_failing", f"it {self._error}", FAILING_REMEDY)]
         elif self._error:
             advice = [f"a hung disk would not be noticed: {self._error}"]
         elif min(self._took_ms.copy()) >= SLOW_MS or waited_ms >= HUNG_MS:
@@ -111,6 +116,8 @@ class DiskProbe:
                     took_ms.append(self._test(server.pid, directory, wal, tested))
                 except OSError as error:
                     errors.append(f"cannot write {directory / FILE}: {error.strerror}")
+                    if len(errors) == 1:
+                        self._is_failing = error.errno in (errno.EROFS, errno.EIO)
         self._took_ms.append(max(took_ms))
         self._is_tested = server is not None and not errors
         self._error = errors[0] if errors and server and procfs.exe(server.pid) else ""

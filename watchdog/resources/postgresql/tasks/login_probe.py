@@ -19,7 +19,7 @@ from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules import conninfo, routes, synchronous, topology
+from watchdog.resources.postgresql.rules import conninfo, logins, routes, synchronous, topology
 from watchdog.resources.postgresql.rules.local_state import LocalState, MemberInfo
 from watchdog.resources.postgresql.rules.topology import ServerRoute
 from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
@@ -135,26 +135,19 @@ class LoginProbe:
         info, is_primary = replication.peers.get(node), node == replication.state.primary
         if node not in replication.state.peers or (info and not info.is_up):
             return  # its absence is reported elsewhere
-        not_copied = "synchronous_standby_names is not copied"
         try:
             verified = await self._finder.find(server, local, node)
         except PG_ERRORS as error:
             if is_primary and await self._drop_outdated_password(server, local, node):
                 return
             if info or is_primary:  # an older keeper does not publish whether its server runs
-                cause = f"the replication login to {node} fails"
-                cause += f", so {not_copied}" if is_primary else ""
-                found(
-                    "replication_login_failed",
-                    f"{cause}: {error}",
-                    _remedy(local, node, str(error)),
-                )
+                found(*logins.failure(local, node, str(error), is_primary=is_primary))
             return
         try:
             await self._use(server, local, node, verified, direct)
             await self._move_password(server, local)
         except PG_ERRORS as error:
-            effect = not_copied if is_primary else f"the route to {node} is not stored"
+            effect = logins.NOT_COPIED if is_primary else f"the route to {node} is not stored"
             found("settings_not_stored", f"{effect}: {error}", "see the server log")
         if self._rejoin != "off" and (failure := await _try_rewind(server, local, verified.route)):
             found(REWIND, f"pg_rewind from {node} would fail: {failure[0]}", failure[1])
@@ -236,9 +229,12 @@ class LoginProbe:
 
     def _report(self, findings: Mapping[tuple[str, str], ReadinessProblem]) -> None:
         self._failures = Counter({key: self._failures[key] + 1 for key in findings})
-        lasting = [findings[key] for key in sorted(findings) if self._failures[key] >= FAILURES_MIN]
-        mild = [problem for problem in lasting if problem.code == REWIND and self._can_clone()]
         state = self._replication.state
+        keys = (key for key in sorted(findings) if self._failures[key] >= FAILURES_MIN)
+        lasting, state.peer_problems = logins.attributed(
+            [(key[1], findings[key]) for key in keys], state.peers
+        )
+        mild = [problem for problem in lasting if problem.code == REWIND and self._can_clone()]
         state.set_problems(SOURCE, [problem for problem in lasting if problem not in mild])
         advice = (f"{one.cause}. A rejoin would need a full copy: {one.remedy}" for one in mild[:1])
         state.set_advice(SOURCE, advice)
@@ -256,21 +252,9 @@ async def _try_rewind(
         if await upstream.query(server, login, login.database, MAY_REWIND) == "t":
             return None
     except OSError as error:
+        if logins.is_overloaded(str(error)):
+            return None
         remedy = f"let {login.user} log in to the database postgres (pg_hba.conf, password file)"
         return str(error), remedy
     remedy = f"grant EXECUTE on pg_ls_dir, pg_stat_file and pg_read_binary_file to {login.user}"
     return f"user {login.user} may not read files", remedy
-
-
-def _remedy(local: LocalState, node: str, error: str) -> str:
-    option = f"set hosts.{node} in [postgresql]"
-    if "pg_hba.conf" in error:
-        return f"allow this replication login in pg_hba.conf on {node}"
-    if "max_wal_senders" in error:
-        return f"raise max_wal_senders on {node}"
-    if "certificate" in error:
-        return f"check the certificates, or {option} to the name in that of {node}"
-    if "password" in error or "FATAL" in error:
-        source = conninfo.password_source(local.conninfo)
-        return f"correct the user in primary_conninfo and the password in {source}, or {option}"
-    return f"check listen_addresses and the firewall on {node}, or {option}"

@@ -9,7 +9,7 @@ from typing import Any, Final
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import binaries, diverged_wal, files, postmaster
-from watchdog.resources.postgresql.rules import readiness, requirements, stats
+from watchdog.resources.postgresql.rules import clients, readiness, requirements, stats
 from watchdog.resources.postgresql.rules.readiness import ObservedProblem
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
@@ -52,6 +52,7 @@ class ReplicationStats:
         self._notices: list[str] = []
         self._can_rewind = True
         self._memory = 0
+        self._listener_pid = 0
 
     async def poll(self, now_ms: int) -> dict[str, Any]:
         """Return the server's problems, advice and (if it answers) statistics for `status`."""
@@ -64,6 +65,7 @@ class ReplicationStats:
         facts: dict[str, Any] = {}
         if sample:
             self._publish_settings(is_standby=sample["role"] == "standby")
+            self._publish_listener()
             awaits_delay = sample["replay_delayed"] and not sample["streaming"]
             self._state.publish(readiness.DELAY_KEY, awaits_delay or None)
             others = {node: at for node, at in self._members.items() if node != self._node}
@@ -71,7 +73,7 @@ class ReplicationStats:
             facts["failover"] = "auto" if self._plan.takes_over else "off"
         if not self._plan.takes_over:
             advice = [f"{problem.cause}; {problem.remedy}" for problem in self._installation]
-            return facts | {"advice": advice, postgresql.KEY: []}
+            return facts | {"advice": advice, postgresql.KEY: self._publish_problems(facts, now_ms)}
         if "synchronous" in facts:
             self._state.publish(postgresql.SYNCHRONOUS_KEY, self._rules.confirming(facts))
         problems = self._publish_problems(facts, now_ms)
@@ -94,7 +96,10 @@ class ReplicationStats:
                 control = files.control_of(self._data)
                 self._can_rewind = control.can_rewind
                 free = files.free_space(self._data)
-                found += requirements.space_problems(free, control.segment_size)
+                is_primary = self._state.primary == self._node
+                found += requirements.space_problems(
+                    free, control.segment_size, is_primary=is_primary
+                )
                 found += requirements.rejoin_problems(
                     self._plan.rejoin,
                     files.unreadable_entries(self._data),
@@ -102,6 +107,17 @@ class ReplicationStats:
                     has_tablespaces=files.has_tablespaces(self._data),
                 )
         self._installation = found
+
+    def _publish_listener(self) -> None:
+        server = self._sampler.server
+        if server is not None and server.pid != self._listener_pid:
+            self._listener_pid, listener = server.pid, None
+            with contextlib.suppress(OSError):
+                listener = [
+                    server.port,
+                    postmaster.bound_addresses(server)[: clients.ADDRESSES_MAX],
+                ]
+            self._state.publish(clients.LISTENER_KEY, listener)
 
     def _publish_settings(self, *, is_standby: bool) -> None:
         running, in_files, *_ = self._sampler.settings
@@ -118,8 +134,12 @@ class ReplicationStats:
             *(ObservedProblem(self._node, problem) for problem in self._installation),
             *self._rules.findings(facts, self._sampler.settings, self._sampler.failure),
             *(ObservedProblem(self._node, one, readiness.BRIEF_MS) for one in state.problems),
+            *(ObservedProblem(*one, readiness.BRIEF_MS) for one in state.peer_problems.items()),
         ]
-        if state.restore_problem is not None:  # it explains all others
+        if not self._plan.takes_over:
+            is_primary = state.primary == self._node
+            findings = [x for x in findings if is_primary and x.problem.code in postgresql.OUTAGES]
+        elif state.restore_problem is not None:  # it explains all others
             findings = [ObservedProblem(self._node, state.restore_problem)]
         lasting = self._grace.update(findings, now_ms, state.primary, is_paused=state.is_paused)
         rows = postgresql.encode(NodeProblem(one.node, *one.problem) for one in lasting)

@@ -117,7 +117,7 @@ class ServerSampler:
 
     async def _log_in(self, server: Postmaster) -> None:
         """Open a new session and reread the settings; keep the old session if that fails."""
-        session = await PgSession.log_in(server, self._user)
+        session = await PgSession.log_in(server, self._user, writes=False)
         with contextlib.ExitStack() as undo:
             undo.callback(session.close)
             running, superuser = await session.ask(readiness.RUNNING_SETTINGS)

@@ -15,7 +15,14 @@ from watchdog.resources.services.replication.mariadb import MariadbServer
 from watchdog.resources.services.replication.redis import RedisServer
 from watchdog.resources.services.rules.payload import cut
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.positions import LagMeter, ReplicationSample, merged, missing
+from watchdog.resources.services.rules.positions import (
+    DIVERGED,
+    LagMeter,
+    ReplicationSample,
+    has_diverged,
+    merged,
+    missing,
+)
 from watchdog.resources.services.rules.promotion import PromotionChoice
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
 from watchdog.resources.services.worker import Outcome
@@ -168,11 +175,15 @@ class ReplicationWatch:
                     sample = self._meter.measure(await server.sample(), source, now)
             except OSError as error:  # includes TimeoutError
                 sample = ReplicationSample(why=str(error) or f"no answer within {TIMEOUT_S} s")
+            is_redis = isinstance(server, RedisServer)
+            if sample.is_known and has_diverged(source, sample.applied, is_redis=is_redis):
+                sample = sample._replace(is_diverged=True, why=sample.why or DIVERGED)
             why = sample.why and cut(messages.clean(sample.why), WHY_SIZE_MAX)
             sample = sample._replace(is_final=is_final, why=why)
             if sample != service.replication or self._was_urgent:
                 self._wake()
             is_broken = not sample.is_known or (sample.is_stopped and sample.lag > 0)
+            is_broken |= sample.is_diverged and sample.is_receiving  # else it may be re-copying
             service.broken_ms = (service.broken_ms or now) if is_broken else None
             service.replication, service.sampled_ms = sample, now
             service.is_blocked, service.acknowledged = (

@@ -212,6 +212,8 @@ class CatchUp:
             self._is_mandatory and progress.phase != "serving"
         ):  # it applies the rest before its promotion
             count = sample.lacks(progress.mark)
+        if count and sample.is_diverged:
+            return f"{plan.name} on {peer.name} does not follow the primary{cause}"
         return (
             f"{plan.name} on {peer.name} is {plan.lag_text(count)} behind{cause}" if count else ""
         )

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 Position = Mapping[str, int]
+DIVERGED: Final = "its data has another history than that of the primary"
 MARKS_MAX: Final = 256
 
 
@@ -30,6 +31,8 @@ class ReplicationSample(NamedTuple):
     """No instance was promoted when the server was asked."""
     is_stopped: bool = False
     """MariaDB's SQL thread does not run."""
+    is_diverged: bool = False
+    """The server has another history than its primary, so `lag` only says that they differ."""
     lag: int = 0
     lag_s: int = 0
 
@@ -52,6 +55,21 @@ def missing(wanted: Position, present: Position) -> int:
     absent = {key: count for key, count in wanted.items() if present.get(key, 0) < count}
     ends = _ends(present)
     return sum(max(1, end - ends.get(domain, 0)) for domain, end in _ends(absent).items())
+
+
+def has_diverged(source: Position, present: Position, *, is_redis: bool) -> bool:
+    """Return True if `present` is not a part of the history of `source`.
+
+    A Redis replica adopts the ID of its primary. MariaDB has diverged if it has reached a sequence
+    number without the transaction to which the primary gave it.
+    """
+    if is_redis:
+        return not source.keys() <= present.keys()
+    ends = _ends(present)
+    return any(
+        present.get(key, 0) < count <= ends.get(key.partition("-")[0], 0)
+        for key, count in source.items()
+    )
 
 
 def total(position: Position) -> int:

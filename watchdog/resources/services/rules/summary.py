@@ -167,7 +167,8 @@ def status_of(
 def _lag_status(row: ServiceRow, sample: ReplicationSample | None) -> dict[str, object]:
     if sample is None or row.state not in ("running", "promoted"):
         sample = ReplicationSample()
-    lag, lag_s = (sample.lag, sample.lag_s) if sample.is_known else (None, None)
+    is_measured = sample.is_known and not sample.is_diverged
+    lag, lag_s = (sample.lag, sample.lag_s) if is_measured else (None, None)
     is_expected = sample.is_final and lag == 0  # there is no primary to replicate from
     return {"lag": lag, "lag_s": lag_s, "lag_why": "" if is_expected else sample.why}
 

@@ -131,7 +131,9 @@ def test_a_coordinator_that_does_not_answer_is_waited_for_two_seconds() -> None:
 def test_without_a_coordinator_a_switchover_is_refused() -> None:
     rig = standby()
     command(rig, ev.Command.SWITCHOVER)
-    assert replies(rig) == [(1, False, "no coordinator is known here; try again")]
+    assert replies(rig) == [
+        (1, False, "no coordinator is known here; `quorumdog status` shows why, and what to do")
+    ]
 
 
 def test_a_switchover_to_the_coordinator_itself_is_refused() -> None:
@@ -539,7 +541,10 @@ def test_without_a_coordinator_only_a_cancellation_is_accepted() -> None:
     rig = standby()
     rig.parts.maintenance.learn(order(DRAIN, "b"), rig.now)
     plan(rig, order(DRAIN, "a"))
-    assert answer(rig) == (False, "no coordinator is known here; try again")
+    assert answer(rig) == (
+        False,
+        "no coordinator is known here; `quorumdog status` shows why, and what to do",
+    )
     plan(rig, order(DRAIN, "b", 0))
     assert answer(rig)[0]
     assert rig.parts.maintenance.valid(rig.now) == []

@@ -25,6 +25,8 @@ def sample(*senders: dict[str, Any], **changes: Any) -> dict[str, Any]:
         "synchronous_commit": "on",
         "commits_wait": True,
         "flush_lsn": "0/3000000",
+        "sessions": {"free": 50, "awaits_standby": None, "awaits_disk": False},
+        "names_overridden": False,
         "streaming": True,
         "behind_bytes": None,
         "replay_paused": False,

@@ -1,5 +1,6 @@
 """Which conditions become problems, on which node, and when."""
 
+from functools import partial
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from watchdog.resources.postgresql.rules.requirements import rejoin_problems
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
 
 STANDBY = sample(role="standby")
+confirming = partial(sender, sync="quorum")
 
 
 class Observer:
@@ -175,7 +177,9 @@ def test_synchronous_names_must_work_without_the_primary(
     members: str, names: str, blocks: str
 ) -> None:
     """The promoted standby cannot confirm its own commits."""
-    found = Observer("a", members).after(60, sample(*map(sender, members[1:]), synchronous=names))
+    found = Observer("a", members).after(
+        60, sample(*map(confirming, members[1:]), synchronous=names)
+    )
     assert found == ([f"a synchronous_blocks_{blocks}"] if blocks else [])
 
 
@@ -185,9 +189,9 @@ def test_the_application_name_of_an_absent_member_is_not_a_stranger(was_seen: bo
     keeper, names = Observer("a"), "ANY 1 (b, own)"
     if was_seen:
         keeper.peers["c"]["standby_name"] = "own"
-        assert keeper.after(60, sample(sender("b"), sender("own"), synchronous=names)) == []
+        assert keeper.after(60, sample(confirming("b"), confirming("own"), synchronous=names)) == []
     del keeper.peers["c"]
-    assert keeper.after(60, sample(sender("b"), synchronous=names)) == []
+    assert keeper.after(60, sample(confirming("b"), synchronous=names)) == []
 
 
 @pytest.mark.parametrize(("names", "outsider"), [("*", "debezium"), ("ANY 1 (a, b, c)", "a")])

@@ -210,7 +210,7 @@ def test_a_primary_that_does_not_let_the_keeper_in_only_alarms() -> None:
     )
     found = validator.decide()
     assert found.ineligible_text == ""
-    assert found.warning == "PostgreSQL does not let the keeper in: too many clients"
+    assert found.warning == "PostgreSQL refuses quorumdog's login: too many clients"
 
 
 def test_a_dead_primary_is_ineligible_immediately() -> None:

@@ -3,7 +3,12 @@
 import pytest
 
 from watchdog.resources.services.rules import payload
-from watchdog.resources.services.rules.positions import LagMeter, ReplicationSample, missing
+from watchdog.resources.services.rules.positions import (
+    LagMeter,
+    ReplicationSample,
+    has_diverged,
+    missing,
+)
 
 
 @pytest.mark.parametrize(
@@ -40,3 +45,18 @@ def test_the_lag_has_the_age_of_the_oldest_missing_write():
 def test_a_payload_with_an_invalid_position_is_ignored(position):
     sent = payload.ServicesPayload(replication={"db": ReplicationSample(position)})
     assert payload.read(sent.text) is None
+
+
+@pytest.mark.parametrize(
+    ("source", "present", "is_redis", "expected"),
+    [
+        ({"0-abc": 100}, {"0-def": 500}, True, True),
+        ({"0-abc": 100}, {"0-def": 50}, True, True),
+        ({"0-abc": 100}, {"0-abc": 50}, True, False),
+        ({}, {"0-abc": 50}, True, False),
+        ({"0-1": 5, "0-2": 9}, {"0-1": 5}, False, False),
+        ({"0-1": 6}, {"0-1": 5, "0-2": 8}, False, True),
+    ],
+)
+def test_another_history_is_told_from_lag(source, present, is_redis, expected):
+    assert has_diverged(source, present, is_redis=is_redis) is expected
