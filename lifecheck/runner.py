@@ -66,6 +66,7 @@ class CheckRunner:
         self._node_link = NodeLink(ipc.path, ipc.authkey_file, repeat_s, self, log)
         self._restart_client = RestartClient(inherited.guard, self._restart_ended)
         self._reported: HealthSummary | None = None
+        self._verdicts: list[object] = []
         self._expiry_timers: dict[str, asyncio.TimerHandle] = {}
         """Maps a check's name to the timer that expires its `check set ... for=` overrides."""
         self._rules: list[tuple[str, int]] = []
@@ -102,6 +103,7 @@ class CheckRunner:
 
     def registered(self) -> None:
         """Resend the health report after connecting, as the daemon may have restarted."""
+        self._verdicts = []
         self.repeat()
 
     def repeat(self) -> None:
@@ -140,6 +142,12 @@ class CheckRunner:
         if is_repeat or health != self._reported:
             self._reported = health
             self._node_link.send(report_body(health, self._valid_ms))
+        verdicts: list[object] = [
+            (one.plan, one.verdict, one.is_overdue, one.overrides.is_muted) for one in self._checks
+        ]
+        if verdicts != self._verdicts:  # the daemon passes them on to the other nodes
+            self._verdicts = verdicts
+            self._reply(0, ok=True, body=self._execute("details", {}))
 
     def _log_verdict(self, check: CheckState) -> None:
         name, reason = check.plan.name, check.reason

@@ -100,6 +100,9 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.core",
             "watchdog.history",
             "watchdog.resources.api",
+            "watchdog.resources.postgresql.rules.choice",  # `status` ranks as the managers do
+            "watchdog.resources.postgresql.rules.payload",
+            "watchdog.resources.services.rules.payload",
             "watchdog.wire",
             "lifecheck.probes",  # for the probes of URLs
             "ipc",

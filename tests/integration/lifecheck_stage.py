@@ -131,10 +131,14 @@ class Stage:
 
     async def ask(self, **request: object) -> dict[str, Any]:
         """Push a request, and return the answer's frame."""
-        count = len(self.node.said("answer"))
+
+        def answers() -> list[dict[str, Any]]:
+            return [one for one in self.node.said("answer") if one["rid"]]
+
+        count = len(answers())
         self.node.push("q", {"event": "request", "rid": count + 1, **request})
-        await self.node.until(lambda: len(self.node.said("answer")) > count)
-        return self.node.said("answer")[-1]
+        await self.node.until(lambda: len(answers()) > count)
+        return answers()[-1]
 
     async def until_said(self, verdict: str) -> dict[str, Any]:
         """Wait for a report with this verdict on this node, and return it."""

@@ -4,13 +4,13 @@ A member is a candidate if nothing keeps it from leading, and if it and the vote
 are a quorum without the coordinator. The inputs are what every member sends to all others, so all
 nodes reach the same verdict. A peer older than 0.3.0 sends no findings and is judged by its state,
 its eligibility and the names of its alarms. The verdict is only reported: no election uses it.
+So it is `ready` only if the node that would really be chosen is a candidate.
 In a two-node mode, the standby counts as having the deciding vote, which a takeover gives it.
 """
 
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from watchdog.core.maintenance import PAUSE
 from watchdog.core.readiness import members, network, probes, requirements
 from watchdog.core.readiness import workloads as workload_rules
 from watchdog.core.readiness.evidence import Evidence, Rule, Workloads, hears
@@ -18,7 +18,15 @@ from watchdog.core.readiness.workloads import NO_STREAMING, NO_WAL_POSITION
 from watchdog.core.states import State
 from watchdog.core.status import CoreNodeStatus, CoreStatus
 from watchdog.quorum import Weights
-from watchdog.status.failover import FailoverCode, FailoverState, Impact, Problem
+from watchdog.status.causes import with_symptoms, without_consequences
+from watchdog.status.failover import (
+    LEADERLESS,
+    FailoverCode,
+    FailoverState,
+    Impact,
+    Problem,
+    Severity,
+)
 from watchdog.status.postgresql import ConfirmingMembers
 from watchdog.status.reply import FailoverStatus, QuorumStatus
 
@@ -35,62 +43,100 @@ PROBLEMS_MAX: Final = 64
 
 PAUSE_EXCUSES: Final = (FailoverCode.NOT_FOLLOWING, FailoverCode.LAST_RESORT)
 """The problems that are expected while an operator works on the services during a pause."""
+PAUSE_WORK: Final = (
+    *PAUSE_EXCUSES,
+    FailoverCode.CHECK_FAILED,
+    FailoverCode.UNHEALTHY,
+    FailoverCode.NO_PRIMARY,
+)
+"""The problems that mean `maintenance` during a pause, whatever their severity."""
 
 
-def assess(core: CoreStatus, workloads: Workloads) -> FailoverStatus:
-    """Return whether a failover would work now, to which nodes, and what stands in its way.
+def assess(
+    core: CoreStatus, workloads: Workloads, symptoms: Sequence[Problem] = ()
+) -> FailoverStatus:
+    """Return whether a failover would work now, to which nodes, and all problems of the cluster.
 
     Unless the state is `ready`, the first problem is the main cause.
     """
+    cluster = Evidence(core, _in_member_order(core), workloads)
+    survivors = sorted(
+        (row for row in cluster.rows if row is not cluster.coordinator),
+        key=lambda row: (workloads.preferences.get(row["name"], ()), row["rank"]),
+        reverse=True,
+    )
+    found, unlisted = _collect(cluster, symptoms)
+    state, causes, candidates = _predict(cluster, survivors, found, unlisted)
+    external = [one for one in found if one.code == FailoverCode.EXTERNAL]
+    listed = without_consequences([*causes, *(one for one in found if one not in external)])
+    if state is FailoverState.NOT_READY and listed[0].severity is not Severity.OUTAGE:
+        listed[0] = listed[0]._replace(severity=Severity.PROBLEM)
+    if listed[PROBLEMS_MAX:]:
+        listed[1:] = sorted(listed[1:], key=lambda one: [*Severity].index(one.severity))
+    return {
+        "state": state.value,
+        "candidates": candidates,
+        "successors": [
+            row["name"]
+            for row in survivors
+            if row["role"] != "witness" and all(one.node != row["name"] for one in external)
+        ],
+        "problems": [one.encoded() for one in listed[:PROBLEMS_MAX]],
+    }
+
+
+def _predict(
+    cluster: Evidence,
+    survivors: Sequence[CoreNodeStatus],
+    found: Sequence[Problem],
+    unlisted: Sequence[Problem],
+) -> tuple[FailoverState, list[Problem], list[str]]:
+    """Return the state, the problems that explain it, and the candidates among `survivors`."""
+    core, workloads = cluster.core, cluster.workloads
     leader, mode = core["coordinator"], core["two_node"]["mode"] if core["two_node"] else "off"
-    rows = _in_member_order(core)
-    survivors = [row for row in rows if row["name"] != leader]
     weights = _weights(core, None if mode == "off" or not survivors else survivors[0]["name"])
-    is_paused = any(entry.kind == PAUSE for entry in core["planned_work"])
     drained = [row["name"] for row in survivors if row["drained"]]
-    # The problems of a drained node are not shown, but its vote or its standby may be needed.
-    found, unlisted = _collect(Evidence(core, rows, workloads))
-    excused = PAUSE_EXCUSES if is_paused else ()
-    shown = [one for one in found if one.code not in (FailoverCode.EXTERNAL, *excused)]
-    has_quorum = voting_quorum(core)["ok"]
-    if leader is None or not has_quorum:
-        why = "no node is the coordinator" if has_quorum else "this node has no quorum"
-        return _verdict(FailoverState.UNKNOWN, [_general(FailoverCode.NO_COORDINATOR, why), *shown])
+    if (leaderless := _with_codes(found, *LEADERLESS)) or leader is None:
+        return FailoverState.UNKNOWN, leaderless, []
     if limit := _configured_limit(core, survivors, leader, weights):
-        return _verdict(FailoverState.UNAVAILABLE, [limit, *shown])
+        return FailoverState.UNAVAILABLE, [limit], []
 
     def candidates(*waived: str) -> list[str]:
         remaining = [one for one in found if one.code not in waived]
         if FailoverCode.DRAINED in waived:
             return _candidates(survivors, weights, remaining, workloads, restored=drained)
+        # The problems of a drained node are not shown, but its vote or its standby may be needed.
         return _candidates(survivors, weights, [*remaining, *unlisted], workloads)
 
-    if (names := candidates()) and mode == "manual":
+    if names := candidates():
+        heeded = [one for one in found if not one.wins_anyway]
+        winner = _candidates(survivors, weights, [*heeded, *unlisted], workloads)[0]
+        if winner not in names:
+            text = f"{names[0]} is ready, but a failover would choose {winner}"
+            remedy = f"until {winner} is repaired, run `quorumdog drain {winner}`"
+            causes = [one for one in found if one.node == winner and one.impact]
+            passed_over = _general(FailoverCode.UNREADY_PREFERRED, text, remedy)
+            return FailoverState.NOT_READY, [*causes, passed_over], []
+        if mode != "manual":
+            return FailoverState.READY, [], names
         text = f"{names[0]} takes over by itself, unless {leader} fails silently"
         remedy = f"if {leader} is off: `quorumdog form --without {leader}` on {names[0]}"
-        manual = Problem(None, FailoverCode.OPERATOR_NEEDED, Impact.NONE, text, remedy)
-        return _verdict(FailoverState.MANUAL, [manual, *shown], names)
-    if names:
-        return _verdict(FailoverState.READY, shown, names)
+        manual = _general(FailoverCode.OPERATOR_NEEDED, text, remedy)
+        return FailoverState.MANUAL, [manual._replace(impact=Impact.NONE)], names
     if names := candidates(FailoverCode.EXTERNAL):
         text = f"the VIPs move only after their service has moved to {' or '.join(names)}"
-        return _verdict(FailoverState.UNAVAILABLE, [_general(FailoverCode.EXTERNAL, text), *shown])
+        return FailoverState.UNAVAILABLE, [_general(FailoverCode.EXTERNAL, text)], []
     pending = (FailoverCode.EXTERNAL, FailoverCode.STARTING)
-    planned = (FailoverCode.DRAINED, *excused)
+    planned = (FailoverCode.DRAINED, *(PAUSE_WORK if cluster.is_paused else ()))
     faults = [one for one in found if one.impact and one.code not in (*pending, *planned)]
     if candidates(*pending):
-        state, causes = FailoverState.UNKNOWN, _with_codes(found, FailoverCode.STARTING)
-    elif not faults and candidates(*pending, *planned):
-        state, causes = FailoverState.MAINTENANCE, _with_codes(found, *planned)
-    else:
-        why = f"the other members do not reach a quorum without {leader}"
-        fallback = _general(FailoverCode.NO_QUORUM, why, "run `quorumdog status` on each of them")
-        causes = [
-            *_by_impact(faults),
-            *_missing_standbys(survivors, [*found, *unlisted], workloads),
-        ]
-        state, causes = FailoverState.NOT_READY, causes or [fallback]
-    return _verdict(state, [*causes, *shown])
+        return FailoverState.UNKNOWN, _with_codes(found, FailoverCode.STARTING), []
+    if not faults and candidates(*pending, *planned):
+        return FailoverState.MAINTENANCE, _by_impact(_with_codes(found, *planned)), []
+    why = f"the other members do not reach a quorum without {leader}"
+    fallback = _general(FailoverCode.NO_QUORUM, why, "run `quorumdog status` on each of them")
+    causes = [*_by_impact(faults), *_missing_standbys(survivors, [*found, *unlisted], workloads)]
+    return FailoverState.NOT_READY, causes or [fallback], []
 
 
 def voting_quorum(core: CoreStatus) -> QuorumStatus:
@@ -222,8 +268,10 @@ def _are_linked(one: CoreNodeStatus, other: CoreNodeStatus) -> bool:
 # --- what stands in the way
 
 
-def _collect(cluster: Evidence) -> tuple[list[Problem], list[Problem]]:
+def _collect(cluster: Evidence, symptoms: Sequence[Problem]) -> tuple[list[Problem], list[Problem]]:
     """Return the problems in member order, and separately those of the drained standbys."""
+    if removed := _with_codes(symptoms, FailoverCode.NOT_A_MEMBER):
+        return removed, []  # what it knows of the members is outdated
     leader, names = cluster.core["coordinator"], [row["name"] for row in cluster.rows]
     drained = {row["name"] for row in cluster.rows if row["drained"]} - {leader}
     everything = [one for rule in RULES for one in rule(cluster)]
@@ -231,18 +279,32 @@ def _collect(cluster: Evidence) -> tuple[list[Problem], list[Problem]]:
     for one in (x for name in (*names, None) for x in everything if x.node == name):
         if one.node in drained and one.code != FailoverCode.DRAINED:
             unlisted.append(one)
-        elif leader is None or one.node != leader or one.impact is Impact.FAILOVER:
+        elif cluster.is_paused and one.code in PAUSE_EXCUSES:
+            found.append(one._replace(severity=Severity.NOTE))
+        elif one.node != leader or one.code != FailoverCode.INELIGIBLE:
             found.append(one)
-        elif one.code != FailoverCode.INELIGIBLE:
-            found.append(one._replace(impact=Impact.NONE))
-    return found, unlisted
+    has_quorum = voting_quorum(cluster.core)["ok"]
+    if leader is None or not has_quorum:
+        why = "no node is the coordinator" if has_quorum else "this node has no quorum"
+        found.append(_general(FailoverCode.NO_COORDINATOR, why)._replace(severity=Severity.PROBLEM))
+    if any(one.code == FailoverCode.LINK_DOWN for one in found):  # another node hears them
+        heard = {*names} - {leader, *(x.node for x in _with_codes(found, FailoverCode.UNREACHABLE))}
+        symptoms = [
+            x for x in symptoms if x.code != FailoverCode.UNREACHABLE or x.node not in heard
+        ]
+    return [
+        one._replace(impact=Impact.NONE)
+        if leader and one.node == leader and one.impact is not Impact.FAILOVER
+        else one
+        for one in with_symptoms(found, symptoms)
+    ], unlisted
 
 
 # --- the result
 
 
 def _general(code: FailoverCode, text: str, remedy: str = "") -> Problem:
-    return Problem(None, code, Impact.FAILOVER, text, remedy)
+    return Problem(None, code, Impact.FAILOVER, text, remedy, Severity.NOTE)
 
 
 def _with_codes(obstacles: Sequence[Problem], *codes: str) -> list[Problem]:
@@ -251,10 +313,3 @@ def _with_codes(obstacles: Sequence[Problem], *codes: str) -> list[Problem]:
 
 def _by_impact(obstacles: Sequence[Problem]) -> list[Problem]:
     return sorted(obstacles, key=lambda one: -one.impact)
-
-
-def _verdict(
-    state: FailoverState, obstacles: Sequence[Problem], candidates: Sequence[str] = ()
-) -> FailoverStatus:
-    problems = [one.encoded() for one in dict.fromkeys(obstacles)][:PROBLEMS_MAX]
-    return {"state": state.value, "candidates": [*candidates], "problems": problems}

@@ -7,7 +7,7 @@ from watchdog.core.election.leadership import LeadershipPhase
 from watchdog.core.health.findings import Findings, own_findings
 from watchdog.core.maintenance import DRAIN, has_entries
 from watchdog.core.members.membership import FILE_OUTDATED, votes_of
-from watchdog.core.members.roster import LostReason
+from watchdog.core.members.roster import LostReason, Order
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.resources import payload_of
 from watchdog.core.states import State
@@ -57,6 +57,9 @@ class CoreNodeStatus(TypedDict):
     unreachable: tuple[str, ...] | None
     """The members that it does not hear; None if that is not known."""
     facts: Facts
+    rank: Order
+    digests: dict[str, bytes]
+    """A digest of each configuration table and hook script."""
 
 
 class CoreStatus(ElectionStatus):
@@ -312,6 +315,8 @@ def _own(parts: NodeComponents, now: Instant) -> CoreNodeStatus:
         "vetoed": parts.eligibility.is_vetoed,
         "alarms": sorted(parts.out.alarms),
         "config_differs": [],
+        "rank": parts.eligibility.order(now),
+        "digests": _own_digests(parts),
         "findings": own_findings(parts, now),
         "facts": dict(parts.facts),
         "unreachable": parts.roster.unreachable(now),
@@ -346,10 +351,16 @@ def _peer(parts: NodeComponents, name: str, now: Instant) -> CoreNodeStatus:
         "vetoed": bool(hello and hello.vetoed),
         "alarms": list(hello.alarms) if hello else [],
         "config_differs": _differing(parts, name),
+        "rank": parts.roster.order_of(name),
+        "digests": dict(hello.config_digests) if hello else {},
         "findings": findings,
         "facts": dict(hello.facts) if hello and lost is None else {},
         "unreachable": hello.unreachable if hello and findings is not None else None,
     }
+
+
+def _own_digests(parts: NodeComponents) -> dict[str, bytes]:
+    return dict((*parts.ctx.settings.config_digests, *parts.hook_digests))
 
 
 def _differing(parts: NodeComponents, name: str) -> list[str]:
@@ -357,7 +368,7 @@ def _differing(parts: NodeComponents, name: str) -> list[str]:
     if hello is None:
         return []
     theirs = dict(hello.config_digests)
-    ours = dict((*parts.ctx.settings.config_digests, *parts.hook_digests))
+    ours = _own_digests(parts)
     return sorted(k for k in ours.keys() & theirs.keys() if ours[k] != theirs[k])
 
 

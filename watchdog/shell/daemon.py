@@ -79,7 +79,7 @@ from watchdog.shell.transport.redundancy import RedundantLinks
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 from watchdog.shell.transport.router import MessageRouter
 from watchdog.shell.transport.secret import Secret
-from watchdog.shell.views import keys
+from watchdog.shell.views import keys, readiness
 from watchdog.shell.views.status import ProcessState, view
 from watchdog.system.cpu_steal import StealMeter
 from watchdog.timing import clock
@@ -244,6 +244,7 @@ class NodeDaemon:
         self._start = self._load()
         # This must reach the core before any message from a peer.
         self._inbox.put_local(MaintenanceLoaded(self._maintenance_file.load()))
+        self._inbox.put_local(readiness.role_fact(plan))
         self._lag_monitor = LoopLagMonitor(
             StealMeter(plan.timing.slack_ns // 2, clock.boot_ns()), log, clock.boot_ns
         )
@@ -360,6 +361,7 @@ class NodeDaemon:
         self._control.apply_plan(plan)
         self._lifecheck.apply_plan(plan)
         self._inbox.put_local(reconfigured(plan))
+        self._inbox.put_local(readiness.role_fact(plan))
         self._use_links()
         self._uplink.change({vip.name: vip.interface for vip in plan.vips})
         self._prober.has_news.set()
@@ -372,6 +374,8 @@ class NodeDaemon:
         cluster = self._cluster_view(KEEPER)
         notes = {other.node: other.note for other in cluster.others}
         runners = self._cluster_view(RUNNER) if self._plan.node.postgresql else cluster
+        runner_notes = {other.node: other.note for other in runners.others}
+        local, resources = self._plan.node.name, self._lifecheck.resources
         process = ProcessState(
             absent=frozenset(v.name for v in vips if uplink.lacks(v.interface, v.address)),
             links=self._peers.stats(),
@@ -384,7 +388,12 @@ class NodeDaemon:
             server=self._lifecheck.resources.server,
             problems=self._lifecheck.resources.problems,
             notes=[*notes.values()],
-            runner_notes={other.node: other.note for other in runners.others},
+            runner_notes=runner_notes,
+            preferences=readiness.preferences(
+                self._plan,
+                notes | {local: resources.keeper_note},
+                runner_notes | {local: resources.runner_note},
+            ),
             primary_note=notes.get(
                 cluster.coordinator or "", self._lifecheck.resources.keeper_note
             ),

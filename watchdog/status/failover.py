@@ -57,6 +57,18 @@ class FailoverCode(StrEnum):
     SERVICE_UNREACHABLE = "service_unreachable"
     SERVICE_UNVERIFIED = "service_unverified"
 
+    # Shown by a status reply. Any other alarm has its name in lower case as its code.
+    NOT_A_MEMBER = "not_a_member"
+    TAKING_OVER = "taking_over"
+    VIP_ABSENT = "vip_absent"
+    SERVICE_DOWN = "service_down"
+    SERVICE_STOP_FAILED = "service_stop_failed"
+    UNSETTLED = "unsettled"
+    UNHEALTHY = "unhealthy"
+    CALLED_DEAD = "called_dead"
+    WARNING = "warning"
+    POSTGRESQL_WARNING = "postgresql_warning"
+
     # Derived from the state of the cluster.
     UNREACHABLE = "unreachable"
     LINK_DOWN = "link_down"
@@ -65,6 +77,14 @@ class FailoverCode(StrEnum):
     LAST_RESORT = "last_resort"
     DRAINED = "drained"
     SERVICES_MISSING = "services_missing"
+    VIPS_MISSING = "vips_missing"
+    HOOKS_MISSING = "hooks_missing"
+    CHECK_FAILED = "check_failed"
+    CHECKS_SILENT = "checks_silent"
+    UNVERIFIED = "unverified"
+    CONFIG_DIFFERS = "config_differs"
+    UNREADY_PREFERRED = "unready_preferred"
+    NO_PRIMARY = "no_primary"
     STANDBYS_MISSING = "standbys_missing"
     ARP_UNANSWERED = "arp_unanswered"
     ROUTER_SILENT = "router_silent"
@@ -114,11 +134,15 @@ class Problem(NamedTuple):
     """The codes of its consequences on the same node or on none, which are then not listed."""
     allows_switchover: bool = False
     """Its impact applies only if the coordinator dies, not if it hands over."""
+    wins_anyway: bool = False
+    """The election ignores it, so the node may become the coordinator and remain so."""
+
+    @property
+    def blocks_switchover(self) -> bool:
+        is_unfit = self.impact in (Impact.LEAD, Impact.VOTE) or self.code == FailoverCode.LINK_DOWN
+        return is_unfit and self.node is not None and not self.allows_switchover
 
     def encoded(self) -> FailoverProblem:
-        is_unfit = (
-            self.impact in (Impact.LEAD, Impact.VOTE) or self.code == FailoverCode.LAST_RESORT
-        )
         return {
             "node": self.node,
             "code": str(self.code),
@@ -126,10 +150,12 @@ class Problem(NamedTuple):
             "remedy": self.remedy,
             "blocking": self.impact > Impact.NONE,
             "severity": self.severity.value,
-            "blocks_switchover": is_unfit and self.node is not None and not self.allows_switchover,
+            "blocks_switchover": self.blocks_switchover,
         }
 
 
+LEADERLESS: Final = (FailoverCode.NO_COORDINATOR, FailoverCode.NOT_A_MEMBER)
+"""The problems of a node that follows no coordinator."""
 POSTGRESQL_PREFIX: Final = "postgresql_"
 """Precedes the code of a problem that a node's PostgreSQL manager reports."""
 

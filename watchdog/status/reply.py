@@ -303,6 +303,8 @@ class FailoverStatus(TypedDict):
 
     state: str
     candidates: list[str]
+    successors: list[str] | None
+    """Each node that a switchover could name, ready or not, best first; None before 0.4.0."""
     problems: list[FailoverProblem]
 
 

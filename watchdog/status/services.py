@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterator
 from typing import Final
 
+from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
 from watchdog.status.reply import ServiceInstance, ServiceStatus, StatusReply
 
 UP: Final = ("running", "promoted")
@@ -66,22 +67,44 @@ def failure(body: StatusReply) -> str:
 
 
 def problems(body: StatusReply) -> Iterator[tuple[str, str]]:
-    """Yield each service problem with its cause, which is "" if unknown."""
-    ignored = {row["name"] for row in body["nodes"] if row["drained"]} - {body["coordinator"]}
+    return (one.text.partition(": ")[::2] for one in failures(body))
+
+
+def failures(body: StatusReply) -> Iterator[Problem]:
+    """Yield a problem for each failed instance, and for each service that should run."""
+    leader = body["coordinator"]
+    ignored = {row["name"] for row in body["nodes"] if row["drained"]} - {leader}
     has_stop = False
     for service in services(body):
         name, is_stopped = service["name"], service["stopped"] is not None
         has_stop |= is_stopped  # services that are ordered `after` it stop as well
         is_planned = is_stopped or (has_stop and not waiting(body))
-        failures = [
-            (f"service {name} {BROKEN.get(one['state'], BROKEN['failed'])} on {node}", one["why"])
+        broken = [
+            _failure(name, node, one, is_coordinator=node == leader)
             for node, one in service["nodes"].items()
             if node not in ignored and _is_broken(service, one)
         ]
-        yield from failures
-        if not failures and not is_up(service) and not is_planned and body["coordinator"]:
+        yield from broken
+        if not broken and not is_up(service) and not is_planned and leader:
             state = "not promoted" if service["state"] == "running" else service["state"]
-            yield f"service {name} is {state}", waiting(body)
+            node = body["local"] if service["where"] == "everywhere" else leader
+            text = ": ".join(filter(None, (f"service {name} is {state} on {node}", waiting(body))))
+            is_outage = node == leader and state != "unknown"
+            severity = Severity.OUTAGE if is_outage else Severity.PROBLEM
+            remedy = f"wait, or see quorumdog's log on {node}"
+            yield Problem(node, FailoverCode.SERVICE_DOWN, Impact.NONE, text, remedy, severity)
+
+
+def _failure(name: str, node: str, one: ServiceInstance, *, is_coordinator: bool) -> Problem:
+    what = f"service {name} {BROKEN.get(one['state'], BROKEN['failed'])} on {node}"
+    text = f"{what}: {one['why']}" if one["why"] else what
+    code = FailoverCode.SERVICE_FAILED
+    remedy = f"repair it, then run `quorumdog service reset {name}`"
+    if one["state"] == "stop_failed":
+        code, remedy = FailoverCode.SERVICE_STOP_FAILED, f"kill it on {node}, or reset that machine"
+    if is_coordinator:
+        return Problem(node, code, Impact.NONE, text, remedy, Severity.OUTAGE)
+    return Problem(node, code, Impact.LEAD, text, remedy)
 
 
 def _is_broken(service: ServiceStatus, instance: ServiceInstance) -> bool:

@@ -17,6 +17,8 @@ from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import Instant
 
 SELF_TEST_FAILED: Final = "SELF_TEST_FAILED"
+WITHOUT_FINDING: Final = frozenset({SELF_TEST_FAILED, "POSTGRESQL_RESTORED"})
+"""The alarms whose cause reaches the peers in another way."""
 FINDINGS_MAX: Final = 8
 TEXT_BYTES_MAX: Final = 256
 
@@ -55,9 +57,17 @@ def own_findings(parts: NodeComponents, now: Instant) -> Findings | None:
         for name, code in ALARM_CODES.items()
         if name in alarms and code not in codes
     ]
-    return tuple(
-        (str(code), truncated(text, TEXT_BYTES_MAX)) for code, text in found[:FINDINGS_MAX]
-    )
+    others = sorted(alarms.keys() - ALARM_CODES.keys() - WITHOUT_FINDING)
+    found += [(name.lower(), alarms[name]) for name in others]
+    return tuple((str(code), _shortened(text)) for code, text in found[:FINDINGS_MAX])
+
+
+def _shortened(text: str) -> str:
+    """Return as many whole clauses of `text` as fit into a finding, or else whole words."""
+    if len(text.encode(errors="replace")) <= TEXT_BYTES_MAX:
+        return truncated(text, TEXT_BYTES_MAX)
+    start = truncated(text, TEXT_BYTES_MAX - len(" ..."))
+    return start.rpartition("; ")[0] or f"{start.rpartition(' ')[0] or start} ..."
 
 
 def _workload_finding(parts: NodeComponents, now: Instant) -> tuple[str, str] | None:

@@ -23,6 +23,8 @@ class Workloads(NamedTuple):
     """The names of the services that each reachable node manages."""
     vips: Sequence[str] = ()
     """The sorted addresses of the VIPs."""
+    preferences: Mapping[str, Sequence[int]] = {}
+    """How PostgreSQL or the promotable services rank each node. It overrules the election."""
 
 
 class Evidence(NamedTuple):

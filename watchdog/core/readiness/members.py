@@ -1,11 +1,12 @@
 """Finds the problems in the state, the eligibility and the findings of each member."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from watchdog.core.readiness.evidence import Evidence, Workloads, hears
 from watchdog.core.states import State
 from watchdog.core.status import CoreNodeStatus
+from watchdog.status import legacy
 from watchdog.status.failover import (
     ALARM_CODES,
     FailoverCode,
@@ -14,9 +15,10 @@ from watchdog.status.failover import (
     Severity,
 )
 from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.status.symptoms import SEE_LOG, attributed
 
 _DISK: Final = "check the disk of data_dir on {node} (`dmesg`, `df`, `mount`)"
-_STATUS: Final = "run `quorumdog status` on {node}"
+_ROUTES: Final = "check the routes and firewalls between them"
 _FENCE: Final = "run `quorumdog fence test` on {node}, and check the device and `fence_params`"
 FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
     FailoverCode.DISK_FAILING: (Impact.VOTE, "{node} cannot write to its disk", _DISK),
@@ -44,9 +46,9 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
         "fix that on {node}, and verify it with `quorumdog check`",
     ),
     FailoverCode.HOOK_FAILED: (
-        Impact.NONE,
-        "the last takeover by {node} failed",
-        "run `quorumdog hook test escalation` on {node}",
+        Impact.LEAD,
+        "",
+        "repair the hook, then verify it with `quorumdog switchover --to {node} --force`",
     ),
     FailoverCode.VIP_LINK_DOWN: (
         Impact.LEAD,
@@ -65,14 +67,14 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
     ),
     FailoverCode.AGENT_UNUSABLE: (
         Impact.LEAD,
-        "{node} cannot run an agent",
-        "install or repair it on {node}, and verify it with `quorumdog check`",
+        "{node} cannot take over",
+        "install or restore that on {node}",
     ),
     FailoverCode.FENCE_UNUSABLE: (Impact.LEAD, "{node} cannot fence", _FENCE),
     FailoverCode.FENCE_DEGRADED: (Impact.NONE, "{node} could not fence a standby", _FENCE),
     FailoverCode.SERVICE_FAILED: (
-        Impact.NONE,
-        "a service has failed on {node}",
+        Impact.LEAD,
+        "",
         "repair it, then run `quorumdog service reset`",
     ),
     FailoverCode.CONFIG_FILE_INVALID: (
@@ -121,7 +123,48 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
         "wait a few seconds, or see quorumdog's log on {node}",
     ),
 }
-"""The impact, the description and the remedy of each problem that a node reports about itself."""
+"""The impact, the description and the remedy of each problem that a node reports about itself.
+
+The description is empty if the node's own text is a complete sentence.
+"""
+_NETWORK_MANAGER: Final = "stop NetworkManager, netplan or scripts on {node} from changing the VIPs"
+ALARMS: Final[dict[str, tuple[Impact, str]]] = {
+    "de_escalation_failed": (Impact.NONE, "stop what the hook should have stopped on {node}"),
+    "duplicate_node": (Impact.NONE, "switch off the clone"),
+    "fence_failed": (Impact.NONE, _FENCE),
+    "file_outdated": (Impact.NONE, "run `quorumdog check` on {node}, and correct the file"),
+    "firewall_file_unsafe": (Impact.NONE, "run `quorumdog check` on {node}"),
+    "gate_was_gone": (Impact.NONE, "stop the firewall of {node} from flushing all nftables tables"),
+    "handover_failed": (Impact.NONE, "correct that, then run `quorumdog switchover`"),
+    "hook_not_repeated": (Impact.NONE, "run `quorumdog hook test escalation` on {node}"),
+    "ledger_failed": (Impact.LEAD, _DISK),
+    "members_differ": (Impact.NONE, "give all nodes the same [nodes] table (docs/changes.md)"),
+    "off_failed": (Impact.LEAD, "remove that address or process on {node}"),
+    "peer_link_down": (Impact.NONE, "check the cable and the firewall of that link"),
+    "service_replication": (Impact.LEAD, "repair the replication on {node}"),
+    "service_stop_failed": (Impact.LEAD, "kill the service on {node}, or reset that machine"),
+    "service_uncontained": (Impact.NONE, "set `fence` or `watchdog_device` in [cluster]"),
+    "split_brain": (Impact.NONE, "run `quorumdog why`, and check the data of both nodes"),
+    "switchover_failed": (Impact.NONE, "correct that, then run `quorumdog switchover`"),
+    "targets_silent": (Impact.NONE, "check the targets of that check, and the gateway"),
+    "two_node_mismatch": (Impact.NONE, "use the same release and `two_node` on both nodes"),
+    "verdicts_wander": (Impact.NONE, "check the external lifechecks"),
+    "vip_claimed": (Impact.NONE, "remove the address from that machine"),
+    "vip_failed": (Impact.LEAD, "run `quorumdog check` on {node}"),
+    "vip_left_out": (Impact.LEAD, "run `quorumdog check` on {node}"),
+    "vip_was_gone": (Impact.NONE, _NETWORK_MANAGER),
+    "vip_was_left": (Impact.NONE, _NETWORK_MANAGER),
+    "wall_clocks_differ": (Impact.NONE, "check NTP on both nodes"),
+}
+"""The impact of other alarms, and their remedy unless their text ends with one."""
+SEVERITIES: Final[dict[str, Severity]] = {
+    FailoverCode.DISK_SLOW: Severity.WARNING,
+    FailoverCode.DISK_FULL: Severity.WARNING,
+    FailoverCode.NOT_FOLLOWING: Severity.WARNING,
+    FailoverCode.STARTING: Severity.NOTE,
+}
+"""The findings that change the exit code only if no failover is possible because of them."""
+ONLY_FAILOVER: Final = (FailoverCode.FENCE_UNUSABLE, FailoverCode.GATEWAY_SILENT)
 
 NO_VOTE_STATES: Final = {
     State.LOADING.value: "it is starting, or recovering its election state",
@@ -155,8 +198,23 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     for one, other in ((x, y) for at, x in enumerate(present, 1) for y in present[at:]):
         if False in (hears(one, other["name"]), hears(other, one["name"])):
             text = f"{one['name']} and {other['name']} cannot reach each other"
-            remedy = "check the routes and firewalls between them"
-            yield Problem(None, FailoverCode.LINK_DOWN, Impact.LEAD, text, remedy)
+            yield Problem(None, FailoverCode.LINK_DOWN, Impact.LEAD, text, _ROUTES)
+    if (leader := cluster.coordinator) and leader["reachable"]:
+        yield from _of_coordinator(cluster, leader, present)
+
+
+def _of_coordinator(
+    cluster: Evidence, leader: CoreNodeStatus, present: Sequence[CoreNodeStatus]
+) -> Iterator[Problem]:
+    name = leader["name"]
+    for row in present:
+        if False in (hears(leader, row["name"]), hears(row, name)):
+            text = f"{name} and {row['name']} cannot reach each other"
+            yield Problem(row["name"], FailoverCode.LINK_DOWN, Impact.NONE, text, _ROUTES)
+    if cluster.is_paused and leader["reason_code"] is ReasonCode.POSTGRESQL:
+        text = f"PostgreSQL on {name} is not running as the primary, and the cluster is paused"
+        remedy = "start or promote that server, or allow a failover with `quorumdog resume`"
+        yield Problem(name, FailoverCode.NO_PRIMARY, Impact.FAILOVER, text, remedy, Severity.OUTAGE)
 
 
 def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
@@ -167,7 +225,7 @@ def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
     found = [*_of_findings(row, workloads)]
     yield from found
     impact = max((one.impact for one in found), default=Impact.NONE)
-    remedy = _STATUS.format(node=name)
+    remedy = SEE_LOG.format(node=name)
     why = NO_VOTE_STATES.get(row["state"] or "", reason if code in NO_VOTE_REASONS else "")
     if why and impact < Impact.VOTE:
         text = f"{name} cannot vote: {why}"
@@ -176,13 +234,17 @@ def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
         return
     elif code is ReasonCode.VETOED:  # it yields only while a healthier node is alive
         text = f"{name} would take over only as a last resort: {reason}"
-        yield Problem(name, FailoverCode.LAST_RESORT, Impact.NONE, text, remedy)
+        yield Problem(name, FailoverCode.LAST_RESORT, Impact.LEAD, text, remedy)
     elif code is ReasonCode.ELSEWHERE or (code is ReasonCode.POSTGRESQL and not workloads.promotes):
         yield Problem(name, FailoverCode.EXTERNAL, Impact.LEAD, reason, "")
+    elif code is ReasonCode.NO_QUORUM:
+        text = f"{name} reaches too few members for a quorum"
+        yield Problem(name, FailoverCode.UNSETTLED, Impact.LEAD, text, _ROUTES)
     else:
+        reason = reason.removeprefix(legacy.NOT_HERE)
         text = f"{name} is not eligible: {reason or 'it is still releasing the VIPs'}"
         remedy = "wait a second" if code is ReasonCode.RECOVERING else remedy
-        yield Problem(name, FailoverCode.INELIGIBLE, Impact.LEAD, text, remedy)
+        yield Problem(name, FailoverCode.INELIGIBLE, Impact.LEAD, text, remedy, Severity.WARNING)
 
 
 def _ineligibility(row: CoreNodeStatus) -> Reason:
@@ -201,14 +263,30 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
     for code, detail in findings:
         if code in HIDDEN_REASONS:
             continue
-        # A code of a newer version is shown, and its alarm or eligibility tells the impact.
-        impact, what, remedy = FINDINGS.get(code, (Impact.NONE, "{node} has a problem", _STATUS))
+        if code not in FINDINGS:
+            yield _of_alarm(row, code, detail)
+            continue
+        impact, what, remedy = FINDINGS[code]
         if code == FailoverCode.RUNNER_DOWN and workloads.has_fence:
             impact = Impact.VOTE  # a quorum of the runners must store who runs the services
-        elif code == FailoverCode.SERVICE_FAILED and row["vetoed"]:
-            impact = Impact.LEAD  # beside PostgreSQL, a banned service is only a veto
         elif code == FailoverCode.ARP_CACHE and row["role"] != "coordinator":
             impact = Impact.NONE
         is_repeated = code == FailoverCode.GATEWAY_SILENT  # its detail is the problem and remedy
         text = ": ".join(filter(None, (what.format(node=name), "" if is_repeated else detail)))
-        yield Problem(name, code, impact, text, remedy.format(node=name))
+        yield Problem(
+            name,
+            code,
+            impact,
+            text if what else attributed(name, detail)[0],
+            remedy.format(node=name),
+            SEVERITIES.get(code, Severity.PROBLEM),
+            allows_switchover=code in ONLY_FAILOVER and (row["eligible"] or row["heir"]),
+        )
+
+
+def _of_alarm(row: CoreNodeStatus, code: str, message: str) -> Problem:
+    """Return the problem for an alarm, or for a finding of a newer version."""
+    name, (impact, usual) = row["name"], ALARMS.get(code, (Impact.NONE, SEE_LOG))
+    text, remedy = attributed(name, message)
+    severity = Severity.PROBLEM if code.upper() in row["alarms"] else Severity.WARNING
+    return Problem(name, code, impact, text, remedy or usual.format(node=name), severity)

@@ -34,6 +34,7 @@ from watchdog.core.events import (
     INFORM,
     LIFECHECK,
     Event,
+    FactReported,
     LifecheckLost,
     LifecheckReported,
     StandingReported,
@@ -44,8 +45,17 @@ from watchdog.plan.model import Plan
 from watchdog.shell.handlers.check_grace import CheckGrace, recovery_ms
 from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.views.health import LifecheckState
+from watchdog.shell.views.health import (
+    LIFECHECK_LATE,
+    NO_KEEPER,
+    NO_LIFECHECK,
+    NO_RUNNER,
+    NOT_RUNNING,
+    LifecheckState,
+    checks_fact,
+)
 from watchdog.status.failover import FailoverCode
+from watchdog.status.role import CHECKS
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
@@ -63,9 +73,6 @@ START_S: Final = 10.0
 MANAGER_SILENT_S: Final = 8.0
 """When a resource manager counts as missing for a failover. It repeats its report every 5 s."""
 REPLACED: Final = "another lifecheck of this node has registered since"
-NOT_RUNNING: Final = "the built-in lifecheck does not run here"
-NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
-NO_KEEPER: Final = "PostgreSQL is not monitored, because its manager (keeper) is down; see the log"
 NO_CHECK: Final = (
     "this node has no check, so there is none to change: add a [check.NAME] to the configuration "
     "and run `quorumdog reload` (a witness never has one)"
@@ -110,6 +117,7 @@ class HealthRegistry:
         self._manager_pending: dict[int, asyncio.Future[Answer]] = {}
         """The unanswered requests to the resource managers, by request number."""
         self._details_rid = 0
+        self._checks_fact = b""
         self.details: dict[str, object] = {}
         """The latest per-check results from the built-in health-check process."""
         self.is_answering = False
@@ -127,6 +135,7 @@ class HealthRegistry:
     def start(self) -> None:
         """Start the timeout for the PostgreSQL manager's first report. Call in the event loop."""
         self.resources.expect_keeper(START_S)
+        self._publish_checks()
 
     def apply_plan(self, plan: Plan) -> None:
         """Switch to a reloaded configuration, keeping all health reports."""
@@ -136,6 +145,15 @@ class HealthRegistry:
         self.resources.apply_plan(plan.node)
         if runner := self.resources.runner:
             self._due_ns.setdefault(runner, clock.boot_ns() + int(START_S * SECOND))
+        self._publish_checks()
+
+    def _publish_checks(self) -> None:
+        """Tell the peers the verdict of each check, if one has changed."""
+        is_silent = self._has_builtin_reported and not (self._builtin and self._builtin.is_current)
+        fact = checks_fact(self._plan.node.lifecheck, self.details, is_silent=is_silent)
+        if fact != self._checks_fact:
+            self._checks_fact = fact
+            self._inbox.put_local(FactReported(CHECKS, fact))
 
     # --- registrations
 
@@ -204,6 +222,7 @@ class HealthRegistry:
             if not is_dismissed:
                 self._log.warning("lifecheck_lost", source=source.id, why=why)
             self._inbox.put_local(LifecheckLost(source.id, why))
+            self._publish_checks()
 
     # --- verdicts
 
@@ -256,7 +275,9 @@ class HealthRegistry:
         source.verdicts[self._plan.node.name] = report.own.verdict
         source.last, source.reason, source.is_current = report, report.own.reason, True
         self.was_started = True
-        self._has_builtin_reported |= source is self._builtin
+        if source is self._builtin:
+            self._has_builtin_reported = True
+            self._publish_checks()
         self._extend(source, report.valid_ms)
         return reply
 
@@ -410,7 +431,7 @@ class HealthRegistry:
     def answer(self, client: Client, answer: Answer) -> Reply:
         """Deliver a client's answer to the request that waits for it, or drop it if late.
 
-        A resource manager also sends its part of `status` this way, with request number 0.
+        The managers and the lifecheck also send their parts of `status`, with request number 0.
         """
         for name, manager in self._managers.items():
             if client.channel is manager.channel:
@@ -423,8 +444,10 @@ class HealthRegistry:
         if self._builtin is None or client.channel is not self._builtin.channel:
             return bad("only the built-in lifecheck of this node is asked")
         pending = self._pending.pop(answer.rid, None)
-        if answer.rid == self._details_rid and answer.ok:
+        if answer.rid in (0, self._details_rid) and answer.ok:
             self.details = answer.body
+            self._publish_checks()
+        if answer.rid == self._details_rid != 0 and answer.ok:
             self._fresh_until_s = asyncio.get_running_loop().time() + FRESH_S
         if pending is not None and not pending.done():
             pending.set_result(answer)
@@ -480,9 +503,9 @@ class HealthRegistry:
         if self._is_starting:
             pass
         elif lifecheck.is_expected and self._builtin is None:
-            found.append(f"{NOT_RUNNING}: its checks are not evaluated (see the guardian's log)")
+            found.append(NO_LIFECHECK)
         elif lifecheck.is_expected and self._builtin and not self._builtin.is_current:
-            found.append("the built-in lifecheck has not reported for too long: see its log")
+            found.append(LIFECHECK_LATE)
         found += self._manager_warnings()
         if lifecheck.method == "external" and not any(
             source.is_current for source in self._sources.values() if source is not self._builtin

@@ -57,6 +57,8 @@ class ResourceRegistry:
         self.problems: list[NodeProblem] = []
         """What would prevent a PostgreSQL failover, as found on this node."""
         self.advice: list[str] = []
+        self.runner_note = ""
+        """The state that the local service manager last published to its peers."""
         self._has_restore_alarm = False
         self._server_fact = b""
         self._keeper_report = ResourceReported("", 0)
@@ -82,6 +84,8 @@ class ResourceRegistry:
             self._inbox.put_local(event)
             if manager == self.keeper and isinstance(event, ResourceReported):
                 self._keeper_report = event
+        if manager == self.runner:
+            self.runner_note = own.note
         if manager == self.keeper and self._keeper_timer is not None:
             self._keeper_timer.cancel()
             self._keeper_timer, self.problems = None, []
@@ -129,7 +133,7 @@ class ResourceRegistry:
             self._publish_server(None)
             self.expect_keeper(KEEPER_RESTART_S)
         else:  # withdraw its state, so that the peers do not wait for its answers
-            self.services = None
+            self.services, self.runner_note = None, ""
             self._inbox.put_local(ResourceReported("", 0, manager=manager))
 
     def expect_keeper(self, within_s: float) -> None:

@@ -9,13 +9,22 @@ from dataclasses import dataclass
 from typing import Any, Final, cast
 
 from watchdog.plan.model import LifecheckPlan
+from watchdog.status.parse import converted
 from watchdog.status.reply import CheckStatus, ClientStatus, HeartbeatStatus, LifecheckStatus
+from watchdog.status.role import encode_checks
 
 ROWS_MAX: Final = 256
 NUMBER_MAX: Final = 10**15
 """The largest number accepted from the health-check process; larger ones may overflow a float."""
 SINCE: Final = "since_boot_s"
 LAST: Final = "last_boot_s"
+NOT_RUNNING: Final = "the built-in lifecheck does not run here"
+NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
+NO_KEEPER: Final = "PostgreSQL is not monitored, because its manager (keeper) is down; see the log"
+NO_LIFECHECK: Final = f"{NOT_RUNNING}: its checks are not evaluated (see the guardian's log)"
+LIFECHECK_LATE: Final = "the built-in lifecheck has not reported for too long: see its log"
+SILENT_PROCESSES: Final = (NO_RUNNER, NO_KEEPER, NO_LIFECHECK, LIFECHECK_LATE)
+"""The warnings for which the list of problems has an entry of its own."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +70,21 @@ def checks(health: LifecheckState, now_s: float) -> dict[str, CheckStatus]:
         for row in rows(health.details, "checks")
         if isinstance(row.get("name"), str)
     }
+
+
+def validated(reported: Sequence[Mapping[str, object]]) -> list[CheckStatus]:
+    return [*filter(None, (converted(CheckStatus, row) for row in reported))]
+
+
+def checks_fact(plan: LifecheckPlan, details: Mapping[str, object], *, is_silent: bool) -> bytes:
+    """Return the fact about the configured checks; those without a result are `unknown`."""
+    known = {} if is_silent else {str(row.get("name")): row for row in rows(details, "checks")}
+    found = [
+        known.get(one.name)
+        or {"name": one.name, "verdict": "unknown", "on_fail": one.on_fail.kind, "when": one.when}
+        for one in plan.checks
+    ]
+    return encode_checks(validated(found), is_silent=is_silent) if found else b""
 
 
 def rows(body: Mapping[str, object], field: str) -> list[dict[str, object]]:

@@ -16,7 +16,8 @@ from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.transport.connection import CLOSED_BY_PEER, RESET_BY_PEER
 from watchdog.shell.views import health as health_view
 from watchdog.shell.views.health import NOTHING, LifecheckState
-from watchdog.status import facts, legacy, postgresql, services
+from watchdog.status import facts, legacy, postgresql, role, services, symptoms
+from watchdog.status.parse import converted
 from watchdog.status.postgresql import NodeProblem, ServerFact
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import (
@@ -76,6 +77,7 @@ class ProcessState:
     """The encoded state that the PostgreSQL manager of each reachable peer has published."""
     runner_notes: Mapping[str, str] = field(default_factory=dict)
     """The encoded state of each reachable peer's service runner; "" if it has none."""
+    preferences: Mapping[str, Sequence[int]] = field(default_factory=dict)
     primary_note: str = ""
     """The encoded state that the coordinator's PostgreSQL manager has published."""
 
@@ -100,6 +102,7 @@ def view(
         problems,
         bool(server and server.takes_over),
         vips=[vip.address for vip in plan.vips_by_address],
+        preferences=process.preferences,
         has_fence=plan.node.fence is not None,
         confirming=postgresql.confirming_in_note(process.primary_note),
         services={name: services.names_in_note(x) for name, x in process.runner_notes.items()}
@@ -108,7 +111,7 @@ def view(
     undrained = {name for name, row in rows.items() if not row["drained"]}
     working = [one._asdict() for one in problems if one.node in undrained]
     probes = _probes(plan, core)
-    return {
+    body: StatusReply = {
         "schema": SCHEMA,
         "cluster": plan.node.cluster,
         "local": plan.node.name,
@@ -116,7 +119,7 @@ def view(
         "hook_runs_s": None if hook_ms is None else round(hook_ms / 1000, 1),
         "hook_timeout_s": plan.timing.escalation_timeout_ns / SECOND + plan.node.start_ms / 1000,
         "handover_timeout_s": plan.node.handover_ms / 1000,
-        "failover": failover.assess(core, workloads),
+        "failover": None,
         "lifecheck": health_view.lifecheck(
             plan.node.lifecheck, process.health, process.now_s, beats
         ),
@@ -153,6 +156,19 @@ def view(
         "warnings": texts,
         "warning_codes": [codes.get(text, "other") for text in texts],
     }
+    own = [x for x in _own_warnings(plan, core, process) if x not in health_view.SILENT_PROCESSES]
+    found = symptoms.of_reply(_validated(body), ((codes.get(x, "other"), x) for x in own))
+    body["failover"] = failover.assess(core, workloads, [*found])
+    return body
+
+
+def _validated(body: StatusReply) -> StatusReply:
+    """Return a copy in which the reports on services and checks have their declared types."""
+    checks = health_view.validated(body["lifecheck"]["checks"])
+    return body | {
+        "services": converted(ServicesStatus, body["services"]),
+        "lifecheck": body["lifecheck"] | {"checks": checks},
+    }
 
 
 def _probes(plan: Plan, core: CoreStatus) -> dict[VipPlan, list[VipProbeStatus]]:
@@ -184,6 +200,11 @@ def warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
                 f"{row['name']} has a different hook script: {', '.join(hooks)} "
                 f"(copy the file, unless they are meant to differ)"
             )
+    return [*found, *_own_warnings(plan, core, process)]
+
+
+def _own_warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
+    found = []
     if process.scheduling != plan.node.scheduling:
         found.append(
             f"scheduling class is {process.scheduling}, "
@@ -268,7 +289,9 @@ def _node(
         "udp": path.get("udp"),
         "last_round": path.get("last_round"),
         "links": process.redundant_links.get(member.name, []),
-        "checks": health_view.checks(process.health, process.now_s) if is_local else {},
+        "checks": health_view.checks(process.health, process.now_s)
+        if is_local
+        else {check["name"]: check for check in role.checks_of(row["facts"])},
         "called_dead_by": [
             m.name for m in plan.node.members if member.name in rows[m.name]["verdicts"]
         ],

@@ -86,7 +86,7 @@ NO_QUORUM = "unavailable: the other members have no quorum without a"
         (FIVE, "cut b d; cut b e; cut c d; cut c e", "NOT READY: b and d cannot reach each other"),
         (THREE, "verdict b b dead", "ready (c)"),
         (WITNESSED, "verdict b b dead", "NOT READY: b is not eligible: "),
-        (WITNESSED, "veto b gateway", "ready (b)"),
+        (THREE, "veto b gateway", "ready (c)"),
         (WITNESSED, "vip-link b missing", "NOT READY: b cannot serve a VIP: "),
         (WITNESSED, "freeze-guardian b; tick 11s", "NOT READY: b cannot take over: the guardian"),
         (WITNESSED, "uplink c down", "NOT READY: c cannot vote: its cluster address"),
@@ -111,7 +111,7 @@ def test_the_verdict_predicts_the_failover(shape, fault, line) -> None:
     cluster.do(f"{fault}; tick 3s")
     verdict = cluster.verdict()
     assert headline(verdict).startswith(line)
-    assert cluster.successor() in (verdict["candidates"] or [None])
+    assert cluster.successor() == (verdict["candidates"] or [None])[0]
 
 
 def test_the_standby_of_a_manual_pair_takes_over_by_the_command_that_it_prints() -> None:
@@ -154,7 +154,12 @@ def test_a_node_that_cannot_write_is_not_counted(code) -> None:
     assert cluster.status("c")["alarms"] == [["SELF_TEST_FAILED", "why"]]
     assert voting_quorum(cluster.status("b")) == {"have": 2, "need": 2, "ok": True}
     cluster.finds("c")
-    assert cluster.verdict() == {"state": "ready", "candidates": ["b"], "problems": []}
+    assert cluster.verdict() == {
+        "state": "ready",
+        "candidates": ["b"],
+        "successors": ["b"],
+        "problems": [],
+    }
     assert cluster.status("c")["alarms"] == []
 
 
@@ -290,13 +295,14 @@ def test_a_stopped_standby_is_expected_only_during_a_pause(work, state) -> None:
 def test_a_standby_that_lacks_a_service_of_the_coordinator_is_no_candidate() -> None:
     """An empty list alone means that its service runner is restarting."""
     status = SelfTestedCluster(THREE).status("a")
-    workloads = Workloads(services={"a": ["app"], "b": [], "c": ["app", "more"]})
+    workloads = Workloads(services={"a": ["app"], "b": ["app", "more"], "c": []})
     assert assess(status, workloads)["candidates"] == ["b", "c"]
     for row in status["nodes"]:
-        row["config_differs"] = [] if row["name"] == "a" else ["service"]
+        row["digests"] = {"service": row["name"].encode()}
     verdict = assess(status, workloads)
-    assert verdict["candidates"] == ["c"]
-    assert [(x["node"], x["code"]) for x in verdict["problems"]] == [("b", "services_missing")]
+    assert verdict["candidates"] == ["b"]
+    found = [(x["node"], x["code"]) for x in verdict["problems"]]
+    assert found == [("b", "config_differs"), ("c", "services_missing")]
 
 
 def test_the_verdict_is_unknown_until_the_only_candidate_has_run_its_check() -> None:
@@ -309,19 +315,19 @@ def test_the_verdict_is_unknown_until_the_only_candidate_has_run_its_check() -> 
     assert cluster.line() == "ready (b)"
 
 
-def test_a_failed_service_blocks_a_candidate_only_if_it_is_vetoed() -> None:
+def test_a_node_that_is_not_ready_still_takes_over_as_a_last_resort() -> None:
     cluster = SelfTestedCluster(WITNESSED)
-    cluster.finds("b", "service_failed")
-    assert cluster.line() == "ready (b)"
-    cluster.do("veto b banned; tick 20ms")
-    assert cluster.line() == "NOT READY: a service has failed on b: why"
+    cluster.do("veto b gateway; tick 3s")
+    assert cluster.line() == "NOT READY: b would take over only as a last resort: gateway"
+    assert cluster.successor() == "b"
 
 
-def test_the_remedy_for_a_failed_service_is_given_once() -> None:
+@pytest.mark.parametrize("veto", ["", "veto b banned"])
+def test_a_failed_service_blocks_a_candidate_and_its_remedy_is_given_once(veto) -> None:
     cluster = SelfTestedCluster(WITNESSED)
-    cluster.post("b", events.AlarmReported("SERVICE_FAILED", f"why{RESET_REMEDY}fs"))
-    cluster.do("veto b banned; tick 20ms")
-    assert cluster.line() == "NOT READY: a service has failed on b: why"
+    cluster.post("b", events.AlarmReported("SERVICE_FAILED", f"fs has failed here{RESET_REMEDY}fs"))
+    cluster.do(f"{veto}; tick 20ms")
+    assert cluster.line() == "NOT READY: fs has failed on b"
 
 
 def test_an_arp_cache_that_a_standby_has_seen_blocks_nothing() -> None:

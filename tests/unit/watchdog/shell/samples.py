@@ -62,6 +62,8 @@ def core_status() -> dict[str, Any]:
                 "config_differs": [],
                 "alarms": [],
                 "heir": False,
+                "rank": (1, 3 - number, -number),
+                "digests": {},
                 "findings": (),
                 "facts": {},
                 "unreachable": (),

@@ -252,4 +252,9 @@ def _profile(answer: Candidate) -> CandidateProfile:
 
 
 def _rank(answer: Candidate) -> int:
-    return _profile(answer).drawbacks.value
+    return rank_of(answer.profile)
+
+
+def rank_of(profile: CandidateProfile | None) -> int:
+    """Return the rank of a standby among those with the same WAL; lower is better."""
+    return 0 if profile is None else profile.drawbacks.value

@@ -18,7 +18,7 @@ from typing import Final
 from watchdog.resources.api import ClusterView, HandoverProgress
 from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import Action, ShutDown
-from watchdog.resources.postgresql.rules.choice import Drawback
+from watchdog.resources.postgresql.rules.choice import Drawback, rank_of
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalPosition
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
@@ -137,7 +137,7 @@ class PrimaryHandover:
             and payload.wal_position.position >= position
             and not self._refusal(name)
         ]
-        return sorted(complete, key=lambda name: self._drawbacks(name).value)
+        return sorted(complete, key=lambda name: rank_of(self._payloads[name].profile))
 
     def _drawbacks(self, name: str) -> Drawback:
         profile = self._payloads[name].profile

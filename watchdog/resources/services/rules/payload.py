@@ -112,6 +112,15 @@ class ServicesPayload(NamedTuple):
     """The sender is handing over, and waits for the positions of the replicas."""
 
     @property
+    def preference(self) -> tuple[int, ...]:
+        """The sender's rank as a successor while the primary runs; greater is better."""
+        if not self.ranks:
+            return ()
+        is_complete = not any(rank.is_syncing for rank in self.ranks.values())
+        is_quick = not any(sample.backlog for sample in self.replication.values())
+        return is_complete, is_quick, *(row.score or 0 for row in self.rows.values())
+
+    @property
     def text(self) -> str:
         """This state as JSON in printable ASCII."""
         return json.dumps(self._asdict(), separators=(",", ":"))

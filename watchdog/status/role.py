@@ -1,0 +1,58 @@
+"""The facts from which every node can tell whether another one could be the coordinator."""
+
+from collections.abc import Sequence
+from typing import Final, TypedDict
+
+from watchdog.status import facts
+from watchdog.status.parse import converted
+from watchdog.status.reply import CheckStatus
+from watchdog.status.symptoms import is_failing
+
+ROLE: Final = "role"
+CHECKS: Final = "checks"
+CHECK_COLUMNS: Final = ("name", "verdict", "on_fail", "when", "reason", "overdue")
+
+
+class RoleFact(TypedDict):
+    """What a node would do as the coordinator, without what may differ, such as interfaces."""
+
+    vips: list[str] | None
+    """Each as ADDRESS/PREFIX; None if they are too many for a fact."""
+    vip_count: int
+    vip_digest: str
+    hooks: list[str]
+    services: dict[str, str]
+    """The `where` of each service."""
+    postgresql: bool
+
+
+class ChecksFact(TypedDict):
+    rows: list[list[str]]
+    """The CHECK_COLUMNS of each check."""
+    is_silent: bool
+    """The lifecheck process has stopped reporting."""
+
+
+def encode_checks(checks: Sequence[CheckStatus], *, is_silent: bool) -> bytes:
+    """Return the fact about `checks`. If it is too long, the passing checks are omitted first."""
+    kept = [*checks]
+    while True:
+        rows = [
+            [one["name"], one["verdict"], one["on_fail"], one["when"]]
+            + ([one["reason"], "overdue" if one["overdue"] else ""] if is_failing(one) else [])
+            for one in kept
+        ]
+        if data := facts.encode(ChecksFact(rows=rows, is_silent=is_silent)):
+            return data
+        kept.sort(key=lambda one: (not is_failing(one), one["verdict"] != "unknown"))
+        last = kept.pop()
+        if not kept and last["reason"]:
+            kept = [last | {"reason": ""}]
+
+
+def checks_of(published: facts.Facts) -> list[CheckStatus]:
+    """Return the checks that a node has published. Their ages and counters are not known."""
+    fact = facts.read(published, CHECKS, ChecksFact)
+    rows = [dict(zip(CHECK_COLUMNS, row, strict=False)) for row in fact["rows"]] if fact else []
+    checks = (converted(CheckStatus, {**row, "overdue": bool(row.get("overdue"))}) for row in rows)
+    return [*filter(None, checks)]
