@@ -189,6 +189,7 @@ PURE = (
     "watchdog.log.rate_limit",
     "watchdog.log.line",
     "watchdog.history.causes",
+    "watchdog.history.resignations",
     "watchdog.history.entry",
     "watchdog.history.findings",
     "watchdog.history.moves",

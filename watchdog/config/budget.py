@@ -46,6 +46,19 @@ def budget(config: Config) -> list[str]:
     return [f"timing {kind}, scheduling {config.cluster.scheduling}", *lines]
 
 
+def summary(config: Config) -> str:
+    """Return the most important figure of the budget, in a few words."""
+    times = failover_ms(config)
+    if times is None:
+        return "after a silent failure, the standby waits for an operator"
+    fencing = " plus fencing" if config.cluster.fence is not None else ""
+    return f"after a silent failure, the VIP is back in {_seconds(times[2])} at worst{fencing}"
+
+
+def _seconds(ms: int) -> str:
+    return f"{(ms + 5) // 10 / 100:.2f} s"
+
+
 def failover_ms(config: Config) -> tuple[int, int, int] | None:
     """Return the best, median and worst outage without fencing; None if it needs an operator."""
     mode = active_mode(config.cluster, config.nodes)
@@ -64,7 +77,7 @@ def _silent_death(config: Config, promise_ms: int) -> str:
     if times is None:
         seconds = (ABSENCE_MAX_NS // MS + promise_ms) / 1000
         return f"the standby waits for `quorumdog form --without NODE`, which takes {seconds:.0f} s"
-    best, median, worst = (f"{(value + 5) // 10 / 100:.2f} s" for value in times)
+    best, median, worst = map(_seconds, times)
     fencing = ", plus the fencing" if active_mode(config.cluster, config.nodes) == "fence" else ""
     return f"the VIP is back after {best} at best, {median} typically, {worst} at worst{fencing}"
 

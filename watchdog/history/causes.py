@@ -8,7 +8,7 @@ missing information are listed separately.
 
 import math
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.history.entry import HistoryEntry
@@ -28,6 +28,7 @@ from watchdog.history.moves import (
     tenure,
 )
 from watchdog.history.overlap import Overlap, find_overlap
+from watchdog.history.resignations import KILLED, KILLED_HINT, REASONS
 from watchdog.status import legacy
 from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
 from watchdog.status.two_node import FIREWALL_HINT, VIP_ANSWERS
@@ -57,122 +58,8 @@ AT_LEAST: Final = "at_least"
 AT_MOST: Final = "at_most"
 
 
-KILLED: Final = "the guardian of {former} was killed or crashed; the machine kept running"
-KILLED_HINT: Final = "what killed it: `journalctl -k` and the unit's log on {former}"
-
-
-class ResignationReason(NamedTuple):
-    events: tuple[str, ...]
-    """The names of the log events that can explain this step-down, in order of preference."""
-    text: str
-    """The template of the explanation to use if no matching log event was recorded."""
-    hint: str
-
-
-_SERVICE: Final = "the service on {former}, and `quorumdog status` there"
-_GUARDIAN: Final = "the guardian's messages in the log of {former}"
-_NETWORK: Final = "the network between {former} and the other nodes"
 _CLOCK: Final = "the load on {former}, what may have stopped its processes, and its CPU steal"
 _STEAL: Final = "the load on the hypervisor of {former}"
-REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
-    ReasonCode.UNHEALTHY: ResignationReason(
-        ("check_down", "inform_received"), "{former} was reported as unhealthy: {rest}", _SERVICE
-    ),
-    ReasonCode.ELSEWHERE: ResignationReason(
-        ("check_elsewhere",),
-        "the service was not running on {former}: {rest}",
-        "what moves the service",
-    ),
-    ReasonCode.POSTGRESQL: ResignationReason(
-        (), "PostgreSQL on {former} was unavailable: {rest}", "the log of PostgreSQL on {former}"
-    ),
-    ReasonCode.SERVICE_DATA: ResignationReason(
-        ("service_failed", "service_ordered"),
-        "{former} could not promote a service: {rest}",
-        "the log of the service on {former}",
-    ),
-    ReasonCode.FENCE_FAILED: ResignationReason(
-        (),
-        "fencing failed on {former}: {rest}",
-        "the output of the fence agent in the log of {former}",
-    ),
-    ReasonCode.PRIORITY_LOWERED: ResignationReason(
-        ("check_down",),
-        "a check lowered the priority of {former}, so another node was preferred",
-        _SERVICE,
-    ),
-    ReasonCode.CALLED_DEAD: ResignationReason(
-        ("inform_received",),
-        "a quorum of nodes called {former} dead",
-        "`event=verdict` in the logs of the other nodes",
-    ),
-    ReasonCode.STOP: ResignationReason(
-        ("stop_requested",),
-        "the daemon of {former} was stopped",
-        "who stopped it: an upgrade, a shutdown, `journalctl -u quorumdog` on {former}",
-    ),
-    ReasonCode.VOTER_STOPPED: ResignationReason(
-        ("prepares",),
-        "so many daemons were stopped that {former} had no quorum left, and it stepped down",
-        "`event=stop_requested` in the logs of the other nodes",
-    ),
-    ReasonCode.NETWORK_LOST: ResignationReason(
-        ("network_lost",),
-        "{former} lost its network",
-        "`ip link`, cable and switch port of {former}",
-    ),
-    ReasonCode.VIP_LINK_DOWN: ResignationReason(
-        (), "the interface of a VIP was down on {former}: {rest}", "`ip link`, cable and switch"
-    ),
-    ReasonCode.LEASE_LOST: ResignationReason(
-        ("guardian_stalled", "node_stalled"),
-        "{former} lost contact with a quorum, although its own interface was up{votes}",
-        _NETWORK,
-    ),
-    ReasonCode.GUARDIAN_WENT_OFF: ResignationReason(
-        ("guardian_stalled", "node_stalled", "vip_failed", "watchdog_failed", "sentinel_lost"),
-        "the guardian of {former} released the VIPs: {rest}",
-        _GUARDIAN,
-    ),
-    ReasonCode.GUARDIAN_SILENT: ResignationReason(
-        ("guardian_stalled",), "the guardian of {former} stopped responding", _GUARDIAN
-    ),
-    ReasonCode.GUARDIAN_LOST: ResignationReason((), KILLED, KILLED_HINT),
-    ReasonCode.HOOK_FAILED: ResignationReason(
-        ("hook_ended",),
-        "the escalation hook of {former} failed",
-        "`quorumdog hook test escalation` on {former}",
-    ),
-    ReasonCode.NOT_ESCALATED: ResignationReason(
-        ("ledger_failed", "vip_failed"), "{former} could not take the VIPs in time", _GUARDIAN
-    ),
-    ReasonCode.VIP_CONFLICT: ResignationReason(
-        ("vip_claimed", "alarm"),
-        "another machine answered for a VIP",
-        "the machine with this hardware address",
-    ),
-    ReasonCode.SPLIT_BRAIN: ResignationReason(
-        (),
-        "two coordinators found each other, and both stepped down",
-        "report it with the logs of all nodes",
-    ),
-    ReasonCode.STORAGE_BAD: ResignationReason(
-        ("alarm",), "{former} could not save its state", "`df` and `dmesg` on {former}"
-    ),
-    ReasonCode.MEMBERS_CHANGED: ResignationReason(
-        ("members_changed",), "{former} received a newer member list", "`quorumdog status`"
-    ),
-    ReasonCode.CLOCK_JUMPED: ResignationReason(
-        ("clock_jumped",),
-        "the machine {former} was suspended or paused",
-        "suspend, live migration or snapshots of {former}",
-    ),
-    ReasonCode.FAILBACK: ResignationReason(
-        (),
-        "{former} gave the VIPs back to a node of higher priority",
-        "`failback` in the configuration file",
-    ),
-}
 REPORT_DELAYS: Final = (ReasonCode.LEASE_LOST, ReasonCode.GUARDIAN_WENT_OFF)
 """The step-down reasons for which a process stall is blamed only if the reason text cites it."""
 

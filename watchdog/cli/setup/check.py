@@ -41,6 +41,7 @@ class CheckGroup(click.Group):
 @click.option("--strict", is_flag=True, help="Exit with 1 when there are warnings.")
 @click.option("--accept-membership", is_flag=True, help="Validate as `run --accept-membership`.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
+@click.option("-v", "--verbose", is_flag=True, help="Explain every part of the time budget.")
 @click.pass_context
 def command(
     ctx: click.Context,
@@ -51,6 +52,7 @@ def command(
     strict: bool,
     accept_membership: bool,
     as_json: bool,
+    verbose: bool,
 ) -> None:
     """Validate the configuration and report all errors.
 
@@ -70,7 +72,7 @@ def command(
     from watchdog.cli.setup.check_result import format_json, format_text
 
     result = check_file(file, node, settings, strict=strict, accepts=accept_membership)
-    click.echo(format_json(result) if as_json else format_text(result))
+    click.echo(format_json(result) if as_json else format_text(result, verbose=verbose))
     ctx.exit(result.exit_code)
 
 

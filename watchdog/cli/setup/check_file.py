@@ -19,7 +19,7 @@ from watchdog.cli.setup.preflight import VALIDATORS, ConfigReport, is_key_hidden
 from watchdog.cli.setup.privileges import (
     scheduling_refusal,
 )
-from watchdog.config.budget import budget, failover_ms
+from watchdog.config.budget import budget, failover_ms, summary
 from watchdog.config.derived import final_weights, socket_path
 from watchdog.config.errors import EXIT_INVALID, ConfigDiagnostic, ConfigError, OptionProblem
 from watchdog.config.links import ports_notice
@@ -170,4 +170,4 @@ def _time_budget(config: Config) -> TimeBudget:
     verdict = "this process may use it" if refusal is None else f"not permitted here ({refusal})"
     lines.append(f'scheduling class: "{kind}"; {verdict}')
     best, median, worst = failover_ms(config) or (None, None, None)
-    return TimeBudget(head, lines, best, median, worst)
+    return TimeBudget(head, lines, best, median, worst, summary(config))

@@ -38,6 +38,7 @@ class TimeBudget:
     failover_best_ms: int | None
     failover_typical_ms: int | None
     failover_worst_ms: int | None
+    summary: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +59,11 @@ def format_json(result: CheckResult) -> str:
     return json.dumps({"schema": SCHEMA, "ok": result.exit_code == 0, **asdict(result)}, indent=2)
 
 
-def format_text(result: CheckResult) -> str:
-    return "\n".join(_lines(result))
+def format_text(result: CheckResult, *, verbose: bool = False) -> str:
+    return "\n".join(_lines(result, verbose=verbose))
 
 
-def _lines(result: CheckResult) -> Iterator[str]:
+def _lines(result: CheckResult, *, verbose: bool) -> Iterator[str]:
     cluster, budget = result.cluster, result.budget
     if cluster is None or budget is None:
         yield from map(str, result.errors)
@@ -79,8 +80,11 @@ def _lines(result: CheckResult) -> Iterator[str]:
     yield from (f"not checked: {text}" for text in result.not_checked)
     yield from (f"warning: {warning}" for warning in result.warnings)
     yield from (f"notice: {notice}" for notice in result.notices)
-    yield f"time budget ({budget.settings}):"
-    yield from (f"  {line}" for line in budget.explanation)
+    if verbose:
+        yield f"time budget ({budget.settings}):"
+        yield from (f"  {line}" for line in budget.explanation)
+    else:
+        yield f"time budget: {budget.summary} (see --verbose)"
 
 
 def _count(number: int, noun: str) -> str:

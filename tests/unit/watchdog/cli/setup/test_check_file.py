@@ -19,13 +19,19 @@ def check(file: str, *more: str) -> tuple[int, str]:
 
 def test_good_file_is_ok_and_gets_its_time_budget(tmp_path: Path) -> None:
     """The exit code is 0, and the output has the most important times."""
-    code, output = check(configured(tmp_path))
+    code, output = check(configured(tmp_path), "--verbose")
     assert code == 0
     assert "ok (3 nodes, quorum 2 of 3, this is a)" in output
     assert "time budget (timing default, scheduling normal):" in output
     assert "1.85 s at worst" in output
     assert 'scheduling class: "normal"; this process may use it' in output
     assert "warning" not in output
+
+
+def test_the_time_budget_is_one_line_by_default(tmp_path: Path) -> None:
+    assert check(configured(tmp_path))[1].splitlines()[-1:] == [
+        "time budget: after a silent failure, the VIP is back in 1.85 s at worst (see --verbose)"
+    ]
 
 
 def test_all_errors_are_printed_with_their_lines(tmp_path: Path) -> None:
@@ -207,7 +213,7 @@ def test_device_that_this_machine_lacks_is_a_warning(tmp_path: Path) -> None:
 
 
 def test_program_of_a_check_that_cannot_run_is_a_warning(tmp_path: Path) -> None:
-    code, output = check(configured(tmp_path, '[check.x]\ncommand = "/nowhere/x"\n'))
+    code, output = check(configured(tmp_path, '[check.x]\ncommand = "/nowhere/x"\n'), "-v")
     assert code == 0
     assert "[check.x] command /nowhere/x cannot be run" in output
     assert "  check x: DOWN by command within 11 s; then release" in output

@@ -139,7 +139,7 @@ def test_hints_that_init_writes_work_unchanged(tmp_path: Path) -> None:
     file.write_text(file.read_text().replace("\n#", "\n"))
     text = file.read_text().replace(" What must", "# What must")
     file.write_text(text)
-    result = run("check", "--config", str(file), "--node", "a")
+    result = run("check", "--config", str(file), "--node", "a", "--verbose")
     assert result.exit_code == 0, result.output
     assert "check haproxy: DOWN by process at once" in result.output
 
