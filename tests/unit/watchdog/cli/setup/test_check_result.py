@@ -19,7 +19,7 @@ def check(file, *more):
 
 def test_a_valid_file_has_the_figures_of_the_text(tmp_path):
     file = configured(tmp_path)
-    body, text = check(file), run("check", "--config", file, "--node", "a").output
+    body, text = check(file), run("check", "--config", file, "--node", "a", "-v").output
     assert body["ok"]
     assert body["cluster"].pop("key_fingerprint") in text
     assert body["cluster"] == {
