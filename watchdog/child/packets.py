@@ -129,7 +129,7 @@ class ProbeNeighbour(NamedTuple):
 
 
 class ResolveAddress(NamedTuple):
-    """Asks the guardian to send one ARP or NDP request, and to report the answers after `wait_ms`.
+    """Asks the guardian who answers one ARP or NDP request for a VIP within `wait_ms`.
 
     Unless `is_routed`, its sender is 0.0.0.0 or the link-local address. An older guardian rejects
     this packet, but its plan never has `vip_probes`.

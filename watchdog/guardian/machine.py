@@ -127,7 +127,7 @@ class Machine:
         self._tickles = tcp_reset.TickleSender(self._settled_vips, loop.call_in)
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
         self._gateways = GatewayProber(plan, loop, log, feed, self._held_epoch)
-        self._resolver = AddressResolver(loop, self._send_resolved)
+        self._resolver = AddressResolver(loop, plan.node.scheduling, self._send_resolved)
         self._hardware = hardware_watchdog.HardwareWatchdog(
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
         )
@@ -248,6 +248,7 @@ class Machine:
                 self._prepared.saver.save(ledger)
             case act.AddVips(lifetime_s):
                 self._feed(self._vips.add(lifetime_s))
+                self._resolver.retire()
             case act.RefreshVips(lifetime_s):
                 self._feed(self._vips.refresh(lifetime_s))
             case act.RemoveVips():

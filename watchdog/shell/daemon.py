@@ -277,6 +277,7 @@ class NodeDaemon:
             plan=lambda: self._plan,
             core=self._core_status,
             interfaces=lambda: self._uplink.interfaces,
+            check_routers=self._network.wake,
             workloads=lambda: LocalWorkloads(
                 resources.keeper_note, resources.services, self._is_handing_over()
             ),

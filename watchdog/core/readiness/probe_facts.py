@@ -17,8 +17,6 @@ from watchdog.status.reply import VipProbeStatus
 TOPIC: Final = "probes"
 ADDRESS: Final = "address"
 POSTGRESQL: Final = "postgresql"
-ROUTER: Final = "router"
-"""A router on the VIP's interface. It is asked only while some node gets no answer for the VIP."""
 
 
 class Outcome(StrEnum):
@@ -137,7 +135,7 @@ def bits_of(mask: str) -> int:
 
 def pack(results: Results, room: int) -> dict[str, str]:
     """Encode as many results as fit into `room` bytes, beginning with the failed targets."""
-    failed = {ROUTER, *(key.target for key, outcome in results.items() if is_suspect(outcome))}
+    failed = {key.target for key, outcome in results.items() if is_suspect(outcome)}
     groups: dict[tuple[bool, str, str], list[int]] = {}
     for (vip, target), outcome in results.items():
         groups.setdefault((target not in failed, target, outcome), []).append(vip)
@@ -197,6 +195,6 @@ def status_rows(core: CoreStatus, addresses: Sequence[str]) -> list[list[VipProb
                 "pending": outcome == Outcome.CHANGING,
                 "outage_s": outage["ms"] / 1000 if outage and is_measured else None,
             }
-            if target != ROUTER and len(rows[vip]) < ROWS_MAX // len(addresses):
+            if len(rows[vip]) < ROWS_MAX // len(addresses):
                 rows[vip].append(row)
     return rows

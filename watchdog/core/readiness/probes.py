@@ -9,12 +9,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from watchdog.core.readiness import probe_facts
+from watchdog.core.readiness import network, probe_facts
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.readiness.probe_facts import (
     ADDRESS,
     POSTGRESQL,
-    ROUTER,
     Outcome,
     ProbeFact,
     ProbeKey,
@@ -64,10 +63,11 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     standbys = [row["name"] for row in cluster.standbys]
     findings: dict[Finding, list[int]] = {}
     for (vip, target), outcomes in sorted(seen.items()):
-        if target == ROUTER or Outcome.CHANGING in outcomes.values():
+        if Outcome.CHANGING in outcomes.values():
             continue
         if target == ADDRESS:
-            found = _of_address(outcomes, seen.get(ProbeKey(vip, ROUTER), {}), leader, standbys)
+            routers = dict(_routers(cluster, published, vip))
+            found = _of_address(outcomes, routers, leader, standbys)
         else:
             found = _of_service(target, outcomes, seen.get(ProbeKey(vip, ADDRESS), {}), standbys)
         for finding in found:
@@ -77,23 +77,46 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
         if finding.fault is Fault.UNVERIFIED:
             yield _note(finding, listed)
         elif finding.target == ADDRESS:
-            ports = {node: _interface(node, fact, vips[0]) for node, fact in published.items()}
+            ports = {
+                node: f"{_interface(fact, vips[0]) or 'the VIP interface'} on {node}"
+                for node, fact in published.items()
+            }
             yield _network_problem(finding, listed, leader, ports)
         else:
             yield _service_outage(finding, listed, leader)
 
 
+def _routers(
+    cluster: Evidence, published: Mapping[str, ProbeFact], vip: int
+) -> Iterator[tuple[str, bool]]:
+    """Yield each node that asks a router on the interface of `vip`, and whether one answers."""
+    pair = cluster.core["two_node"]
+    for row in cluster.rows:
+        if row["name"] in published and (name := _interface(published[row["name"]], vip)):
+            links = network.links_of(row["facts"]).values()
+            answers = [
+                router in link["answering"]
+                for link in links
+                if link["interface"] == name and link["address"] and not link["arp_off"]
+                for router in link["routers"]
+            ]
+            if answers:
+                yield row["name"], any(answers)
+            elif pair and pair["mode"] == "gateway":
+                yield row["name"], "GATEWAY_SILENT" not in row["alarms"]
+
+
 def _of_address(
-    outcomes: Outcomes, routers: Outcomes, leader: str, standbys: Sequence[str]
+    outcomes: Outcomes, routers: Mapping[str, bool], leader: str, standbys: Sequence[str]
 ) -> Iterator[Finding]:
     reaching = [node for node, outcome in outcomes.items() if outcome == Outcome.OK]
     failing = tuple(node for node, outcome in outcomes.items() if is_failure(outcome))
     # A witness may be on any network, so its failure only supports that of a standby.
     affected = [node for node in failing if node in standbys]
-    has_router = routers.get(leader) == Outcome.OK
-    connected = [node for node in failing if routers.get(node) == Outcome.OK]
-    cut_off = [node for node in failing if has_router and routers.get(node) == Outcome.SILENT]
-    is_holder_cut_off = bool(connected) and routers.get(leader) == Outcome.SILENT
+    has_router = routers.get(leader)
+    connected = [node for node in failing if routers.get(node)]
+    cut_off = [node for node in failing if has_router and routers.get(node) is False]
+    is_holder_cut_off = bool(connected) and routers.get(leader) is False
     if affected and is_holder_cut_off:
         evidence = f", and the router there answers {connected[0]} but not {leader}"
         yield Finding(Fault.COORDINATOR, ADDRESS, failing, Outcome.SILENT, evidence)
@@ -172,10 +195,10 @@ def _service(target: str, vips: str) -> str:
     return name if vips in name else f"{'PostgreSQL' if target == POSTGRESQL else name} at {vips}"
 
 
-def _interface(node: str, fact: ProbeFact, vip: int) -> str:
+def _interface(fact: ProbeFact, vip: int) -> str:
     masks = fact["interfaces"].items()
     names = (name for name, mask in masks if probe_facts.bits_of(mask) >> vip & 1)
-    return f"{next(names, 'the VIP interface')} on {node}"
+    return next(names, "")
 
 
 def _listed(names: Sequence[str]) -> str:

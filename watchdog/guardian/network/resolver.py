@@ -1,9 +1,9 @@
-"""Asks by ARP or NDP which machines have an address, for the probes in `shell/probes`.
+"""Asks by ARP or NDP which machines have a VIP, for the probes in `shell/probes`.
 
 The request bypasses this host's routes, neighbour table and IP firewall, so it needs no address on
 the interface. It never has a VIP as its sender, and the holder of the VIPs does not ask for them,
 so it cannot cause a conflict. The sockets are read only when a request's time is over, so no
-frame wakes the guardian. They stay open, because closing them waits for an RCU grace period.
+frame wakes the guardian.
 """
 
 import contextlib
@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from watchdog.child.packets import CLAIMS_MAX, AddressResolved, ResolveAddress
+from watchdog.guardian.background_jobs import BackgroundJobs
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.network import arp
 from watchdog.guardian.network.holders import source_for
@@ -33,25 +34,44 @@ class _Request(NamedTuple):
 
 
 class AddressResolver:
-    def __init__(self, loop: EventLoop, reply: Callable[[AddressResolved], None]) -> None:
+    def __init__(
+        self, loop: EventLoop, scheduling_class: str, reply: Callable[[AddressResolved], None]
+    ) -> None:
         self._loop = loop
         self._reply = reply
+        self._jobs = BackgroundJobs(loop, scheduling_class)
         self._sockets: dict[int, socket.socket] = {}
         self._filtered: dict[int, set[bytes]] = {}
         self._requests: dict[int, _Request] = {}
 
     def ask(self, asked: ResolveAddress, vips: tuple[VipPlan, ...], *, has_vips: bool) -> None:
-        """Send one request on the interface of a VIP, and reply exactly once."""
-        addresses = {vip.address for vip in vips}
+        """Send one request for a VIP on its interface, and reply exactly once."""
         has_room = len(self._requests) < REQUESTS_MAX and asked.rid not in self._requests
-        is_own = has_vips and asked.address in addresses
-        if has_room and not is_own and any(vip.interface == asked.interface for vip in vips):
+        is_vip = any((x.interface, x.address) == (asked.interface, asked.address) for x in vips)
+        if has_room and is_vip and not has_vips:
             with contextlib.suppress(OSError, ValueError):
-                self._requests[asked.rid] = self._send(asked, addresses)
+                self._requests[asked.rid] = self._send(asked, {vip.address for vip in vips})
                 wait_ns = min(asked.wait_ms, WAIT_MAX_MS) * MS
                 self._loop.call_in(wait_ns, partial(self._finish, asked.rid))
                 return
         self._reply(AddressResolved(asked.rid, was_sent=False, claims=()))
+
+    def retire(self) -> None:
+        """Close the sockets soon. Each would delay the exit of a killed holder by an RCU period."""
+        if self._sockets:
+            self._loop.call_in(WAIT_MAX_MS * MS, self._close)
+
+    def _close(self) -> None:
+        if self._requests or self._jobs.is_busy:
+            return
+        unused, self._sockets, self._filtered = self._sockets, {}, {}
+
+        def close() -> str:
+            for listener in unused.values():
+                listener.close()
+            return ""
+
+        self._jobs.run(close, lambda _: None)
 
     def _send(self, asked: ResolveAddress, vips: set[str]) -> _Request:
         family = socket.AF_INET6 if ":" in asked.address else socket.AF_INET

@@ -91,6 +91,9 @@ class HostNetworkMonitor:
             self._heard[peer], self._peers[peer] = heard, network.links_of(published)
             self._changed.set()
 
+    def wake(self) -> None:
+        self._changed.set()
+
     def answered(self, answer: NeighbourAnswered) -> None:
         probe = ProbeNeighbour(*answer)
         if probe in self._misses:

@@ -1,12 +1,9 @@
 """How this host is attached to the network of each VIP, and who answers ARP or NDP there."""
 
 import asyncio
-import contextlib
 import ipaddress
 import secrets
-import sys
-from collections.abc import Callable, Iterator, Sequence
-from pathlib import Path
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.child.packets import AddressResolved, ResolveAddress
@@ -15,8 +12,6 @@ from watchdog.plan.model import VipPlan
 from watchdog.shell.monitors.interfaces import Link
 
 MACS_SIZE_MAX: Final = 480
-ROUTES_SIZE_MAX: Final = 32_768
-"""A router may have a million routes."""
 SEND_TRIES: Final = 20
 SEND_RETRY_S: Final = 0.01
 REPLY_S: Final = 2.0
@@ -84,16 +79,6 @@ def offered_macs(attached: Sequence[Attachment], links: Sequence[Link]) -> dict[
         if size <= MACS_SIZE_MAX:
             offered[mac] = mask
     return offered
-
-
-def routers(interface: str, directory: Path = Path("/proc/net")) -> Iterator[str]:
-    """Yield the next hops of the routes through `interface` (proc_net(5))."""
-    for name, size, interface_at, hop_at in (("route", 4, 0, 2), ("ipv6_route", 16, 9, 4)):
-        with contextlib.suppress(OSError, ValueError), (directory / name).open() as table:
-            for fields in map(str.split, table.readlines(ROUTES_SIZE_MAX)):
-                if fields[interface_at] == interface and (hop := int(fields[hop_at], 16)):
-                    packed = hop.to_bytes(size, sys.byteorder if size == 4 else "big")
-                    yield str(ipaddress.ip_address(packed))
 
 
 class ResolverClient:

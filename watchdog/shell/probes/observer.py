@@ -21,7 +21,7 @@ from watchdog.core.readiness.probe_facts import (
     is_failure,
 )
 from watchdog.plan.model import NO_PROBES, Plan, VipPlan
-from watchdog.shell.probes import network, services
+from watchdog.shell.probes import services
 from watchdog.shell.probes.network import Attachment, ResolverClient
 
 WAITS_MS: Final = (150, 500)
@@ -158,17 +158,3 @@ class Observer:
         """Return whether clients seem to use another VIP, or a pooler, to reach PostgreSQL."""
         used = {one for one, target in self._served if target == POSTGRESQL} & {*survey.vips}
         return survey.vips[vip] not in used and bool(used or survey.configured(vip))
-
-    async def router(self, survey: Survey, vip: int) -> str:
-        """Return whether a router answers on the interface of `vip`."""
-        link, virtual = survey.attached[vip].link, {one.address for one in survey.vips}
-        known = (*network.routers(link.name), *survey.plan.node.gateway) if link else ()
-        router = next((address for address in known if address not in virtual), None)
-        if router is None:
-            return Outcome.NO_PATH
-        for wait_ms, is_routed in zip(WAITS_MS, (False, True), strict=True):
-            interface = survey.vips[vip].interface
-            found = await self._resolver.ask(interface, router, wait_ms, is_routed=is_routed)
-            if found != set():
-                return Outcome.OK if found else Outcome.NOT_SENT
-        return Outcome.SILENT

@@ -15,13 +15,11 @@ from watchdog.core.messages import Hello
 from watchdog.core.readiness import probe_facts
 from watchdog.core.readiness.probe_facts import (
     ADDRESS,
-    ROUTER,
     TOPIC,
     Offer,
     Outage,
     ProbeFact,
     ProbeKey,
-    Results,
     is_suspect,
     mask_of,
 )
@@ -43,7 +41,7 @@ RETRY_S: Final = 1.0
 """The pause between rounds while a VIP is suspected, and the shortest one."""
 NEWS_DELAY_S: Final = 0.02
 """Keeps this work out of an election, whose steps follow each other closely."""
-ROUTERS_MAX: Final = 2
+INTERFACES_MAX: Final = 3
 
 
 class LocalWorkloads(NamedTuple):
@@ -68,6 +66,7 @@ class Prober:
         core: Callable[[], CoreStatus],
         interfaces: Callable[[], Interfaces],
         workloads: Callable[[], LocalWorkloads],
+        check_routers: Callable[[], None],
     ) -> None:
         self._observer = observer
         self._inbox = inbox
@@ -75,13 +74,13 @@ class Prober:
         self._core = core
         self._interfaces = interfaces
         self._workloads = workloads
+        self._check_routers = check_routers
         self.survey: Survey | None = None
         """None unless a coordinator offers the same VIPs as this node has."""
         self._network: tuple[object, _LocalNetwork] | None = None
         self._history = ProbeHistory({})
         self._subject: object = None
         """What `_history` is about."""
-        self._routers: Results = {}
         self._suspected: set[ProbeKey] = set()
         """The probes that are failing on any node."""
         self._published = b""
@@ -136,11 +135,12 @@ class Prober:
         if subject != self._subject:
             self._subject = subject
             probed = {vip: survey.vips[vip].interface for vip in survey.probed} if survey else {}
-            self._history, self._routers = ProbeHistory(probed), {}
+            self._history = ProbeHistory(probed)
             self._request, self._outage = 0, None
             self.has_news.set()
         if self._suspected - suspected:
             self._has_suspect.set()
+            self._check_routers()
         self._publish()
 
     async def _run_rounds(self, history: ProbeHistory) -> None:
@@ -150,9 +150,6 @@ class Prober:
             if not survey.is_holder:
                 vips = history.select({key.vip for key in self._suspected})
                 history.record(await self._observer.probe(survey, vips), loop.time())
-                self._publish()
-            if self._suspected or self._routers:
-                self._routers = await self._ask_routers(survey)
                 self._publish()
             await self._pause(survey)
             self._refresh()
@@ -168,18 +165,11 @@ class Prober:
         if (left_s := earliest_s - loop.time()) > 0:
             await asyncio.sleep(left_s)
 
-    async def _ask_routers(self, survey: Survey) -> Results:
-        results = {}
-        for vips in self._suspected_interfaces(survey).values():
-            outcome = await self._observer.router(survey, vips[0])
-            results |= {ProbeKey(vip, ROUTER): outcome for vip in vips}
-        return results
-
     def _suspected_interfaces(self, survey: Survey) -> dict[str, list[int]]:
         found: dict[str, list[int]] = {}
         for vip in sorted(key.vip for key in self._suspected if key.target == ADDRESS):
             found.setdefault(survey.vips[vip].interface, []).append(vip)
-        return dict(list(found.items())[:ROUTERS_MAX])
+        return dict(list(found.items())[:INTERFACES_MAX])
 
     def _survey(self) -> Survey | None:
         plan = self._plan()
@@ -200,8 +190,7 @@ class Prober:
         self._requests = requests
         for fact in published.values():
             failed = {k: v for k, v in fact["results"].items() if is_suspect(k.partition(" ")[0])}
-            keys = probe_facts.unpack(failed, len(addresses))
-            self._suspected.update(key for key in keys if key.target != ROUTER)
+            self._suspected.update(probe_facts.unpack(failed, len(addresses)))
         if leader == plan.node.name:
             offer_id = f"{core['epoch']} {self._digest}"
             own = self._offer(core, local)
@@ -249,7 +238,7 @@ class Prober:
                 "interfaces": {name: mask_of(vips) for name, vips in interfaces.items()},
             }
             room = facts.SIZE_MAX - len(facts.encode(fact))
-            fact["results"] = probe_facts.pack(self._history.results | self._routers, room)
+            fact["results"] = probe_facts.pack(self._history.results, room)
             encoded = facts.encode(fact)
         if encoded != self._published:
             self._published = encoded

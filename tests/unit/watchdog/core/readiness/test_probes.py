@@ -20,10 +20,14 @@ def publish(cluster, node, results, vips=VIP, epoch=1, **more) -> None:
     fact = {
         "id": f"{epoch} {probe_facts.digest_of(vips)}",
         "offer": {} if node == "a" else None,
-        "results": dict.fromkeys(filter(None, results.split(", ")), mask),
+        "results": dict.fromkeys((x for x in results.split(", ") if x and "router" not in x), mask),
         "interfaces": {"eth1": mask},
     }
     cluster.post(node, FactReported(probe_facts.TOPIC, facts.encode(fact | more)))
+    if "router" in results:
+        link = {"vip": vips[0], "interface": "eth1", "address": node, "routers": ["10.0.0.1"]}
+        link["answering" if "ok router" in results else "silent"] = link["routers"]
+        cluster.post(node, FactReported("network", facts.encode({"links": [link]})))
 
 
 def probed(shape, *results, vips=VIP):
