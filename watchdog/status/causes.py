@@ -23,15 +23,15 @@ CONSEQUENCES: Final[dict[str, tuple[str, ...]]] = {
     Code.KEEPER_DOWN: (_SELF_TEST, Code.STARTING, Code.NOT_FOLLOWING),
     Code.RUNNER_DOWN: (_SELF_TEST, Code.STARTING),
     Code.CANNOT_ESCALATE: (Code.HOOK_FAILED, "vip_failed", "ledger_failed"),
-    Code.VIP_LINK_DOWN: (Code.VIP_ABSENT, "vip_failed", "vip_was_gone"),
+    Code.VIP_LINK_DOWN: (Code.VIP_UNREACHABLE, Code.VIP_ABSENT, "vip_failed", "vip_was_gone"),
     Code.SERVICE_FAILED: (*_UNFIT, Code.TAKING_OVER, Code.SERVICE_DOWN),
     Code.SERVICE_STOP_FAILED: _UNFIT,
     Code.TAKING_OVER: (Code.SERVICE_DOWN,),
     Code.NO_PRIMARY: (Code.NOT_FOLLOWING, Code.TAKING_OVER),
     "fence_failed": (Code.TAKING_OVER,),
-    "vip_left_out": (Code.VIP_ABSENT,),
+    "vip_left_out": (Code.VIP_ABSENT, Code.VIP_UNREACHABLE),
     "postgresql_keeper_down": (Code.KEEPER_DOWN,),
-    "postgresql_server_down": (Code.NOT_FOLLOWING,),
+    "postgresql_server_down": (Code.NOT_FOLLOWING, Code.SERVICE_UNREACHABLE),
 }
 """What a problem always explains on its node, besides its own `explains`."""
 _DETAILED: Final = (

@@ -7,15 +7,14 @@ import sys
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
+from harness.lab import SECOND_INTERFACE
 from harness.many_vips import many_vips
 from tests.support import REPOSITORY
 from tests.system.operator_actions import quorumdog
-from watchdog.cli.demo.lab import run
 from watchdog.plan.model import VIPS_MAX
 
 pytestmark = pytest.mark.root
 FIRST = many_vips(200)
-SECOND_INTERFACE = "link add second type veth peer name end\nlink set end up\nlink set second up"
 HOOK = """[hooks]
 escalation = ["/bin/sh", "-c", "cat > {home}/event; echo $QUORUMDOG_VIPS > {home}/vips"]
 """
@@ -26,10 +25,10 @@ def on_second_interface(network: str) -> tuple[str, ...]:
 
 
 def configure(cluster: SystemCluster, name: str, vips: tuple[str, ...]) -> None:
-    """Replace the VIPs on `second`. Their names are as long as possible."""
+    """Replace the VIPs on the second interface. Their names are as long as possible."""
     file = cluster.cluster.config(name)
     tables = (
-        f'[vip.{number:x>63}]\naddress = "{vip}"\ninterface = "second"\n'
+        f'[vip.{number:x>63}]\naddress = "{vip}"\ninterface = "{SECOND_INTERFACE}"\n'
         for number, vip in enumerate(vips)
     )
     file.write_text(file.read_text().partition("# second")[0] + "# second\n" + "".join(tables))
@@ -44,8 +43,8 @@ def holds(cluster: SystemCluster, name: str) -> set[str]:
 def test_256_vips_move_are_reloaded_and_are_cleaned_up_after_a_crash() -> None:
     before, after = on_second_interface("2001:db8:8::"), on_second_interface("2001:db8:9::")
     with run_cluster(start=False, vips=FIRST, tables=HOOK, timing="relaxed") as cluster:
+        cluster.lab.add_second_network(cluster.names)
         for name in cluster.names:
-            run(cluster.lab.command(name, ["ip", "-batch", "-"]), SECOND_INTERFACE)
             configure(cluster, name, before)
         cluster.cluster.start_all()
         first = cluster.wait_healthy(90)

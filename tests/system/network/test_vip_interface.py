@@ -30,7 +30,7 @@ def ip(cluster: SystemCluster, name: str, command: str) -> None:
 
 def plug(cluster: SystemCluster, name: str, how: str) -> None:
     """Switch the other end of its public cable, which decides about the node's carrier."""
-    run(["ip", "-n", cluster.lab.network, "link", "set", f"cable-{name}", how])
+    run(["ip", "-n", cluster.lab.network, "link", "set", f"cable-{name}", how, "master", "public"])
 
 
 @pytest.mark.promise
@@ -44,6 +44,7 @@ def test_the_vip_is_where_its_interface_works(two_lans: SystemCluster) -> None:
 
     wait("no interface", lambda: says("alpha", "public1 does not exist (VIP public)"), 20)
     assert two_lans.cluster.coordinator() is None
+    run(["ip", "-n", two_lans.lab.network, "link", "add", "public", "up", "type", "bridge"])
     for name in MEMBERS:  # an alternative name works as well
         cable = f"type veth peer name cable-{name} netns {two_lans.lab.network}"
         ip(two_lans, name, f"link add enp9s0 {cable}")

@@ -162,7 +162,15 @@ def _network_problem(finding: Finding, vips: str, leader: str, ports: Mapping[st
     elif finding.outcome == Outcome.OTHER_INTERFACE:
         text = f"{ports[node]} is connected to another network than {vips}"
         remedy += ", and `interface` in [vip]"
-    return Problem(node, FailoverCode.VIP_NETWORK, Impact.LEAD, text, remedy, explains=CONSEQUENCES)
+    return Problem(
+        node,
+        FailoverCode.VIP_NETWORK,
+        Impact.LEAD,
+        text,
+        remedy,
+        explains=CONSEQUENCES,
+        wins_anyway=True,
+    )
 
 
 def _service_outage(finding: Finding, vips: str, leader: str) -> Problem:

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, loaded
-from watchdog.config.errors import ConfigError
 from watchdog.config.plan import resolve
 from watchdog.config.reloading import ReloadResult, obstacles, options_of, reloaded
 
@@ -126,11 +125,3 @@ def test_probes_are_reloaded_and_change_no_digest(tmp_path: Path, value, targets
     del running["vip_probes"]  # an older guardian would reject the packets
     plan, _, restart = after(tmp_path, text, running)
     assert ("vip_probes" in plan, restart) == (False, changes)
-
-
-@pytest.mark.parametrize(
-    "value", ["0", "65536", "true", '"web:80"', '"ftp://x/"', '"/a b"', "[false]", str([1] * 9)]
-)
-def test_an_invalid_probe_is_refused(tmp_path: Path, value) -> None:
-    with pytest.raises(ConfigError, match="probe"):
-        started(tmp_path, f"{GOOD}probe = {value}\n")

@@ -102,6 +102,9 @@ WRONG_BY_KIND = {
     "string-or-array": ["5", '""', '" "', "[]", "[5]", '["/x", ""]', f"{['x'] * 17}", "{ a = 1 }"],
     "address-or-array": ["5", '""', "[]", '"db.example.org"', '"0.0.0.0"', '["10.0.0.1", 5]'],
     "integer-or-array": ["5", "true", '"200"', "[]", "[99]", "[true]", "[200, 600]", "{ a = 1 }"],
+    "port,-URL-or-array": [
+        "0", "65536", "true", '"web:80"', '"ftp://a/"', '"/a b"', "[false]", str([1] * 9),
+    ],
     "percentage": ["5", "0.9", '""', '"90"', '"0%"', '"101%"', '"-5%"', '"x%"', "true", "[]"],
     "number": ["0", "-1.5", "nan", "inf", "true", '"8"', "[]", "1e9"],
     "unit": ["5", '""', '"postgresql"', '"a.mount"', '"a b.service"', '"../x.service"', "[]"],
