@@ -41,10 +41,8 @@ RULES: Final[tuple[Rule, ...]] = (
 PROBLEMS_MAX: Final = 64
 
 
-PAUSE_EXCUSES: Final = (FailoverCode.NOT_FOLLOWING, FailoverCode.LAST_RESORT)
-"""The problems that are expected while an operator works on the services during a pause."""
 PAUSE_WORK: Final = (
-    *PAUSE_EXCUSES,
+    FailoverCode.NOT_FOLLOWING,
     FailoverCode.CHECK_FAILED,
     FailoverCode.UNHEALTHY,
     FailoverCode.NO_PRIMARY,
@@ -279,7 +277,9 @@ def _collect(cluster: Evidence, symptoms: Sequence[Problem]) -> tuple[list[Probl
     for one in (x for name in (*names, None) for x in everything if x.node == name):
         if one.node in drained and one.code != FailoverCode.DRAINED:
             unlisted.append(one)
-        elif cluster.is_paused and one.code in PAUSE_EXCUSES:
+        elif cluster.is_paused and one.code == FailoverCode.LAST_RESORT:
+            continue  # a pause makes every PostgreSQL standby one; failed checks are listed anyway
+        elif cluster.is_paused and one.code == FailoverCode.NOT_FOLLOWING:
             found.append(one._replace(severity=Severity.NOTE))
         elif one.node != leader or one.code != FailoverCode.INELIGIBLE:
             found.append(one)

@@ -41,6 +41,7 @@ class FailoverCode(StrEnum):
     FENCE_UNUSABLE = "fence_unusable"
     FENCE_DEGRADED = "fence_degraded"
     SERVICE_FAILED = "service_failed"
+    SERVICE_REPLICATION = "service_replication"
     CONFIG_FILE_INVALID = "config_file_invalid"
     KEY_FILE_OUTDATED = "key_file_outdated"
     NOT_FOLLOWING = "not_following"
@@ -63,6 +64,7 @@ class FailoverCode(StrEnum):
     VIP_ABSENT = "vip_absent"
     SERVICE_DOWN = "service_down"
     SERVICE_STOP_FAILED = "service_stop_failed"
+    ONE_WAY_LINK = "one_way_link"
     UNSETTLED = "unsettled"
     UNHEALTHY = "unhealthy"
     CALLED_DEAD = "called_dead"
@@ -139,7 +141,8 @@ class Problem(NamedTuple):
 
     @property
     def blocks_switchover(self) -> bool:
-        is_unfit = self.impact in (Impact.LEAD, Impact.VOTE) or self.code == FailoverCode.LINK_DOWN
+        also = (FailoverCode.LINK_DOWN, FailoverCode.SERVICE_REPLICATION)
+        is_unfit = self.impact in (Impact.LEAD, Impact.VOTE) or self.code in also
         return is_unfit and self.node is not None and not self.allows_switchover
 
     def encoded(self) -> FailoverProblem:

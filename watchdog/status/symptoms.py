@@ -114,6 +114,9 @@ def _no_coordinator(body: StatusReply) -> Problem:
     because = "no node is the coordinator, because"
     if any(row["eligible"] for row in rows):
         return _leaderless(f"{because} the election has not finished", "run `quorumdog why`")
+    if drained := next((row["name"] for row in rows if row["drained"]), None):
+        text = f"{because} {drained} is drained and no other node can take over"
+        return _leaderless(text, f"if {drained} can serve, run `quorumdog drain {drained} --off`")
     if servers := [row for row in rows if row["reason_code"] is ReasonCode.POSTGRESQL]:
         text = f"{because} PostgreSQL has no primary ({_reasons(servers)})"
         remedy = "bring the last primary back, or see `quorumdog takeover --help`"
@@ -214,6 +217,11 @@ def _of_node(body: StatusReply, row: NodeStatus) -> Iterator[Problem]:
         text, remedy = attributed(name, texts.get(alarm, f"this node has the alarm {alarm}"))
         code = ALARM_CODES.get(alarm, alarm.lower())
         yield Problem(name, code, Impact.NONE, text, remedy or see_log)
+    for beat in body["lifecheck"]["heartbeat"]:
+        if (beat["node"], beat["verdict"], beat["heard_by_it"]) == (name, "alive", False):
+            text = f"{name} reaches {body['local']}, but receives nothing from it"
+            code, remedy = FailoverCode.ONE_WAY_LINK, f"check the firewall of {name}"
+            yield Problem(name, code, Impact.NONE, text, remedy, Severity.WARNING)
     withdraw = f"repair it; if `inform` reported that, run `quorumdog inform {name} alive`"
     if row["healthy"] is False:
         text = _with_detail(f"{name} is unhealthy", row["reason"])

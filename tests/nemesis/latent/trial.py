@@ -134,7 +134,9 @@ def _states(testbed: NemesisTestbed) -> set[str]:
 
 
 def _suspects(failover: dict[str, Any]) -> tuple[str, ...]:
-    return tuple(one["node"] for one in failover.get("problems", ()) if one["node"])
+    listed = failover.get("problems", ())
+    faults = (one for one in listed if one.get("severity") not in ("warning", "note"))
+    return tuple(one["node"] for one in faults if one["node"])
 
 
 def _wait_for_alarm(

@@ -16,7 +16,8 @@ def test_latent_faults_are_reported_by_every_node_until_they_are_repaired() -> N
         def expect(state, *codes) -> None:
             def is_reported(name) -> bool:
                 found = cluster.status(name)["failover"]
-                seen = {one["code"] for one in found["problems"]} - {"disk_slow"}  # a busy machine
+                # The machine may be busy, and the daemons run as root.
+                seen = {one["code"] for one in found["problems"]} - {"disk_slow", "warning"}
                 return (found["state"], seen) == (state, {*codes})
 
             cluster.cluster.interrupt.wait(state, lambda: all(map(is_reported, cluster.names)), 20)
@@ -30,6 +31,21 @@ def test_latent_faults_are_reported_by_every_node_until_they_are_repaired() -> N
         assert f"failover: NOT READY: {standby} and gamma cannot reach each other\n" in shown.stdout
         cluster.unblock(standby, "gamma")
         cluster.unblock("gamma", standby)
+        expect("ready")
+
+        config = cluster.cluster.config(standby)
+        original, flag = config.read_text(), config.with_name("flag")
+        check = f'[check.flag]\nfile = "{flag}"\nevery = "200ms"\non_fail = "report"\n'
+        config.write_text(f"{original}\n{check}")
+        assert quorumdog(cluster, standby, "reload").returncode == 0
+        expect("not_ready", "check_failed", "config_differs")
+        waited = quorumdog(cluster, "gamma", "wait", "--healthy", "--timeout", "300ms")
+        assert waited.returncode == 1
+        assert f"the check flag is down on {standby}" in waited.stderr
+        flag.touch()
+        assert quorumdog(cluster, "gamma", "wait", "--healthy").returncode == 0
+        config.write_text(original)
+        assert quorumdog(cluster, standby, "reload").returncode == 0
         expect("ready")
 
         state = cluster.cluster.config("gamma").parent / "data" / "state"

@@ -7,7 +7,7 @@ from typing import Any, Final, Unpack
 
 import click
 
-from ipc.client import RefusedError, Subscription, UnreachableError
+from ipc.client import RefusedError, Subscription, UnreachableError, call
 from watchdog.cli.common import hints
 from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
 from watchdog.cli.common.local import (
@@ -18,6 +18,8 @@ from watchdog.cli.common.local import (
     printable,
 )
 from watchdog.cli.common.times import Duration
+from watchdog.status import health
+from watchdog.status.parse import normalize
 
 NAME: Final = "wait"
 USAGE_CODE: Final = 2
@@ -53,6 +55,7 @@ Condition = Callable[[Nodes], bool]
     is_flag=True,
     help="The coordinator has its VIPs and services up, and its escalation hook has succeeded.",
 )
+@click.option("--healthy", is_flag=True, help="`quorumdog status` would exit with 0.")
 @click.option(
     "--timeout",
     "timeout_s",
@@ -68,6 +71,7 @@ def command(
     coordinator: str | None,
     quorum: str | None,
     ready: bool,
+    healthy: bool,
     timeout_s: float,
     **where: Unpack[DaemonOptions],
 ) -> None:
@@ -78,8 +82,8 @@ def command(
 
     Exit code: 0 the conditions hold, 1 timed out, 3 the daemon is still unreachable at the timeout.
     """
-    if state is None and coordinator is None and quorum is None and not ready:
-        raise click.UsageError("specify --state, --coordinator, --quorum or --ready")
+    if state is None and coordinator is None and quorum is None and not ready and not healthy:
+        raise click.UsageError("specify --state, --coordinator, --quorum, --ready or --healthy")
     deadline_s = time.monotonic() + timeout_s
     subscription = _subscribe(where, deadline_s)
     if coordinator is not None:
@@ -100,6 +104,12 @@ def command(
         subscription.close()
         fail(USAGE_CODE, "the daemon is too old to support --ready; upgrade and restart it")
     seen = wait(where, subscription, conditions, deadline_s)
+    while healthy and _holds(seen, conditions) and (problem := _worst_problem(where)):
+        if time.monotonic() >= deadline_s:
+            fail(REFUSED_CODE, f"timed out after {timeout_s:g} s: {printable(problem)}")
+        time.sleep(RETRY_S)  # subscribers are not notified of problems
+        subscription = _subscribe(where, deadline_s, has_answered=True)
+        seen = wait(where, subscription, conditions, deadline_s)
     if not _holds(seen, conditions):
         hook = (
             "; its escalation hook has not succeeded yet, or a service is not running"
@@ -153,6 +163,16 @@ def _subscribe(
             click.echo(f"quorumdog: {last_error}; waiting for the daemon", err=True)
             is_silent = True
         time.sleep(min(RETRY_S, left_s))
+
+
+def _worst_problem(where: DaemonOptions) -> str:
+    """Return why `quorumdog status` would not exit with 0; "" if it would."""
+    daemon = find(**where)
+    try:
+        body = normalize(call(daemon.socket, "status", key=daemon.key))
+    except (UnreachableError, RefusedError) as error:
+        return str(error)
+    return health.problems(body)[0]["text"] if health.exit_code(body) else ""
 
 
 def _watch(subscription: Subscription, conditions: Sequence[Condition], deadline_s: float) -> Nodes:

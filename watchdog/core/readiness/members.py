@@ -141,7 +141,7 @@ ALARMS: Final[dict[str, tuple[Impact, str]]] = {
     "members_differ": (Impact.NONE, "give all nodes the same [nodes] table (docs/changes.md)"),
     "off_failed": (Impact.LEAD, "remove that address or process on {node}"),
     "peer_link_down": (Impact.NONE, "check the cable and the firewall of that link"),
-    "service_replication": (Impact.LEAD, "repair the replication on {node}"),
+    FailoverCode.SERVICE_REPLICATION: (Impact.FAILOVER, "repair the replication on {node}"),
     "service_stop_failed": (Impact.LEAD, "kill the service on {node}, or reset that machine"),
     "service_uncontained": (Impact.NONE, "set `fence` or `watchdog_device` in [cluster]"),
     "split_brain": (Impact.NONE, "run `quorumdog why`, and check the data of both nodes"),
@@ -241,7 +241,7 @@ def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
         text = f"{name} reaches too few members for a quorum"
         yield Problem(name, FailoverCode.UNSETTLED, Impact.LEAD, text, _ROUTES)
     else:
-        reason = reason.removeprefix(legacy.NOT_HERE)
+        reason = legacy.clause(reason)
         text = f"{name} is not eligible: {reason or 'it is still releasing the VIPs'}"
         remedy = "wait a second" if code is ReasonCode.RECOVERING else remedy
         yield Problem(name, FailoverCode.INELIGIBLE, Impact.LEAD, text, remedy, Severity.WARNING)

@@ -32,7 +32,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
 def _checks(row: CoreNodeStatus, leader: CoreNodeStatus | None) -> Iterator[Problem]:
     name, fact = row["name"], facts.read(row["facts"], CHECKS, ChecksFact)
     if fact and fact["is_silent"]:
-        yield symptoms.silent_checks(name)._replace(impact=Impact.LEAD, allows_switchover=True)
+        yield symptoms.silent_checks(name)
         return
     for check in checks_of(row["facts"]):
         if check["when"] == "escalated" and row is not leader:

@@ -36,7 +36,7 @@ def preferences(
     found: dict[str, Sequence[int]] = {}
     for order, member in enumerate(plan.node.members):
         if plan.node.postgresql:
-            if keeper := keeper_payload.read(keeper_notes.get(member.name, "")):
+            if keeper := keeper_payload.read(keeper_notes.get(member.name, ""), member.name):
                 found[member.name] = (-rank_of(keeper.profile), -order)
         else:
             runner = runner_payload.read(runner_notes.get(member.name, ""))

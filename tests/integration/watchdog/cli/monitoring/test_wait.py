@@ -124,7 +124,7 @@ def test_an_unknown_node_name_fails_immediately(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
-        ([], "specify --state, --coordinator, --quorum or --ready"),
+        ([], "specify --state, --coordinator, --quorum, --ready or --healthy"),
         (["--state", "leading"], "is not one of"),
         (["--quorum", "perhaps"], "is not one of"),
         (["--quorum", "yes", "--timeout", "30x"], "write a duration"),
