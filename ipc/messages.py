@@ -116,6 +116,20 @@ class Switchover:
     to: str | None
     reason: str
     dry_run: bool
+    force: bool = False
+    """Accept a target that is predicted not to work. No guard against data loss is affected."""
+
+
+@dataclass(frozen=True, slots=True)
+class Drill:
+    """Command: begin a drill of `nodes`, or of all standbys. With `id`: poll or cancel that one."""
+
+    nodes: tuple[str, ...] = ()
+    hold_ms: int = 0
+    ignore_ports: tuple[int, ...] = ()
+    dry_run: bool = False
+    id: int = 0
+    cancel: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -312,6 +326,7 @@ Verb = (
     | LeaveOut
     | ChangeMembers
     | Switchover
+    | Drill
     | PlanWork
     | Inform
     | Report

@@ -20,6 +20,7 @@ from ipc.messages import (
     CheckEverywhere,
     CheckReset,
     CheckSet,
+    Drill,
     Form,
     History,
     Inform,
@@ -80,6 +81,7 @@ VALID_DEFAULT_MS: Final = 15_000
 VALID_MAX_MS: Final = 3_600_000
 WORK_MIN_MS: Final = 1_000
 WORK_MAX_MS: Final = 31 * 24 * 3_600_000
+HOLD_MAX_MS: Final = 3_600_000
 DEFAULT_NAME: Final = "client"
 
 
@@ -163,7 +165,23 @@ def _reload(body: Mapping[str, object]) -> Reload:
 
 
 def _switchover(body: Mapping[str, object]) -> Switchover:
-    return Switchover(_text(body, "to"), _text(body, "reason") or "operator", _flag(body, DRY_RUN))
+    reason = _text(body, "reason") or "operator"
+    return Switchover(_text(body, "to"), reason, _flag(body, DRY_RUN), _flag(body, "force"))
+
+
+def _drill(body: Mapping[str, object]) -> Drill:
+    ports = find(body, "ignore_ports") or []
+    if not isinstance(ports, list) or len(ports) > ROWS_MAX:
+        raise BadRequestError(f"ignore_ports must hold up to {ROWS_MAX} ports, as [3000]")
+    cancel = _flag(body, "cancel")
+    return Drill(
+        nodes=() if find(body, "nodes") in (None, []) else _names(body, "nodes"),
+        hold_ms=_int(body, "hold_ms", 0, HOLD_MAX_MS, default=0),
+        ignore_ports=tuple(_int({"port": port}, "port", 1, 65535) for port in ports),
+        dry_run=_flag(body, DRY_RUN),
+        id=_int(body, "id", 1, EPOCH_MAX, default=None if cancel else 0),
+        cancel=cancel,
+    )
 
 
 def _plan_switchover(body: Mapping[str, object]) -> PlanWork:
@@ -393,7 +411,12 @@ COMMANDS: Final[Mapping[str, CommandSpec]] = {
     "leave_out": CommandSpec(
         Access.ADMIN, LeaveOut, ("nodes",), lambda body: LeaveOut(_names(body, "nodes"))
     ),
-    "switchover": CommandSpec(Access.ADMIN, Switchover, ("to", "reason", DRY_RUN), _switchover),
+    "switchover": CommandSpec(
+        Access.ADMIN, Switchover, ("to", "reason", DRY_RUN, "force"), _switchover
+    ),
+    "drill": CommandSpec(
+        Access.ADMIN, Drill, ("nodes", "hold_ms", "ignore_ports", DRY_RUN, "id", "cancel"), _drill
+    ),
     "plan_switchover": CommandSpec(
         Access.ADMIN, PlanWork, ("to", "in_ms", "cancel", "reason", "by"), _plan_switchover
     ),

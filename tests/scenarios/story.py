@@ -412,6 +412,10 @@ class Story:
         self._rid += 1
         asked.post(ev.CommandReceived(self._rid, ev.Command.SWITCHOVER, target, "story"))
 
+    def do_unfit(self, at: str, *names: str) -> None:
+        """`unfit a b c`: the status of a predicts that b and c could not serve."""
+        self.machine(at).post(ev.SuccessorsAssessed(tuple((x, f"{x} lacks a VIP") for x in names)))
+
     def _plan(self, kind: str, node: str | None, how_long: str, at: str) -> None:
         """An operator commands maintenance at the holder of the VIP, or at `at`."""
         asked = self.machine(at or next(iter(self.world.vip_holders())))

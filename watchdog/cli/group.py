@@ -36,6 +36,10 @@ MAINTENANCE: Final = {
         "watchdog.cli.maintenance.switchover",
         "Move the VIPs gracefully to another node.",
     ),
+    "drill": (
+        "watchdog.cli.maintenance.drill",
+        "Prove that each standby can serve, and move back.",
+    ),
     "drain": ("watchdog.cli.maintenance.drain", "Keep the VIPs off a node for maintenance."),
     "pause": ("watchdog.cli.maintenance.pause", "Stop health checks from moving the VIPs."),
     "resume": ("watchdog.cli.maintenance.resume", "Cancel a pause."),

@@ -11,7 +11,7 @@ In a two-node mode, the standby counts as having the deciding vote, which a take
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from watchdog.core.readiness import members, network, probes, requirements
+from watchdog.core.readiness import drill, members, network, probes, requirements
 from watchdog.core.readiness import workloads as workload_rules
 from watchdog.core.readiness.evidence import Evidence, Rule, Workloads, hears
 from watchdog.core.readiness.workloads import NO_STREAMING, NO_WAL_POSITION
@@ -36,6 +36,7 @@ RULES: Final[tuple[Rule, ...]] = (
     probes.problems,
     requirements.problems,
     network.problems,
+    drill.problems,
 )
 """Of a node's problems with the same impact, that of the earliest rule counts as the main cause."""
 PROBLEMS_MAX: Final = 64

@@ -8,7 +8,15 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from watchdog.history.entry import HistoryEntry
-from watchdog.status import legacy
+from watchdog.status import drill, legacy
+
+COMMANDS: Final = {
+    "planned switchover": "switchover --at TIME",
+    "end of planned switchover": "switchover --cancel",
+    "end of drain": "drain --off",
+    "end of pause": "resume",
+}
+"""What the operator typed, if the log has another name for it."""
 
 
 def finding(entry: HistoryEntry) -> str:
@@ -116,10 +124,17 @@ def _command(entry: HistoryEntry) -> str:
     if entry.text("command") == "change_members":
         return f"{reason} changed the members with `quorumdog node`"
     if entry.text("command") == "leave_out":
-        return f"user {entry.integer('uid')} ran `quorumdog form --without {target}`"
-    to = f" to {target}" if target else ""
+        return f"{_user(entry)} ran `quorumdog form --without {target}`"
+    name = entry.text("command")
+    if name == "switchover" and reason == drill.REASON:
+        return f"{_user(entry)} ran `quorumdog drill`, which switched over to {target}"
+    to = f" {target}" if target else ""
     why = f', with the reason "{reason}"' if reason not in ("", "operator") else ""
-    return f"user {entry.integer('uid')} ran the command {entry.text('command')}{to}{why}"
+    return f"{_user(entry)} ran `quorumdog {COMMANDS.get(name, name)}{to}`{why}"
+
+
+def _user(entry: HistoryEntry) -> str:
+    return "root" if entry.text("uid") == "0" else f"user {entry.integer('uid')}"
 
 
 def _inform(entry: HistoryEntry) -> str:

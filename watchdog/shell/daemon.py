@@ -45,6 +45,7 @@ from watchdog.shell.guardian_link import GuardianLink
 from watchdog.shell.handlers import control_socket
 from watchdog.shell.handlers.checks import CheckHandler
 from watchdog.shell.handlers.control import STOP_RID, ControlHandler
+from watchdog.shell.handlers.drill import ClusterAccess, DrillHandler
 from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.history import HistoryHandler, HistoryLink
 from watchdog.shell.handlers.keys import KeyHandler
@@ -59,6 +60,7 @@ from watchdog.shell.monitors.moves import MoveTracker
 from watchdog.shell.monitors.restart_files import RestartFileMonitor
 from watchdog.shell.monitors.rtt import RttMonitor
 from watchdog.shell.monitors.self_test import SelfTest
+from watchdog.shell.monitors.serving import ServingMonitor
 from watchdog.shell.monitors.stranded import StrandedMonitor
 from watchdog.shell.monitors.uplink import InterfaceWatch
 from watchdog.shell.probes.network import ResolverClient
@@ -81,6 +83,7 @@ from watchdog.shell.transport.router import MessageRouter
 from watchdog.shell.transport.secret import Secret
 from watchdog.shell.views import keys, readiness
 from watchdog.shell.views.status import ProcessState, view
+from watchdog.status.reply import StatusReply
 from watchdog.system.cpu_steal import StealMeter
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
@@ -222,6 +225,13 @@ class NodeDaemon:
         self._reloads = ReloadHandler(self._feed, lambda: self._plan, self._core_status, log)
         if self._feed is not None and plan.node.watched_files:
             RestartFileMonitor(self._feed, self._key_store, self._keys, self._inbox).listen()
+        self._serving = ServingMonitor(
+            lambda: self._plan, self._inbox, self._core_status, self._reply, self._lifecheck.refresh
+        )
+        self._drills = DrillHandler(
+            ClusterAccess(self._inbox, self._core_status, self._reply, self._outage_meter.start),
+            log,
+        )
         self._control = ControlHandler(
             plan=plan,
             inbox=self._inbox,
@@ -235,6 +245,7 @@ class NodeDaemon:
             keys=self._keys.command,
             reload=self._reloads.ask,
             answering=self._peers.answering,
+            drill=self._drills.ask,
         )
         self._clones = CloneMonitor(
             plan.node.name, self._peers, self._inbox, clock.boot_ns, self._restart_superseded
@@ -325,6 +336,8 @@ class NodeDaemon:
                     tasks.create_task(self._prober.run(), name="probes"),
                     tasks.create_task(self._outage_meter.run(), name="outage meter"),
                     tasks.create_task(self._reloads.run(), name="reloads"),
+                    tasks.create_task(self._serving.run(), name="serving"),
+                    tasks.create_task(self._drills.run(), name="drills"),
                     tasks.create_task(self._clones.run(), name="clones"),
                     tasks.create_task(control.run(), name="control"),
                     tasks.create_task(
@@ -369,6 +382,9 @@ class NodeDaemon:
         self._hook_digests.change(hooks_of(plan), dict(plan.node.hook_marks))
 
     def status(self) -> dict[str, object]:
+        return dict(self._reply())
+
+    def _reply(self) -> StatusReply:
         self._detect_move()
         vips, uplink = self._plan.vips, self._uplink
         key = self._keys.status(self._plan.node.name)
@@ -401,13 +417,14 @@ class NodeDaemon:
             services=self._lifecheck.resources.services,
             stalls=self._lag_monitor.stats(),
             key=key,
+            served_s=self._serving.times(),
             now_s=clock.boot_ns() / SECOND,
             wall_ms=clock.wall_ms(),
             warnings=[*self._warnings(), *self._lifecheck.warnings(), *keys.warnings(key)],
             keeper_warnings=self._lifecheck.keeper_warnings(),
             last_reload=self._reloads.last,
         )
-        return dict(view(self._plan, self._core_status(), process, self._moves.last))
+        return view(self._plan, self._core_status(), process, self._moves.last)
 
     def _core_status(self) -> CoreStatus:
         status = self._election.node.status(clock.now())
@@ -441,6 +458,7 @@ class NodeDaemon:
     def _after_step(self, event: Event, _outcome: tuple[Effect, ...]) -> None:
         self._subscribers.notify()
         self._resetter.observe(event)
+        self._serving.observe(event)
         self._prober.observe(event, self._summary())
         if isinstance(event, MessageReceived):
             self._moves.observe(event.peer, event.message)

@@ -95,6 +95,8 @@ class FailoverCode(StrEnum):
     FORWARDING_OFF = "forwarding_off"
     MTU_SMALLER = "mtu_smaller"
     NETWORK_UNVERIFIED = "network_unverified"
+    DRILL_FAILED = "drill_failed"
+    DRILL_RUNNING = "drill_running"
     NO_COORDINATOR = "no_coordinator"
     NO_OTHER_MEMBER = "no_other_member"
     NO_QUORUM = "no_quorum"

@@ -207,6 +207,7 @@ class NodeStatus(TypedDict):
     healthy: bool | None
     elsewhere: bool
     drained: bool
+    last_served_at: str | None
     last_heard_s: float | None
     rtt_ms: float | None
     udp: bool | None

@@ -70,6 +70,14 @@ def open_connections(addresses: Collection[bytes]) -> Iterator[TcpEndpoints]:
                 yield TcpEndpoints(local_port, remote_port, local, remote)
 
 
+def listeners() -> Iterator[tuple[bytes, int]]:
+    """Yield the address and port of each listening socket. Raises OSError."""
+    for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
+        for socket_id in _dump(family, _LISTENING):
+            port, _, address, _ = _ENDPOINTS.unpack_from(socket_id)
+            yield address[:size].removeprefix(_V4_MAPPED), port
+
+
 def accepted_count() -> int | None:
     """Return how many TCP connections the kernel has accepted, or None if it does not report it."""
     try:
@@ -116,9 +124,9 @@ def _find(
     return None
 
 
-def _dump(family: int) -> Iterator[bytes]:
+def _dump(family: int, states: int = OPEN_STATES) -> Iterator[bytes]:
     with _open_netlink() as kernel:
-        kernel.send(_request(SOCK_DIAG_BY_FAMILY, netlink.NLM_F_DUMP, family, b""))
+        kernel.send(_request(SOCK_DIAG_BY_FAMILY, netlink.NLM_F_DUMP, family, b"", states))
         while True:
             for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE)):
                 if message.kind == SOCK_DIAG_BY_FAMILY:
@@ -133,6 +141,8 @@ def _open_netlink() -> socket.socket:
     return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_SOCK_DIAG)
 
 
-def _request(kind: int, flags: int, family: int, socket_id: bytes) -> bytes:
-    body = _REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, socket_id)
+def _request(
+    kind: int, flags: int, family: int, socket_id: bytes, states: int = OPEN_STATES
+) -> bytes:
+    body = _REQUEST.pack(family, socket.IPPROTO_TCP, states, socket_id)
     return netlink.request(kind, flags, 1, body)

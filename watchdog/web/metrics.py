@@ -13,8 +13,8 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from watchdog import __version__
-from watchdog.status import postgresql, services
-from watchdog.status.failover import FailoverState
+from watchdog.status import health, postgresql, services
+from watchdog.status.failover import FailoverState, Severity
 from watchdog.status.reply import CheckStatus, HeartbeatStatus, StatusReply
 from watchdog.web.answers import local_node
 from watchdog.web.series import SERIES
@@ -47,7 +47,7 @@ def page(status: StatusReply | None, age_s: float, counts: WebCounters) -> bytes
     found = list(_own(status is not None, counts))
     if status is not None:
         found += [*_node(status, age_s), *_peers(status), *_lifecheck(status)]
-        found += _failover(status)
+        found += [*_problems(status), *_failover(status)]
         found += _server(status)
         found += _services(status)
     registry = CollectorRegistry(auto_describe=False)
@@ -148,6 +148,14 @@ def _operations(body: StatusReply) -> Iterator[Sample]:
         yield Sample("refused_total", (kind,), refused["count"])
 
 
+def _problems(body: StatusReply) -> Iterator[Sample]:
+    listed = health.problems(body)
+    for one in listed:
+        yield Sample("problem", (one["node"] or "", one["code"], one["severity"]), 1)
+    for severity in Severity:
+        yield Sample("problems", (severity.value,), sum(x["severity"] == severity for x in listed))
+
+
 def _failover(body: StatusReply) -> Iterator[Sample]:
     found = body["failover"]
     if found is None:
@@ -158,7 +166,8 @@ def _failover(body: StatusReply) -> Iterator[Sample]:
     yield Sample("failover_candidates", (), len(found["candidates"]))
     for one in found["problems"]:
         labels = (one["node"] or "", one["code"], "true" if one["blocking"] else "false")
-        yield Sample("failover_problem", labels, 1)
+        if one["blocking"] or one["severity"] != Severity.NOTE:
+            yield Sample("failover_problem", labels, 1)
 
 
 def _server(body: StatusReply) -> Iterator[Sample]:
@@ -205,6 +214,7 @@ def _services(status: StatusReply) -> Iterator[Sample]:
 def _peers(status: StatusReply) -> Iterator[Sample]:
     for row in status["nodes"]:
         peer = (row["name"],)
+        yield Sample("last_served_timestamp_seconds", peer, _unix_time(row["last_served_at"] or ""))
         if peer == (status["local"],):
             yield Sample("priority", (), row["priority"])
             continue

@@ -1,8 +1,7 @@
 """Builds the contents of the web page from the status replies of all nodes, without I/O.
 
-Problems are sorted by severity. The page shows a problem whenever `quorumdog status` on the same
-node would exit with a non-zero code. A peer is described by its own status if that is available,
-and otherwise as the local node sees it.
+The problems are those that `quorumdog status` lists on the same node. A peer's own status only
+adds details, such as its connectivity.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -11,18 +10,12 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from watchdog.history.causes import Explanation
-from watchdog.status import failover, legacy, postgresql, services, two_node
+from watchdog.status import failover, health, services, two_node
 from watchdog.status.health import (
-    SETTLED,
-    coded_warnings,
     is_elsewhere,
     is_failing,
-    is_removed,
-    is_taking_over,
-    working_nodes,
 )
-from watchdog.status.reasons import ReasonCode
-from watchdog.status.reply import AlarmStatus, NodeStatus, StatusReply
+from watchdog.status.reply import NodeStatus, StatusReply
 
 STATES: Final = {
     "COORDINATOR": "Coordinator",
@@ -32,7 +25,7 @@ STATES: Final = {
     "IN_NW_TROUBLE": "Network trouble",
 }
 """The label of each node state on the web page."""
-INELIGIBLE: Final = "Standby, ineligible"
+NOT_READY: Final = "Standby, not ready"
 WITNESS: Final = "witness"
 COUNTS: Final = ("no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine")
 
@@ -46,7 +39,15 @@ class Severity(IntEnum):
     CARE = 2
     """Degraded: the VIPs are held, but something is broken."""
     FAULT = 3
-    """No node holds the VIPs, or the state of the cluster is unknown."""
+    """Clients are affected, or the state of the cluster is unknown."""
+
+
+LEVELS: Final[Mapping[str, Severity]] = {
+    failover.Severity.OUTAGE: Severity.FAULT,
+    failover.Severity.PROBLEM: Severity.CARE,
+    failover.Severity.WARNING: Severity.NOTE,
+    failover.Severity.NOTE: Severity.NOTE,
+}
 
 
 class NodeReport(NamedTuple):
@@ -93,6 +94,7 @@ class NodeRow(NamedTuple):
     checks: tuple[CheckRow, ...]
     checks_why: str
     is_drained: bool
+    served_at: str
 
 
 class LinkRow(NamedTuple):
@@ -165,7 +167,7 @@ def overview(
         [] if by_name[local].status else [ProblemRow(Severity.FAULT, title, by_name[local].why)]
     )
     if base is not None:
-        problems += _problems(base, by_name, links)
+        problems += _problems(base)
     return Overview(
         local=local,
         seen_by=base["local"] if base else "",
@@ -177,7 +179,7 @@ def overview(
         quorum=_quorum(base) if base else "",
         two_node=two_node.summary(base) if base else "",
         loss_bytes=_loss_bytes(views),
-        problems=tuple(sorted(dict.fromkeys(problems), key=lambda one: -one.level)),
+        problems=tuple(problems),
         maintenance=tuple(_maintenance(base)) if base else (),
         vips=tuple(_vips(base, by_name)) if base else (),
         nodes=tuple(_nodes(base, by_name)) if base else (),
@@ -197,181 +199,37 @@ def count(number: int, thing: str) -> str:
 # --- the problems
 
 
-def _problems(
-    base: StatusReply, views: Mapping[str, NodeReport], links: Mapping[tuple[str, str], LinkRow]
-) -> Iterator[ProblemRow]:
-    nodes = base["nodes"]
-    if is_removed(base):
-        why = "It does not vote and never holds a virtual address. Open the page of a member."
-        yield ProblemRow(Severity.FAULT, f"{base['local']} is not a member of the cluster", why)
-        return
-    yield from _leadership(base, nodes)
-    yield from _absent_vips(views.get(base["coordinator"] or ""))
-    for what, why in services.problems(base):
-        yield ProblemRow(Severity.CARE, f"The {what}", why)
-    missing = {row["name"] for row in nodes if row["drained"] or not row["reachable"]}
-    for row in working_nodes(base):
-        name = row["name"]
-        yield from _node_problems(base, row, views.get(name, NodeReport(name, None)))
-    for one in postgresql.in_status(base):
-        yield ProblemRow(Severity.CARE, f"PostgreSQL on {one.node}: {one.cause}", one.remedy)
-    yield from _link_problems(links, missing)
-    yield from _failover_problems(base)
-    yield from _warnings(views.values())
-
-
-def _failover_problems(base: StatusReply) -> Iterator[ProblemRow]:
-    """Yield a table row for each obstacle to a failover that the page does not show elsewhere."""
-    readiness, degrading = base["failover"], failover.degradations(base)
-    if readiness is None:
-        return
-    for one in readiness["problems"]:
-        if one in degrading and one is failover.main_problem(readiness):
-            yield ProblemRow(Severity.CARE, f"Failover is not ready: {one['text']}", one["remedy"])
-        elif one in degrading:
-            yield ProblemRow(Severity.CARE, one["text"], one["remedy"])
-        elif one["code"] in failover.WITHOUT_ALARM or one is failover.single_point_of_failure(base):
-            yield ProblemRow(Severity.NOTE, one["text"], one["remedy"])
-
-
-def _warnings(views: Iterable[NodeReport]) -> Iterator[ProblemRow]:
-    """Yield each distinct warning that is not an alarm, with the nodes that report it."""
-    reporters: dict[str, list[str]] = {}
-    for view in views:
-        for code, warning in coded_warnings(view.status) if view.status else ():
-            if warning and code != "alarm":
-                reporters.setdefault(warning, []).append(view.name)
-    for warning, names in reporters.items():
-        yield ProblemRow(Severity.NOTE, warning, ", ".join(names))
-
-
-def _leadership(base: StatusReply, nodes: Sequence[NodeStatus]) -> Iterator[ProblemRow]:
-    leader = base["coordinator"]
-    if not base["quorum"]["ok"]:
-        quorum = base["quorum"]
-        votes = f"It counts {count(quorum['have'], 'vote')}, and needs {quorum['need']}."
-        why = f"{votes} It cannot be the coordinator, and does not know whether another node is."
-        advice = "; ".join(two_node.takeover_advice(base))
-        advice = f"It is {advice}" if advice else "Check the other nodes."
-        yield ProblemRow(Severity.FAULT, f"{base['local']} has no quorum", f"{why} {advice}")
-    elif leader is None:
-        reached = [row for row in nodes if row["reachable"] and row["role"] != WITNESS]
-        known = "; ".join(f"{row['name']}: {_reason(row)}" for row in reached if row["reason"])
-        title = "No coordinator"
-        if any(row["reason_code"] is ReasonCode.POSTGRESQL for row in reached):
-            title = "No coordinator, because PostgreSQL has no primary"
-        elif reached and all(row["elsewhere"] for row in reached):
-            title = "No coordinator, because the service that the VIPs follow is on no node"
-        yield ProblemRow(
-            Severity.FAULT, title, f"No node has the virtual addresses. {known}".strip()
-        )
-    elif is_taking_over(base):
-        why = "Its virtual addresses are not up yet, or its escalation hook has not succeeded."
-        yield ProblemRow(
-            Severity.CARE, f"{leader} is still taking over", services.waiting(base) or why
-        )
-
-
-def _reason(row: NodeStatus) -> str:
-    is_postgresql = row["reason_code"] is ReasonCode.POSTGRESQL
-    return legacy.detail(row["reason"]) if is_postgresql else row["reason"]
-
-
-def _absent_vips(leader: NodeReport | None) -> Iterator[ProblemRow]:
-    if leader is not None and leader.status is not None and leader.status["escalated"]:
-        for vip in leader.status["vips"]:
-            if not vip["held"]:
-                why = "This address is missing from the coordinator's interface."
-                yield ProblemRow(Severity.FAULT, f"{vip['address']} is on no node", why)
-
-
-def _node_problems(base: StatusReply, row: NodeStatus, view: NodeReport) -> Iterator[ProblemRow]:
-    name, state, reason = row["name"], row["state"] or "", row["reason"]
-    failed = [check for check in _checks(view) if check.level is Severity.CARE]
-    is_shown = any(check.detail and check.detail in reason for check in failed)
-    is_alone = name == base["local"] and not base["quorum"]["ok"]
-    if not row["reachable"]:
-        yield ProblemRow(Severity.CARE, f"{name} is not reachable", reason)
-    elif state not in SETTLED and not is_alone:
-        word = STATES.get(state, "state not known").lower()
-        yield ProblemRow(Severity.CARE, f"{name}: {word}", "" if is_shown else reason)
-    for alarm in _alarms(view):
-        title = f"Alarm on {name}: {alarm['name']}"
-        yield ProblemRow(Severity.CARE, title, alarm["text"])
-    if not _alarms(view):
-        for code in row["alarms"]:
-            yield ProblemRow(
-                Severity.CARE, f"Alarm on {name}: {code}", f"`quorumdog status` on {name}"
-            )
-    for check in failed:
-        yield ProblemRow(Severity.CARE, f"The check {check.name} is down on {name}", check.detail)
-    if row["healthy"] is False and not failed:
-        yield ProblemRow(Severity.CARE, f"{name} is unhealthy", reason)
-    if accusers := row["called_dead_by"]:
-        yield ProblemRow(Severity.CARE, f"{name} is called dead by {', '.join(accusers)}")
-    if view.status is None:
-        return
-    lifecheck = view.status["lifecheck"]
-    if lifecheck["expected"] and not lifecheck["verdict"]:
-        yield ProblemRow(
-            Severity.CARE, f"The checks of {name} have no result", "Its lifecheck is not reporting."
-        )
-    if view.status["memory"] != "intact":
-        why = "It does not vote until it has recovered its state from the other nodes."
-        yield ProblemRow(Severity.CARE, f"The stored state of {name} is not usable", why)
-    if base["local"] != name and view.status["coordinator"] != base["coordinator"]:
-        seen = view.status["coordinator"] or "no coordinator"
-        yield ProblemRow(Severity.NOTE, f"it sees another coordinator: {seen}", name)
-
-
-def _link_problems(
-    links: Mapping[tuple[str, str], LinkRow], missing: set[str]
-) -> Iterator[ProblemRow]:
-    for (one, other), link in links.items():
-        if link.is_heard is not False or {one, other} & missing:
-            continue
-        if links[other, one].is_heard is not False:
-            yield ProblemRow(Severity.CARE, f"{one} does not hear {other}")
-        elif one < other:
-            yield ProblemRow(Severity.CARE, f"{one} and {other} do not hear each other")
-
-
-def _alarms(view: NodeReport) -> list[AlarmStatus]:
-    return view.status["alarms"] if view.status else []
+def _problems(base: StatusReply) -> Iterator[ProblemRow]:
+    for one in health.problems(base):
+        yield ProblemRow(LEVELS.get(one["severity"], Severity.CARE), one["text"], one["remedy"])
 
 
 # --- the nodes
 
 
 def _nodes(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[NodeRow]:
-    unready = {problem.node for problem in postgresql.in_status(base)}
+    listed = health.problems(base)
+    faulty = {one["node"] for one in listed if LEVELS.get(one["severity"]) is not Severity.NOTE}
+    unfit = {one["node"] for one in listed if one["blocks_switchover"]}
     for row in base["nodes"]:
         name, role, state = row["name"], row["role"], row["state"] or ""
         view = views.get(name, NodeReport(name, None, "it is not in this node's configuration"))
-        checks, is_reached = (*_services(base, name), *_checks(view)), row["reachable"]
-        is_ok = is_reached and state in SETTLED and row["healthy"] is not False
-        has_alarms = bool(row["alarms"] or _alarms(view))
-        failed = [check for check in checks if check.level is Severity.CARE]
-        reason = row["reason"]
-        is_shown = reason == role or any(
-            check.detail and check.detail in reason for check in failed
-        )
+        checks, is_reached = (*_services(base, name), *_checks(row, view)), row["reachable"]
         word = STATES.get(state, "Not known")
         if not is_reached:
             word = "Not reachable"
         elif state == "STANDBY" and role == WITNESS:
             word = "Witness"
-        elif state == "STANDBY" and not row["eligible"] and not row["drained"]:
-            word = INELIGIBLE
-        level = Severity.NOTE if row["drained"] or word == INELIGIBLE else Severity.WELL
-        if not row["drained"] and (not is_ok or has_alarms or failed or name in unready):
-            level = Severity.CARE
+        elif state == "STANDBY" and name in unfit and not row["drained"]:
+            word = NOT_READY
+        level = Severity.NOTE if row["drained"] or word == NOT_READY else Severity.WELL
         yield NodeRow(
-            level=level,
+            level=Severity.CARE if name in faulty else level,
             name=name,
             address=row["address"],
             state=f"Drained: {word.lower()}" if row["drained"] else word,
-            note="" if is_shown else reason,
+            note=f"PostgreSQL: {row['postgresql']['role']}" if row["postgresql"] else "",
+            served_at="" if name == base["coordinator"] else row["last_served_at"] or "",
             checks=checks,
             checks_why=_no_checks(view) if is_reached and not checks and role != WITNESS else "",
             is_drained=row["drained"],
@@ -392,8 +250,8 @@ def _no_checks(view: NodeReport) -> str:
     return "No checks" if view.status else f"Its checks are not known: {view.why}"
 
 
-def _checks(view: NodeReport) -> Iterator[CheckRow]:
-    for row in view.status["lifecheck"]["checks"] if view.status else ():
+def _checks(node: NodeStatus, view: NodeReport) -> Iterator[CheckRow]:
+    for row in view.status["lifecheck"]["checks"] if view.status else node["checks"].values():
         verdict = row["verdict"] or "unknown"
         level = Severity.WELL if verdict == "up" else Severity.NOTE
         level = Severity.CARE if is_failing(row) else level

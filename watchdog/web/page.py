@@ -245,6 +245,9 @@ def _node(node: NodeRow, view: Overview) -> Markup:
         element("p", _symbol(CLASSES[node.level]), node.state, class_="state"),
         element("p", f"has {_listed(vips)}") if vips else None,
         element("p", node.note) if node.note else None,
+        element("p", f"last served {_moment(node.served_at, view.at_ms)}")
+        if node.served_at
+        else None,
         element("ul", *checks, class_="checks") if checks else why,
     )
 
@@ -391,11 +394,15 @@ def _moment(at: str, now_ms: int) -> str:
 
 def _notes(view: Overview) -> Markup | None:
     notes = [
-        element("li", element("b", one.text), f": {one.title}")
+        element("li", *_sentence("; ".join(filter(None, (one.title, one.text)))))
         for one in view.problems
         if one.level == Severity.NOTE
     ]
-    return _section("notes", "Warnings", element("ul", *notes, class_="notes")) if notes else None
+    return (
+        _section("notes", "Warnings and notes", element("ul", *notes, class_="notes"))
+        if notes
+        else None
+    )
 
 
 def _foot(view: Overview) -> Markup:

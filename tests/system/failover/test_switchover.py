@@ -42,7 +42,7 @@ def test_refusals_have_a_reason_and_change_nothing(witnessed: SystemCluster) -> 
     with scenario(witnessed) as told:
         other = next(name for name in told.others if name != WITNESS)
         for at in (told.leader, other, WITNESS):
-            assert "is not eligible" in _refused(witnessed, at, WITNESS)
+            assert "is a witness" in _refused(witnessed, at, WITNESS)
             assert f"{told.leader} is the coordinator already" in _refused(
                 witnessed, at, told.leader
             )

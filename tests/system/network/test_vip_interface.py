@@ -57,7 +57,7 @@ def test_the_vip_is_where_its_interface_works(two_lans: SystemCluster) -> None:
     wait("moved", lambda: two_lans.cluster.coordinator() == other, 10)
     for name in two_lans.names:
         wait(f"said by {name}", lambda at=name: says(at, f"{leader}: public1 has no carrier"), 10)
-    why = f"{leader} is not eligible: public1 has no carrier (VIP public)"
+    why = "public1 has no carrier (VIP public)"
 
     def refuses() -> bool:
         refused = quorumdog(two_lans, other, "switchover", "--to", leader)

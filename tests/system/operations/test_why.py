@@ -219,7 +219,7 @@ def test_a_switchover_by_an_operator(cluster: SystemCluster) -> None:
         cluster.cluster.interrupt.wait(to, lambda: not cluster.status(to)["unfit"], 30)
         words = ("switchover", "--to", to, "--reason", "new disk", "--wait")
         assert quorumdog(cluster, other, *words).returncode == 0
-        cause = f"on {other}, user {os.geteuid()} ran the command switchover to {to}, with the"
+        cause = f"on {other}, root ran `quorumdog switchover {to}`, with the"
         assert why(cluster, to)["cause"] == f'{cause} reason "new disk"'
 
 

@@ -10,7 +10,15 @@ from ipc.spelling import refuse_misspelt
 
 WHOLE: dict[str, dict[str, object]] = {
     "form": {},
-    "switchover": {"to": "b", "reason": "x", "dry_run": False},
+    "switchover": {"to": "b", "reason": "x", "dry_run": False, "force": False},
+    "drill": {
+        "nodes": ["b"],
+        "hold_ms": 9000,
+        "ignore_ports": [81],
+        "dry_run": False,
+        "id": 1,
+        "cancel": False,
+    },
     "plan_switchover": {"to": "b", "in_ms": 9000, "cancel": False, "reason": "x", "by": "root"},
     "drain": {
         "node": "b",

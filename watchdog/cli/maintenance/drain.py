@@ -17,8 +17,10 @@ from watchdog.cli.common.local import (
     printable,
 )
 from watchdog.cli.maintenance import options
-from watchdog.cli.maintenance.switchover import SETTLED_S, handover_failure
+from watchdog.cli.maintenance.switchover import wait_until_settled
+from watchdog.status import health
 from watchdog.status.reply import StatusReply
+from watchdog.status.switchover import SETTLED_S, handover_failure
 
 POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
@@ -29,6 +31,7 @@ WAIT_S: Final = 30.0
 @click.option("--for", "span", metavar="TIME", help=options.FOR_HELP)
 @click.option("--forever", is_flag=True, help=options.FOREVER_HELP)
 @click.option("--off", is_flag=True, help="Cancel the drain, so that the node is eligible again.")
+@click.option("--force", is_flag=True, help="Hand over even to a node that is known not to work.")
 @click.option("--reason", default="", callback=options.reason, help=options.REASON_HELP)
 def command(
     *,
@@ -36,6 +39,7 @@ def command(
     span: str | None,
     forever: bool,
     off: bool,
+    force: bool,
     reason: str,
     **where: Unpack[DaemonOptions],
 ) -> None:
@@ -46,7 +50,7 @@ def command(
     To finish early: quorumdog drain beta --off
 
     If NODE is the coordinator, it hands over first, and this command returns when another node has
-    taken over; if no other node is eligible, the drain is refused. A drain survives daemon restarts
+    taken over; if no other node could serve, the drain is refused. A drain survives daemon restarts
     and reboots. You can run this command on any node.
 
     A warning is printed if stopping NODE would cost the quorum, and with it the VIPs.
@@ -62,6 +66,13 @@ def command(
     daemon = find(**where)
     status = daemon.status()
     name = hints.node(name, status["nodes"])
+    if name == status["coordinator"] and not (off or force):
+        status = wait_until_settled(daemon, status, None)
+        successor, found = health.switchover(status)
+        for one in found[:1] if successor else ():  # otherwise the coordinator refuses
+            what = f"drain refused: no other node could lead now: {one['text']}"
+            advice = filter(None, (one["remedy"], "--force accepts any node that is eligible"))
+            fail(REFUSED_CODE, printable(what), *map(printable, advice))
     fields |= {"node": name, "by": options.user()}
     click.echo(daemon.command("drain", fields))
     if off:

@@ -22,16 +22,16 @@ from watchdog.cli.common.local import (
 )
 from watchdog.cli.common.times import read_coming, short_moment
 from watchdog.cli.maintenance import options
-from watchdog.status import services
+from watchdog.status import health, switchover
+from watchdog.status.failover import FailoverCode
+from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import StatusReply
 
 REPLY_TIMEOUT_S: Final = 35.0
 POLL_S: Final = 0.05
-WAIT_S: Final = 30.0
-SETTLED_S: Final = 0.5
-"""How long to ignore a HANDOVER_FAILED alarm, which may be left from an earlier switchover."""
-HANDOVER_FAILED: Final = "HANDOVER_FAILED"
-OFF_FAILED: Final = "OFF_FAILED"
+SETTLE_S: Final = 20.0
+SETTLE_POLL_S: Final = 0.1
+LASTING: Final = (FailoverCode.DRAINED, FailoverCode.UNREACHABLE, FailoverCode.DRILL_FAILED)
 
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
@@ -47,6 +47,7 @@ OFF_FAILED: Final = "OFF_FAILED"
 @click.option("--at", metavar="TIME", help="Schedule it for 02:30, or 2026-01-31 02:30.")
 @click.option("--cancel", is_flag=True, help="Cancel the switchover scheduled with --at.")
 @click.option("--dry-run", is_flag=True, help="Only show what would happen.")
+@click.option("--force", is_flag=True, help="Accept a target that is known not to work.")
 @click.option("--wait", is_flag=True, help="Return when the other node has taken over completely.")
 def command(
     *,
@@ -56,12 +57,16 @@ def command(
     at: str | None,
     cancel: bool,
     dry_run: bool,
+    force: bool,
     wait: bool,
     **where: Unpack[DaemonOptions],
 ) -> None:
     """Move the coordinator (and its VIPs) to another node: `quorumdog switchover beta`.
 
     TO is the same as --to: a name from the configuration, or an address that `status` shows.
+
+    A target that `status` shows to be unable to serve is refused. --force overrides that, but not a
+    drain, a failed check that makes it ineligible, or any guard against data loss.
 
     --at schedules the switchover: `quorumdog switchover beta --at 02:30`. Until then `quorumdog
     status` shows it, and `quorumdog switchover --cancel` cancels it. If the target is not ready in
@@ -85,6 +90,8 @@ def command(
         raise click.UsageError("--cancel takes no target, --at, --dry-run or --wait")
     if at is not None and wait:
         raise click.UsageError("--at and --wait cannot be combined")
+    if force and (cancel or at is not None):
+        raise click.UsageError("--force cannot be combined with --at or --cancel")
     at_ms = None if at is None else _parse_at(at)
     daemon = find(**where)
     status = daemon.status()
@@ -96,15 +103,17 @@ def command(
     to = to and hints.node(to, status["nodes"])
     if at_ms is not None and not dry_run:
         _schedule(daemon, to, at_ms, options.one_line(reason))
+        found = [] if to == status["coordinator"] else health.switchover(status, to).obstacles
+        for one in found[:1]:
+            click.echo(f"warning: it would be refused now: {printable(one['text'])}", err=True)
         return
-    fields = {"to": to, "reason": reason, "dry_run": dry_run}
+    status = status if force else wait_until_settled(daemon, status, to or None)
+    fields = {"to": to, "reason": reason, "dry_run": dry_run, **({"force": True} if force else {})}
     answer = daemon.ask("switchover", fields, timeout_s=REPLY_TIMEOUT_S)
     when = "" if at_ms is None else f"{_format_at(at_ms)}, if nothing changes: "
     click.echo(when + printable(answer.get("MESSAGE") or "accepted"))
     if wait and not dry_run:
         successor = wait_for_successor(daemon, status)
-        if to in {None, successor} or _coordinator(daemon.status()) != successor:
-            wait_for_hook(daemon, successor)
         click.echo(f"coordinator is {printable(successor)}")
         if to not in {None, successor}:
             advice = f"`quorumdog status` on {to} shows the reason"
@@ -135,90 +144,41 @@ def _schedule(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> 
     )
 
 
+def wait_until_settled(daemon: DaemonSocket, body: StatusReply, to: str | None) -> StatusReply:
+    """Wait for a target that is still starting or rejoining, and return the latest status."""
+    leader = body["coordinator"]
+    for count in range(int(SETTLE_S / SETTLE_POLL_S)):
+        target, found = health.switchover(body, to)
+        if not (found and target):
+            break
+        is_lasting = any(one["code"] in LASTING for one in found)
+        if is_lasting or not (switchover.is_settling(body, target) or _just_left(body, target)):
+            break
+        if count == int(1 / SETTLE_POLL_S):
+            click.echo(f"waiting up to {SETTLE_S:g} s: {printable(found[0]['text'])}", err=True)
+        time.sleep(SETTLE_POLL_S)
+        body = daemon.status()
+        if body["coordinator"] != leader:
+            fail(REFUSED_CODE, "the coordinator changed while this command waited", "run it again")
+    return body
+
+
+def _just_left(body: StatusReply, name: str) -> bool:
+    """Return whether `name` has handed over so recently that its checks may still be recovering."""
+    move = body["last_move"]
+    if not move or (move["from"], move["reason_code"]) != (name, ReasonCode.SWITCHOVER):
+        return False
+    return time.time() - datetime.fromisoformat(move["at"]).timestamp() < SETTLE_S
+
+
 def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
-    """Wait for a new coordinator, and return its name. The old one may first stop PostgreSQL.
-
-    `initial` is the status from before the switchover. A node that took over but handed back to the
-    old coordinator between two polls is returned too.
-    """
-    before, started_s = initial["coordinator"], time.monotonic()
-    reelected_s = started_s
-    while True:
-        body = daemon.status()
-        now = _coordinator(body)
-        if now is not None and now != before:
-            return str(now)
-        move = body["last_move"]
-        if move and move != initial["last_move"] and move["to"] == before and move["from"]:
-            return move["from"]
-        if now is None or body["term"] == initial["term"] or not body["coordinator_ready"]:
-            reelected_s = time.monotonic()
-        elif time.monotonic() - reelected_s >= SETTLED_S:  # a voter may know the term first
-            what = f"no other node could take over, and {now} was elected again"
-            fail(REFUSED_CODE, printable(what), "`quorumdog status` shows the state of the nodes")
-        elapsed_s = time.monotonic() - started_s
-        if elapsed_s >= SETTLED_S and (why := handover_failure(body, before)):
-            fail(REFUSED_CODE, printable(why), "fix the cause, then try again")
-        timeout_s = WAIT_S + body["handover_timeout_s"]
-        if elapsed_s >= timeout_s:
-            advice = "see `quorumdog status` and the log of the nodes for the reason"
-            return fail(REFUSED_CODE, f"no other coordinator within {timeout_s:g} s", advice)
-        time.sleep(POLL_S)
-
-
-def _is_stuck(body: StatusReply) -> bool:
-    return any(alarm["name"] == OFF_FAILED for alarm in body["alarms"])
-
-
-def _coordinator(body: StatusReply) -> str | None:
-    """Return the coordinator. A node that cannot stop follows none, but knows its peers' states."""
-    if body["coordinator"] is not None or not _is_stuck(body):
-        return body["coordinator"]
-    peers = (row for row in body["nodes"] if row["reachable"] and row["name"] != body["local"])
-    return next((row["name"] for row in peers if row["state"] == "COORDINATOR"), None)
-
-
-def handover_failure(body: StatusReply, before: str | None) -> str:
-    """Return why the coordinator `before` failed to hand over, or "" if it may still succeed."""
-    rows = [row for row in body["nodes"] if row["name"] == before]
-    if not rows or HANDOVER_FAILED not in rows[0].get("alarms", ()):
-        return ""
-    texts = (one["text"] for one in body["alarms"] if one["name"] == HANDOVER_FAILED)
-    return next(texts, f"{before} remains the coordinator: `quorumdog status` there shows why")
-
-
-def wait_for_hook(daemon: DaemonSocket, successor: str) -> None:
-    """Wait until `successor` has the VIPs and its takeover hook has succeeded; exit on failure.
-
-    The daemon kills a hook that times out. Older daemons do not report whether the hook has ended.
-    """
-    advice = f"`quorumdog status` and the log on {successor} show the reason"
-    started_s = time.monotonic()
-    while True:
-        body = daemon.status()
-        if _coordinator(body) != successor:
-            fail(REFUSED_CODE, printable(_reverted(body, successor)), advice)
-        if body["coordinator_ready"]:
-            return
-        if body["coordinator"] is None:  # only the successor's services show how far it is
-            body["coordinator"] = successor
-            if services.have_started(body, successor):
-                click.echo("this node has not stopped everything; see `quorumdog status`", err=True)
-                return
-        if failure := services.failure(body):
-            fail(REFUSED_CODE, printable(f"{successor} is the coordinator, but {failure}"), advice)
-        timeout_s = WAIT_S + body["hook_timeout_s"]
-        if time.monotonic() - started_s >= timeout_s:
-            what = f"the escalation hook of {successor} has not succeeded within {timeout_s:g} s"
-            if waiting := services.waiting(body):
-                what = f"{successor} is not ready within {timeout_s:g} s: {waiting}"
-            fail(REFUSED_CODE, printable(what), advice)
-        time.sleep(POLL_S)
-
-
-def _reverted(body: StatusReply, successor: str) -> str:
-    """Describe a switchover whose target stepped down before it was ready."""
-    move, now = body["last_move"], body["coordinator"]
-    why = f": {move['reason']}" if move and move["to"] == now else ""
-    result = f"{now} is the coordinator" if now else "there is no coordinator yet"
-    return f"switchover failed: {successor} stepped down again{why}; {result}"
+    """Return the new coordinator once it is ready, or exit. `initial` precedes the switchover."""
+    progress = switchover.Progress(initial, time.monotonic())
+    try:
+        while not progress.is_complete(body := daemon.status(), time.monotonic()):
+            time.sleep(POLL_S)
+    except switchover.SwitchoverError as error:
+        fail(REFUSED_CODE, *map(printable, error.args))
+    if body["coordinator"] is None:
+        click.echo("this node has not stopped everything; see `quorumdog status`", err=True)
+    return str(progress.successor)

@@ -117,7 +117,7 @@ class MemberOperation:
         _print(f"{leader} is the coordinator, and hands over to {successor} first")
         fields: dict[str, object] = {"to": successor, "reason": f"{leader}{legacy.LEAVES_CLUSTER}"}
         self._daemon.ask("switchover", fields, timeout_s=REPLY_TIMEOUT_S)
-        switchover.wait_for_hook(self._daemon, switchover.wait_for_successor(self._daemon, status))
+        switchover.wait_for_successor(self._daemon, status)
 
     def _wait_for_votes(self, *, waits_for_start: bool) -> None:
         new = set(self._new)

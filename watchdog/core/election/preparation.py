@@ -183,6 +183,8 @@ class HandoverPreparation:
         self._paused_until_ns = now.boot_ns + self._pause_ns
         self._pause_ns = min(2 * self._pause_ns, PAUSE_MAX_NS)
         text = f"this node remains coordinator, but should hand over ({reason.text}): {why}"
+        if reason.code is ReasonCode.SWITCHOVER:  # it is not retried
+            text = f"the switchover was cancelled, and {self._ctx.me} remains coordinator: {why}"
         self._ctx.out.alarm(HANDOVER_FAILED, text)
 
     def extend(self, by_ns: int) -> None:

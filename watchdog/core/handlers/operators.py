@@ -91,6 +91,8 @@ class OperatorHandler:
         self._wake_ns: int | None = None
         """The BOOTTIME at which a pending handover needs the next step, if any."""
         self._saved: tuple[MaintenanceEntry, ...] = ()
+        self.unfit_successors: dict[str, str] = {}
+        """A scheduled switchover never goes to these nodes, and a drain only as a last resort."""
 
     def receive(self, command: CommandReceived, now: Instant) -> None:
         match command.command:
@@ -418,11 +420,16 @@ class OperatorHandler:
         self._try_ns, is_named = now.boot_ns + TRY_GAP_NS, target is not None
         if target is None:
             able = [n for n in parts.roster.peers if parts.roster.is_candidate(n, now)]
+            fit = [name for name in able if name not in self.unfit_successors]
+            is_named = 0 < len(fit) < len(able)  # otherwise the workloads may choose any node
+            able = fit or able
             able.sort(key=lambda name: (name != self._last_target, parts.roster.order_of(name)))
             target = able[-1] if able else None
         objection = self._objection(target, now)
         if target is None or objection:
             return objection
+        if work.kind == SWITCHOVER and target in self.unfit_successors:
+            return self.unfit_successors[target]
         self._last_target = target
         tried, self._attempted_entry = self._attempted_entry, (work.stamp, work.author)
         is_first = tried != self._attempted_entry

@@ -175,7 +175,7 @@ def _network_problem(finding: Finding, vips: str, leader: str, ports: Mapping[st
 
 def _service_outage(finding: Finding, vips: str, leader: str) -> Problem:
     observers, outcome = _listed(finding.observers), finding.outcome
-    text = f"{_service(finding.target, vips)} on {leader} {describe(outcome)}"
+    text = f"{service_name(finding.target, vips)} on {leader} {describe(outcome)}"
     remedy = f"check the service and its log on {leader}"
     if outcome == Outcome.SILENT:
         remedy = f"check the firewall and the routes of {leader}"
@@ -192,13 +192,13 @@ def _service_outage(finding: Finding, vips: str, leader: str) -> Problem:
 
 def _note(finding: Finding, vips: str) -> Problem:
     why = "may have no route to" if finding.outcome == Outcome.NO_PATH else "cannot use"
-    text = f"{_listed(finding.observers)} {why} {_service(finding.target, vips)}"
+    text = f"{_listed(finding.observers)} {why} {service_name(finding.target, vips)}"
     text += ", which works for another node" if is_failure(finding.outcome) else " to verify it"
     code = FailoverCode.SERVICE_UNVERIFIED
     return Problem(finding.observers[0], code, Impact.NONE, text, "", Severity.NOTE)
 
 
-def _service(target: str, vips: str) -> str:
+def service_name(target: str, vips: str) -> str:
     name = f"port {target}" if target.isdecimal() else target
     return name if vips in name else f"{'PostgreSQL' if target == POSTGRESQL else name} at {vips}"
 

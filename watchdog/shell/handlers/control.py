@@ -9,6 +9,7 @@ no resources.
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial
 from typing import Final, assert_never
 
 from ipc.messages import (
@@ -19,6 +20,7 @@ from ipc.messages import (
     CheckReset,
     CheckSet,
     Client,
+    Drill,
     Form,
     History,
     Inform,
@@ -53,12 +55,15 @@ from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
+from watchdog.shell.handlers.drill import HandOver
 from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.member_edit import EditError, prepare
 from watchdog.shell.handlers.subscribers import Subscribers
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.transport.link import SignOfLife
 from watchdog.shell.views import pgpool
+from watchdog.status import switchover
+from watchdog.status.parse import normalize
 from watchdog.timing import clock
 from watchdog.wire.fields import BY_SIZE_MAX
 
@@ -87,6 +92,7 @@ class ControlHandler:
         keys: Callable[[KeyCommand, int], Awaitable[Reply]],
         reload: Callable[[Client, Reload], Awaitable[Reply]],
         answering: Callable[[Collection[str]], Awaitable[Mapping[str, SignOfLife]]],
+        drill: Callable[[HandOver, Drill], Reply],
     ) -> None:
         """Store the callbacks that requests are delegated to.
 
@@ -106,6 +112,7 @@ class ControlHandler:
         self._keys = keys
         self._reload = reload
         self._answering = answering
+        self._drill = drill
         self._rid = STOP_RID
         self._waiting: dict[int, asyncio.Future[Reply]] = {}
         self._refused_s = -REFUSAL_GAP_S
@@ -188,6 +195,10 @@ class ControlHandler:
                 return await self._leave_out(client, nodes)
             case Switchover():
                 return await self._switchover(client, verb)
+            case Drill(nodes):
+                unknown = next(filter(None, map(self._unknown_node_error, nodes)), "")
+                hand_over = partial(self._command_core, client, Command.SWITCHOVER)
+                return bad(unknown) if unknown else self._drill(hand_over, verb)
             case PlanWork():
                 return await self._maintenance(client, verb)
             case CheckSet(name, settings):
@@ -274,9 +285,15 @@ class ControlHandler:
     async def _switchover(self, client: Client, verb: Switchover) -> Reply:
         if problem := self._unknown_node_error(verb.to):
             return bad(problem)
+        body = normalize(self._status())
+        able = [row["name"] for row in self._core()["nodes"] if row["eligible"] or row["heir"]]
+        try:
+            target = switchover.choose(body, verb.to, able, force=verb.force)
+        except switchover.SwitchoverError as error:
+            return bad("; ".join(filter(None, error.args)))
         if verb.dry_run:
-            return predict_switchover(self._status(), verb.to)
-        return await self._command_core(client, Command.SWITCHOVER, verb.to, verb.reason)
+            return ok({"MESSAGE": f"{target} would take over from {body['coordinator']}"})
+        return await self._command_core(client, Command.SWITCHOVER, target, verb.reason)
 
     async def _change_check(
         self, client: Client, verb: str, name: str, settings: Mapping[str, str]
@@ -354,22 +371,3 @@ def _request_name(request: Request) -> str:
 def _log_name(work: MaintenanceEntry) -> str:
     name = f"planned {work.kind}" if work.kind == "switchover" else work.kind
     return name if work.for_ms else f"end of {name}"
-
-
-def predict_switchover(status: Mapping[str, object], target: str | None) -> Reply:
-    coordinator = status["coordinator"]
-    if coordinator is None:
-        return bad("there is no coordinator now; see `quorumdog status`")
-    rows = status["nodes"]
-    assert isinstance(rows, list)
-    eligible = [row for row in rows if row["reachable"] and row["eligible"]]
-    others = [row for row in eligible if row["name"] != coordinator]
-    if target == coordinator:
-        return bad(f"{target} is the coordinator already")
-    if target is not None:
-        others = [row for row in others if row["name"] == target]
-    if not others:
-        who = f"{target} is not" if target else "no other node is"
-        return bad(f"{who} reachable and eligible now")
-    best = max(others, key=lambda row: row["priority"])
-    return ok({"MESSAGE": f"{best['name']} would take over from {coordinator}"})

@@ -69,6 +69,8 @@ class ProcessState:
     absent: frozenset[str] = frozenset()
     """The names of the VIPs that are missing from their local interface."""
     stalls: Mapping[str, int] = field(default_factory=dict)
+    served_s: Mapping[str, int] = field(default_factory=dict)
+    """The Unix time at which each node last served successfully."""
     key: KeyStatus | None = None
     last_reload: Mapping[str, object] | None = None
     problems: Sequence[NodeProblem] = ()
@@ -265,6 +267,7 @@ def _node(
     path = process.paths.get(member.name, {})
     reachable = bool(row["reachable"])
     heard_ms = row["last_heard_ms"]
+    served_s = process.served_s.get(member.name)
     is_local = member.name == plan.node.name
     # A connection error is more specific than the core's reason, so it takes precedence.
     error = "" if link.get("connected", True) else link["error"]
@@ -284,6 +287,7 @@ def _node(
         "healthy": row["healthy"],
         "elsewhere": row["elsewhere"],
         "drained": row["drained"],
+        "last_served_at": timestamp(served_s * 1000) if served_s else None,
         "last_heard_s": None if is_local or heard_ms is None else round(heard_ms / 1000, 1),
         "rtt_ms": link.get("rtt_ms"),
         "udp": path.get("udp"),

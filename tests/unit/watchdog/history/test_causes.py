@@ -250,7 +250,7 @@ def test_a_switchover_by_an_operator(reason: str) -> None:
     cluster.elect("b", 6, "a", reason)
     found = why(cluster)
     text = "" if reason == "operator" else ', with the reason "new disk"'
-    assert found.cause == f"on c, user 1000 ran the command switchover to b{text}"
+    assert found.cause == f"on c, user 1000 ran `quorumdog switchover b`{text}"
     assert found.besides == ()
 
 

@@ -50,7 +50,7 @@ def test_other_relevant_events_are_described() -> None:
         "the node process did not run for 700 ms: the machine was busy, or the process was stopped"
     )
     assert said("command_received", command="form", uid=0, to=None, reason="") == (
-        "user 0 ran the command form"
+        "root ran `quorumdog form`"
     )
 
 
@@ -58,7 +58,7 @@ def test_saving_the_key_file_is_not_mentioned_beside_a_move() -> None:
     """`key saved` is the notification that `quorumdog key save` sends, not a command."""
     assert said("command_received", command="key saved", uid=0) == ""
     assert said("command_received", command="key retire", uid=0) == (
-        "user 0 ran the command key retire"
+        "root ran `quorumdog key retire`"
     )
 
 

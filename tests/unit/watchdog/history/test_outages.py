@@ -224,7 +224,7 @@ def test_the_command_of_a_slow_switchover_is_found():
     cluster.c.say("command_received", command="switchover", to="c", reason="operator", uid=8)
     details = run(last_move(), FakeDaemon(cluster.histories(), size=20).history)
     found = explain(details.move, details.histories)
-    assert found.cause == "on c, user 7 ran the command switchover to b"
+    assert found.cause == "on c, user 7 ran `quorumdog switchover b`"
     assert found.away_bound == "at_least", "the services were stopped before the VIPs were removed"
 
 

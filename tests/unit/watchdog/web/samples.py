@@ -41,6 +41,7 @@ BODY: Final[dict[str, Any]] = {
             "config_differs": ["check"] if number else [],
             "rtt_ms": 0.5 * number if number else None,
             "links": [{"address": "10.1.0.12", "up": True}] if number == 1 else [],
+            "last_served_at": "2026-11-21T14:00:00.000Z" if number == 1 else None,
             "checks": {},
             "reason": "",
             "alarms": ["VIP_CONFLICT"] if number == 1 else [],

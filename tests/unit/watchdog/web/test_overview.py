@@ -58,12 +58,12 @@ def test_nothing_is_wrong_with_a_healthy_cluster() -> None:
 def test_no_coordinator_is_the_first_problem() -> None:
     """Even if other things are broken, too. The reasons of the nodes are named."""
     body = well(coordinator=None, escalated=False, state="STANDBY")
-    row(body, "alpha", state="STANDBY", reason="unhealthy: pg")
+    row(body, "alpha", state="STANDBY", healthy=False, reason="pg")
     row(body, "gamma", reachable=False)
     seen = overview_of(body)
-    assert titles(seen) == ["No coordinator", "gamma is not reachable"]
+    assert titles(seen)[0].startswith("no node is the coordinator")
+    assert titles(seen)[1:] == ["alpha is unhealthy: pg", "gamma is not reachable"]
     assert seen.problems[0].level is Severity.FAULT
-    assert "alpha: unhealthy: pg" in seen.problems[0].text
     assert seen.leader == ""
 
 
@@ -71,11 +71,18 @@ def test_a_missing_postgresql_primary_is_reported() -> None:
     """The VIP follows the primary, so "no coordinator" alone would not help."""
     body = well(coordinator=None, escalated=False, state="STANDBY")
     for name in ("alpha", "beta"):
-        row(body, name, state="STANDBY", elsewhere=True, reason="not here: PostgreSQL: a standby")
-    assert titles(overview_of(body)) == ["No coordinator, because PostgreSQL has no primary"]
+        row(
+            body,
+            name,
+            state="STANDBY",
+            eligible=False,
+            elsewhere=True,
+            reason="not here: PostgreSQL: a standby",
+        )
+    assert "because PostgreSQL has no primary" in titles(overview_of(body))[0]
     for name in ("alpha", "beta"):
         row(body, name, reason="not here: web")
-    assert "the service that the VIPs follow is on no node" in titles(overview_of(body))[0]
+    assert "the service that the VIPs follow runs nowhere" in titles(overview_of(body))[0]
 
 
 def test_without_a_quorum_the_coordinator_is_unknown() -> None:
@@ -85,7 +92,7 @@ def test_without_a_quorum_the_coordinator_is_unknown() -> None:
     body["vips"][0]["held"] = False
     row(body, "alpha", state="WAITING_FOR_QUORUM")
     seen = overview_of(body)
-    assert titles(seen) == ["alpha has no quorum"]
+    assert titles(seen) == ["alpha has no quorum, with 1 of the 2 votes it needs"]
     assert seen.leader is None
     assert [vip.holder for vip in seen.vips] == [None]
 
@@ -99,25 +106,30 @@ def test_a_silent_node_process_is_the_first_problem() -> None:
     assert overview_of(None).nodes == ()
 
 
-def test_alarms_and_checks_of_other_nodes_are_shown_with_their_texts() -> None:
-    """Only their own status has them."""
-    body = row(well(), "beta", alarms=["VIP_CONFLICT"])
-    assert titles(overview_of(body)) == ["Alarm on beta: VIP_CONFLICT"]
-    beta = of("beta", well(alarms=[{"name": "VIP_CONFLICT", "text": "by <b>"}]))
-    beta["lifecheck"]["checks"][0] |= {"verdict": "down", "reason": "no pid"}
-    seen = overview_of(body, beta)
-    assert titles(seen) == ["Alarm on beta: VIP_CONFLICT", "The check pg is down on beta"]
-    assert [problem.text for problem in seen.problems] == ["by <b>", "no pid"]
+def test_the_page_lists_the_problems_of_the_daemon_with_the_outage_first() -> None:
+    problems = [
+        {"node": "beta", "code": "x", "text": severity, "remedy": "fix it", "severity": severity}
+        for severity in ("note", "problem", "outage", "warning")
+    ]
+    seen = overview_of(well(failover={"successors": ["beta"], "problems": problems}))
+    assert [one.title for one in seen.problems] == ["outage", "problem", "warning", "note"]
+    assert seen.problems[0] == (Severity.FAULT, "outage", "fix it")
+    assert [node.name for node in seen.nodes if node.level is Severity.CARE] == ["beta"]
 
 
-def test_a_one_way_link_is_a_problem() -> None:
-    """`status` on one node shows only its own half."""
+def test_alarms_and_checks_of_other_nodes_are_shown_without_their_health_ports() -> None:
+    check = {"name": "pg", "verdict": "down", "reason": "no pid"}
+    seen = overview_of(row(well(), "beta", alarms=["VIP_CONFLICT"], checks={"pg": check}))
+    assert titles(seen) == ["beta has the alarm VIP_CONFLICT"]
+    assert seen.nodes[1].checks == ((Severity.CARE, "pg", "down", "no pid"),)
+
+
+def test_a_one_way_link_is_shown_in_its_direction() -> None:
     body = well()
     beta = row(of("beta", well()), "gamma", reachable=False)
-    assert titles(overview_of(body, beta, of("gamma", body))) == ["beta does not hear gamma"]
-    gamma = row(of("gamma", well()), "beta", reachable=False)
-    seen = overview_of(body, beta, gamma)
-    assert titles(seen) == ["beta and gamma do not hear each other"]
+    seen = overview_of(body, beta, of("gamma", body))
+    assert seen.links["beta", "gamma"].is_heard is False
+    assert seen.links["gamma", "beta"].is_heard is True
     assert seen.links["alpha", "beta"] == LinkRow(True, 0.5, 12.5)
 
 
@@ -197,7 +209,7 @@ def test_a_service_that_does_not_run_is_a_problem_unless_it_is_planned_work() ->
     (app,) = body["services"]["list"]
     app |= {"state": "failed", "nodes": {"alpha": {"state": "failed"}}}
     assert (titles(overview_of(body)), exit_code(normalize(body))) == (
-        ["The service app has failed on alpha"],
+        ["service app has failed on alpha"],
         1,
     )
     app["stopped"] = {"by": "ann", "reason": "upgrade"}
@@ -205,16 +217,16 @@ def test_a_service_that_does_not_run_is_a_problem_unless_it_is_planned_work() ->
     assert MaintenanceRow("service", "app", "ann", "upgrade", "") in overview_of(body).maintenance
 
 
-def test_a_lost_failover_is_a_problem_and_a_slow_disk_a_note() -> None:
+def test_a_lost_failover_is_a_problem_and_a_full_disk_a_note() -> None:
     problems = [
         {"node": "beta", "code": code, "text": text, "remedy": "fix it", "blocking": False}
-        for code, text in (("disk_hung", "it hangs"), ("disk_slow", "it is slow"))
+        for code, text in (("disk_hung", "it hangs"), ("disk_full", "it is full"))
     ]
     body = well(failover={"state": "not_ready", "candidates": [], "problems": problems})
     seen = overview_of(body)
     assert (seen.failover, seen.successors) == ("NOT READY: it hangs", ())
     assert seen.problems == (
-        (Severity.CARE, "Failover is not ready: it hangs", "fix it"),
-        (Severity.NOTE, "it is slow", "fix it"),
+        (Severity.CARE, "it hangs", "fix it"),
+        (Severity.NOTE, "it is full", "fix it"),
     )
     assert exit_code(normalize(body)) == 1

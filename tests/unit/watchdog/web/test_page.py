@@ -76,7 +76,10 @@ def test_the_first_heading_is_the_coordinator_or_the_worst_problem() -> None:
     for body, first in (
         (well(), "alpha leads"),
         (row(well(), "beta", reachable=False), "beta is not reachable"),
-        (well(coordinator=None), "No coordinator"),
+        (
+            well(coordinator=None),
+            "no node is the coordinator, because the election has not finished",
+        ),
     ):
         texts = Reader(render(seen_with(body, of("beta", well())))).texts
         assert texts[0] == f"{first} - pg-prod"

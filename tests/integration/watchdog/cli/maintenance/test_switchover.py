@@ -7,6 +7,7 @@ from click.testing import CliRunner, Result
 from ipc.messages import Reply, bad, ok
 from tests.integration.scripted import Script, ScriptedDaemon
 from tests.unit.watchdog.status.test_services import with_app
+from tests.unit.watchdog.status.test_switchover import led_by_a
 from watchdog.cli.group import main
 
 
@@ -132,7 +133,7 @@ def test_wait_continues_when_a_new_term_precedes_its_coordinator(tmp_path: Path)
 
 def test_wait_fails_with_the_reason_when_the_handover_fails(tmp_path: Path) -> None:
     """PostgreSQL could not shut down cleanly, or no standby could take over."""
-    why = "this node remains coordinator, but should hand over (operator): beta lacks WAL"
+    why = "the switchover was cancelled, and alpha remains coordinator: beta lacks WAL"
     stays = {
         "coordinator": "alpha",
         "nodes": [{"name": "alpha", "alarms": ["HANDOVER_FAILED"]}],
@@ -201,3 +202,24 @@ def test_an_empty_option_selects_the_best_node_with_a_warning(tmp_path: Path) ->
         found = run(tmp_path / "s", "--to", "")
     assert (found.exit_code, daemon.heard[-1]["to"]) == (0, None)
     assert "--to is empty" in found.stderr
+
+
+def test_the_order_waits_until_the_target_has_rejoined(tmp_path: Path) -> None:
+    bodies = iter([led_by_a(b="not_following")] * 2)
+    with ScriptedDaemon(tmp_path / "s", lambda _: ok(next(bodies, led_by_a()))) as daemon:
+        assert run(tmp_path / "s", "b").exit_code == 0
+    assert [one["verb"] for one in daemon.heard] == ["status"] * 3 + ["switchover"]
+
+
+def test_a_drain_needs_force_if_no_standby_would_work(tmp_path: Path) -> None:
+    body = led_by_a(b="drill_failed", c="drill_failed")
+    words = ["drain", "a", "--forever", "--socket", str(tmp_path / "s")]
+
+    def script(request: dict[str, object]) -> Reply:
+        body["coordinator"] = "b" if request["verb"] == "drain" else body["coordinator"]
+        return ok(body)
+
+    with ScriptedDaemon(tmp_path / "s", script):
+        assert "drill_failed\n  fix it" in CliRunner().invoke(main, words).stderr
+        assert body["coordinator"] == "a"
+        assert CliRunner().invoke(main, [*words, "--force"]).exit_code == 0

@@ -1,0 +1,211 @@
+"""Drills and the record of who has served, on three nodes whose election is scripted."""
+
+import asyncio
+import selectors
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+from ipc.messages import Drill, bad, ok
+from tests.unit.watchdog.shell import samples
+from watchdog.core.events import FactReported
+from watchdog.shell.handlers.drill import ClusterAccess, DrillHandler
+from watchdog.shell.monitors.serving import ServingMonitor
+from watchdog.status import facts
+from watchdog.status.drill import SERVED, ServedFact
+from watchdog.status.parse import normalize
+
+pytestmark = pytest.mark.slow
+NAMES = "abc"
+
+
+class JumpingClock(selectors.SelectSelector):
+    """Skips every wait, because these tests span minutes and no task waits for I/O."""
+
+    now_s = 0.0
+
+    def select(self, timeout=None):
+        self.now_s += timeout
+        return []
+
+    def new_loop(self):
+        loop = asyncio.SelectorEventLoop(self)
+        loop.time = lambda: self.now_s
+        return loop
+
+
+class Cluster:
+    """`after[name]` has a delay and what happens that long after `name` has taken over."""
+
+    def __init__(self, folder) -> None:
+        self.leaders, self.move, self.after = ["a"], None, {}
+        self.problems, self.work, self.drained, self.refuses = [], [], "", ""
+        self.failures = dict.fromkeys(NAMES, 0)
+        self.facts = {name: {} for name in NAMES}
+        self.monitors, self.handlers = {}, {}
+        for name in NAMES:
+            (folder / name).mkdir()
+            inbox = SimpleNamespace(put_local=partial(self._publish, name))
+            plan = samples.plan(name=name, data_dir=str(folder / name))
+            self.monitors[name] = ServingMonitor(
+                lambda plan=plan: plan, inbox, self.core, self.status, partial(asyncio.sleep, 0)
+            )
+            access = ClusterAccess(inbox, self.core, self.status, lambda: None)
+            self.handlers[name] = DrillHandler(access, SimpleNamespace(info=lambda *_, **__: None))
+
+    def _publish(self, name, event) -> None:
+        if isinstance(event, FactReported):
+            self.facts[name][event.topic] = event.value
+            for monitor in self.monitors.values():
+                monitor.observe(event)
+
+    def core(self):
+        rows = [{"name": name, "reachable": True, "facts": self.facts[name]} for name in NAMES]
+        return {"coordinator": self.leaders[-1], "nodes": rows}
+
+    def status(self):
+        body, others = self.core(), [name for name in NAMES if name != self.leaders[-1]]
+        for row in body["nodes"]:
+            row |= {"role": "member", "eligible": True, "drained": row["name"] in self.drained}
+        counts = {name: {"fail_count": count} for name, count in self.failures.items()}
+        body |= {"quorum": {"ok": True}, "term": len(self.leaders), "last_move": self.move}
+        body |= {"planned_work": self.work, "services": {"list": [{"name": "x", "nodes": counts}]}}
+        return normalize(body | {"failover": {"successors": others, "problems": self.problems}})
+
+    def elect(self, name, code, reason="") -> None:
+        self.move = {"from": self.leaders[-1], "to": name, "reason": reason, "reason_code": code}
+        self.leaders.append(name)
+        if name in self.after:
+            asyncio.get_running_loop().call_later(*self.after.pop(name))
+
+    async def hand_over(self, name, reason):
+        if name in self.refuses:
+            return bad("its replica is behind")
+        self.elect(name, "switchover", reason)
+        return ok()
+
+    def block(self, name, code) -> None:
+        self.problems.append({"node": name, "code": code, "text": code, "blocks_switchover": True})
+
+    def crash_service(self) -> None:
+        self.failures[self.leaders[-1]] += 1
+
+    async def drill(self, at="c", poll_s=1, cancel_on=""):
+        ask = partial(self.handlers[at].ask, self.hand_over)
+        report = ask(Drill()).body
+        while report["result"] == "running":
+            await asyncio.sleep(poll_s)
+            report = ask(Drill(id=report["id"], cancel=self.leaders[-1] == cancel_on)).body
+        return report
+
+    def run(self, *stories):
+        async def main():
+            async with asyncio.TaskGroup() as group:
+                parts = (*self.monitors.values(), *self.handlers.values())
+                tasks = [group.create_task(part.run()) for part in parts]
+                await asyncio.sleep(1)
+                results = await asyncio.gather(*stories)
+                for task in tasks:
+                    task.cancel()
+            return results
+
+        with asyncio.Runner(loop_factory=JumpingClock().new_loop) as runner:
+            return runner.run(main())
+
+    def outcome(self, **options):
+        """Return the result of a drill, all coordinators, and the nodes marked as failed."""
+        (self.report,) = self.run(self.drill(**options))
+        records = {name: facts.read(self.facts[name], SERVED, ServedFact) for name in NAMES}
+        failed = [name for name, record in records.items() if record and record["failure"]]
+        return self.report["result"], "".join(self.leaders), "".join(failed)
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    return Cluster(tmp_path)
+
+
+def test_each_standby_serves_in_turn_and_all_nodes_know_it(cluster) -> None:
+    assert cluster.outcome() == ("passed", "abca", "")
+    assert all({"b", "c"} <= monitor.times().keys() for monitor in cluster.monitors.values())
+
+
+@pytest.mark.parametrize(("name", "route"), [("b", "aba"), ("c", "abca"), ("a", "abcab")])
+def test_a_service_that_dies_after_its_start_moves_to_a_working_node(cluster, name, route) -> None:
+    cluster.after[name] = 8, cluster.crash_service
+    assert cluster.outcome() == ("failed", route, name)
+    assert cluster.report["serving"] is True
+    assert cluster.monitors["c"].times().keys() == set(route) - {name}
+
+
+@pytest.mark.parametrize(
+    ("to", "code", "outcome"),
+    [
+        ("c", "unhealthy", ("failed", "abca", "b")),
+        ("a", "hook_failed", ("failed", "aba", "b")),
+        ("a", "failback", ("passed", "abaca", "")),
+        ("c", "switchover", ("interrupted", "abc", "")),
+    ],
+)
+def test_only_an_unplanned_move_counts_against_a_node(cluster, to, code, outcome) -> None:
+    cluster.after["b"] = 3, partial(cluster.elect, to, code)
+    assert cluster.outcome() == outcome
+
+
+@pytest.mark.parametrize("options", [{"cancel_on": "b"}, {"poll_s": 20}])
+def test_a_cancelled_or_abandoned_drill_returns_and_blames_nobody(cluster, options) -> None:
+    assert cluster.outcome(**options) == ("interrupted", "aba", "")
+
+
+def test_a_drained_node_is_skipped_and_an_older_one_is_tested_with_a_caveat(cluster) -> None:
+    cluster.drained = "c"
+    del cluster.monitors["b"]
+    assert cluster.outcome() == ("passed", "aba", "")
+    assert "c, which is drained" in cluster.report["not_verified"]
+    assert "b, which runs an earlier version" in str(cluster.report["not_verified"])
+
+
+@pytest.mark.parametrize("kind", ["pause", "switchover", "drain"])
+def test_planned_work_prevents_a_drill(cluster, kind) -> None:
+    cluster.work = [{"kind": kind, "node": "a", "left_s": 60}]
+    assert cluster.outcome() == ("refused", "a", "")
+
+
+@pytest.mark.parametrize(("code", "result"), [("disk_hung", "refused"), ("drill_failed", "passed")])
+def test_only_a_known_fault_prevents_another_attempt(cluster, code, result) -> None:
+    cluster.block("c", code)
+    assert cluster.outcome()[0] == result
+
+
+def test_the_way_back_waits_for_the_replica(cluster) -> None:
+    cluster.after["b"] = 0, partial(cluster.block, "a", "not_following")
+    cluster.after["c"] = 20, cluster.problems.clear
+    assert cluster.outcome() == ("passed", "abca", "")
+    assert "waiting up to 120 s for a: not_following" in cluster.report["progress"]
+
+
+def test_a_refused_way_back_is_reported_and_never_forced(cluster) -> None:
+    cluster.after["b"], cluster.refuses = (1, cluster.crash_service), "a"
+    assert cluster.outcome() == ("failed", "ab", "b")
+    assert cluster.report["serving"] is False
+
+
+def test_a_failed_node_is_cleared_once_it_has_served_without_an_outage(cluster) -> None:
+    async def story():
+        await cluster.drill()
+        cluster.elect("b", "silent")
+        for problems in ([{"severity": "outage"}], []):
+            cluster.problems = problems
+            await asyncio.sleep(40)
+            record = facts.read(cluster.facts["b"], SERVED, ServedFact)
+            assert bool(record["failure"]) == ("b" not in record["times"]) == bool(problems)
+
+    cluster.after["b"] = 1, cluster.crash_service
+    cluster.run(story())
+
+
+def test_of_two_simultaneous_drills_exactly_one_runs(cluster) -> None:
+    reports = cluster.run(cluster.drill("c"), cluster.drill("b"))
+    assert sorted(report["result"] for report in reports) == ["passed", "refused"]
+    assert "".join(cluster.leaders) == "abca"

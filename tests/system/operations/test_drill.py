@@ -1,0 +1,115 @@
+"""`quorumdog drill` finds what only a real move shows, and always leaves the service running."""
+
+import json
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from harness.cluster import run_cluster
+from harness.safety import expect_rows
+from tests.system.operator_actions import quorumdog
+from tests.system.postgresql.test_cluster import insert, rows, site
+from tests.system.programs import Nginx
+from tests.system.services.test_agents import machines, page, ready
+from watchdog.cli.demo.lab import VIP
+
+pytestmark = pytest.mark.root
+WEB = '[service.web]\nagent = "lsb:nginx"\nrestarts = 0\n'
+SQUATTER = "import socket; s = socket.create_server(('', 80)); print(flush=True); open(0).read()"
+
+
+def begin(cluster, at, *words):
+    config = ("--config", str(cluster.cluster.config(at)))
+    command = cluster.cluster.command(at, "drill", "--yes", *config, *words)
+    return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+
+
+def drill(cluster, at, *words):
+    with begin(cluster, at, "--json", "--hold", "1s", *words) as process:
+        text = process.communicate(timeout=150)[0]
+    print(text)
+    report = json.loads(text)
+    assert process.returncode == (report["result"] != "passed")
+    return report
+
+
+def codes(cluster, at):
+    return {(one["node"], one["code"]) for one in cluster.status(at)["failover"]["problems"]}
+
+
+def test_a_broken_configuration_and_an_occupied_port_fail_the_drill_until_repaired() -> None:
+    with machines(WEB) as lab:
+        (first, second), cluster = ready(lab), lab.cluster
+
+        def expect_failure() -> None:
+            report = drill(cluster, "gamma")
+            assert (report["result"], report["failure"]["node"]) == ("failed", second)
+            assert "service web" in report["failure"]["text"]
+            assert (report["serving"], page(lab)) == (True, first)
+            lab.command(first, "service", "reset")
+            lab.wait(lambda: codes(cluster, "gamma") == {(second, "drill_failed")})
+
+        file = lab.file(second, "init.conf")
+        good = file.read_text()
+        file.write_text(good + "nonsense;")
+        expect_failure()
+        file.write_text(good)
+        squatter = cluster.lab.command(second, [sys.executable, "-c", SQUATTER])
+        with subprocess.Popen(squatter, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+            process.stdout.readline()
+            expect_failure()
+        assert "failed its last drill" in quorumdog(cluster, first, "switchover").stderr
+        assert drill(cluster, second)["result"] == "passed"
+        assert cluster.status(first)["failover"]["candidates"] == [second]
+        assert "root ran `quorumdog drill`" in quorumdog(cluster, first, "why").stdout
+
+
+def test_a_server_that_no_table_names_is_missed_and_a_killed_drill_returns() -> None:
+    with run_cluster(3, serves=False) as cluster:
+        nginx = Nginx(cluster).fleet
+        try:
+            nginx.start_all()
+            first = cluster.wait_healthy()
+            good, broken = (name for name in cluster.names if name != first)
+            nginx.kill(broken)
+            with begin(cluster, good, broken) as process:
+                cluster.wait("the move", lambda: cluster.holding() == {broken}, 30)
+                process.kill()
+            cluster.wait("the way back", lambda: not codes(cluster, first), 30)
+            assert nginx.ask(VIP) == first
+
+            with begin(cluster, first, "--hold", "1s") as process:
+                cluster.wait("the move", lambda: cluster.holding() == {good}, 30)
+                process.stdout.close()
+                process.send_signal(signal.SIGHUP)
+                assert "another drill" in drill(cluster, broken)["failure"]["text"]
+                assert process.wait(90) == 1
+            assert nginx.ask(VIP) == first
+
+            cluster.stop_all()
+            cluster.cluster.start_all()
+            cluster.wait_coordinator()
+            cluster.wait("the result", lambda: (broken, "drill_failed") in codes(cluster, good), 30)
+            served = {x["name"] for x in cluster.status(good)["nodes"] if x["last_served_at"]}
+            assert served == {first, good}
+        finally:
+            nginx.end()
+
+
+@pytest.mark.postgresql
+def test_a_drill_and_switchovers_wait_for_postgresql_to_rejoin_and_lose_no_row() -> None:
+    with site("auto", witness="gamma") as (cluster, databases):
+        databases.is_lossless = True
+        first, second, witness = cluster.names
+        assert insert(databases, 1)
+        dry = quorumdog(cluster, witness, "switchover", "--dry-run")
+        assert dry.stdout == f"{second} would take over from {first}\n", dry.stderr
+        report = drill(cluster, witness)
+        assert [(x["to"], x["ok"]) for x in report["moves"]] == [(second, True), (first, True)]
+        assert all("PostgreSQL" in str(move["verified"]) for move in report["moves"])
+        for name in (second, first):
+            done = quorumdog(cluster, name, "switchover", "--wait")
+            assert done.stdout.endswith(f"coordinator is {name}\n"), done.stderr
+        expect_rows({1}, rows(databases))

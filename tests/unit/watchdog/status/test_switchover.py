@@ -1,0 +1,45 @@
+"""Where a switchover goes, and when it is refused."""
+
+import pytest
+
+from watchdog.status.parse import normalize
+from watchdog.status.switchover import SwitchoverError, choose
+
+
+def led_by_a(**codes):
+    """The ranking is c, b. Like PostgreSQL standbys, neither is eligible while a leads."""
+    problems = [
+        {"node": name, "code": code, "text": code, "remedy": "fix it", "blocks_switchover": True}
+        for name, code in codes.items()
+    ]
+    return {
+        "coordinator": "a",
+        "quorum": {"ok": True},
+        "nodes": [{"name": name, "role": "member"} for name in "abc"],
+        "failover": {"successors": ["c", "b"], "problems": problems},
+    }
+
+
+@pytest.mark.parametrize(
+    ("codes", "wanted", "force", "target"),
+    [
+        ({}, None, False, "c"),
+        ({}, "b", False, "b"),
+        ({"c": "drill_failed"}, None, False, "b"),
+        ({"c": "drill_failed"}, None, True, "b"),
+        ({"c": "drill_failed"}, "c", True, "c"),
+        ({"c": "starting"}, "c", False, "c"),
+    ],
+)
+def test_the_best_working_node_is_chosen(codes, wanted, force, target) -> None:
+    assert choose(normalize(led_by_a(**codes)), wanted, ["b", "c"], force=force) == target
+
+
+@pytest.mark.parametrize(
+    ("able", "force", "remedy"),
+    [(["c"], False, "fix it; --force switches over anyway"), ([], True, "fix it")],
+)
+def test_force_is_offered_only_where_it_would_work(able, force, remedy) -> None:
+    with pytest.raises(SwitchoverError) as refused:
+        choose(normalize(led_by_a(c="check_failed")), "c", able, force=force)
+    assert refused.value.args == ("check_failed", remedy)

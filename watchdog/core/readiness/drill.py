@@ -1,0 +1,291 @@
+"""What a drill requires of the cluster and of each node, and the problems that it leaves."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from watchdog.core.messages import truncated
+from watchdog.core.readiness.evidence import Evidence
+from watchdog.core.readiness.probe_facts import ADDRESS, Outcome, describe, unpack
+from watchdog.core.readiness.probes import service_name
+from watchdog.core.status import CoreNodeStatus
+from watchdog.status import facts, health, services
+from watchdog.status.drill import DRILL, SERVED, DrillFact, DrillFailure, SelfReport, ServedFact
+from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
+from watchdog.status.reply import FailoverProblem, StatusReply
+
+RETESTED: Final = (FailoverCode.DRILL_FAILED, FailoverCode.HOOK_FAILED)
+"""The results of earlier attempts, which only another attempt can refute."""
+SCHEDULE_MARGIN_S: Final = 600
+TEXT_BYTES_MAX: Final = 300
+VIPS_MAX: Final = 8
+"""At how many VIPs the ports of the original coordinator are probed."""
+WEB_PORTS: Final = {80: "http", 443: "https", 8000: "http", 8080: "http"}
+
+
+class Endpoint(NamedTuple):
+    vip: str
+    target: str
+    """That of a probe: `address`, `postgresql`, a port or a URL."""
+
+    def __str__(self) -> str:
+        return self.vip if self.target == ADDRESS else service_name(self.target, self.vip)
+
+
+class Answer(NamedTuple):
+    node: str
+    is_ok: bool
+    error: str
+
+
+Answers = Mapping[Endpoint, Sequence[Answer]]
+
+
+def problems(cluster: Evidence) -> Iterator[Problem]:
+    drills = running(cluster.rows)
+    quoted = () if drills else (FailoverCode.HOOK_FAILED,)  # a new drill needs its latest text
+    for row in cluster.rows:
+        name, fact = row["name"], facts.read(row["facts"], SERVED, ServedFact)
+        if row["reachable"] and fact and fact["failure"]:
+            text = f"{name} failed its last drill: {fact['failure']['cause']}"
+            command = "quorumdog drill" if row is cluster.coordinator else f"quorumdog drill {name}"
+            remedy = f"after the repair, run `{command}`"
+            yield Problem(
+                name,
+                FailoverCode.DRILL_FAILED,
+                Impact.LEAD,
+                text,
+                remedy,
+                explains=quoted,
+                wins_anyway=True,
+            )
+    for name in drills:
+        text = f"`quorumdog drill` is running on {name}, and moves the VIPs"
+        yield Problem(None, FailoverCode.DRILL_RUNNING, Impact.NONE, text, "", Severity.NOTE)
+
+
+def running(rows: Iterable[CoreNodeStatus]) -> dict[str, DrillFact]:
+    """Return the drills by the node that runs them."""
+    found = ((row, facts.read(row["facts"], DRILL, DrillFact)) for row in rows)
+    return {row["name"]: fact for row, fact in found if fact and row["reachable"]}
+
+
+def shortened(text: str) -> str:
+    """Limit a text, which may quote a program's output, so that its fact can be sent."""
+    return truncated(text.encode("ascii", "replace").decode(), TEXT_BYTES_MAX)
+
+
+def failure(node: str | None, text: str, remedy: str) -> DrillFailure:
+    return {"node": node, "text": text, "remedy": remedy}
+
+
+def _first(found: Iterable[FailoverProblem]) -> DrillFailure | None:
+    return next((failure(one["node"], one["text"], one["remedy"]) for one in found), None)
+
+
+# --- before a move
+
+
+def standbys(body: StatusReply, named: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return the nodes to visit, and a description of each standby that is left out."""
+    rows = [x for x in body["nodes"] if x["role"] != "witness" and x["name"] != body["coordinator"]]
+    chosen = [*dict.fromkeys(named)] or [row["name"] for row in rows if not row["drained"]]
+    return chosen, [
+        f"{row['name']}, which {'is drained' if row['drained'] else 'was not named'}"
+        for row in rows
+        if row["name"] not in chosen
+    ]
+
+
+def refusal(body: StatusReply, targets: Sequence[str]) -> DrillFailure | None:
+    """Return why a drill must not begin."""
+    origin = body["coordinator"]
+    if found := outage(body) or interference(body, origin):
+        return found
+    if origin is None or not body["coordinator_ready"]:
+        return failure(None, "no coordinator is ready", "see `quorumdog status`")
+    if origin in targets:
+        return failure(origin, f"{origin} is the coordinator", "name only standbys, or no node")
+    if not targets:
+        return failure(None, "there is no standby to test", "add a node, or cancel its drain")
+    if any(row["name"] == origin and not row["eligible"] for row in body["nodes"]):
+        text = f"{origin} could not take the service back"
+        return failure(origin, text, "see `quorumdog status`")
+    return next(filter(None, (obstacle(body, name) for name in targets)), None)
+
+
+def interference(body: StatusReply, origin: str | None) -> DrillFailure | None:
+    """Return planned work that a drill would disturb, or that would keep it from returning."""
+    for work in body["planned_work"]:
+        if work["kind"] == "pause":
+            text = "the cluster is paused, so it would not recover by itself from a failed move"
+            return failure(None, text, "run `quorumdog resume` first")
+        if work["kind"] == "drain" and work["node"] == origin:
+            return failure(origin, f"{origin} is drained", "wait until it has handed over")
+        if work["kind"] == "switchover" and (work["left_s"] or 0) < SCHEDULE_MARGIN_S:
+            text = f"a switchover is scheduled within {SCHEDULE_MARGIN_S // 60} minutes"
+            return failure(None, text, "wait for it, or run `quorumdog switchover --cancel`")
+    return None
+
+
+def obstacle(body: StatusReply, name: str) -> DrillFailure | None:
+    """Return what is known to keep `name` from serving."""
+    return _first(x for x in health.switchover(body, name).obstacles if x["code"] not in RETESTED)
+
+
+def outage(body: StatusReply) -> DrillFailure | None:
+    listed = body["failover"]["problems"] if body["failover"] else []
+    return _first(one for one in listed if one["severity"] == Severity.OUTAGE)
+
+
+# --- after a move; `before` is the status from before it
+
+
+def failed_service(before: StatusReply, body: StatusReply, name: str) -> DrillFailure | None:
+    """Return a service that has failed on `name` since the move, even if it was restarted."""
+    earlier = {one["name"]: one["nodes"].get(name) for one in services.services(before)}
+    for service in services.services(body):
+        now, then = service["nodes"].get(name), earlier.get(service["name"])
+        if now and then and now["fail_count"] > then["fail_count"]:
+            text = f"service {service['name']} failed on {name}"
+            remedy = f"repair it on {name}, and run `quorumdog service reset`"
+            return failure(name, ": ".join(filter(None, (text, now["why"]))), remedy)
+    return None
+
+
+def new_problem(before: StatusReply, body: StatusReply, name: str) -> DrillFailure | None:
+    known = {one["code"] for one in health.problems(before) if one["node"] == name}
+    return _first(
+        one
+        for one in health.problems(body)
+        if one["node"] == name
+        and one["severity"] == Severity.PROBLEM
+        and one["code"] not in (*known, *RETESTED)
+    )
+
+
+def stepped_down(before: StatusReply, body: StatusReply, name: str) -> DrillFailure:
+    """Return the most specific reason why `name` is not the coordinator."""
+    own = (one for one in health.problems(body) if one["node"] == name)
+    return (
+        failed_service(before, body, name)
+        or _first(one for one in own if one["code"] == FailoverCode.HOOK_FAILED)
+        or new_problem(before, body, name)
+        or failure(name, f"{name} did not remain the coordinator", "run `quorumdog why`")
+    )
+
+
+def doubtful_check(body: StatusReply) -> str:
+    """Describe a local check that is not known to pass; "" if there is none."""
+    suspended = services.suspended_checks(body)
+    for check in body["lifecheck"]["checks"]:
+        is_passing = check["verdict"] == "up" and not check["pending"].startswith("failing")
+        if not is_passing and check["name"] not in suspended:
+            detail = check["pending"] or check["reason"] or "it has no result"
+            return f"check {check['name']} does not pass on {body['local']}: {detail}"
+    return ""
+
+
+# --- as the other nodes see it
+
+
+def targets_for(body: StatusReply, ports: Sequence[int]) -> dict[str, int]:
+    """Return probe targets with their ports. A URL tells a web server from another listener."""
+    targets = {str(port): port for port in ports}
+    for address in addresses(body)[:1]:
+        host = f"[{address}]" if ":" in address else address
+        for port in filter(WEB_PORTS.__contains__, ports):
+            suffix = "" if port in (80, 443) else f":{port}"
+            targets[f"{WEB_PORTS[port]}://{host}{suffix}/"] = port
+    return targets
+
+
+def addresses(body: StatusReply) -> list[str]:
+    return [vip["address"].partition("/")[0] for vip in body["vips"]]
+
+
+def is_pending(body: StatusReply) -> bool:
+    """Return whether a regular probe has neither succeeded nor failed for good."""
+    return any(row["pending"] for vip in body["vips"] for row in vip["probes"])
+
+
+def outage_s(body: StatusReply, baseline: Answers, move_s: float) -> float:
+    """Prefer what a probe has measured to `move_s`, unless it saw only the address of a server."""
+    rows = [row for vip in body["vips"] for row in vip["probes"] if row["outage_s"] is not None]
+    measured = [row["outage_s"] or 0 for row in rows]
+    has_server = services.services(body) or any(x.target != ADDRESS for x in working(baseline))
+    if has_server and all(row["target"] == ADDRESS for row in rows):
+        measured.append(move_s)
+    return round(max(measured, default=move_s), 2)
+
+
+def by_endpoint(body: StatusReply, reports: Mapping[str, SelfReport]) -> Answers:
+    """Return the regular probes, updated by those of the drill: addresses first, then ports."""
+    vips = addresses(body)
+    rows = {
+        (address, row["target"], row["node"]): Answer(row["node"], row["ok"], row["detail"])
+        for address, vip in zip(vips, body["vips"], strict=True)
+        for row in vip["probes"]
+        if row["ok"] is not None and not row["pending"]
+    }
+    for node, report in reports.items():
+        for (number, target), outcome in unpack(report["results"], len(vips)).items():
+            if outcome != Outcome.NOT_SENT:
+                is_ok = outcome == Outcome.OK
+                rows[vips[number], target, node] = Answer(node, is_ok, describe(outcome))
+    answers: dict[Endpoint, list[Answer]] = {}
+    for (address, target, _), answer in sorted(rows.items()):
+        answers.setdefault(Endpoint(address, target), []).append(answer)
+    return dict(sorted(answers.items(), key=lambda x: (x[0].target != ADDRESS, x[0].target)))
+
+
+def working(answers: Answers) -> list[Endpoint]:
+    return [endpoint for endpoint, rows in answers.items() if any(row.is_ok for row in rows)]
+
+
+def lost_endpoints(baseline: Answers, answers: Answers) -> dict[Endpoint, str]:
+    """Return what worked before and now works for no observer, with the error.
+
+    An observer that failed before, as behind a firewall, is not counted.
+    """
+    lost, reached = {}, working(answers)
+    for endpoint in working(baseline):
+        excluded = {row.node for row in baseline[endpoint] if not row.is_ok}
+        for row in () if endpoint in reached else answers.get(endpoint, ()):
+            if not row.is_ok and row.node not in excluded:
+                lost[endpoint] = row.error
+    return lost
+
+
+def evidence(body: StatusReply, answers: Answers, own: SelfReport | None) -> list[str]:
+    """Describe what shows that the coordinator serves, in a line for each set of observers."""
+    parts = ["takeover", *(own["parts"] if own else ())]
+    parts += [f"service {x['name']}" for x in services.services(body) if services.is_up(x)]
+    lines = {f"on {body['coordinator']}": parts}
+    for endpoint in working(answers):
+        observers = ", ".join(row.node for row in answers[endpoint] if row.is_ok)
+        lines.setdefault(f"from {observers}", []).append(str(endpoint))
+    return [f"verified {where}: {', '.join(items)}" for where, items in lines.items()]
+
+
+def gaps(
+    body: StatusReply, baseline: Answers, answers: Answers, own: SelfReport | None
+) -> Iterator[str]:
+    """Describe what could not be verified on the coordinator."""
+    name, reached = body["coordinator"], working(answers)
+    if own is None:
+        yield f"the details of {name}, which runs an earlier version and stores no result"
+    if not body["vips"]:
+        yield "that clients reach the service, because no VIP is configured"
+        return
+    missing = [address for address in addresses(body) if all(x.vip != address for x in reached)]
+    missing += [str(x) for x in working(baseline) if x not in reached and x.vip not in missing]
+    if missing:
+        more = f" and {len(missing) - 1} more" if missing[1:] else ""
+        yield f"{missing[0]}{more} on {name}, which no other node can probe"
+    if body["vips"][VIPS_MAX:]:
+        yield f"unnamed ports beyond the first {VIPS_MAX} VIPs"
+    targets = {endpoint.target for endpoint in reached} - {ADDRESS}
+    if targets:
+        yield "the content of the servers' replies, and UDP services"
+    elif reached:
+        yield "a server at the VIP, because the other nodes found no open TCP port"

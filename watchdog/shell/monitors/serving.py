@@ -1,0 +1,240 @@
+"""Records when each node last served successfully, and whether this one has failed a drill.
+
+A coordinator serves once it has been ready for `PROVEN_S` without an outage; during a drill, once
+it has passed. All nodes keep the times of all nodes and merge them, and only standbys store them:
+a process cannot exit while a thread waits for a disk, and a late exit delays a failover.
+
+Every node answers a running drill, and the coordinator tells its core which successors would fail.
+"""
+
+import asyncio
+import contextlib
+import ipaddress
+import threading
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final
+
+from watchdog.core.events import Event, FactReported, MessageReceived, SuccessorsAssessed
+from watchdog.core.messages import Hello
+from watchdog.core.readiness import drill as rules
+from watchdog.core.readiness.probe_facts import ProbeKey, pack
+from watchdog.core.status import CoreStatus
+from watchdog.plan.model import NO_PROBES, Plan
+from watchdog.shell.inbox import Inbox
+from watchdog.shell.probes.services import probe
+from watchdog.status import facts, switchover
+from watchdog.status.drill import SELF_REPORT, SERVED, DrillFact, ServedFact
+from watchdog.status.parse import normalize
+from watchdog.status.reply import StatusReply
+from watchdog.system import private_file, tcp_sockets
+from watchdog.timing import clock
+
+FILE_NAME: Final = "last-served"
+PROVEN_S: Final = 10.0
+IDLE_S: Final = 10.0
+GAP_S: Final = 0.5
+DRILL_GAP_S: Final = 0.05
+SAVE_S: Final = 600
+"""How often the time of a node that keeps serving is stored."""
+AHEAD_MAX_S: Final = 60
+"""A time further in the future comes from a wrong clock, and would outrank all later ones."""
+HOST_PORTS: Final = (22, 111, 5355, 9100)
+"""SSH, rpcbind, LLMNR and the node exporter belong to the machine, unless bound to a VIP."""
+DYNAMIC_PORTS: Final = 32768
+"""From here on the kernel assigns the ports, so they differ between nodes."""
+PORTS_MAX: Final = 32
+RESULTS_SIZE_MAX: Final = facts.SIZE_MAX - 100
+
+
+class ServingMonitor:
+    """`refresh` fetches the latest results of the checks, for the next call of `status`."""
+
+    def __init__(
+        self,
+        plan: Callable[[], Plan],
+        inbox: Inbox,
+        core: Callable[[], CoreStatus],
+        status: Callable[[], StatusReply],
+        refresh: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._plan = plan
+        self._inbox = inbox
+        self._core = core
+        self._status = status
+        self._refresh = refresh
+        self._file = Path(plan().node.data_dir, FILE_NAME)
+        self._own = _load(self._file)
+        self._saved, self._saved_s = self._own.copy(), 0
+        self._writer: threading.Thread | None = None
+        self._server: str | None = None
+        self._ready_s: float | None = None
+        """Since when this node is a ready coordinator without an outage."""
+        self._has_failed_here = False
+        """It failed a drill and has led ever since, which refutes nothing."""
+        self._drill_id = 0
+        self._answered: DrillFact | None = None
+        self._published = {SELF_REPORT: b""}
+        self._assessed = SuccessorsAssessed()
+        self._changed = asyncio.Event()
+
+    def observe(self, event: Event) -> None:
+        is_hello = isinstance(event, MessageReceived) and isinstance(event.message, Hello)
+        if is_hello or isinstance(event, FactReported):
+            self._changed.set()
+
+    def times(self) -> dict[str, int]:
+        """Return the Unix time at which each node last served, if it ever did."""
+        return self._own["times"] | ({self._server: _now_s()} if self._server else {})
+
+    async def run(self) -> None:
+        while True:
+            self._changed.clear()
+            core = self._core()
+            await self._judge_self(core)
+            self._merge_times(core)
+            self._publish(SERVED, _encoded(self._own))
+            self._save()
+            await asyncio.sleep(DRILL_GAP_S if self._drill_id else GAP_S)
+            is_proving = self._ready_s is not None and not (self._server or self._own["failure"])
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(GAP_S if self._drill_id or is_proving else IDLE_S):
+                    await self._changed.wait()
+
+    async def _judge_self(self, core: CoreStatus) -> None:
+        own, me = self._own, self._plan().node.name
+        drills = {one["id"]: one for one in rules.running(core["nodes"]).values()}
+        if self._drill_id not in drills:  # of two drills, the first one that is seen here runs
+            self._drill_id = min(drills, default=0)
+        drill, is_leading = drills.get(self._drill_id), core["coordinator"] == me
+        body = self._status() if is_leading else None
+        self._assess_successors(body)
+        if drill and drill["node"] == me:
+            own["failure"], own["is_serving"] = drill["failure"], drill["failure"] is None
+            self._has_failed_here = drill["failure"] is not None
+        self._has_failed_here &= is_leading
+        if not body or not body["coordinator_ready"] or self._has_failed_here or rules.outage(body):
+            own["is_serving"], self._ready_s = False, None
+        elif self._ready_s is None:
+            self._ready_s = asyncio.get_running_loop().time()
+        elif not drill and asyncio.get_running_loop().time() - self._ready_s >= PROVEN_S:
+            missed = own["failure"]["ports"] if own["failure"] else []
+            if not missed or set(missed) <= set(_ports(self._plan())):
+                own["failure"], own["is_serving"] = None, True
+        answer = await self._answer(drill, is_leading=is_leading) if drill else b""
+        self._publish(SELF_REPORT, answer)
+
+    def _assess_successors(self, body: StatusReply | None) -> None:
+        unfit = switchover.obstacles(body) if body else {}
+        event = SuccessorsAssessed(tuple((name, one["text"]) for name, one in unfit.items()))
+        if event != self._assessed:
+            self._assessed = event
+            self._inbox.put_local(event)
+
+    async def _answer(self, drill: DrillFact, *, is_leading: bool) -> bytes:
+        report: dict[str, object] = {"id": drill["id"], "round": drill["round"]}
+        if is_leading:
+            await self._refresh()
+            report |= _describe(self._plan(), normalize(self._status()))
+        elif drill == self._answered:
+            return self._published[SELF_REPORT]
+        else:
+            report["results"] = await _probe(self._plan(), drill)
+        self._answered = drill
+        return facts.encode(report)
+
+    def _merge_times(self, core: CoreStatus) -> None:
+        known = {row["name"]: facts.read(row["facts"], SERVED, ServedFact) for row in core["nodes"]}
+        known[self._plan().node.name] = self._own
+        leader, now_s = known.get(core["coordinator"] or ""), _now_s()
+        server = core["coordinator"] if leader and leader["is_serving"] else None
+        seen = [pair for fact in known.values() if fact for pair in fact["times"].items()]
+        if server != self._server:
+            seen += [(name, now_s) for name in (self._server, server) if name]
+        self._server = server
+        self._own["times"] = {
+            name: at_s
+            for name, at_s in sorted(seen)
+            if name in known and at_s <= now_s + AHEAD_MAX_S
+        }
+
+    def _publish(self, topic: str, data: bytes) -> None:
+        if self._published.get(topic) != data:
+            self._published[topic] = data
+            self._inbox.put_local(FactReported(topic, data))
+
+    def _save(self) -> None:
+        own, saved = self._own, self._saved
+        is_due = own["times"] != saved["times"] or abs(_now_s() - self._saved_s) >= SAVE_S
+        is_standby = self._server is not None and not own["is_serving"]
+        is_busy = self._writer is not None and self._writer.is_alive()
+        if not is_busy and (own["failure"] != saved["failure"] or (is_due and is_standby)):
+            self._saved, self._saved_s = own.copy(), _now_s()
+            data = _encoded({"is_serving": False, "times": self.times(), "failure": own["failure"]})
+            self._writer = threading.Thread(
+                target=_store, args=(self._file, data), name=FILE_NAME, daemon=True
+            )
+            self._writer.start()
+
+
+async def _probe(plan: Plan, drill: DrillFact) -> dict[str, str]:
+    named = plan.vip_probes or {}
+    vips = {vip.address: vip for vip in plan.vips if NO_PROBES not in named.get(vip.name, ())}
+    async with asyncio.TaskGroup() as group:
+        tasks = {
+            ProbeKey(number, target): group.create_task(probe(vips[address], target))
+            for number, address in enumerate(drill["vips"])
+            for target in drill["targets"]
+            if address in vips
+        }
+    return pack({key: task.result() for key, task in tasks.items()}, RESULTS_SIZE_MAX)
+
+
+def _describe(plan: Plan, body: StatusReply) -> dict[str, object]:
+    """Return the coordinator's fields of a `SelfReport`."""
+    checks, services = plan.node.lifecheck.checks, plan.node.services
+    periods_ms = [one.start_delay_ms + one.every_ms for check in checks for one in check.probes]
+    periods_ms += [min(m.every_ms for m in one.monitors) for one in services if one.monitors]
+    parts = {"escalation hook": plan.hooks.escalation, "checks": checks}
+    return {
+        "ports": _ports(plan),
+        "hold_s": max(periods_ms, default=0) / 1000,
+        "parts": [name for name, is_present in parts.items() if is_present],
+        "doubt": rules.shortened(rules.doubtful_check(body)),
+    }
+
+
+def _ports(plan: Plan) -> list[int]:
+    """Return the TCP ports of the servers that clients may be using at a VIP."""
+    node, http = plan.node, plan.node.http
+    excluded = {*HOST_PORTS, *(x.port for x in (*node.members, http, http and http.agent) if x)}
+    vips = {ipaddress.ip_address(vip.address).packed for vip in plan.vips}
+    ports = set()
+    with contextlib.suppress(OSError):
+        for address, port in tcp_sockets.listeners() if vips else ():
+            if address in vips or not (any(address) or port >= DYNAMIC_PORTS or port in excluded):
+                ports.add(port)
+    return sorted(ports)[:PORTS_MAX]
+
+
+def _now_s() -> int:
+    return clock.wall_ms() // 1000
+
+
+def _encoded(fact: ServedFact) -> bytes:
+    """Encode the fact, without the oldest times if a large cluster has too many."""
+    times = sorted(fact["times"].items(), key=lambda pair: pair[1])
+    attempts = (facts.encode({**fact, "times": dict(times[at:])}) for at in range(len(times) + 1))
+    return next(filter(None, attempts), b"")
+
+
+def _load(file: Path) -> ServedFact:
+    stored = None
+    with contextlib.suppress(OSError):
+        stored = facts.read({SERVED: private_file.read(file, facts.SIZE_MAX)}, SERVED, ServedFact)
+    return stored or {"is_serving": False, "times": {}, "failure": None}
+
+
+def _store(file: Path, data: bytes) -> None:
+    with contextlib.suppress(OSError):  # the self-test reports a bad disk
+        private_file.replace(file, data)

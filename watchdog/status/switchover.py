@@ -1,0 +1,160 @@
+"""Chooses the target of a switchover, and follows it through a series of status replies."""
+
+from collections.abc import Collection
+from typing import Final
+
+from watchdog.status import health, services
+from watchdog.status.failover import POSTGRESQL_PREFIX, FailoverCode
+from watchdog.status.reasons import ReasonCode
+from watchdog.status.reply import FailoverProblem, StatusReply
+
+WAIT_S: Final = 30.0
+SETTLED_S: Final = 0.5
+"""How long to ignore a HANDOVER_FAILED alarm, which may be left from an earlier switchover."""
+HANDOVER_FAILED: Final = "HANDOVER_FAILED"
+OFF_FAILED: Final = "OFF_FAILED"
+SETTLING_CODES: Final = (
+    FailoverCode.STARTING,
+    FailoverCode.NOT_FOLLOWING,
+    POSTGRESQL_PREFIX + "server_starting",
+)
+SETTLING_REASONS: Final = (
+    ReasonCode.NONE,
+    ReasonCode.RECOVERING,
+    ReasonCode.SITTING_OUT,
+    ReasonCode.SERVICE_DATA,
+)
+STATE_CODES: Final = (FailoverCode.INELIGIBLE, FailoverCode.CANNOT_VOTE)
+
+
+class SwitchoverError(Exception):
+    """A switchover is refused or has failed. The arguments are the cause and the remedy."""
+
+
+def choose(body: StatusReply, wanted: str | None, able: Collection[str], *, force: bool) -> str:
+    """Return the target of a switchover, real or dry. Raises SwitchoverError.
+
+    `able` are the nodes that the election would accept. `force` overrides only predictions.
+    """
+    leader = body["coordinator"]
+    if leader is None:
+        raise SwitchoverError("there is no coordinator now", "see `quorumdog status`")
+    if wanted == leader:
+        raise SwitchoverError(f"{leader} is the coordinator already", "")
+    best, found = health.switchover(body, wanted)
+    names = [wanted] if wanted else [best, *health.successors(body)]
+    if force and (forced := next((name for name in names if name in able), None)):
+        return forced
+    if best and best in able and (not found or is_settling(body, best)):
+        return best
+    if not found:
+        raise SwitchoverError(f"{best} is not eligible", "see `quorumdog status`")
+    remedies = (found[0]["remedy"], "--force switches over anyway" if best in able else "")
+    raise SwitchoverError(found[0]["text"], "; ".join(filter(None, remedies)))
+
+
+def obstacles(body: StatusReply) -> dict[str, FailoverProblem]:
+    """Return the main obstacle of each standby that is known not to work."""
+    names = (x["name"] for x in body["nodes"] if x["role"] == "member")
+    others = (name for name in names if name != body["coordinator"])
+    return {name: one for name in others for one in health.switchover(body, name).obstacles[:1]}
+
+
+def is_settling(body: StatusReply, name: str) -> bool:
+    """Return whether `name` is held back only by what is normal just after a start or a move."""
+    reasons = [row["reason_code"] for row in body["nodes"] if row["name"] == name]
+    if not reasons or name == body["coordinator"]:
+        return False
+    normal = SETTLING_CODES + (STATE_CODES if reasons[0] in SETTLING_REASONS else ())
+    target, found = health.switchover(body, name)
+    return bool(target and found) and all(one["code"] in normal for one in found)
+
+
+class Progress:
+    """A switchover that was accepted at `now_s`. `initial` is the status from before it."""
+
+    def __init__(self, initial: StatusReply, now_s: float) -> None:
+        self._initial = initial
+        self._since_s = self._reelected_s = now_s
+        self.successor: str | None = None
+        """The node that took over, even if it handed back between two replies."""
+
+    def is_complete(self, body: StatusReply, now_s: float) -> bool:
+        """Return whether the successor's VIPs, hook and services are up. Raises SwitchoverError."""
+        if self.successor is None:
+            self.successor = self._find_successor(body, now_s)
+            if self.successor is None:
+                return False
+            self._since_s = now_s
+        return _is_ready(body, self.successor, now_s - self._since_s)
+
+    def _find_successor(self, body: StatusReply, now_s: float) -> str | None:
+        initial, now, move = self._initial, _coordinator(body), body["last_move"]
+        before, elapsed_s = initial["coordinator"], now_s - self._since_s
+        if now is not None and now != before:
+            return now
+        if move and move != initial["last_move"] and move["to"] == before and move["from"]:
+            return move["from"]
+        if now is None or body["term"] == initial["term"] or not body["coordinator_ready"]:
+            self._reelected_s = now_s
+        elif now_s - self._reelected_s >= SETTLED_S:  # a voter may know the term first
+            what = f"no other node could take over, and {now} was elected again"
+            raise SwitchoverError(what, "`quorumdog status` shows the state of the nodes")
+        if elapsed_s >= SETTLED_S and (why := handover_failure(body, before)):
+            raise SwitchoverError(why, "fix the cause, then try again")
+        timeout_s = WAIT_S + body["handover_timeout_s"]
+        if elapsed_s >= timeout_s:
+            advice = "see `quorumdog status` and the log of the nodes for the reason"
+            raise SwitchoverError(f"no other coordinator within {timeout_s:g} s", advice)
+        return None
+
+
+def _coordinator(body: StatusReply) -> str | None:
+    """Return the coordinator. A node that cannot stop follows none, but knows its peers' states."""
+    is_stuck = any(alarm["name"] == OFF_FAILED for alarm in body["alarms"])
+    if body["coordinator"] is not None or not is_stuck:
+        return body["coordinator"]
+    peers = (row for row in body["nodes"] if row["reachable"] and row["name"] != body["local"])
+    return next((row["name"] for row in peers if row["state"] == "COORDINATOR"), None)
+
+
+def handover_failure(body: StatusReply, before: str | None) -> str:
+    """Return why the coordinator `before` failed to hand over, or "" if it may still succeed."""
+    rows = [row for row in body["nodes"] if row["name"] == before]
+    if not rows or HANDOVER_FAILED not in rows[0]["alarms"]:
+        return ""
+    alarms = body["alarms"] if body["local"] in (before, "") else []
+    texts = [one["text"] for one in alarms if one["name"] == HANDOVER_FAILED]
+    listed = (one for one in health.problems(body) if one["node"] == before)
+    texts += [one["text"] for one in listed if one["code"] == HANDOVER_FAILED.lower()]
+    return texts[0] if texts else f"{before} remains the coordinator: see `quorumdog status` there"
+
+
+def _is_ready(body: StatusReply, successor: str, elapsed_s: float) -> bool:
+    """The daemon kills a hook that times out. Older daemons do not report whether it has ended."""
+    advice = f"`quorumdog status` and the log on {successor} show the reason"
+    if _coordinator(body) != successor:
+        raise SwitchoverError(_reverted(body, successor), advice)
+    if body["coordinator_ready"]:
+        return True
+    if body["coordinator"] is None:  # only the successor's services show how far it is
+        body = {**body, "coordinator": successor}
+        if services.have_started(body, successor):
+            return True
+    if failure := services.failure(body):
+        raise SwitchoverError(f"{successor} is the coordinator, but {failure}", advice)
+    timeout_s = WAIT_S + body["hook_timeout_s"]
+    if elapsed_s >= timeout_s:
+        what = f"the escalation hook of {successor} has not succeeded within {timeout_s:g} s"
+        if waiting := services.waiting(body):
+            what = f"{successor} is not ready within {timeout_s:g} s: {waiting}"
+        raise SwitchoverError(what, advice)
+    return False
+
+
+def _reverted(body: StatusReply, successor: str) -> str:
+    """Describe a switchover whose target stepped down before it was ready."""
+    move, now = body["last_move"], body["coordinator"]
+    why = f": {move['reason']}" if move and move["to"] == now else ""
+    result = f"{now} is the coordinator" if now else "there is no coordinator yet"
+    return f"switchover failed: {successor} stepped down again{why}; {result}"
