@@ -10,10 +10,13 @@ import sys
 import time
 from collections.abc import Mapping
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
 from bench.cluster import running
 from harness.cluster import SystemCluster
+from harness.processes import REPOSITORY
+from harness.release import V0_3_0, compile_packages, export
 
 SETTLE_S: Final = 5.0
 ROLES: Final = ("coordinator", "standby")
@@ -110,17 +113,22 @@ def memory(rollup: str) -> dict[str, float]:
 
 
 def _status(cluster: SystemCluster, name: str) -> dict[str, list[float]]:
-    """Wall time and CPU time in ms of `quorumdog status`, from its start to its end."""
+    """Wall time and CPU time in ms of `quorumdog status`, alternating with that of 0.3.0."""
     config = str(cluster.cluster.config(name))
-    command = [sys.executable, "-I", "-m", "watchdog", "status", "--config", config]
-    wall_ms, cpu_ms = [], []
-    for _ in range(STATUS_TIMES):
-        started, spent_s = time.monotonic(), _children_s()
-        # Detect its exit by EOF: without a pipe, a wait with a timeout polls every 50 ms.
-        subprocess.run(command, capture_output=True, check=True, timeout=20)
-        wall_ms.append(round((time.monotonic() - started) * 1000, 1))
-        cpu_ms.append(round((_children_s() - spent_s) * 1000, 1))
-    return {"status_ms": wall_ms, "status_cpu_ms": cpu_ms}
+    command = [sys.executable, "-Es", "-m", "watchdog", "status", "--config", config]
+    found: dict[str, list[float]] = {}
+    with TemporaryDirectory() as released:
+        export(V0_3_0, Path(released))
+        trees = {"status": REPOSITORY, "released_status": Path(released)}
+        for tree in trees.values():
+            compile_packages(tree)
+        for key, tree in [*trees.items()] * STATUS_TIMES:
+            started, spent_s = time.monotonic(), _children_s()
+            # Detect its exit by EOF: without a pipe, a wait with a timeout polls every 50 ms.
+            subprocess.run(command, cwd=tree, capture_output=True, check=True, timeout=20)
+            found.setdefault(f"{key}_ms", []).append(round((time.monotonic() - started) * 1000, 1))
+            found.setdefault(f"{key}_cpu_ms", []).append(round((_children_s() - spent_s) * 1000, 1))
+    return found
 
 
 def _children_s() -> float:

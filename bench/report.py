@@ -11,6 +11,7 @@ GOALS_MS: Final = {"service killed": 50, "switchover": 50, "graceful stop": 50, 
 GUARDIAN_USS_MIB: Final = 12
 CPU_S_PER_MINUTE: Final = 0.3
 STATUS_MS: Final = 100
+STATUS_RATIO: Final = 0.6
 DETECTION_MS: Final = 1.0
 """Of the median."""
 SECONDS_PER_MINUTE: Final = 60
@@ -72,6 +73,10 @@ def _status(quiet: Mapping[str, Any]) -> Iterator[str]:
         f"quorumdog status: {spread}, CPU {cpu_ms:.0f} ms"
         f" (goal {STATUS_MS}: {verdict(median, STATUS_MS)})"
     )
+    if released := quiet.get("released_status_cpu_ms"):
+        ratio = cpu_ms / statistics.median(released)
+        goal = f"goal {STATUS_RATIO}: {verdict(ratio, STATUS_RATIO)}"
+        yield f"quorumdog status: {ratio:.2f} of the CPU time of 0.3.0 ({goal})"
 
 
 def postgres(run: Mapping[str, Any]) -> str:

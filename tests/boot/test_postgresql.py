@@ -102,7 +102,7 @@ def test_a_server_changes_its_role_under_its_own_unit(machines: dict[str, System
     alpha.run("systemctl", "restart", UNIT)
     assert postmaster(alpha) == after, "the server does not end with quorumdog"
 
-    words = "alpha: not here: PostgreSQL: a standby of beta"
+    words = "failover: ready (alpha"
     beta.wait("a successor", lambda: words in beta.run("quorumdog", "status", check=False))
     beta.run("quorumdog", "switchover", "alpha", "--wait")
     assert insert(3)

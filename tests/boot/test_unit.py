@@ -118,7 +118,7 @@ def test_the_sandbox_blocks_nothing_that_a_member_needs(machine: Systemd) -> Non
     assert "level=alarm" not in log
     assert "Permission denied" not in log
     assert "Operation not permitted" not in log
-    assert "gate nft" in machine.run("quorumdog", "status", check=False)
+    assert "gate nft" in machine.run("quorumdog", "status", "--verbose", check=False)
     shown = machine.run("ps", "-ww", "-eo", "user:20,cls,args")
     for part in ("watchdog.shell", "lifecheck", "watchdog.web"):
         line = next(line for line in shown.splitlines() if f"-m {part}" in line)
@@ -132,7 +132,7 @@ def test_a_check_works_under_the_unit(machine: Systemd) -> None:
     """Each kind that needs a right: pidfds and accelerators, a raw socket, a program."""
     machine.wait(
         "all checks up",
-        lambda: machine.run("quorumdog", "status", check=False).count(" up ") == 3,
+        lambda: " 3 up" in machine.run("quorumdog", "status", check=False),
     )
     socket = machine.root / "run/quorumdog/.s.PGPOOLWD_CMD.9000"
     assert socket.stat().st_gid == 4  # adm: the group of [ipc]
@@ -174,7 +174,7 @@ def test_systemctl_reloads_and_reports_a_configuration_error(machine: Systemd) -
     file.write_text(MEMBER.replace('"adm"', '"tty"') + more, encoding="utf-8")
     machine.run("systemctl", "reload", UNIT)
     machine.wait(
-        "the new check", lambda: machine.run("quorumdog", "status", check=False).count(" up ") == 4
+        "the new check", lambda: " 4 up" in machine.run("quorumdog", "status", check=False)
     )
     assert (run / ".s.PGPOOLWD_CMD.9000").stat().st_gid == 5
     file.write_text(MEMBER, encoding="utf-8")
@@ -191,12 +191,12 @@ def test_a_lost_key_file_is_noticed_and_restored(machine: Systemd) -> None:
     file.unlink()
     machine.wait(
         "the alarm",
-        lambda: "warning: KEY_FILE_OUTDATED" in machine.run("quorumdog", "status", check=False),
+        lambda: "alarm KEY_FILE_OUTDATED" in machine.run("quorumdog", "status", "-v", check=False),
     )
     machine.run("quorumdog", "key", "save")
     assert file.read_bytes() == key
-    said = machine.run("quorumdog", "status", check=False)
-    assert "warning: KEY_FILE_OUTDATED" not in said
+    said = machine.run("quorumdog", "status", "-v", check=False)
+    assert "alarm KEY_FILE_OUTDATED" not in said
     assert "CONFIG_FILE_INVALID" not in said
 
 

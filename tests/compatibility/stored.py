@@ -232,7 +232,7 @@ def rendered(status):
     found = {}
     with _fake_daemon(status) as path:
         for command in ("status", "service") if status.get("services") else ("status",):
-            text = _invoke(command, "--socket", path)
+            text = _invoke(command, "--socket", path, *["--verbose"] * (command == "status"))
             document = json.loads(_invoke(command, "--json", "--socket", path).stdout)
             none(lost(status if command == "status" else status["services"], document))
             names = re.findall(r'"(?:name|state|verdict)": "([^"]+)"', json.dumps(status))

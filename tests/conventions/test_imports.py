@@ -141,7 +141,6 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "ipc",
             "watchdog.cli.setup.installation",
             "watchdog.cli.setup.privileges",
-            "watchdog.cli.monitoring.status",
         ),
         ("click",),
     ),

@@ -15,8 +15,7 @@ from lifecheck.processes import accelerators
 from lifecheck.processes.matching import ProcessRule
 from watchdog.child import node_link
 from watchdog.cli.checks import check_change
-from watchdog.cli.monitoring import status as cli_status
-from watchdog.cli.monitoring import wait
+from watchdog.cli.monitoring import status_details, wait
 from watchdog.config.checks import rules, schema, values
 from watchdog.config.checks.parse import read_check
 from watchdog.config.checks.plan import check_row
@@ -56,7 +55,7 @@ SAMPLES: Final[dict[str, dict[str, Any]]] = {
         (web.EXIT_REFUSED, helper_supervisor.EXIT_REFUSED),
         (lifecheck.EXIT_REFUSED, helper_supervisor.EXIT_REFUSED),
         (node_link.NAME, events.LIFECHECK),
-        (cli_status.LIFECHECK, events.LIFECHECK),
+        (status_details.LIFECHECK, events.LIFECHECK),
         (set(metrics.STATES), {state.value for state in State}),
         (set(pgpool.NUMBERS), {state.value for state in State}),
         ({name: numbers[0] for name, numbers in wait.STATES.items()}, pgpool.NUMBERS),

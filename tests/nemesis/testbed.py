@@ -37,7 +37,7 @@ from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError, pids
 from watchdog.cli.demo.processes import RunningNode
-from watchdog.cli.monitoring.status import exit_code
+from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
 
 CLIENT: Final = "client"

@@ -51,7 +51,7 @@ def test_the_package_from_first_install_to_purge(
     machine.run("quorumdog", "check")
     machine.run("systemctl", "enable", "--now", UNIT)
     machine.wait("VIP", machine.has_vip)
-    assert "gate nft" in machine.run("quorumdog", "status", check=False)
+    assert "gate nft" in machine.run("quorumdog", "status", "--verbose", check=False)
     for event in ("privileges_kept", "not_permitted", "alarm"):
         assert f"event={event}" not in machine.log(), machine.log()
 

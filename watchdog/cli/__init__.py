@@ -1,5 +1,10 @@
-"""The `quorumdog` entry point."""
+"""The `quorumdog` entry point.
 
+Monitoring runs `status` often, and most of its time goes into imports. Its common forms therefore
+run without click. Every other command line, including every mistake, is left to `group`.
+"""
+
+import gc
 import sys
 
 try:
@@ -13,6 +18,41 @@ except ImportError:
 
 
 def main() -> None:
+    options = status_options(sys.argv[1:])
+    if options is not None:
+        sys.exit(_status(options))
     from watchdog.cli import group
 
     group.main(prog_name="quorumdog")
+
+
+def status_options(arguments: list[str]) -> dict[str, str] | None:
+    """Return the options of a common form of `status`; None for any other command line."""
+    words, options = iter(arguments), {}
+    if next(words, "") != "status":
+        return None
+    for word in words:
+        if word in ("--json", "--verbose"):
+            options[word] = ""
+        elif word in ("--config", "--socket", "--node") and (value := next(words, "-"))[:1] != "-":
+            options[word] = value
+        else:
+            return None
+    return options
+
+
+def _status(options: dict[str, str]) -> int:
+    gc.disable()  # imports create many objects and no garbage
+    try:
+        from watchdog.cli.common.local import CONFIG_FILE, find
+        from watchdog.cli.common.stdout import SafeStdout
+        from watchdog.cli.monitoring.status_text import show
+
+        config = options.get("--config", CONFIG_FILE)
+        with SafeStdout():
+            daemon = find(config, options.get("--node"), (), options.get("--socket"))
+            return show(daemon, as_json="--json" in options, verbose="--verbose" in options)
+    except KeyboardInterrupt:
+        sys.exit("\nAborted!")  # as click does
+    finally:
+        gc.freeze()  # spares the collections at exit

@@ -123,7 +123,7 @@ def test_one_verdict_is_shown_and_moves_nothing(minute: SuspectedCluster) -> Non
     assert list(words.values()) == [{leader: "one voice alone"}]
     assert row(cluster, leader, leader)["eligible"]
     text = quorumdog(cluster, minute.third, "status").stdout
-    assert f"{leader}: called dead by {minute.speaker}" in text
+    assert f"{leader} is called dead by {minute.speaker}" in text
 
 
 def test_datagrams_that_are_lost_are_counted(minute: SuspectedCluster) -> None:

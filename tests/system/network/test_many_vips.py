@@ -50,7 +50,7 @@ def test_256_vips_move_are_reloaded_and_are_cleaned_up_after_a_crash() -> None:
         first = cluster.wait_healthy(90)
         assert holds(cluster, first) == {*FIRST, *before}
         assert cluster.status(first)["gate"] == "nft"
-        assert "256 VIPs: held here" in quorumdog(cluster, first, "status").stdout
+        assert f"256 VIPs are on {first}" in quorumdog(cluster, first, "status").stdout
         event = json.loads((cluster.home(first) / "event").read_text())
         in_environment = (cluster.home(first) / "vips").read_text()
         assert event["vips"].split() == in_environment.split() == [*FIRST, *before]

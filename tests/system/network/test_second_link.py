@@ -140,7 +140,7 @@ def test_a_command_is_forwarded_while_the_link_of_the_connection_fails(
     moved = quorumdog(cluster, standby, "switchover", "--to", standby, "--wait")
     assert moved.returncode == 0, moved
     wait_alarms(cluster, second=second)
-    shown = quorumdog(cluster, standby, "status")
+    shown = quorumdog(cluster, standby, "status", "--verbose")
     assert shown.returncode == 1
     assert f"{links(cluster, standby)[second]['address']} DOWN" in shown.stdout
     assert json.loads(quorumdog(cluster, WITNESS, "status", "--json").stdout)["alarms"] == []

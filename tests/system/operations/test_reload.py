@@ -109,7 +109,7 @@ def test_a_faulty_file_and_a_dry_run_change_nothing(three: SystemCluster) -> Non
         assert "dead0 is down or has no carrier" in quorumdog(three, name, "reload").stderr
         assert {row["priority"] for row in three.status(name)["nodes"]} == {1}
         edit(three, name)
-        assert "last reload: failed at " in quorumdog(three, name, "status").stdout
+        assert "last reload: failed " in quorumdog(three, name, "status").stdout
         three.signal(name, "guardian", signal.SIGHUP)
         told.wait("the reload", lambda: three.status(name)["last_reload"]["ok"])
         told.wait("its record", lambda: "SIGHUP" in quorumdog(three, name, "history").stdout)

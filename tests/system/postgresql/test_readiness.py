@@ -16,7 +16,6 @@ import pytest
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.servers import Servers, wait
 from tests.system.postgresql.test_cluster import site
-from watchdog.cli.monitoring.status import exit_code
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import files, postmaster
@@ -27,6 +26,7 @@ from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.tasks import sampler
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
+from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
 
 pytestmark = pytest.mark.root
@@ -321,7 +321,7 @@ def test_every_node_reports_a_problem_until_its_node_is_drained() -> None:
         wait("paused replay", partial(all_report, "replay_paused"))
         status = quorumdog(cluster, "gamma", "status")
         assert status.returncode == 1
-        assert "problem: PostgreSQL on beta: WAL replay is paused" in status.stdout
+        assert status.stdout.count("WAL replay is paused") == 1
         body = json.loads(quorumdog(cluster, "gamma", "status", "--json").stdout)
         assert "pg_wal_replay_resume" in body["postgresql_problems"][0]["remedy"]
         assert "replay_paused" in cluster.log("beta")

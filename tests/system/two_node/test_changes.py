@@ -57,7 +57,7 @@ def test_a_pair_starts_with_one_machine_gains_and_loses_a_witness_and_replaces_a
                 run(cluster, name, "reload")
             daemons.names = cluster.names
             cluster.wait_healthy(PATIENCE_S)
-            said = run(cluster, "beta", "status")
+            said = run(cluster, "beta", "status --verbose")
             assert "manual is not in effect: it needs exactly two voters" in said
             assert "failover: ready (beta)" in said
 
@@ -115,7 +115,7 @@ def test_a_pair_of_0_2_0_upgrades_and_trades_its_tie_breaker_for_the_mode() -> N
                 edit(pair, name, tie_breaker, "")
                 run(pair, name, "reload")
             wait_status(pair, "alpha", "the alarm", lambda body: body["alarms"])
-            said = run(pair, "alpha", "status", 1)
+            said = run(pair, "alpha", "status --verbose", 1)
             assert "manual is not in effect: beta runs a release without two_node" in said
             assert "different configuration" not in said + run(pair, "beta", "status", 1)
             assert not has_deciding_vote(pair, "alpha")

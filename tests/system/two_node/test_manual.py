@@ -42,13 +42,13 @@ def pair() -> Iterator[SystemCluster]:
 
 def test_the_standby_loses_power_and_reboots_without_an_outage(pair) -> None:
     leader, standby = wait_settled(pair)
-    said = run(pair, standby, "status")
+    said = run(pair, standby, "status --verbose")
     assert f"two-node mode: manual; {leader} has the deciding vote" in said
     assert f"failover: manual: {standby} takes over by itself, unless {leader} fails" in said
     with unmoved(pair):
         power_off(pair, standby)
         wait_status(pair, leader, "alone", lambda body: body["quorum"]["have"] == 1)
-        said = run(pair, leader, "status", 1)
+        said = run(pair, leader, "status --verbose", 1)
         assert "quorum: 1 present, 1 needed" in said
         assert f"failover: NOT READY: {standby} is not reachable" in said
         run(pair, leader, "wait --quorum yes --timeout 1")  # by pgpool-II's QuorumStatus

@@ -44,12 +44,14 @@ def test_a_node_is_judged_as_a_whole_and_its_guardian_alone() -> None:
     parts = ("guardian", "node", "lifecheck")
     roles = tuple(f"{role} {part}" for role in ("coordinator", "standby") for part in parts)
     status = {"status_ms": [80.0, 90.0, 300.0], "status_cpu_ms": [70.0]}
+    status["released_status_cpu_ms"] = [140.0]
     text = costs({"idle": dict.fromkeys(roles, COST), **status})
     line = _line(text, "coordinator: 0.600")
     assert line.endswith("(goal 0.3: NO), 27.0 MiB PSS for all processes")
     assert "coordinator lifecheck: 0.333 % CPU (goal about 0)" in text
     assert _line(text, "guardian:").endswith("NO)")
     assert "median 90 ms, worst 300 ms of 3, CPU 70 ms (goal 100: ok)" in text
+    assert "0.50 of the CPU time of 0.3.0 (goal 0.6: ok)" in text
 
 
 def test_a_goal_that_is_met_exactly_is_met() -> None:

@@ -8,7 +8,7 @@ import click
 
 from lifecheck.settings import ALL_KEYS, DAY_MS, FOR, TIMEOUT_MIN_MS, SettingError, read
 from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printable
-from watchdog.cli.monitoring.status import rough_duration
+from watchdog.cli.common.table import rough_duration
 from watchdog.plan.model import ProbePlan
 
 USAGE_CODE: Final = 2

@@ -18,7 +18,7 @@ from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.lab import INTERFACE, Lab
 from watchdog.cli.demo.processes import RunningNode, stop_all
-from watchdog.cli.monitoring.status import exit_code
+from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
 
 PORT: Final = 9000

@@ -88,21 +88,3 @@ def lines(body: StatusReply, now: datetime | None = None) -> Iterator[str]:
             case _:
                 to = row["node"] or "the best other node"
                 yield f"switchover to {to} scheduled for {due(row, now)} {by} ({end})"
-    if warning := _no_coordinator_warning(body):
-        yield warning
-
-
-def _no_coordinator_warning(body: StatusReply) -> str:
-    """Return a warning if a drain leaves the cluster without a coordinator, or ""."""
-    if body["coordinator"] is not None or not body["quorum"]["ok"]:
-        return ""
-    reached = [row for row in body["nodes"] if row["reachable"]]
-    drained = [row["name"] for row in reached if row["drained"]]
-    if not drained or any(row["eligible"] for row in reached):
-        return ""
-    names = " and ".join(drained)
-    verb = "is" if len(drained) == 1 else "are"
-    return (
-        f"NO COORDINATOR: {names} {verb} drained, and no other node is eligible; "
-        f"`{CANCEL_COMMANDS['drain'].format(node=drained[0])}` makes {drained[0]} eligible"
-    )

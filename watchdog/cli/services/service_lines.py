@@ -23,6 +23,12 @@ def table(body: StatusReply, width: int) -> Iterator[str]:
 def lines(body: StatusReply) -> Iterator[str]:
     if waiting := services.waiting(body):
         yield f"services: {waiting}"
+    yield from stop_lines(body)
+    yield from instance_lines(body)
+
+
+def stop_lines(body: StatusReply) -> Iterator[str]:
+    """Yield the services that an operator has stopped, and the checks that this suspends."""
     if checks := ", ".join(services.suspended_checks(body)):
         yield f"these checks do not count while a service is stopped: {checks}"
     for service in services.services(body):
@@ -30,7 +36,12 @@ def lines(body: StatusReply) -> Iterator[str]:
         if service["stopped"] is not None:
             by = ": ".join(filter(None, (service["stopped"]["by"], service["stopped"]["reason"])))
             yield f"service {name} is stopped by {by} (`quorumdog service start {name}` starts it)"
-        leader = body["coordinator"]
+
+
+def instance_lines(body: StatusReply) -> Iterator[str]:
+    """Yield the lag, failures and bans of each service on each node."""
+    for service in services.services(body):
+        name, leader = service["name"], body["coordinator"]
         if service["state"] == "unknown" and leader and leader not in service["nodes"]:
             advice = "if the service is new, run `quorumdog reload` there"
             yield f"service {name}: the coordinator {leader} does not report it; {advice}"

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.web import samples
-from watchdog.cli.monitoring.status import exit_code
+from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize, parse
 from watchdog.web.overview import LinkRow, MaintenanceRow, NodeReport, Overview, Severity, overview
 

@@ -1,4 +1,4 @@
-"""`quorumdog status` as a program: output, exit code, and what it does not import."""
+"""`quorumdog status` as a program: its output and exit code, with and without click."""
 
 import json
 import os
@@ -7,11 +7,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner, Result
 
 from ipc.messages import Reply, ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.cli.monitoring.test_status import body
+from watchdog.cli import status_options
 from watchdog.cli.group import main
 
 
@@ -53,26 +55,37 @@ def test_watch_draws_until_the_daemon_is_gone(tmp_path: Path) -> None:
     assert found.stdout.count("pg-prod: coordinator alpha") == 2
 
 
-def test_a_terminal_gets_the_problems_first(tmp_path: Path) -> None:
-    """A program that reads the text gets none of these lines."""
+@pytest.mark.parametrize(
+    ("env", "label"), [({}, "\x1b[1;31mOUTAGE:\x1b[0m"), ({"NO_COLOR": "1"}, "OUTAGE:")]
+)
+def test_only_a_terminal_gets_colour(tmp_path: Path, env, label) -> None:
     wrong = body(coordinator=None)
     ours, theirs = pty.openpty()
     with ScriptedDaemon(tmp_path / "s", lambda _: ok(wrong)):
         command = [sys.executable, "-m", "watchdog", "status", "--socket", str(tmp_path / "s")]
-        subprocess.run(command, stdout=theirs, check=False, timeout=20)
-        assert "no coordinator\n" not in run(tmp_path / "s").stdout
+        subprocess.run(command, stdout=theirs, env=env, check=False, timeout=20)
+        assert "\nOUTAGE: " in run(tmp_path / "s").stdout
     os.close(theirs)
-    shown = os.read(ours, 65536).decode()
+    first, second, *_ = os.read(ours, 65536).decode().splitlines()
     os.close(ours)
-    assert shown.startswith("\x1b[1m! no coordinator\x1b[0m\r\npg-prod: no coordinator")
+    assert first.startswith("pg-prod: no coordinator")
+    assert second.startswith(label)
 
 
-def test_status_imports_no_slow_modules() -> None:
-    """Monitoring runs it often, so it must answer within 100 ms."""
-    code = (
-        "import sys; import watchdog.cli.monitoring.status; "
-        "print([m for m in ('pydantic', 'cryptography', 'asyncio', 'msgpack', 'ssl', "
-        "'transitions') if m in sys.modules])"
-    )
-    found = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert found.stdout == "[]\n"
+@pytest.mark.parametrize("words", ["", "--json", "--verbose", "--node alpha", "--node beta"])
+def test_the_result_is_the_same_with_and_without_click(tmp_path: Path, words: str) -> None:
+    arguments = ["status", "--socket", str(tmp_path / "s"), *words.split()]
+    assert status_options(arguments) is not None
+    with ScriptedDaemon(tmp_path / "s", lambda _: ok(body(move=None, coordinator=None))):
+        command = [sys.executable, "-m", "watchdog", *arguments]
+        quick = subprocess.run(command, capture_output=True, text=True, check=False)
+        full = CliRunner().invoke(main, arguments)
+    assert (quick.returncode, quick.stdout + quick.stderr) == (full.exit_code, full.output)
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["", "why", "status b", "status --config", "status --config --help", "status --cluster db"],
+)
+def test_other_command_lines_are_left_to_click(words: str) -> None:
+    assert status_options(words.split()) is None

@@ -9,13 +9,14 @@ import pytest
 from tests.unit.watchdog.shell.samples import core_status, plan
 from tests.unit.watchdog.status.normalizing import normalizing
 from watchdog.cli.maintenance import options
-from watchdog.cli.monitoring import status as status_module
+from watchdog.cli.monitoring import status_text
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.shell.views.status import ProcessState, view
+from watchdog.status import health
 
-exit_code = normalizing(status_module.exit_code)
-render = normalizing(status_module.render)
+exit_code = normalizing(health.exit_code)
+render = normalizing(status_text.render)
 
 LINK = {"connected": True, "rtt_ms": 0.42, "error": ""}
 WALL_MS = int(datetime(2026, 3, 2, 12, 0, tzinfo=UTC).timestamp() * 1000)
@@ -79,11 +80,11 @@ def test_maintenance_alone_is_healthy() -> None:
     """Even if the drained node is off, or its service is."""
     found = body(row("drain", "beta"), row("pause", None), row("switchover", "beta"))
     assert exit_code(found) == 0
-    beta = found["nodes"][1]
-    beta |= {"reachable": False, "state": None, "healthy": False, "alarms": ["VIP_LINK_DOWN"]}
-    assert exit_code(found) == 0
-    beta["drained"] = False
-    assert exit_code(found) == 1
+    for work, code in (([row("drain", "beta")], 0), ([], 1)):
+        nodes = core_status()["nodes"]
+        nodes[1] |= {"reachable": False, "state": None, "healthy": False}
+        nodes[1] |= {"alarms": ["VIP_LINK_DOWN"]}
+        assert exit_code(body(*work, nodes=nodes)) == code
 
 
 def test_the_reason_of_a_drain_is_shown_once() -> None:
@@ -100,8 +101,8 @@ def test_status_warns_when_only_drained_nodes_are_left() -> None:
     core["nodes"][0] |= {"reachable": False, "eligible": False}
     core["nodes"][1] |= {"eligible": False}
     found = body(row("drain", "beta"), nodes=core["nodes"], coordinator=None)
-    text = list(normalizing(options.lines)(found, NOW))[-1]
-    assert text.startswith("NO COORDINATOR: beta is drained")
+    text = render(found)
+    assert text.splitlines()[1].startswith("OUTAGE: no node is the coordinator")
     assert "`quorumdog drain beta --off`" in text
     assert exit_code(found) == 1
 

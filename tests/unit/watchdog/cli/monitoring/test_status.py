@@ -1,6 +1,8 @@
 """The output of `status`: a table that fits the screen, and a meaningful exit code."""
 
 from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 import pytest
@@ -8,18 +10,21 @@ import pytest
 from tests.unit.watchdog.shell import samples
 from tests.unit.watchdog.shell.samples import core_status, plan
 from tests.unit.watchdog.status.normalizing import normalizing
-from watchdog.cli.monitoring import status as status_command
-from watchdog.cli.monitoring import status as status_module
-from watchdog.cli.monitoring.status import WIDTH, rough_duration
+from watchdog.cli.common.table import rough_duration
+from watchdog.cli.monitoring import status_details, status_text
+from watchdog.cli.monitoring.status_text import WIDTH
 from watchdog.plan.model import LifecheckPlan
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.views.health import LifecheckState
 from watchdog.shell.views.status import ProcessState, view
+from watchdog.status import health as health_module
 from watchdog.status.reasons import Reason, ReasonCode
 
-exit_code = normalizing(status_module.exit_code)
-render = normalizing(status_module.render)
-verdict = normalizing(status_module.verdict)
+NOW = datetime(2026, 1, 2, 6, 30, tzinfo=UTC)
+exit_code = normalizing(health_module.exit_code)
+render = partial(normalizing(status_text.render), now=NOW)
+piped = partial(render, is_piped=True)
+verbose = partial(render, verbose=True)
 
 LINK = {"connected": True, "rtt_ms": 0.42, "error": ""}
 PATH = {"received": 9, "sent": 9, "copies": 0, "loss_in_percent": 0}
@@ -42,36 +47,49 @@ def test_a_healthy_cluster_has_a_short_status() -> None:
     """If this output changes, the documentation must change too."""
     assert render(body()).splitlines() == [
         "pg-prod: coordinator alpha, term 7; alpha is COORDINATOR (escalated)",
-        "  NODE   ADDRESS         STATE        ROLE         PRI  HEARD  RTT      LOSS  REACHABLE",
-        "* alpha  10.0.0.11:9000  COORDINATOR  coordinator  3    -      -        -     this node",
-        "  beta   10.0.0.12:9000  STANDBY      member       2    0.0 s  0.42 ms  0 %   yes",
-        "  gamma  10.0.0.13:9000  STANDBY      witness      1    0.0 s  0.42 ms  -     yes",
-        "VIP db 10.0.0.100/24: held here",
-        "quorum: 3 present, 2 needed; lease left 812 ms; scheduling rt; gate nft",
+        "",
+        "  NODE   ADDRESS    STATE",
+        "* alpha  10.0.0.11  COORDINATOR",
+        "  beta   10.0.0.12  STANDBY",
+        "  gamma  10.0.0.13  STANDBY (witness)",
+        "",
+        "VIP 10.0.0.100 is on alpha",
         "failover: ready (beta)",
-        "last move: beta -> alpha, seen by alpha at 2026-01-02T03:04:05.678Z: kernel update",
+        "last move: beta -> alpha, 3 hours ago, by `quorumdog switchover` (kernel update)",
+    ]
+
+
+def test_verbose_appends_the_internals() -> None:
+    assert verbose(body()).removeprefix(render(body())).splitlines()[2:] == [
+        "  NODE   ADDRESS         ROLE         PRI  HEARD  RTT      LOSS  REACHABLE",
+        "  alpha  10.0.0.11:9000  coordinator  3    -      -        -     this node",
+        "  beta   10.0.0.12:9000  member       2    0.0 s  0.42 ms  0 %   yes",
+        "  gamma  10.0.0.13:9000  witness      1    0.0 s  0.42 ms  -     yes",
+        "",
+        "quorum: 3 present, 2 needed; lease left 812 ms; scheduling rt; gate nft",
+        "VIP db 10.0.0.100/24: held here",
+        "alpha became coordinator at 2026-01-02T03:04:05.678Z: kernel update",
     ]
 
 
 def test_the_verdict_names_the_worst_problem_first() -> None:
     """It is what an operator reads at night."""
-    assert verdict(body()) == ["all is well"]
     core = core_status()
     core["nodes"][1] |= {"healthy": False, "reason": "postgres: no process"}
     core["nodes"][2] |= {"reachable": False, "reason": "silent\x1b[1m"}
-    assert verdict(body(nodes=core["nodes"], coordinator=None)) == [
-        "! no coordinator",
-        "! gamma is not reachable: silent?[1m",
-        "! beta is unhealthy: postgres: no process",
-    ]
+    text = piped(body(nodes=core["nodes"], coordinator=None))
+    assert text.splitlines()[1].startswith("OUTAGE: no node is the coordinator")
+    assert text.count("no node is the coordinator") == 1
+    assert "\nproblem: gamma is not reachable: silent?[1m\n" in text
+    assert "\nproblem: beta is unhealthy: postgres: no process\n" in text
 
 
 def test_the_key_fingerprint_is_shown() -> None:
     """A daemon of an earlier version does not report it."""
     said = body() | {"authkey_fingerprint": "3f2a-91bc"}
-    assert "gate nft; authkey 3f2a-91bc" in render(said)
+    assert "gate nft; authkey 3f2a-91bc" in verbose(said)
     del said["authkey_fingerprint"]
-    assert "authkey" not in render(said)
+    assert "authkey" not in verbose(said)
 
 
 def test_silent_member_is_explained_below_the_table() -> None:
@@ -80,15 +98,15 @@ def test_silent_member_is_explained_below_the_table() -> None:
     core["nodes"][1] |= {"reachable": False, "state": None, "last_heard_ms": None}
     link = {"connected": False, "rtt_ms": None, "error": "connection refused by 10.0.0.12:9000"}
     text = render(body(ProcessState({"beta": link}, {}, "rt"), nodes=core["nodes"]))
-    assert "  beta   10.0.0.12:9000  unknown      member       2    -      -    -     no\n" in text
-    assert "\nbeta: not reachable: connection refused by 10.0.0.12:9000\n" in text
+    assert "  beta   10.0.0.12  unknown (unreachable)\n" in text
+    assert text.count("beta is not reachable: connection refused by 10.0.0.12:9000\n") == 1
 
 
 def test_all_problems_are_listed() -> None:
     """A lost quorum, missing nodes, refusals, alarms and warnings."""
     refusals = {"wrong_key": {"count": 3, "last_address": "10.0.0.99"}}
     process = ProcessState({}, refusals, "rt", ["running as root"])
-    lines = render(
+    lines = verbose(
         body(
             process,
             None,
@@ -103,41 +121,37 @@ def test_all_problems_are_listed() -> None:
         )
     ).splitlines()
     assert lines[0].startswith("pg-prod: no coordinator")
-    assert lines[5:] == [
-        "VIP db 10.0.0.100/24: not held here",
+    assert lines[1] == "OUTAGE: alpha cannot vote until it has heard from beta, gamma"
+    assert {
+        "VIP 10.0.0.100 is not on alpha",
+        "failover: unknown: see the outage above",
+        "problem: on alpha, two leaders met",
+        "warning: on alpha, running as root",
         "quorum LOST: 1 present, 2 needed; scheduling rt; gate nft",
-        "memory: no stored election state; recovering it from the other nodes",
-        "waiting for: beta, gamma (new cluster: `quorumdog form`; to join: `quorumdog node add`)",
-        "failover: unknown: this node has no quorum",
+        "alarm SPLIT_BRAIN: two leaders met",
         "refused: wrong_key x3, last from 10.0.0.99",
-        "warning: SPLIT_BRAIN: two leaders met",
-        "warning: running as root",
-    ]
+    } <= set(lines)
 
 
 @pytest.mark.parametrize(
     ("memory", "may_form", "line"),
     [
-        (
-            "amnesiac",
-            True,
-            "waiting for: beta (new cluster: `quorumdog form`; to join: `quorumdog node add`)",
-        ),
-        ("amnesiac", False, "waiting for: beta"),
-        ("accepting a new membership", False, "waiting for: beta; while none of them has accepted"),
+        ("amnesiac", True, "run `quorumdog form`; to join, `quorumdog node add`"),
+        ("amnesiac", False, "heard from beta"),
+        ("accepting a new membership", False, "remedy: while none of them has accepted"),
     ],
 )
 def test_form_is_suggested_only_where_it_works(memory: str, may_form: bool, line: str) -> None:
     """An operator must not be sent to a command that would refuse."""
-    text = render(body(memory=memory, waiting_for=["beta"], may_form=may_form))
-    (found,) = [said for said in text.splitlines() if said.startswith("waiting for")]
-    assert found.startswith(line)
-    assert ("quorumdog form" in found) is may_form
+    text = piped(body(memory=memory, waiting_for=["beta"], may_form=may_form, coordinator=None))
+    assert line in text
+    assert ("quorumdog form" in text) is may_form
 
 
 def test_a_lost_quorum_shows_a_recovery_hint() -> None:
     """The help of that command lists the conditions, which need more than one line."""
-    text = render(body(quorum={"have": 1, "need": 2, "ok": False}))
+    nodes = [row | {"reachable": row["name"] == "alpha"} for row in core_status()["nodes"]]
+    text = render(body(nodes=nodes, quorum={"have": 1, "need": 2, "ok": False}))
     assert "if the missing nodes are permanently down, see `quorumdog form --help`" in text
 
 
@@ -147,12 +161,12 @@ def lone_node_of_a_pair(pair: dict[str, Any], **core: Any) -> str:
     pair = {"configured": "gateway", "mode": "gateway", "reason": "", "peer": "beta"} | pair
     pair = {"deciding_vote": None, "waiting": "", "takeover_command": None} | pair
     quorum = {"have": 1, "need": 2, "ok": False}
-    return render(body(two_node=pair, nodes=nodes, quorum=quorum, coordinator=None, **core))
+    return piped(body(two_node=pair, nodes=nodes, quorum=quorum, coordinator=None, **core))
 
 
 def test_a_node_without_its_gateway_is_told_not_to_take_over() -> None:
     text = lone_node_of_a_pair({"waiting": "no gateway answers"})
-    assert "waiting for beta: no gateway answers\nbeta may be running" in text
+    assert "waiting for beta: no gateway answers\nremedy: beta may be running" in text
     assert "quorumdog form" not in text
 
 
@@ -160,7 +174,7 @@ def test_a_node_without_its_gateway_is_told_not_to_take_over() -> None:
 def test_a_new_node_of_a_pair_is_offered_to_start_alone_only_with_a_network(uplink: str) -> None:
     new = {"memory": "amnesiac", "waiting_for": ["beta"], "uplink": uplink}
     text = lone_node_of_a_pair({"mode": "off"}, **new)
-    assert "must meet its peer once" in text
+    assert "cannot vote until it has heard from beta" in text
     assert ("form --without" in text) is not bool(uplink)
 
 
@@ -169,22 +183,27 @@ def test_a_cleared_alarm_is_shown_as_past() -> None:
     past = {"name": "VIP_WAS_GONE", "text": "put back"}
     said = body(past_alarms=[(past, 0, 1), (past | {"name": "OLDER"}, 0, 1)])
     line = "last cleared alarm: VIP_WAS_GONE at 1970-01-01T00:00:00.000Z: put back"
-    assert render(said).splitlines()[-1] == line
+    assert verbose(said).splitlines()[-1] == line
     assert exit_code(said) == 0
     said["past_alarms"][0]["times"] = 3
-    assert "Z (3 times): put back" in render(said)
+    assert "Z (3 times): put back" in verbose(said)
     del said["past_alarms"]  # a daemon of an earlier version
-    assert "last cleared alarm" not in render(said)
+    assert "last cleared alarm" not in verbose(said)
 
 
 def test_no_line_is_wider_than_a_terminal() -> None:
-    """Warnings end with the advice, so they are wrapped, not cut; only very long ones are cut."""
+    """Warnings end with the advice, so they are wrapped, not cut."""
     text = render(body(ProcessState({}, {}, "rt", ["y " * 100 + "do this", "x" * 3000])))
     lines = text.splitlines()
     assert max(map(len, lines)) == WIDTH
     assert any(line.startswith("    y") and line.endswith("do this") for line in lines)
-    assert len(lines) < 20
-    assert text.endswith("...")
+    assert "x" * 3000 in "".join(text.split())
+
+
+@pytest.mark.parametrize("width", range(40, 100, 7))
+def test_a_command_is_never_wrapped(width: int) -> None:
+    command = "`quorumdog node replace beta=10.0.0.12 --timeout 30s`"
+    assert command in render(body(ProcessState({}, {}, "rt", [f"{'y ' * 20}{command}"])), width)
 
 
 def test_no_information_is_repeated() -> None:
@@ -195,13 +214,13 @@ def test_no_information_is_repeated() -> None:
     text = render(body(nodes=core["nodes"], memory="amnesiac"))
     assert "state lost" not in text
     assert "\ngamma: " not in text
-    assert "\nalpha: state lost" in render(body(nodes=core["nodes"]))
+    assert "\nalpha: state lost" in verbose(body(nodes=core["nodes"]))
 
 
 def test_terminal_escapes_in_received_text_are_replaced() -> None:
     """A reason may come from another machine."""
     text = render(body(ProcessState({}, {}, "rt", ["\x1b[2Jnothing to see"])))
-    assert "warning: ?[2Jnothing to see" in text
+    assert "?[2Jnothing to see" in text
 
 
 @pytest.mark.parametrize(
@@ -231,9 +250,9 @@ def test_a_problem_on_one_member_means_degraded(change: dict[str, object]) -> No
 def test_a_running_hook_is_shown_and_not_healthy() -> None:
     """The service is not there yet, so an upgrade must not continue with the next node."""
     here = body(coordinator_ready=False, hook_runs_ms=4000)
-    assert "\nescalation hook running for 4 s, at most 10 s\n" in render(here)
+    assert "its escalation hook has run for 4 s of 10 s\n" in render(here)
     there = body(coordinator_ready=False, coordinator="beta")
-    assert "\nbeta: its escalation hook has not succeeded yet\n" in render(there)
+    assert "\nOUTAGE: beta is still taking over" in render(there)
     assert exit_code(here) == exit_code(there) == 1
 
 
@@ -244,15 +263,15 @@ def test_a_node_that_has_just_started_is_shown_as_starting() -> None:
     core["nodes"][1] |= {"state": "LOADING", "reason": "state lost"}
     text = render(body(nodes=core["nodes"], state="LOADING", phase="leaderless", coordinator=None))
     assert "alpha is LOADING (starting)\n" in text
-    assert "\nalpha: starting: waiting for leases granted before the restart to expire\n" in text
-    assert "\nbeta: starting: recovering its election state from the other nodes\n" in text
+    assert "sitting out" not in text
+    assert "state lost" not in text
 
 
 def test_a_witness_needs_no_gate() -> None:
     """`gate none` would make the operator look for another kernel."""
     core = core_status()
     core["nodes"][0] |= {"role": "witness", "state": "STANDBY"}
-    text = render(body(nodes=core["nodes"], gate="none", coordinator="beta"))
+    text = verbose(body(nodes=core["nodes"], gate="none", coordinator="beta"))
     assert "; scheduling rt" in text
     assert "gate" not in text
 
@@ -260,12 +279,12 @@ def test_a_witness_needs_no_gate() -> None:
 @pytest.mark.parametrize("width", [40, 60, 80])
 def test_a_narrow_terminal_shows_the_important_columns(width: int) -> None:
     """No line wraps, and the last column is not cut."""
-    lines = render(body(), width).splitlines()
+    lines = render(full_cluster(), width).splitlines()
     assert max(map(len, lines)) <= width
     beta = next(line for line in lines if line.startswith("  beta"))
     assert "STANDBY" in beta
-    assert beta.endswith("yes")
-    assert ("10.0.0.12" in beta) == (width >= 60)
+    assert not beta.endswith("...")
+    assert ("asynchronous standby" in beta) == (width >= 60)
 
 
 POSTGRES: dict[str, Any] = {
@@ -309,21 +328,22 @@ def test_every_check_has_its_age() -> None:
         "accelerators": ["process_connector"],
     }
     client = {"name": "mine", "uid": 1000, "pid": 42, "builtin": False, "verdicts": {}}
-    lines = render(health_body(details=details, clients=[client])).splitlines()
-    assert lines[5:-3] == [
+    lines = verbose(health_body(details=details, clients=[client])).splitlines()
+    start = next(at for at, line in enumerate(lines) if "VERDICT" in line)
+    assert [*lines[start : start + 5], *lines[-2:]] == [
         "  CHECK     VERDICT  FOR     LAST RUN   FAILED  ON FAIL       DETAIL",
         "  postgres  up       2 h     0.4 s ago  0       release       pid 4711 (+2)",
         "  web       down     12.0 s  2.0 s ago  3       priority:-10  http: status 500",
         "  - tcp     up               1.0 s ago  0",
         "  - http    down             never      3                     status 500",
         "lifecheck: reports alive; accelerators: process_connector",
-        "other lifechecks: mine (pid 42, uid 1000)",
+        "health is also reported by mine (pid 42, uid 1000)",
     ]
 
 
 def test_features_that_are_not_configured_are_not_shown() -> None:
     """Without checks the output does not mention them."""
-    text = render(health_body(is_running=False))
+    text = verbose(health_body(is_running=False))
     assert "CHECK" not in text
     assert "lifecheck" not in text
 
@@ -333,8 +353,8 @@ def test_reports_of_dead_nodes_are_shown_with_reason_and_source() -> None:
     core = core_status() | {"called_dead": {"inform": {"beta": "smoke", "alpha": ""}}}
     core["nodes"][0] |= {"verdicts": ["beta"]}
     core["nodes"][2] |= {"verdicts": ["beta"]}
-    text = render(health_body(core))
-    assert "\nbeta: called dead by alpha, gamma\n" in text
+    text = verbose(health_body(core))
+    assert "beta is called dead by alpha, gamma: smoke\n" in text
     assert "\nalpha calls beta dead: smoke (from inform)\n" in text
     assert "\nalpha calls itself dead: no reason (from inform)\n" in text
 
@@ -343,21 +363,21 @@ def test_the_result_of_the_built_in_lifecheck_is_shown_once() -> None:
     """The reason is already in the line of the node."""
     core = core_status() | {"called_dead": {"lifecheck": {"alpha": "db: no process"}}}
     core["nodes"][0] |= {"reason": "db: no process"}
-    text = render(health_body(core, own=("dead", "db: no process")))
+    text = verbose(health_body(core, own=("dead", "db: no process")))
     assert text.count("db: no process") == 1
-    assert "\nlifecheck: reports dead; accelerators: none\n" in text
+    assert "\nlifecheck: reports dead; accelerators: none" in text
 
 
 def test_stale_lifecheck_results_are_marked() -> None:
     """If a lifecheck hangs, its last answer is still shown."""
-    text = render(health_body(is_answering=False, own=("dead", "no process")))
+    text = verbose(health_body(is_answering=False, own=("dead", "no process")))
     assert "lifecheck: reports dead (no process); accelerators: none; not responding" in text
 
 
 def test_long_reasons_are_cut_to_the_screen() -> None:
     """The reason is the last column, so all other columns stay."""
     row = POSTGRES | {"reason": "x" * 200}
-    lines = render(health_body(details={"checks": [row]})).splitlines()
+    lines = verbose(health_body(details={"checks": [row]})).splitlines()
     assert max(map(len, lines)) <= WIDTH
     assert any(line.startswith("  postgres  up") and line.endswith("...") for line in lines)
 
@@ -442,7 +462,7 @@ def test_a_one_way_link_is_reported(edge: dict[str, Any], is_said: bool) -> None
     """On this node alone the other one looks healthy."""
     found = health_body()
     found["lifecheck"]["heartbeat"] = [{"node": "beta", **edge}]
-    assert ("\nbeta reaches this node, but receives" in render(found)) == is_said
+    assert ("\nbeta reaches this node, but receives" in verbose(found)) == is_said
 
 
 def test_a_failure_that_does_not_count_yet_is_shown() -> None:
@@ -450,16 +470,16 @@ def test_a_failure_that_does_not_count_yet_is_shown() -> None:
     gone = {"pending": "failing, 4 of 100: no process `postgres -D`", "overdue": True}
     by_hand = {"changed": "fails=100", "changed_left_s": 512.0}
     found = health_body(details={"checks": [POSTGRES | gone | by_hand]})
-    text = render(found)
+    text = verbose(found)
     assert "release  failing, 4 of 100: no process `postgres -D`\n" in text
-    assert "\ncheck postgres has a manual override: fails=100, for another 8 min (" in text
+    assert "\ncheck postgres has a manual override: fails=100, for another 8 min" in text
     assert exit_code(found) == 1
 
 
 def test_a_recovery_that_does_not_count_yet_is_shown() -> None:
     """The reason for DOWN stays, because it moved the VIP."""
     again = {"pending": "works again, 1 of 2: status 200"}
-    text = render(health_body(details={"checks": [WEB | again | {"probes": []}]}), 140)
+    text = verbose(health_body(details={"checks": [WEB | again | {"probes": []}]}), 140)
     assert "works again, 1 of 2: status 200 (down: http: status 500)" in text
 
 
@@ -480,8 +500,8 @@ def test_a_service_that_is_elsewhere_is_healthy() -> None:
     core["nodes"][0] |= {"elsewhere": True, "eligible": False, "reason": "not here: patroni: 503"}
     found = health_body(core, details={"checks": [PATRONI]})
     assert exit_code(found) == 0
-    text = render(found)
-    assert "patroni  not here" in text
+    text = verbose(found)
+    assert "patroni  elsewhere" in text
     assert "no coordinator" not in text
 
 
@@ -490,11 +510,10 @@ def test_a_service_that_runs_on_no_node_explains_the_missing_coordinator() -> No
     core = core_status() | {"coordinator": None, "escalated": False}
     for row in core["nodes"]:
         row |= {"elsewhere": row["role"] != "witness", "eligible": False}
+        row |= {"reason": "not here: patroni: 503", "reason_code": ReasonCode.ELSEWHERE}
     found = health_body(core, details={"checks": [PATRONI]})
     assert exit_code(found) == 1
-    assert 'no coordinator, because a check with on_fail = "elsewhere" is down on every' in render(
-        found
-    )
+    assert "the service that the VIPs follow runs nowhere" in piped(found)
 
 
 def test_without_a_usable_database_server_there_is_no_coordinator() -> None:
@@ -503,18 +522,19 @@ def test_without_a_usable_database_server_there_is_no_coordinator() -> None:
     for row in core["nodes"]:
         row |= {"elsewhere": row["role"] != "witness", "eligible": False}
         row["reason"] = "not here: PostgreSQL: it does not run"
+        row["reason_code"] = ReasonCode.POSTGRESQL
     text = render(health_body(core))
-    assert "no coordinator, because no reachable server can become the primary" in text
+    assert "because PostgreSQL has no primary" in text
     assert "on_fail" not in text
 
 
 def test_a_lifecheck_that_is_not_up_yet_is_starting() -> None:
     """In the first seconds there is no reason to look into the log."""
     found = health_body(is_running=False, is_starting=True, own=(None, ""))
-    assert "\nlifecheck: starting; nothing is checked yet\n" in render(found)
+    assert "\nlifecheck: starting; nothing is checked yet" in verbose(found)
 
 
-membership_lines = normalizing(status_command.membership_lines)
+membership_lines = normalizing(status_text.membership_lines)
 
 
 def membership_text(**facts: object) -> list[str]:
@@ -541,8 +561,10 @@ def test_joining_nodes_and_outdated_files_are_named() -> None:
 
 def test_a_removed_node_prints_only_the_remedy() -> None:
     """What it knows of the others is old."""
-    (line,) = membership_text(standing="removed", file_differs=["beta"])
-    assert "Stop and disable its service" in line
+    membership = core_status()["membership"] | {"standing": "removed", "file_differs": ["beta"]}
+    problem, remedy = piped(body(membership=membership)).split("\n\n")[-1].splitlines()
+    assert problem == "problem: alpha is not a member of the cluster"
+    assert "disable its service" in remedy
 
 
 def test_a_new_machine_that_the_members_refuse_names_the_command() -> None:
@@ -554,7 +576,7 @@ def test_a_new_machine_that_the_members_refuse_names_the_command() -> None:
     assert "`quorumdog node add`" in line
 
 
-postgresql_lines = normalizing(status_command.postgresql_lines)
+postgresql_lines = normalizing(status_details.postgresql_lines)
 
 
 def standby_row(
@@ -636,12 +658,13 @@ def with_beta(**changes: Any) -> dict[str, Any]:
 def test_a_lost_failover_is_followed_by_its_remedy_and_exits_with_1() -> None:
     said = with_beta(findings=(("vip_link_down", "eth1 is down"), ("disk_full", "")))
     line = "failover: NOT READY: beta cannot serve a VIP: eth1 is down"
-    assert render(said).splitlines()[-4:-1] == [
+    assert render(said).splitlines()[-5:-1] == [
         line,
         "remedy: check `ip link` on beta, the cable and the switch",
-        "failover problem: the disk of beta is full; free some space there",
+        "warning: the disk of beta is full",
+        "remedy: free some space there",
     ]
-    assert (exit_code(said), verdict(said)) == (1, [f"! {line}"])
+    assert exit_code(said) == 1
 
 
 @pytest.mark.parametrize(
@@ -650,7 +673,11 @@ def test_a_lost_failover_is_followed_by_its_remedy_and_exits_with_1() -> None:
         ({"drained": True}, "maintenance: beta is drained", 0),
         ({"findings": (("disk_slow", ""),)}, "ready (beta)", 0),
         ({"findings": (("starting", ""),)}, "unknown: beta has not checked its services yet", 0),
-        ({"eligible": False, "reason_code": ReasonCode.VETOED}, "ready (beta)", 1),
+        (
+            {"eligible": False, "reason_code": ReasonCode.VETOED, "reason": "web"},
+            "NOT READY: beta would take over only as a last resort: web",
+            1,
+        ),
     ],
 )
 def test_the_exit_code_follows_the_failover_readiness(beta, line, code) -> None:
@@ -667,9 +694,9 @@ def test_an_older_daemon_has_no_failover_line() -> None:
 
 
 def test_a_move_that_is_not_complete_is_marked() -> None:
-    pending, lost = render(body(coordinator_ready=False)), render(body(coordinator=None))
-    assert "(pending: alpha is still taking over): kernel" in " ".join(pending.split())
-    assert "(no coordinator now: see `quorumdog why`)" in " ".join(lost.split())
+    pending = render(body(coordinator_ready=False, escalated=False))
+    assert "\nVIP 10.0.0.100 is assigned to alpha, which is not ready\n" in pending
+    assert "\nVIP 10.0.0.100 is on no node\n" in render(body(coordinator=None, escalated=False))
 
 
 @pytest.mark.parametrize("error", ["certificate: it does not accept our key", "closed by the peer"])
@@ -680,7 +707,7 @@ def test_form_is_not_suggested_while_the_missing_nodes_answer(error: str) -> Non
         row["reachable"] = False
     text = render(body(replace(PROCESS, links={"beta": link, "gamma": link}), **core))
     assert "quorumdog form" not in text
-    assert ("unable to work with this node: beta, gamma" in text) == ("key" in error)
+    assert ("beta is running, but cannot work with alpha" in text) == ("key" in error)
 
 
 def test_a_pipe_gets_the_failover_verdict_in_one_line() -> None:
@@ -691,8 +718,112 @@ def test_a_pipe_gets_the_failover_verdict_in_one_line() -> None:
     assert max(map(len, render(said).splitlines())) <= WIDTH
 
 
-def test_a_coordinator_that_cannot_be_replaced_is_healthy_but_not_all_is_well() -> None:
+def test_a_coordinator_that_cannot_be_replaced_is_healthy_but_has_no_failover() -> None:
     reply = body(votes=[{"alpha": 3, "beta": 2}])
     assert exit_code(reply) == 0
-    assert verdict(reply) == ["all nodes are healthy, but none can take over if alpha fails"]
+    assert "failover: unavailable: the other members have no quorum without alpha" in render(reply)
     assert "or set two_node" in render(reply)
+
+
+def full_cluster(count: int = 1) -> dict[str, Any]:
+    """Return a healthy status with PostgreSQL, checks, and `count` services and VIPs."""
+    said = body()
+    alpha, beta, _ = said["nodes"]
+    alpha["postgresql"] = {"role": "primary", "timeline": 3}
+    beta["postgresql"] = {"role": "asynchronous standby", "timeline": 3, "lag_bytes": 0}
+    alpha["checks"] = beta["checks"] = {"disk": {"verdict": "up"}, "web": {"verdict": "up"}}
+    alpha["last_served_at"], beta["last_served_at"] = NOW.isoformat(), MOVE.at
+    nodes = {"alpha": {"state": "running"}, "beta": {"state": "stopped"}}
+    service = {"state": "running", "where": "coordinator", "nodes": nodes}
+    said["services"] = {"list": [service | {"name": f"pgbouncer{n or ''}"} for n in range(count)]}
+    probes = [{"node": "beta", "target": x, "ok": True} for x in ("address", "postgresql")]
+    vips = (f"10.0.0.{100 + n}/24" for n in range(count))
+    said["vips"] = [{"address": address, "held": True, "probes": probes} for address in vips]
+    return said
+
+
+def test_postgresql_checks_and_services_are_columns() -> None:
+    assert render(full_cluster()).splitlines()[2:] == [
+        "  NODE   ADDRESS    STATE        POSTGRESQL            TIMELINE  LAG  CHECKS  SERVICES",
+        "* alpha  10.0.0.11  COORDINATOR  primary               3         -    2 up    pgbouncer",
+        "  beta   10.0.0.12  STANDBY      asynchronous standby  3         0 B  2 up    -",
+        "  gamma  10.0.0.13  STANDBY      witness               -         -    -       -",
+        "",
+        "VIP 10.0.0.100 is on alpha, and PostgreSQL accepts connections there",
+        "failover: ready (beta)",
+        "last move: beta -> alpha, 3 hours ago, by `quorumdog switchover` (kernel update)",
+        "last served: beta, 3 hours ago",
+    ]
+
+
+@pytest.mark.parametrize("count", [1, 2, 3, 64])
+def test_a_healthy_cluster_fits_12_lines_of_100_columns(count: int) -> None:
+    text = piped(full_cluster(count))
+    assert len(text.splitlines()) <= 12
+    assert max(map(len, text.splitlines())) <= 100
+    assert "TIMELINE" in text
+    assert (f"{count} VIPs are on alpha" in text) == (f"{count} running" in text) == (count > 2)
+
+
+@pytest.mark.parametrize(
+    ("results", "clause"),
+    [
+        ([("address", True)], ", and reachable there"),
+        ([("address", None)], ""),
+        ([("80", True), ("80", None)], ", and port 80 answers there"),
+        ([("80", True), ("80", False)], ""),
+        ([("80", True), ("postgresql", True)], ", and port 80 and PostgreSQL answer there"),
+        ([("25", True), ("80", True), ("443", True)], ", and 3 services answer there"),
+    ],
+)
+def test_the_vip_line_claims_only_what_was_verified(results, clause) -> None:
+    said = body()
+    said["vips"][0]["probes"] = [{"target": target, "ok": ok} for target, ok in results]
+    assert f"\nVIP 10.0.0.100 is on alpha{clause}\n" in render(said)
+
+
+@pytest.mark.parametrize(
+    ("instance", "cell"),
+    [
+        ({"state": "stopped", "barred_s": 60}, "pgbouncer (failed)"),
+        ({"state": "stop_failed"}, "1 stop failed"),
+        ({"state": "running", "syncing": True}, "pgbouncer (syncing)"),
+    ],
+)
+def test_the_table_marks_a_service_that_is_not_simply_running(instance, cell) -> None:
+    said = full_cluster()
+    said["services"]["list"][0]["nodes"]["beta"] = instance
+    assert render(said).splitlines()[4].endswith(cell)
+
+
+@pytest.mark.parametrize("code", ReasonCode)
+def test_the_last_move_is_one_plain_sentence(code: ReasonCode) -> None:
+    text = render(body(move=replace(MOVE, reason=Reason(code, "operator"))))
+    sentence = text.partition("last move: ")[2]
+    assert sentence.startswith("beta -> alpha, 3 hours ago")
+    assert not set("{_:") & set(sentence)
+
+
+def test_the_first_election_is_not_a_move() -> None:
+    assert "last move" not in render(body(move=replace(MOVE, former=None)))
+
+
+@pytest.mark.parametrize(
+    ("at", "text"),
+    [
+        (None, "no record for beta"),
+        ("2025-12-03T06:00:00.000Z", "beta, 30 days ago"),
+        ("2026-01-02T06:30:01.000Z", "beta, just now"),
+        ("2027-01-01T00:00:00.000Z", "beta, at 2027-01-01T00:00:00.000Z"),
+        ("yesterday", "beta, at an unknown time"),
+    ],
+)
+def test_each_standby_is_shown_with_its_last_service(at, text) -> None:
+    said = full_cluster()
+    said["nodes"][1]["last_served_at"] = at
+    assert render(said).endswith(f"\nlast served: {text}")
+
+
+def test_the_server_of_an_older_daemon_is_shown_below_the_table() -> None:
+    said = body() | {"postgresql": {"role": "standby", "behind_bytes": 0}}
+    assert render(said).endswith("\nPostgreSQL: a standby, 0 B behind")

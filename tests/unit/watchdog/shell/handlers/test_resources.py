@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from tests.unit.watchdog.web.samples import body
-from watchdog.cli.monitoring.status import render
+from watchdog.cli.monitoring.status_text import render
 from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.status.parse import normalize
 

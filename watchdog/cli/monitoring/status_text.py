@@ -1,0 +1,288 @@
+"""The text of `quorumdog status`.
+
+It judges nothing: the problems and the exit code come from `watchdog.status.health`. Scripts match
+the first line and the `failover:` line. What few clusters need is imported late, for a quick start.
+"""
+
+import json
+import os
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import UTC, datetime
+from typing import Final
+
+from watchdog.cli.common.local import DaemonSocket, printable
+from watchdog.cli.common.table import (
+    DAY_S,
+    HOUR_S,
+    MINUTE_S,
+    NONE,
+    columns,
+    rough_duration,
+    wrapped,
+)
+from watchdog.cli.monitoring.status_table import node_table
+from watchdog.cli.services import service_lines
+from watchdog.history.resignations import REASONS
+from watchdog.status import failover, health, legacy
+from watchdog.status.failover import FailoverCode, FailoverState, Severity
+from watchdog.status.parse import normalize
+from watchdog.status.reasons import SERVICE_CODES, ReasonCode
+from watchdog.status.reply import CheckStatus, FailoverProblem, MoveStatus, StatusReply, VipStatus
+
+WIDTH: Final = 100
+LISTED_MAX: Final = 2
+"""More VIPs or probed services than this are counted, not listed."""
+LOADING: Final = "LOADING"
+COLOURS: Final = {
+    "OUTAGE:": "1;31",
+    "failover: NOT READY": "1;31",
+    "failover: ready": "32",
+    "problem:": "31",
+    "warning:": "33",
+}
+"""The terminal attributes of the words with which a line begins."""
+
+
+def show(daemon: DaemonSocket, *, as_json: bool, verbose: bool) -> int:
+    """Print the status, and return the exit code."""
+    raw = daemon.raw_status()
+    body = normalize(raw)
+    print(json.dumps(raw, indent=2) if as_json else screen(body, verbose=verbose))
+    return health.exit_code(body)
+
+
+def screen(body: StatusReply, *, verbose: bool) -> str:
+    """Return the text in the form that suits standard output."""
+    is_piped = not (sys.stdout and sys.stdout.isatty())
+    text = render(body, columns(1, WIDTH), is_piped=is_piped, verbose=verbose)
+    if is_piped or os.environ.get("NO_COLOR") or os.environ.get("TERM") == "dumb":
+        return text
+    for words, colour in COLOURS.items():
+        text = text.replace(f"\n{words}", f"\n\x1b[{colour}m{words}\x1b[0m")
+    return text
+
+
+def render(
+    body: StatusReply,
+    width: int = WIDTH,
+    *,
+    is_piped: bool = False,
+    verbose: bool = False,
+    now: datetime | None = None,
+) -> str:
+    """Return the text. With `is_piped`, the verdict and problems are not wrapped, for `grep`."""
+    now = now or datetime.now(UTC)
+    problems = health.problems(body)
+    outages = [one for one in problems if one["severity"] == Severity.OUTAGE]
+    wide = sys.maxsize if is_piped else width
+    lines = _paragraphs([_headline(body), *_problems(outages)], wide)
+    lines += ["", *node_table(body, width), ""]
+    if health.is_removed(body):  # what it knows about the cluster is outdated
+        lines += _paragraphs(_problems([one for one in problems if one not in outages]), wide)
+    else:
+        lines += _paragraphs(_vips(body, has_outage=bool(outages)), width)
+        lines += _paragraphs([*_verdict(body, problems, outages), *_work(body, now)], wide)
+        lines += _paragraphs(_history(body, now), width)
+    # Daemons before 0.4.0 describe only their own server, which the table cannot show.
+    is_server_missing = body["postgresql"] and not any(n["postgresql"] for n in body["nodes"])
+    if verbose or is_server_missing:
+        from watchdog.cli.monitoring.status_details import details, postgresql_lines
+
+        lines += (
+            ["", *details(body, width)] if verbose else _paragraphs(postgresql_lines(body), width)
+        )
+    return "\n".join(map(printable, lines)).rstrip()
+
+
+def _paragraphs(texts: Iterable[str], width: int) -> list[str]:
+    return [line for text in texts for line in wrapped(text, width)]
+
+
+def _headline(body: StatusReply) -> str:
+    who = f"coordinator {body['coordinator']}" if body["coordinator"] else "no coordinator"
+    phase = f" ({'starting' if body['state'] == LOADING else body['phase']})"
+    return (
+        f"{body['cluster']}: {who}, term {body['term']}; {body['local']} is {body['state']}{phase}"
+    )
+
+
+def _verdict(
+    body: StatusReply, problems: Sequence[FailoverProblem], shown: Sequence[FailoverProblem]
+) -> Iterator[str]:
+    """Yield the `failover:` line, then the problems that are neither in it nor already `shown`."""
+    rest = [one for one in problems if one not in shown]
+    if body["planned_work"]:  # the line about a drain says more, including how to cancel it
+        rest = [one for one in rest if one["code"] != FailoverCode.DRAINED]
+    if readiness := body["failover"]:
+        main = failover.main_problem(readiness)
+        if readiness["state"] == FailoverState.UNKNOWN and main in shown:
+            yield "failover: unknown: see the outage above"
+        else:
+            yield f"failover: {failover.headline(readiness)}"
+        if cause := next((one for one in rest if main and one["text"] == main["text"]), None):
+            rest.remove(cause)
+            yield from _remedy(cause)
+    yield from _problems(rest)
+
+
+def _problems(problems: Sequence[FailoverProblem]) -> Iterator[str]:
+    """Yield each problem and its remedy. Consecutive problems share a remedy that is the same."""
+    for one, following in zip(problems, [*problems[1:], None], strict=False):
+        label = "OUTAGE" if one["severity"] == Severity.OUTAGE else one["severity"]
+        yield f"{label}: {one['text']}"
+        if following is None or following["remedy"] != one["remedy"]:
+            yield from _remedy(one)
+
+
+def _remedy(problem: FailoverProblem) -> Iterator[str]:
+    if problem["remedy"]:
+        yield f"{'hint' if problem['severity'] == Severity.NOTE else 'remedy'}: {problem['remedy']}"
+
+
+def _vips(body: StatusReply, *, has_outage: bool) -> Iterator[str]:
+    """Yield a line for each place where VIPs are, which is normally one."""
+    places: dict[str, list[VipStatus]] = {}
+    for vip in body["vips"]:
+        places.setdefault(_place(vip, body), []).append(vip)
+    for place, vips in places.items():
+        names = " and ".join(vip["address"].partition("/")[0] for vip in vips)
+        subject = f"VIP {names} is" if len(vips) == 1 else f"VIPs {names} are"
+        if len(vips) > LISTED_MAX:
+            subject = f"{len(vips)} VIPs are"
+        is_served = not has_outage and place == f"on {body['coordinator']}"
+        yield f"{subject} {place}{_evidence(vips) if is_served else ''}"
+
+
+def _place(vip: VipStatus, body: StatusReply) -> str:
+    leader, local = body["coordinator"], body["local"]
+    if vip["held"]:
+        return f"on {local}"
+    if leader is None:
+        return "on no node" if body["quorum"]["ok"] else f"not on {local}"
+    if not body["coordinator_ready"]:
+        return f"assigned to {leader}, which is not ready"
+    return f"missing on {local}" if leader == local else f"on {leader}"
+
+
+def _evidence(vips: Sequence[VipStatus]) -> str:
+    """Return a clause about what the other nodes have reached at `vips`; "" if nothing."""
+    probes = [probe for vip in vips for probe in vip["probes"]]
+    failed = {probe["target"] for probe in probes if probe["ok"] is False}
+    reached = {probe["target"] for probe in probes if probe["ok"]} - failed
+    if not reached or not all(any(probe["ok"] for probe in vip["probes"]) for vip in vips):
+        return ""
+    targets = sorted(reached - {"address"})
+    if not targets:
+        return ", and reachable there"
+    if targets == ["postgresql"]:
+        return ", and PostgreSQL accepts connections there"
+    names = (
+        "PostgreSQL" if x == "postgresql" else f"port {x}" if x.isdigit() else x for x in targets
+    )
+    subject = f"{len(targets)} services" if len(targets) > LISTED_MAX else " and ".join(names)
+    return f", and {subject} {'answers' if len(targets) == 1 else 'answer'} there"
+
+
+def _work(body: StatusReply, now: datetime) -> Iterator[str]:
+    """Yield what operators have begun and not finished, with the step that finishes it."""
+    if body["planned_work"]:
+        from watchdog.cli.maintenance import options
+
+        yield from options.lines(body, now)
+    yield from service_lines.stop_lines(body)
+    yield from _changed_checks(body["lifecheck"]["checks"])
+    yield from membership_lines(body)
+
+
+def _changed_checks(checks: Sequence[CheckStatus]) -> Iterator[str]:
+    """Report checks that were changed by `check set`, because such changes are easily forgotten."""
+    for check in checks:
+        if not check["changed"]:
+            continue
+        left = check["changed_left_s"]
+        end = "until it is reset" if left is None else f"for another {rough_duration(left)}"
+        name = check["name"] or NONE
+        yield (
+            f"check {name} has a manual override: {check['changed']}, {end}"
+            f" (`quorumdog check reset {name}`)"
+        )
+
+
+def membership_lines(body: StatusReply) -> Iterator[str]:
+    """Yield each unfinished membership change with the action that completes it."""
+    membership = body["membership"]
+    if not membership:
+        return
+    if body["memory"] == "amnesiac" and any(
+        row["reason_code"] is ReasonCode.CLOSED_BY_PEER for row in body["nodes"]
+    ):
+        yield (
+            "if this machine is new in a running cluster, run `quorumdog node add` or `node "
+            "replace` on a member. Do not use `quorumdog form` then"
+        )
+    if membership["changing"]:
+        names = ", ".join(seat["name"] for seat in membership["seats"])
+        yield f"the members are changing to: {names}"
+    for seat in membership["seats"]:
+        if seat["joining"]:
+            yield f"{seat['name']} is joining: it gets its vote when it runs at {seat['address']}"
+    if names := ", ".join(membership["file_differs"]):
+        yield (
+            f"the configured member list is outdated on: {names}. `quorumdog check` there "
+            "lists the differences; correct the file, then `quorumdog reload`"
+        )
+
+
+def _history(body: StatusReply, now: datetime) -> Iterator[str]:
+    if (last := body["last_reload"]) and not last["ok"]:
+        yield f"last reload: failed {_ago(last['at'], now)} (see `quorumdog reload --dry-run`)"
+    if (move := body["last_move"]) and move["from"]:
+        yield f"last move: {move['from']} -> {move['to']}, {_ago(move['at'], now)}{_cause(move)}"
+    if not any(row["last_served_at"] for row in body["nodes"]):
+        return
+    names: dict[str, list[str]] = {}
+    for row in body["nodes"]:
+        if row["role"] != "witness" and row["name"] != body["coordinator"]:
+            at = row["last_served_at"]
+            names.setdefault(_ago(at, now) if at else "", []).append(row["name"])
+    untested = ", ".join(names.pop("", []))
+    parts = [f"{', '.join(nodes)}, {when}" for when, nodes in names.items()]
+    parts += [f"no record for {untested}"] if untested else []
+    if parts:
+        yield f"last served: {'; '.join(parts)}"
+
+
+def _cause(move: MoveStatus) -> str:
+    """Return a clause about the reason for a move. `why` and --verbose have the details."""
+    code, text, former = move["reason_code"], move["reason"], move["from"]
+    if code is ReasonCode.SWITCHOVER:
+        if text == "quorumdog drill":
+            return ", by `quorumdog drill`"
+        if legacy.is_member_removal(text, former or ""):
+            return f", because {former} left the cluster"
+        return ", by `quorumdog switchover`" + ("" if text in ("", "operator") else f" ({text})")
+    if code is ReasonCode.SCHEDULED_SWITCHOVER:
+        return ", by a scheduled switchover"
+    if code is ReasonCode.DRAINED:
+        return f", because {former} was drained"
+    causes = {
+        **{known: why.text.removesuffix(": {rest}") for known, why in REASONS.items()},
+        **dict.fromkeys(SERVICE_CODES, "a service failed on {former}"),
+        ReasonCode.LEASE_LOST: "{former} lost contact with a quorum",
+        ReasonCode.NODE_DIED: "the daemon of {former} crashed",
+        ReasonCode.SILENT: "{former} became unreachable",
+    }
+    cause = f", because {causes[code].format(former=former)}" if code in causes else ""
+    return f"{cause} (see `quorumdog why`)"
+
+
+def _ago(timestamp: str, now: datetime) -> str:
+    try:
+        seconds = (now - datetime.fromisoformat(timestamp)).total_seconds()
+    except (ValueError, TypeError):
+        return "at an unknown time"
+    for unit_s, name in ((DAY_S, "days"), (HOUR_S, "hours"), (MINUTE_S, "minutes"), (1, "seconds")):
+        if seconds >= 2 * unit_s:
+            return f"{int(seconds // unit_s)} {name} ago"
+    return "just now" if seconds > -MINUTE_S else f"at {timestamp}"  # the clock was set back
