@@ -12,6 +12,9 @@ import pytest
 from harness.cluster import run_cluster
 from harness.deadlines import until
 from harness.hosts import Hosts, create_hosts
+from harness.pair import run_pair
+from harness.power_switch import FENCE_LINE, power_switch
+from tests.system.network.test_second_link import PING
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6, bridge_port, run
 from watchdog.cli.demo.observer_loop import inside
 from watchdog.guardian.network import arp
@@ -231,3 +234,33 @@ def test_a_cache_that_would_pass_for_the_coordinator_raises_an_alarm_in_advance(
             cluster.wait_coordinator()
             until("the alarm", is_alarmed)
         until("the end of the alarm", lambda: not is_alarmed())
+
+
+def test_takeover_excuses_a_proxy_but_not_a_cache_that_blocks_a_pair() -> None:
+    options = {"cluster": f'{FENCE_LINE}on_conflict = "takeover"', "tables": PING, "start": False}
+    with run_pair("fence", **options) as pair, power_switch(pair):
+        pair.cluster.start_all()
+        leader = pair.wait_healthy()
+
+        def alarms() -> dict[str, str]:
+            return {one["name"]: one["text"] for one in pair.status(leader)["alarms"]}
+
+        with _responder(pair.lab.network, bridge_port(leader), bytes.fromhex("020000000001")):
+            until("the first answer", lambda: "VIP_CONFLICT" in alarms())
+            until("its excuse", lambda: not alarms())
+        mac = bytes.fromhex(_mac(pair, leader).replace(":", ""))
+        with _responder(pair.lab.network, bridge_port(leader), mac):
+            until("the cache", lambda: "ARP_CACHE" in alarms())
+            assert pair.status(leader)["failover"]["state"] == "not_ready"
+
+
+def test_a_holder_tells_another_host_with_its_vips_by_ip_replies(hosts: Hosts) -> None:
+    _hold(hosts)
+    add = f"addr add {{}} dev {INTERFACE}"
+    _on(
+        hosts, "alpha", add.format(f"{VIP}/24"), add.format(f"{VIP6}/64") + " nodad preferred_lft 0"
+    )
+    mac = bytes.fromhex(_mac(hosts, "beta").replace(":", ""))
+    suspects = [Suspect(INTERFACE, arp.VipClaim(mac, packed)) for packed in PACKED.values()]
+    namespace = hosts.lab.places["alpha"].namespace
+    assert inside(namespace, lambda: find_holders(suspects, 9000, by_ip=True)) == suspects

@@ -1,5 +1,7 @@
 """A pair with a LAN and a direct cable."""
 
+from itertools import product
+
 import pytest
 
 from harness.cluster import SystemCluster
@@ -12,6 +14,7 @@ from tests.system.network.test_second_link import (
     wait_alarms,
     wait_links_up,
 )
+from watchdog.status.two_node import VIP_ANSWERS
 
 pytestmark = pytest.mark.root
 
@@ -54,4 +57,29 @@ def test_a_lost_link_gets_nobody_fenced_and_a_power_loss_is_taken_over(mode: str
         set_cable(pair, up=False)
         switch.power_off(first)
         assert pair.wait_coordinator(other_than=first, seconds=60) == second
+        pair.expect_one_holder()
+
+
+def test_a_cable_as_the_only_link_gets_nobody_fenced_and_a_power_loss_is_taken_over() -> None:
+    with (
+        run_pair(
+            "fence", cluster=f'{FENCE_LINE}fence_delay = "2s"', tables=PING, start=False
+        ) as pair,
+        power_switch(pair) as switch,
+    ):
+        pair.lab.add_second_network(PAIR)
+        for file, name in product(map(pair.cluster.config, PAIR), PAIR):
+            lan, cable = pair.address(name), pair.lab.second_address(name)
+            file.write_text(file.read_text().replace(f'"{lan}"', f'"{cable}"'))
+        pair.cluster.start_all()
+        first, second = wait_settled(pair)
+        set_cable(pair, up=False)
+        pair.wait(
+            "the VIP's answer",
+            lambda: VIP_ANSWERS in pair.status(second)["two_node"]["waiting"],
+            30,
+        )
+        assert (pair.holding(), switch.calls()) == ({first}, [])
+        switch.power_off(first)
+        assert pair.wait_coordinator(other_than=first, seconds=40) == second
         pair.expect_one_holder()

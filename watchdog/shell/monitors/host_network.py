@@ -146,7 +146,7 @@ class HostNetworkMonitor:
             if not links[vip]["mtu"]:
                 continue
             link, routing = links[vip].copy(), _routing(dumps[vip.family], vip, index)
-            asked += self._describe(link, routing, index, summary.coordinator or "")
+            asked += self._describe(link, routing, index, summary)
             described.append(link)
         self._misses = {probe: self._misses.get(probe, 0) for probe in asked}
         self._answered &= {*asked}
@@ -157,11 +157,15 @@ class HostNetworkMonitor:
                 self._inbox.put_local(FactReported(topic, data))
 
     def _describe(
-        self, link: LinkFact, routing: VipRouting | None, index: int, leader: str
+        self, link: LinkFact, routing: VipRouting | None, index: int, summary: StatusSummary
     ) -> list[ProbeNeighbour]:
         """Complete `link` with its routes and neighbours, and return the requests for those."""
         plan, vip, interfaces = self._plan(), link["vip"], self._interfaces()
-        known = ((one.name, self._peers.get(one.name, {}).get(vip)) for one in plan.node.peers)
+        leader, states = (
+            summary.coordinator or "",
+            zip(plan.node.peers, summary.states, strict=False),
+        )
+        known = ((one.name, self._peers.get(one.name, {}).get(vip)) for one, up in states if up)
         peers = {name: fact for name, fact in known if fact}
         reference, addresses = peers.get(leader), []
         if routing:

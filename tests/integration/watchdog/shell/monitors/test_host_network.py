@@ -54,7 +54,7 @@ def published(name, commands, heard=(), *, takeover="", answers=None, **options)
     """Return the facts of a or b under coordinator a. With `answers`, it asks for a while."""
     plan = replace(plan_for(name, ["a", "b"], 9000), **{"vips": VIPS} | options)
     plan, inbox = changed(plan, probes_neighbours=True), FakeInbox()
-    summary = StatusSummary("STANDBY", False, None, True, False, 0, ())
+    summary = StatusSummary("STANDBY", False, None, True, False, 0, ("STANDBY",))
 
     def ask(probe) -> None:
         if probe.address in answers or ":" in probe.address:
