@@ -1,5 +1,6 @@
 """Finds the problems in the state, the eligibility and the findings of each member."""
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -94,12 +95,12 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
     ),
     FailoverCode.ARP_CACHE: (
         Impact.FAILOVER,
-        "no other node would take the VIPs from {node}",
-        'set on_conflict = "takeover" in [cluster]',
+        "a switch answers for {vip} from its cache, so no node would take over from {node}",
+        'turn off ARP suppression for it; without two_node, on_conflict = "takeover" also helps',
     ),
     FailoverCode.VIP_CONFLICT: (
         Impact.NONE,
-        "another machine answers for a VIP of {node}",
+        "{vip} is also used by {machine}",
         "remove the address from that machine",
     ),
     FailoverCode.GATEWAY_SILENT: (
@@ -109,12 +110,12 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
     ),
     FailoverCode.TAKEOVER_BLOCKED: (
         Impact.FAILOVER,
-        "no other node would take the VIPs from {node}",
-        'remove that answer, or add a witness instead of two_node = "gateway"',
+        "{machine} also answers for {vip}, so no node would take over from {node}",
+        "remove the address from that machine, or turn off its proxy ARP or ARP suppression",
     ),
     FailoverCode.VIP_UNSEEN: (
         Impact.NONE,
-        "{node} could not tell a firewall from a dead coordinator",
+        "{node} gets no ARP or NDP answer for the VIP, so a firewall would cause two holders",
         'connect the nodes at layer 2, or add a witness instead of two_node = "gateway"',
     ),
     FailoverCode.STARTING: (
@@ -164,6 +165,14 @@ SEVERITIES: Final[dict[str, Severity]] = {
     FailoverCode.STARTING: Severity.NOTE,
 }
 """The findings that change the exit code only if no failover is possible because of them."""
+WITHOUT_DETAIL: Final = (
+    FailoverCode.ARP_CACHE,
+    FailoverCode.GATEWAY_SILENT,
+    FailoverCode.TAKEOVER_BLOCKED,
+    FailoverCode.VIP_CONFLICT,
+    FailoverCode.VIP_UNSEEN,
+)
+"""The findings whose own text would only repeat the description and the remedy."""
 ONLY_FAILOVER: Final = (FailoverCode.FENCE_UNUSABLE, FailoverCode.GATEWAY_SILENT)
 
 NO_VOTE_STATES: Final = {
@@ -271,8 +280,8 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
             impact = Impact.VOTE  # a quorum of the runners must store who runs the services
         elif code == FailoverCode.ARP_CACHE and row["role"] != "coordinator":
             impact = Impact.NONE
-        is_repeated = code == FailoverCode.GATEWAY_SILENT  # its detail is the problem and remedy
-        text = ": ".join(filter(None, (what.format(node=name), "" if is_repeated else detail)))
+        text = what.format(node=name, **_addresses_in(detail))
+        text += f": {detail}" if detail and code not in WITHOUT_DETAIL else ""
         yield Problem(
             name,
             code,
@@ -282,6 +291,14 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
             SEVERITIES.get(code, Severity.PROBLEM),
             allows_switchover=code in ONLY_FAILOVER and (row["eligible"] or row["heir"]),
         )
+
+
+def _addresses_in(detail: str) -> dict[str, str]:
+    """Return the VIP and the machine that a finding names. Every version sends only a text."""
+    vip = re.search(r"([\da-f]+[.:][\da-f.:]+) (?:at|is claimed|like)\b", detail)
+    mac = re.search(r" (?:at|by) ((?:[\da-f]{2}:){5}[\da-f]{2})", detail)
+    machine = f"the machine with MAC address {mac[1]}" if mac else "another machine"
+    return {"vip": vip[1] if vip else "a VIP", "machine": machine}
 
 
 def _of_alarm(row: CoreNodeStatus, code: str, message: str) -> Problem:

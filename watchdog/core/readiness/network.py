@@ -190,7 +190,7 @@ def _ip(link: LinkFact) -> str:
 
 def _problem(node: str, code: str, text: str, remedy: str, *, blocks: bool = True) -> Problem:
     if blocks:
-        return Problem(node, code, Impact.LEAD, text, remedy)
+        return Problem(node, code, Impact.LEAD, text, remedy, wins_anyway=True)
     return Problem(node, code, Impact.NONE, text, remedy, Severity.WARNING)
 
 
