@@ -213,8 +213,17 @@ def test_one_new_peer_is_enough_to_find_a_cut() -> None:
 def test_an_arp_cache_blocks_every_candidate_but_costs_no_vote() -> None:
     cluster = SelfTestedCluster(THREE)
     cluster.post("a", Warned("arp_cache", "a switch answers"))
-    assert cluster.line().startswith("NOT READY: no other node would take the VIPs from a")
+    assert cluster.line().startswith("NOT READY: a switch answers for a VIP from its cache")
     assert voting_quorum(cluster.status("b"))["have"] == 3
+
+
+@pytest.mark.parametrize("vip", ["10.0.0.101", "fd00::101"])
+def test_a_conflict_names_the_vip_and_the_machine_once(vip: str) -> None:
+    cluster, mac = SelfTestedCluster(THREE), "02:00:00:00:00:cc"
+    text = f"another machine answers for the VIP: {vip} is claimed by {mac} on eth0"
+    cluster.post("a", Warned("vip_conflict", text))
+    (problem,) = cluster.verdict()["problems"]
+    assert problem["text"] == f"{vip} is also used by the machine with MAC address {mac}"
 
 
 def test_a_dead_runner_loses_its_vote_only_with_fencing() -> None:
