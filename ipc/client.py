@@ -257,7 +257,9 @@ class _Connection:
         while frame is None:
             left_s = None if deadline_s is None else max(0.0, deadline_s - time.monotonic())
             if not readable.poll(None if left_s is None else left_s * 1000):
-                return None
+                if left_s == 0:
+                    return None
+                continue  # only `time.monotonic` decides that the deadline has passed
             data = self._connection.recv(CHUNK)
             if not data:
                 raise FramingError("the connection was closed before a full answer")

@@ -6,6 +6,9 @@ import time
 
 import pytest
 
+from ipc.client import call
+from ipc.framing import pack_reply
+from ipc.words import OK
 from watchdog.timing import clock
 
 
@@ -44,3 +47,17 @@ def test_a_child_process_slows_the_clock_down_but_does_not_stop_it(script, real_
         asyncio.run(asyncio.sleep(0.02))
         child.kill()
     assert time.perf_counter() - began > real_s
+
+
+def test_a_stall_of_the_server_does_not_use_up_the_timeout_of_a_client(tmp_path):
+    async def answer(reader, writer):
+        await reader.read(1024)
+        clock.pause(0.4)
+        writer.write(pack_reply(OK, {"late": True}))
+        writer.close()
+
+    async def ask():
+        async with await asyncio.start_unix_server(answer, tmp_path / "s"):
+            return await asyncio.to_thread(call, tmp_path / "s", "status", timeout_s=0.3)
+
+    assert asyncio.run(ask()) == {"late": True}

@@ -13,7 +13,8 @@ the test has started:
   spins must still reach its timeout.
 
 The loop, `time.monotonic` and `watchdog.timing.clock` agree. The wall clock stays real, as do the
-timers of the kernel and of other processes, and the timeouts of blocking calls in threads.
+timers of the kernel and of other processes, and the timeouts of blocking calls in threads, except
+the wait for a reply in `ipc.client`.
 """
 
 import asyncio
