@@ -51,10 +51,12 @@ class SelfReport(TypedDict):
     """The TCP ports on which it listens at a VIP."""
     hold_s: float
     """The time within which all its services and checks are monitored once."""
-    parts: list[str]
-    """What it runs besides services, such as `escalation hook`."""
+    move_timeout_s: float
+    parts: str
+    """What it runs, such as `escalation hook, service web`. A witness knows no services."""
     doubt: str
-    """A check that does not pass, or has no result yet."""
+    """A check that does not pass or has no result yet, or the service that `has_failed`."""
+    has_failed: bool
 
 
 class ServedFact(TypedDict):

@@ -71,9 +71,13 @@ def is_settling(body: StatusReply, name: str) -> bool:
 
 
 class Progress:
-    """A switchover that was accepted at `now_s`. `initial` is the status from before it."""
+    """A switchover that was accepted at `now_s`. `initial` is the status from before it.
 
-    def __init__(self, initial: StatusReply, now_s: float) -> None:
+    `needed_s` is the time for stopping or starting services that the local node does not know.
+    """
+
+    def __init__(self, initial: StatusReply, now_s: float, needed_s: float = 0) -> None:
+        self._needed_s = needed_s
         self._initial = initial
         self._since_s = self._reelected_s = now_s
         self.successor: str | None = None
@@ -86,7 +90,7 @@ class Progress:
             if self.successor is None:
                 return False
             self._since_s = now_s
-        return _is_ready(body, self.successor, now_s - self._since_s)
+        return _is_ready(body, self.successor, now_s - self._since_s, self._needed_s)
 
     def _find_successor(self, body: StatusReply, now_s: float) -> str | None:
         initial, now, move = self._initial, _coordinator(body), body["last_move"]
@@ -102,7 +106,7 @@ class Progress:
             raise SwitchoverError(what, "`quorumdog status` shows the state of the nodes")
         if elapsed_s >= SETTLED_S and (why := handover_failure(body, before)):
             raise SwitchoverError(why, "fix the cause, then try again")
-        timeout_s = WAIT_S + body["handover_timeout_s"]
+        timeout_s = WAIT_S + max(body["handover_timeout_s"], self._needed_s)
         if elapsed_s >= timeout_s:
             advice = "see `quorumdog status` and the log of the nodes for the reason"
             raise SwitchoverError(f"no other coordinator within {timeout_s:g} s", advice)
@@ -130,7 +134,7 @@ def handover_failure(body: StatusReply, before: str | None) -> str:
     return texts[0] if texts else f"{before} remains the coordinator: see `quorumdog status` there"
 
 
-def _is_ready(body: StatusReply, successor: str, elapsed_s: float) -> bool:
+def _is_ready(body: StatusReply, successor: str, elapsed_s: float, needed_s: float) -> bool:
     """The daemon kills a hook that times out. Older daemons do not report whether it has ended."""
     advice = f"`quorumdog status` and the log on {successor} show the reason"
     if _coordinator(body) != successor:
@@ -143,7 +147,7 @@ def _is_ready(body: StatusReply, successor: str, elapsed_s: float) -> bool:
             return True
     if failure := services.failure(body):
         raise SwitchoverError(f"{successor} is the coordinator, but {failure}", advice)
-    timeout_s = WAIT_S + body["hook_timeout_s"]
+    timeout_s = WAIT_S + max(body["hook_timeout_s"], needed_s)
     if elapsed_s >= timeout_s:
         what = f"the escalation hook of {successor} has not succeeded within {timeout_s:g} s"
         if waiting := services.waiting(body):

@@ -10,7 +10,7 @@ import pytest
 from harness.cluster import run_cluster
 from harness.safety import expect_rows
 from tests.system.operator_actions import quorumdog
-from tests.system.postgresql.test_cluster import insert, rows, site
+from tests.system.postgresql.test_cluster import all_follow, insert, rows, site
 from tests.system.programs import Nginx
 from tests.system.services.test_agents import machines, page, ready
 from watchdog.cli.demo.lab import VIP
@@ -36,7 +36,8 @@ def drill(cluster, at, *words):
 
 
 def codes(cluster, at):
-    return {(one["node"], one["code"]) for one in cluster.status(at)["failover"]["problems"]}
+    listed = cluster.status(at)["failover"]["problems"]
+    return {(one["node"], one["code"]) for one in listed if one["severity"] != "warning"}
 
 
 def test_a_broken_configuration_and_an_occupied_port_fail_the_drill_until_repaired() -> None:
@@ -46,7 +47,7 @@ def test_a_broken_configuration_and_an_occupied_port_fail_the_drill_until_repair
         def expect_failure() -> None:
             report = drill(cluster, "gamma")
             assert (report["result"], report["failure"]["node"]) == ("failed", second)
-            assert "service web" in report["failure"]["text"]
+            assert "web" in report["failure"]["text"]
             assert (report["serving"], page(lab)) == (True, first)
             lab.command(first, "service", "reset")
             lab.wait(lambda: codes(cluster, "gamma") == {(second, "drill_failed")})
@@ -90,7 +91,7 @@ def test_a_server_that_no_table_names_is_missed_and_a_killed_drill_returns() -> 
 
             cluster.stop_all()
             cluster.cluster.start_all()
-            cluster.wait_coordinator()
+            cluster.wait("all", lambda: all_follow(cluster), 30)
             cluster.wait("the result", lambda: (broken, "drill_failed") in codes(cluster, good), 30)
             served = {x["name"] for x in cluster.status(good)["nodes"] if x["last_served_at"]}
             assert served == {first, good}

@@ -160,6 +160,8 @@ def summary(report: DrillReport) -> Iterator[str]:
     judged = {move["to"] for move in report["moves"] if move["ok"] is not None}
     if untested := [name for name in report["route"][1:-1] if name not in judged]:
         yield f"not verified: {', '.join(untested)}"
+    for name in (move["to"] for move in report["moves"] if move["ok"] is False):
+        yield f"{name} is not ready until it passes `quorumdog drill {name}`"
     if report["serving"]:
         yield f"the service runs on {leader}"
     elif report["serving"] is None:

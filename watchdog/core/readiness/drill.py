@@ -46,7 +46,8 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     for row in cluster.rows:
         name, fact = row["name"], facts.read(row["facts"], SERVED, ServedFact)
         if row["reachable"] and fact and fact["failure"]:
-            text = f"{name} failed its last drill: {fact['failure']['cause']}"
+            cause = fact["failure"]["cause"].removeprefix(f"on {name}, ")
+            text = f"{name} failed its last drill: {cause.replace(f' on {name}:', ':', 1)}"
             command = "quorumdog drill" if row is cluster.coordinator else f"quorumdog drill {name}"
             remedy = f"after the repair, run `{command}`"
             yield Problem(
@@ -140,16 +141,15 @@ def outage(body: StatusReply) -> DrillFailure | None:
 # --- after a move; `before` is the status from before it
 
 
-def failed_service(before: StatusReply, body: StatusReply, name: str) -> DrillFailure | None:
-    """Return a service that has failed on `name` since the move, even if it was restarted."""
+def failed_service(before: StatusReply, body: StatusReply, name: str) -> str:
+    """Describe a service that has failed on `name` since the move, even if it was restarted."""
     earlier = {one["name"]: one["nodes"].get(name) for one in services.services(before)}
     for service in services.services(body):
         now, then = service["nodes"].get(name), earlier.get(service["name"])
         if now and then and now["fail_count"] > then["fail_count"]:
             text = f"service {service['name']} failed on {name}"
-            remedy = f"repair it on {name}, and run `quorumdog service reset`"
-            return failure(name, ": ".join(filter(None, (text, now["why"]))), remedy)
-    return None
+            return ": ".join(filter(None, (text, now["why"])))
+    return ""
 
 
 def new_problem(before: StatusReply, body: StatusReply, name: str) -> DrillFailure | None:
@@ -165,13 +165,13 @@ def new_problem(before: StatusReply, body: StatusReply, name: str) -> DrillFailu
 
 def stepped_down(before: StatusReply, body: StatusReply, name: str) -> DrillFailure:
     """Return the most specific reason why `name` is not the coordinator."""
-    own = (one for one in health.problems(body) if one["node"] == name)
-    return (
-        failed_service(before, body, name)
-        or _first(one for one in own if one["code"] == FailoverCode.HOOK_FAILED)
-        or new_problem(before, body, name)
-        or failure(name, f"{name} did not remain the coordinator", "run `quorumdog why`")
-    )
+    for one in health.problems(body):
+        if (one["node"], one["code"]) == (name, FailoverCode.HOOK_FAILED):
+            return failure(name, one["text"], f"repair the hook; the log on {name} has its output")
+    move = body["last_move"]
+    why = f": {move['reason']}" if move and move["from"] == name else ""
+    text = f"{name} did not remain the coordinator{why}"
+    return new_problem(before, body, name) or failure(name, text, "run `quorumdog why`")
 
 
 def doubtful_check(body: StatusReply) -> str:
@@ -258,9 +258,7 @@ def lost_endpoints(baseline: Answers, answers: Answers) -> dict[Endpoint, str]:
 
 def evidence(body: StatusReply, answers: Answers, own: SelfReport | None) -> list[str]:
     """Describe what shows that the coordinator serves, in a line for each set of observers."""
-    parts = ["takeover", *(own["parts"] if own else ())]
-    parts += [f"service {x['name']}" for x in services.services(body) if services.is_up(x)]
-    lines = {f"on {body['coordinator']}": parts}
+    lines = {f"on {body['coordinator']}": [own["parts"] if own and own["parts"] else "takeover"]}
     for endpoint in working(answers):
         observers = ", ".join(row.node for row in answers[endpoint] if row.is_ok)
         lines.setdefault(f"from {observers}", []).append(str(endpoint))

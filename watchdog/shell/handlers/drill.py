@@ -139,7 +139,7 @@ class DrillRun:
         self._lost: dict[rules.Endpoint, str] = {}
         self._gaps: list[str] = []
         self._round = 0
-        self._moved_s = 0.0
+        self._moved_s = self._move_timeout_s = 0.0
         self._failed_s: float | None = None
         """When the move to the first node that failed began."""
         self.targets, skipped = rules.standbys(body, request.nodes)
@@ -163,7 +163,8 @@ class DrillRun:
             await self._begin()
             for name in report["route"][1:]:
                 await self._visit(name)
-            await self._await_standby(self.targets[-1])
+            for name in self.targets:
+                await self._await_standby(name)
             report["serving"] = True
         except DrillError as error:
             result, report["failure"] = error.result, error.cause
@@ -184,6 +185,7 @@ class DrillRun:
         if own and own["doubt"]:
             cause = failure(self._origin, own["doubt"], "repeat the drill when it passes")
             raise DrillError(cause, DrillResult.REFUSED)
+        self._move_timeout_s = own["move_timeout_s"] if own else 0
         ports = [x for x in (own["ports"] if own else ()) if x not in self._request.ignore_ports]
         self._ports = rules.targets_for(self._body, ports)
         until_s = _now_s() + STARTUP_S
@@ -253,6 +255,7 @@ class DrillRun:
 
     async def _move(self, name: str) -> None:
         """Switch over, and wait until `name` is ready. A move that has begun is not cancelled."""
+        former = self._body["coordinator"] or ""
         self._cluster.measure_outage()
         await self._poll(METER_START_S)
         until_s = _now_s() + ANSWER_S
@@ -260,27 +263,34 @@ class DrillRun:
             if _now_s() >= until_s:
                 text = f"cannot switch over to {name}: {(reply.body or {}).get('MESSAGE')}"
                 raise DrillError(failure(name, text, SEE_STATUS))
-            await self._poll(RETRY_S)
-        move = self._begin_move(name, self._body["coordinator"] or "")
-        progress = switchover.Progress(self._before, self._moved_s)
+            if (await self._poll(HOLD_POLL_S))["coordinator"] == name:
+                self._begin_move(name, former)  # the cluster was already moving there
+                return
+        move = self._begin_move(name, self._body["coordinator"] or former)
+        progress = switchover.Progress(self._before, self._moved_s, self._move_timeout_s)
         try:
             while not progress.is_complete(await self._poll(), _now_s()):
-                if cause := rules.failed_service(self._before, self._body, name):
-                    raise DrillError(cause, is_proven=True)
+                self._check_services(name)
         except switchover.SwitchoverError as error:
-            if progress.successor != name or self._body["coordinator"] == name:
-                cause = rules.failed_service(self._before, self._body, name)
-                is_proven = bool(cause) or progress.successor == name
-                raise DrillError(cause or failure(name, *error.args), is_proven=is_proven) from None
+            self._check_services(name)
+            is_proven = progress.successor == name
+            if not is_proven or self._body["coordinator"] == name:
+                raise DrillError(failure(name, *error.args), is_proven=is_proven) from None
         else:
             move["outage_s"] = round(_now_s() - self._moved_s, 2)
 
     # --- verifying
 
+    def _check_services(self, name: str) -> None:
+        own = self._reports().get(name)
+        reported = own["doubt"] if own and own["has_failed"] else ""
+        if text := reported or rules.failed_service(self._before, self._body, name):
+            remedy = f"repair it on {name}, then run `quorumdog service reset`"
+            raise DrillError(failure(name, text, remedy), is_proven=True)
+
     async def _is_leading(self, name: str) -> bool:
         """Return False after a failback. Raise DrillError if `name` has lost the role otherwise."""
-        if cause := rules.failed_service(self._before, self._body, name):
-            raise DrillError(cause, is_proven=True)
+        self._check_services(name)
         if self._body["coordinator"] == name:
             return True
         until_s = _now_s() + ANSWER_S  # for the next coordinator, and the findings of the last one
@@ -291,6 +301,7 @@ class DrillRun:
             return False
         if self._is_overruled():
             self._check_interruption()
+        self._check_services(name)
         raise DrillError(rules.stepped_down(self._before, self._body, name), is_proven=True)
 
     async def _verify(self, move: DrillMove) -> SelfReport | None:
@@ -313,8 +324,10 @@ class DrillRun:
             limit_s = max(STARTUP_S, min(own["hold_s"], HOLD_MAX_S) if own and own["doubt"] else 0)
             if rules.is_pending(body) and not self._lost:
                 limit_s += STARTUP_S
+            if not body["coordinator_ready"]:
+                limit_s += self._move_timeout_s
             if switchover.is_settling(body, move["from"]):  # commits may wait for that replica
-                limit_s = REJOIN_S
+                limit_s = max(limit_s, REJOIN_S)
             if waited_s >= limit_s:
                 raise DrillError(cause, is_proven=True)
             self._check_interruption()
@@ -431,7 +444,7 @@ class DrillRun:
         await self._verify(move)
         move["ok"] = True
         if self._failed_s is None:
-            self._print(f"  {name} serves")
+            self._print(f"  {name} serves; outage: {_outage_text(move)}")
         else:
             move["outage_s"] = round(_now_s() - self._failed_s, 2)
             self._print(

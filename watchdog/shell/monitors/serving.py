@@ -23,7 +23,7 @@ from watchdog.core.status import CoreStatus
 from watchdog.plan.model import NO_PROBES, Plan
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.probes.services import probe
-from watchdog.status import facts, switchover
+from watchdog.status import facts, services, switchover
 from watchdog.status.drill import SELF_REPORT, SERVED, DrillFact, ServedFact
 from watchdog.status.parse import normalize
 from watchdog.status.reply import StatusReply
@@ -74,6 +74,8 @@ class ServingMonitor:
         """It failed a drill and has led ever since, which refutes nothing."""
         self._drill_id = 0
         self._answered: DrillFact | None = None
+        self._before: StatusReply | None = None
+        """The status from before this node took over in the current drill."""
         self._published = {SELF_REPORT: b""}
         self._assessed = SuccessorsAssessed()
         self._changed = asyncio.Event()
@@ -133,11 +135,14 @@ class ServingMonitor:
 
     async def _answer(self, drill: DrillFact, *, is_leading: bool) -> bytes:
         report: dict[str, object] = {"id": drill["id"], "round": drill["round"]}
-        if is_leading:
-            await self._refresh()
-            report |= _describe(self._plan(), normalize(self._status()))
-        elif drill == self._answered:
+        if not is_leading and drill == self._answered:
             return self._published[SELF_REPORT]
+        await self._refresh()
+        body = normalize(self._status())
+        if not (is_leading and self._answered and self._answered["id"] == drill["id"]):
+            self._before = body
+        if is_leading:
+            report |= _describe(self._plan(), self._before or body, body)
         else:
             report["results"] = await _probe(self._plan(), drill)
         self._answered = drill
@@ -190,17 +195,21 @@ async def _probe(plan: Plan, drill: DrillFact) -> dict[str, str]:
     return pack({key: task.result() for key, task in tasks.items()}, RESULTS_SIZE_MAX)
 
 
-def _describe(plan: Plan, body: StatusReply) -> dict[str, object]:
+def _describe(plan: Plan, before: StatusReply, body: StatusReply) -> dict[str, object]:
     """Return the coordinator's fields of a `SelfReport`."""
-    checks, services = plan.node.lifecheck.checks, plan.node.services
+    checks, managed = plan.node.lifecheck.checks, plan.node.services
     periods_ms = [one.start_delay_ms + one.every_ms for check in checks for one in check.probes]
-    periods_ms += [min(m.every_ms for m in one.monitors) for one in services if one.monitors]
-    parts = {"escalation hook": plan.hooks.escalation, "checks": checks}
+    periods_ms += [min(m.every_ms for m in one.monitors) for one in managed if one.monitors]
+    parts = {"escalation hook": bool(plan.hooks.escalation), "checks": bool(checks)}
+    parts |= {f"service {one['name']}": services.is_up(one) for one in services.services(body)}
+    failed = rules.failed_service(before, body, plan.node.name)
     return {
         "ports": _ports(plan),
         "hold_s": max(periods_ms, default=0) / 1000,
-        "parts": [name for name, is_present in parts.items() if is_present],
-        "doubt": rules.shortened(rules.doubtful_check(body)),
+        "parts": rules.shortened(", ".join(filter(parts.get, parts))),
+        "move_timeout_s": max(body["hook_timeout_s"], body["handover_timeout_s"]),
+        "has_failed": bool(failed),
+        "doubt": rules.shortened(failed or rules.doubtful_check(body)),
     }
 
 

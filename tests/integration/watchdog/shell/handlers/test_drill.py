@@ -51,7 +51,10 @@ class Cluster:
             self.monitors[name] = ServingMonitor(
                 lambda plan=plan: plan, inbox, self.core, self.status, partial(asyncio.sleep, 0)
             )
-            access = ClusterAccess(inbox, self.core, self.status, lambda: None)
+            # Like a witness, the node that runs the drill does not see the services.
+            access = ClusterAccess(
+                inbox, self.core, lambda: self.status() | {"services": None}, lambda: None
+            )
             self.handlers[name] = DrillHandler(access, SimpleNamespace(info=lambda *_, **__: None))
 
     def _publish(self, name, event) -> None:
@@ -203,6 +206,16 @@ def test_a_failed_node_is_cleared_once_it_has_served_without_an_outage(cluster) 
 
     cluster.after["b"] = 1, cluster.crash_service
     cluster.run(story())
+
+
+def test_a_way_back_that_the_cluster_has_already_taken_is_not_an_error(cluster) -> None:
+    def fail() -> None:
+        cluster.crash_service()
+        asyncio.get_running_loop().call_later(3, cluster.elect, "a", "service_failed")
+
+    cluster.after["b"], cluster.refuses = (1, fail), "a"
+    assert cluster.outcome() == ("failed", "aba", "b")
+    assert "cannot switch over" not in str(cluster.report["progress"])
 
 
 def test_of_two_simultaneous_drills_exactly_one_runs(cluster) -> None:
