@@ -85,6 +85,10 @@ class DrillFailure(TypedDict):
     remedy: str
 
 
+def failure(node: str | None, text: str, remedy: str) -> DrillFailure:
+    return {"node": node, "text": text, "remedy": remedy}
+
+
 class DrillReport(TypedDict):
     """docs/reference/commands.md describes the fields."""
 

@@ -9,7 +9,15 @@ from watchdog.core.readiness.probe_facts import ADDRESS, Outcome, describe, unpa
 from watchdog.core.readiness.probes import service_name
 from watchdog.core.status import CoreNodeStatus
 from watchdog.status import facts, health, services
-from watchdog.status.drill import DRILL, SERVED, DrillFact, DrillFailure, SelfReport, ServedFact
+from watchdog.status.drill import (
+    DRILL,
+    SERVED,
+    DrillFact,
+    DrillFailure,
+    SelfReport,
+    ServedFact,
+    failure,
+)
 from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
 from watchdog.status.reply import FailoverProblem, StatusReply
 
@@ -73,10 +81,6 @@ def running(rows: Iterable[CoreNodeStatus]) -> dict[str, DrillFact]:
 def shortened(text: str) -> str:
     """Limit a text, which may quote a program's output, so that its fact can be sent."""
     return truncated(text.encode("ascii", "replace").decode(), TEXT_BYTES_MAX)
-
-
-def failure(node: str | None, text: str, remedy: str) -> DrillFailure:
-    return {"node": node, "text": text, "remedy": remedy}
 
 
 def _first(found: Iterable[FailoverProblem]) -> DrillFailure | None:

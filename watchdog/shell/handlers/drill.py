@@ -14,7 +14,7 @@ from ipc.messages import Drill, Reply, bad, ok
 from ipc.words import OK
 from watchdog.core.events import FactReported
 from watchdog.core.readiness import drill as rules
-from watchdog.core.readiness.drill import Answers, failure
+from watchdog.core.readiness.drill import Answers
 from watchdog.core.readiness.probe_facts import ADDRESS
 from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
@@ -32,6 +32,7 @@ from watchdog.status.drill import (
     DrillResult,
     NodeFailure,
     SelfReport,
+    failure,
 )
 from watchdog.status.parse import normalize
 from watchdog.status.reasons import ReasonCode
@@ -508,7 +509,7 @@ def _rival(nodes: list[str]) -> DrillFailure:
 
 
 def _outage_text(move: DrillMove) -> str:
-    return "not measured" if move["outage_s"] is None else f"about {move['outage_s']:.2f} s"
+    return "not measured" if move["outage_s"] is None else f"up to {move['outage_s']:.2f} s"
 
 
 def _now_s() -> float:
