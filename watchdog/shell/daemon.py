@@ -12,7 +12,8 @@ import os
 import secrets
 import signal
 import socket
-from dataclasses import dataclass
+import traceback
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -82,7 +83,7 @@ from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 from watchdog.shell.transport.router import MessageRouter
 from watchdog.shell.transport.secret import Secret
 from watchdog.shell.views import keys, readiness
-from watchdog.shell.views.status import ProcessState, view
+from watchdog.shell.views.status import ProcessState, view, view_after_error
 from watchdog.status.reply import StatusReply
 from watchdog.system.cpu_steal import StealMeter
 from watchdog.timing import clock
@@ -251,6 +252,7 @@ class NodeDaemon:
             plan.node.name, self._peers, self._inbox, clock.boot_ns, self._restart_superseded
         )
         self._moves = MoveTracker()
+        self._status_errors = 0
         self._damage = self._unrecorded = ""
         self._start = self._load()
         # This must reach the core before any message from a peer.
@@ -406,11 +408,6 @@ class NodeDaemon:
             problems=self._lifecheck.resources.problems,
             notes=[*notes.values()],
             runner_notes=runner_notes,
-            preferences=readiness.preferences(
-                self._plan,
-                notes | {local: resources.keeper_note},
-                runner_notes | {local: resources.runner_note},
-            ),
             primary_note=notes.get(
                 cluster.coordinator or "", self._lifecheck.resources.keeper_note
             ),
@@ -424,7 +421,20 @@ class NodeDaemon:
             keeper_warnings=self._lifecheck.keeper_warnings(),
             last_reload=self._reloads.last,
         )
-        return view(self._plan, self._core_status(), process, self._moves.last)
+        core, move = self._core_status(), self._moves.last
+        try:
+            preferences = readiness.preferences(
+                self._plan,
+                notes | {local: resources.keeper_note},
+                runner_notes | {local: resources.runner_note},
+            )
+            return view(self._plan, core, replace(process, preferences=preferences), move)
+        except Exception:  # noqa: BLE001 a bug in a prediction must not move the VIPs
+            self._status_errors += 1
+            if self._status_errors.bit_count() == 1:
+                why, count = traceback.format_exc(limit=-5), self._status_errors
+                self._log.error("status_crashed", why=why, count=count)
+            return view_after_error(self._plan, core, process, move)
 
     def _core_status(self) -> CoreStatus:
         status = self._election.node.status(clock.now())

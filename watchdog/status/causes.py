@@ -47,13 +47,6 @@ CONSEQUENCES: Final[dict[str, tuple[str, ...]]] = {
     "postgresql_server_down": (Code.NOT_FOLLOWING, Code.SERVICE_UNREACHABLE),
 }
 """What a problem always explains on its node, besides its own `explains`."""
-_DETAILED: Final = (
-    Code.UNREACHABLE,
-    Code.NO_COORDINATOR,
-    Code.SERVICE_FAILED,
-    Code.SERVICE_STOP_FAILED,
-)
-"""The codes for which a status reply has more details than the messages between the nodes."""
 
 
 def with_symptoms(found: Sequence[Problem], symptoms: Iterable[Problem]) -> list[Problem]:
@@ -64,7 +57,7 @@ def with_symptoms(found: Sequence[Problem], symptoms: Iterable[Problem]) -> list
         key = symptom.node, symptom.code
         if key not in known:
             merged.append(symptom)
-        elif symptom.code in _DETAILED:
+        elif symptom.is_detailed:
             at = known.pop(key)
             merged[at] = _absorb(symptom, merged[at])
         else:

@@ -7,7 +7,7 @@ The values are public: they appear in peer messages, status replies and metrics
 from enum import IntEnum, StrEnum
 from typing import Final, NamedTuple
 
-from watchdog.status.reply import FailoverProblem, FailoverStatus, StatusReply
+from watchdog.status.reply import FailoverProblem, FailoverStatus
 
 
 class FailoverState(StrEnum):
@@ -83,6 +83,7 @@ class FailoverCode(StrEnum):
     HOOKS_MISSING = "hooks_missing"
     CHECK_FAILED = "check_failed"
     CHECKS_SILENT = "checks_silent"
+    INTERNAL_ERROR = "internal_error"
     UNVERIFIED = "unverified"
     CONFIG_DIFFERS = "config_differs"
     UNREADY_PREFERRED = "unready_preferred"
@@ -140,6 +141,8 @@ class Problem(NamedTuple):
     """Its impact applies only if the coordinator dies, not if it hands over."""
     wins_anyway: bool = False
     """The election ignores it, so the node may become the coordinator and remain so."""
+    is_detailed: bool = False
+    """It comes from the status reply, and replaces a rule's problem with the same node and code."""
 
     @property
     def blocks_switchover(self) -> bool:
@@ -203,24 +206,3 @@ def main_problem(failover: FailoverStatus) -> FailoverProblem | None:
     """Return the problem that explains why no failover is possible; None if one is."""
     is_ready = failover["state"] == FailoverState.READY
     return None if is_ready else next(iter(failover["problems"]), None)
-
-
-def single_point_of_failure(body: StatusReply) -> FailoverProblem | None:
-    """Return the problem if the votes are so arranged that the coordinator cannot be replaced."""
-    failover = body["failover"]
-    is_unavailable = failover is not None and failover["state"] == FailoverState.UNAVAILABLE
-    main = main_problem(failover) if failover and is_unavailable else None
-    return main if main and main["code"] == FailoverCode.NO_QUORUM else None
-
-
-def degradations(body: StatusReply) -> list[FailoverProblem]:
-    """Return the failover problems that are enough to make `quorumdog status` exit with 1.
-
-    These are the reason why no failover is possible, or failed checks that would fail a switchover.
-    """
-    failover = body["failover"]
-    if failover is None:
-        return []
-    if failover["state"] == FailoverState.NOT_READY:
-        return failover["problems"][:1]
-    return [one for one in failover["problems"] if one["code"] == FailoverCode.LAST_RESORT]

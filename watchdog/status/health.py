@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from watchdog.status import causes, postgresql, services, symptoms
+from watchdog.status import causes, postgresql, symptoms
 from watchdog.status.failover import (
     LEADERLESS,
     POSTGRESQL_PREFIX,
@@ -14,10 +14,7 @@ from watchdog.status.failover import (
     Severity,
 )
 from watchdog.status.reasons import ReasonCode
-from watchdog.status.reply import FailoverProblem, NodeStatus, StatusReply
-from watchdog.status.symptoms import SETTLED, is_elsewhere, is_failing, is_removed
-
-__all__ = ["SETTLED", "is_elsewhere", "is_failing", "is_removed"]
+from watchdog.status.reply import FailoverProblem, StatusReply
 
 FAILING: Final = (Severity.OUTAGE, Severity.PROBLEM)
 _ORDER: Final = {severity.value: at for at, severity in enumerate(Severity)}
@@ -115,16 +112,6 @@ def _of_older_daemon(body: StatusReply) -> Iterator[Problem]:
         if (server.node, code := POSTGRESQL_PREFIX + server.code) not in known:
             text = f"PostgreSQL on {server.node}: {server.cause}"
             yield Problem(server.node, code, Impact.NONE, text, server.remedy)
-
-
-def is_taking_over(body: StatusReply) -> bool:
-    """Return whether the coordinator is still taking over: not ready, but no service has failed."""
-    return not body["coordinator_ready"] and not services.failure(body)
-
-
-def working_nodes(body: StatusReply) -> list[NodeStatus]:
-    """Return the nodes that are not drained, the unreachable ones first."""
-    return sorted((n for n in body["nodes"] if not n["drained"]), key=lambda n: n["reachable"])
 
 
 def coded_warnings(body: StatusReply) -> list[tuple[str, str]]:

@@ -1,6 +1,7 @@
 """The facts from which every node can tell whether another one could be the coordinator."""
 
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final, TypedDict
 
 from watchdog.status import facts
@@ -50,9 +51,14 @@ def encode_checks(checks: Sequence[CheckStatus], *, is_silent: bool) -> bytes:
             kept = [last | {"reason": ""}]
 
 
-def checks_of(published: facts.Facts) -> list[CheckStatus]:
+def checks_of(published: facts.Facts) -> Sequence[CheckStatus]:
     """Return the checks that a node has published. Their ages and counters are not known."""
-    fact = facts.read(published, CHECKS, ChecksFact)
+    return _decoded(published.get(CHECKS, b""))
+
+
+@lru_cache(maxsize=64)
+def _decoded(data: bytes) -> Sequence[CheckStatus]:
+    fact = facts.read({CHECKS: data}, CHECKS, ChecksFact)
     rows = [dict(zip(CHECK_COLUMNS, row, strict=False)) for row in fact["rows"]] if fact else []
     checks = (converted(CheckStatus, {**row, "overdue": bool(row.get("overdue"))}) for row in rows)
     return [*filter(None, checks)]

@@ -66,11 +66,7 @@ def failure(body: StatusReply) -> str:
     return ""
 
 
-def problems(body: StatusReply) -> Iterator[tuple[str, str]]:
-    return (one.text.partition(": ")[::2] for one in failures(body))
-
-
-def failures(body: StatusReply) -> Iterator[Problem]:
+def problems(body: StatusReply) -> Iterator[Problem]:
     """Yield a problem for each failed instance, and for each service that should run."""
     leader = body["coordinator"]
     ignored = {row["name"] for row in body["nodes"] if row["drained"]} - {leader}
@@ -103,8 +99,8 @@ def _failure(name: str, node: str, one: ServiceInstance, *, is_coordinator: bool
     if one["state"] == "stop_failed":
         code, remedy = FailoverCode.SERVICE_STOP_FAILED, f"kill it on {node}, or reset that machine"
     if is_coordinator:
-        return Problem(node, code, Impact.NONE, text, remedy, Severity.OUTAGE)
-    return Problem(node, code, Impact.LEAD, text, remedy)
+        return Problem(node, code, Impact.NONE, text, remedy, Severity.OUTAGE, is_detailed=True)
+    return Problem(node, code, Impact.LEAD, text, remedy, is_detailed=True)
 
 
 def _is_broken(service: ServiceStatus, instance: ServiceInstance) -> bool:

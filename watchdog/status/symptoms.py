@@ -41,10 +41,13 @@ def of_reply(body: StatusReply, warnings: Iterable[tuple[str, str]]) -> Iterator
     yield from _leadership(body)
     if is_removed(body):
         return
-    yield from services.failures(body)
+    failed = [*services.problems(body)]
+    yield from failed
+    described = {(one.node, one.code) for one in failed}  # their alarms add nothing
     for row in body["nodes"]:
         if not row["drained"]:
-            yield from _of_node(body, row) if row["reachable"] else [_unreachable(body, row)]
+            found = _of_node(body, row) if row["reachable"] else [_unreachable(body, row)]
+            yield from (one for one in found if (one.node, one.code) not in described)
     for kind, warning in warnings:
         code = FailoverCode.POSTGRESQL_WARNING if kind == "postgresql" else FailoverCode.WARNING
         text, remedy = attributed(body["local"], warning)
@@ -106,7 +109,9 @@ def _leadership(body: StatusReply) -> Iterator[Problem]:
 
 def _leaderless(text: str, remedy: str, *explains: str) -> Problem:
     code = FailoverCode.NO_COORDINATOR
-    return Problem(None, code, Impact.FAILOVER, text, remedy, Severity.OUTAGE, explains)
+    return Problem(
+        None, code, Impact.FAILOVER, text, remedy, Severity.OUTAGE, explains, is_detailed=True
+    )
 
 
 def _no_coordinator(body: StatusReply) -> Problem:
@@ -142,21 +147,27 @@ def _no_quorum(body: StatusReply) -> Problem:
     local, quorum = body["local"], body["quorum"]
     absent = {row["name"]: row["reason_code"] for row in body["nodes"] if not row["reachable"]}
     text = f"{local} has no quorum, with {quorum['have']} of the {quorum['need']} votes it needs"
-    remedy = ""
+    remedy, explains = "", [FailoverCode.UNSETTLED]
     if any(code in ANSWERING_CODES for code in absent.values()):
         pass  # never advise to remove the vote of a running node
     elif body["waiting_for"]:
         text = f"{local} cannot vote until it has heard from {', '.join(body['waiting_for'])}"
         remedy = _recovery_advice(body)
+        explains.append(FailoverCode.CANNOT_VOTE)
     elif advice := two_node.takeover_advice(body):
         text, remedy = f"{local} has no quorum, and is {advice[0]}", advice[1]
     elif body["uplink"]:
         text, remedy = f"{local} has no network: {body['uplink']}", f"check `ip address` on {local}"
+        explains += (FailoverCode.CANNOT_VOTE, FailoverCode.UNREACHABLE)
     elif absent and ReasonCode.CLOSED_BY_PEER not in absent.values():
-        remedy = "if the missing nodes are permanently down, see `quorumdog form --help`"
+        remedy = f"bring {' or '.join(absent)} back"
+        if len(absent) == len(body["nodes"]) - 1 > 1:
+            text += ": it reaches no other node, so they are down or are serving without it"
+            remedy = f"check the network of {local}, and run `quorumdog status` on another node"
+        remedy += "; if the missing nodes are permanently down, see `quorumdog form --help`"
     elif absent and body["memory"] == "intact":
         remedy = "if peers keep closing the connection after a clone of this node ran, restart it"
-    problem = _leaderless(text, remedy, FailoverCode.UNSETTLED)
+    problem = _leaderless(text, remedy, *explains)
     return problem._replace(severity=Severity.PROBLEM) if two_node.VIP_ANSWERS in text else problem
 
 
@@ -175,7 +186,7 @@ def _recovery_advice(body: StatusReply) -> str:
     if body["may_form"]:
         return "to start a new cluster now, run `quorumdog form`; to join, `quorumdog node add`"
     if body["memory"] == "amnesiac":
-        return ""
+        return "start quorumdog on those nodes"
     return "while none of them has accepted the change, restore the old file to cancel it"
 
 
@@ -195,7 +206,7 @@ def _unreachable(body: StatusReply, row: NodeStatus) -> Problem:
                 f"run `quorumdog key save` on a working node, copy its key file to {stale}, and "
                 "restart quorumdog there"
             )
-    return Problem(name, FailoverCode.UNREACHABLE, Impact.NONE, text, remedy)
+    return Problem(name, FailoverCode.UNREACHABLE, Impact.NONE, text, remedy, is_detailed=True)
 
 
 def _of_node(body: StatusReply, row: NodeStatus) -> Iterator[Problem]:

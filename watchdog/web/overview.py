@@ -11,11 +11,11 @@ from typing import Final, NamedTuple
 
 from watchdog.history.causes import Explanation
 from watchdog.status import failover, health, services, two_node
-from watchdog.status.health import (
+from watchdog.status.reply import NodeStatus, StatusReply
+from watchdog.status.symptoms import (
     is_elsewhere,
     is_failing,
 )
-from watchdog.status.reply import NodeStatus, StatusReply
 
 STATES: Final = {
     "COORDINATOR": "Coordinator",

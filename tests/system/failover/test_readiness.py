@@ -38,7 +38,7 @@ def test_latent_faults_are_reported_by_every_node_until_they_are_repaired() -> N
         check = f'[check.flag]\nfile = "{flag}"\nevery = "200ms"\non_fail = "report"\n'
         config.write_text(f"{original}\n{check}")
         assert quorumdog(cluster, standby, "reload").returncode == 0
-        expect("not_ready", "check_failed", "config_differs")
+        expect("not_ready", "check_failed")
         waited = quorumdog(cluster, "gamma", "wait", "--healthy", "--timeout", "300ms")
         assert waited.returncode == 1
         assert f"the check flag is down on {standby}" in waited.stderr

@@ -14,8 +14,8 @@ import click
 from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, fail_too_old, printable
 from watchdog.cli.maintenance import options, switchover
 from watchdog.status import legacy
-from watchdog.status.health import SETTLED
 from watchdog.status.reply import MembershipStatus, StatusReply
+from watchdog.status.symptoms import SETTLED
 
 VERB: Final = "change_members"
 REPLY_TIMEOUT_S: Final = 35.0

@@ -7,7 +7,6 @@ from watchdog.cli.common.table import NONE, cut, fitted, rough_duration, rough_s
 from watchdog.cli.monitoring.status_table import endpoint
 from watchdog.cli.services import service_lines
 from watchdog.status import legacy, two_node
-from watchdog.status.health import is_elsewhere
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import (
     CheckStatus,
@@ -19,6 +18,7 @@ from watchdog.status.reply import (
     StatusReply,
     VipStatus,
 )
+from watchdog.status.symptoms import is_elsewhere
 
 HEADINGS: Final = ("NODE", "ADDRESS", "ROLE", "PRI", "HEARD", "RTT", "LOSS", "REACHABLE")
 SPARE: Final = ("LOSS", "RTT", "ROLE", "HEARD", "PRI", "ADDRESS")

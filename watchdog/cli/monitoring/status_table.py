@@ -6,8 +6,8 @@ from typing import Final
 
 from watchdog.cli.common.table import NONE, cut, fitted, rough_size
 from watchdog.status import services
-from watchdog.status.health import is_elsewhere, is_failing
 from watchdog.status.reply import CheckStatus, NodeStatus, StatusReply
+from watchdog.status.symptoms import is_elsewhere, is_failing
 
 SPARE: Final = ("TIMELINE", "ADDRESS", "LAG", "SERVICES", "CHECKS", "POSTGRESQL")
 """The columns that are omitted on a narrow terminal, in this order."""

@@ -24,7 +24,7 @@ from watchdog.cli.common.table import (
 from watchdog.cli.monitoring.status_table import node_table
 from watchdog.cli.services import service_lines
 from watchdog.history.resignations import REASONS
-from watchdog.status import failover, health, legacy
+from watchdog.status import failover, health, legacy, symptoms
 from watchdog.status.failover import FailoverCode, FailoverState, Severity
 from watchdog.status.parse import normalize
 from watchdog.status.reasons import SERVICE_CODES, ReasonCode
@@ -78,7 +78,7 @@ def render(
     wide = sys.maxsize if is_piped else width
     lines = _paragraphs([_headline(body), *_problems(outages)], wide)
     lines += ["", *node_table(body, width), ""]
-    if health.is_removed(body):  # what it knows about the cluster is outdated
+    if symptoms.is_removed(body):  # what it knows about the cluster is outdated
         lines += _paragraphs(_problems([one for one in problems if one not in outages]), wide)
     else:
         lines += _paragraphs(_vips(body, has_outage=bool(outages)), width)

@@ -49,7 +49,7 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
     FailoverCode.HOOK_FAILED: (
         Impact.LEAD,
         "",
-        "repair the hook, then verify it with `quorumdog switchover --to {node} --force`",
+        "repair the hook, then verify it with `quorumdog drill {node}`",
     ),
     FailoverCode.VIP_LINK_DOWN: (
         Impact.LEAD,

@@ -16,8 +16,8 @@ from watchdog.status.role import CHECKS, ROLE, ChecksFact, RoleFact, checks_of
 LISTED_MAX: Final = 3
 COMPARED: Final = ("vip", "hooks", "hook", "service", "postgresql")
 """The digests that say nothing new once the roles of two nodes have been compared."""
-OFTEN_LOCAL: Final = ("nodes", "check", "hook", "ipc")
-"""The digests that cover priorities, local addresses, user IDs and the contents of scripts."""
+LOCAL: Final = ("nodes", "ipc")
+"""The digests that cover priorities and user IDs. Differing members raise an alarm."""
 
 
 def problems(cluster: Evidence) -> Iterator[Problem]:
@@ -30,11 +30,16 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
 
 
 def _checks(row: CoreNodeStatus, leader: CoreNodeStatus | None) -> Iterator[Problem]:
-    name, fact = row["name"], facts.read(row["facts"], CHECKS, ChecksFact)
-    if fact and fact["is_silent"]:
+    name, checks = row["name"], checks_of(row["facts"])
+    is_undecided = all(check["verdict"] == "unknown" for check in checks)
+    if (
+        is_undecided
+        and (fact := facts.read(row["facts"], CHECKS, ChecksFact))
+        and fact["is_silent"]
+    ):
         yield symptoms.silent_checks(name)
         return
-    for check in checks_of(row["facts"]):
+    for check in checks:
         if check["when"] == "escalated" and row is not leader:
             continue
         if symptoms.is_failing(check):
@@ -57,11 +62,13 @@ def _compare(cluster: Evidence, row: CoreNodeStatus, leader: CoreNodeStatus) -> 
         key.partition(".")[0]
         for key, digest in row["digests"].items()
         if leader["digests"].get(key, digest) != digest
-    }
+    } - {*LOCAL}
     if row["role"] == "witness":
         tables -= {"vip", "hooks", "hook", "service", "check"}
     elif own and wanted:
         tables -= {*COMPARED}
+        if _check_names(row) >= _check_names(leader):
+            tables.discard("check")
         yield from _vips(name, own, other, wanted)
         yield from _workloads(name, own, other, wanted)
     else:
@@ -80,8 +87,12 @@ def _compare(cluster: Evidence, row: CoreNodeStatus, leader: CoreNodeStatus) -> 
         words = ", ".join("a hook script" if x == "hook" else f"[{x}]" for x in sorted(tables))
         text = f"the configuration of {name} differs from that of {other} in {words}"
         remedy = "unless that is intended, make the files equal and run `quorumdog reload`"
-        severity = Severity.NOTE if tables <= {*OFTEN_LOCAL} else Severity.WARNING
+        severity = Severity.NOTE if tables <= {"check", "hook"} else Severity.WARNING
         yield Problem(name, FailoverCode.CONFIG_DIFFERS, Impact.NONE, text, remedy, severity)
+
+
+def _check_names(row: CoreNodeStatus) -> set[str]:
+    return {check["name"] for check in checks_of(row["facts"])}
 
 
 def _vips(name: str, own: RoleFact, leader: str, wanted: RoleFact) -> Iterator[Problem]:

@@ -112,7 +112,16 @@ def _problem(found: NodeProblem, *, is_leader: bool) -> Problem:
     severity = Severity.OUTAGE if is_leader and code in OUTAGES else Severity.PROBLEM
     explains = [POSTGRESQL_PREFIX + x for x in CONSEQUENCES.get(code, ())]
     explains += [FailoverCode.NOT_FOLLOWING] if impact else []
-    return Problem(node, POSTGRESQL_PREFIX + code, impact, text, remedy, severity, tuple(explains))
+    return Problem(
+        node,
+        POSTGRESQL_PREFIX + code,
+        impact,
+        text,
+        remedy,
+        severity,
+        tuple(explains),
+        wins_anyway=code in (*CLOSED, "port_differs"),
+    )
 
 
 def _of_fact(row: CoreNodeStatus, *, is_leader: bool) -> Problem | None:

@@ -17,6 +17,7 @@ from watchdog.shell.transport.connection import CLOSED_BY_PEER, RESET_BY_PEER
 from watchdog.shell.views import health as health_view
 from watchdog.shell.views.health import NOTHING, LifecheckState
 from watchdog.status import facts, legacy, postgresql, role, services, symptoms
+from watchdog.status.failover import FailoverCode, FailoverState, Impact, Problem
 from watchdog.status.parse import converted
 from watchdog.status.postgresql import NodeProblem, ServerFact
 from watchdog.status.reasons import ReasonCode
@@ -91,14 +92,7 @@ def view(
     move: LastMove | None,
 ) -> StatusReply:
     """Build a `status` reply. Reports from the daemon's other processes are not validated."""
-    rows = {row["name"]: row for row in core["nodes"]}
-    is_on, hook_ms = core["escalated"], core["hook_runs_ms"]
-    election = {key: value for key, value in core.items() if key in ElectionStatus.__annotations__}
-    beats = heartbeat(plan, rows, process.links, process.paths)
-    texts = warnings(plan, core, process)
-    codes = dict.fromkeys(process.keeper_warnings, "postgresql")
-    codes |= dict.fromkeys(_alarm_warnings(plan, core), "alarm")
-    election["quorum"] = failover.voting_quorum(core)
+    body = _unassessed(plan, core, process, move)
     server, problems = plan.node.postgresql, _problems(process)
     workloads = Workloads(
         problems,
@@ -110,10 +104,48 @@ def view(
         services={name: services.names_in_note(x) for name, x in process.runner_notes.items()}
         | {plan.node.name: [service.name for service in plan.node.services]},
     )
+    codes = dict.fromkeys(process.keeper_warnings, "postgresql")
+    own = [x for x in _own_warnings(plan, core, process) if x not in health_view.SILENT_PROCESSES]
+    found = symptoms.of_reply(_validated(body), ((codes.get(x, "other"), x) for x in own))
+    body["failover"] = failover.assess(core, workloads, [*found])
+    return body
+
+
+def view_after_error(
+    plan: Plan, core: CoreStatus, process: ProcessState, move: LastMove | None
+) -> StatusReply:
+    """Build a reply without any fact or readiness rule, because one of them has caused an error."""
+    rows: list[CoreNodeStatus] = [row | {"facts": {}} for row in core["nodes"]]
+    body, name = _unassessed(plan, core | {"nodes": rows}, process, move), plan.node.name
+    text = f"{name} cannot assess the cluster because of a bug in quorumdog"
+    remedy = f"report it with `event=status_crashed` from the log on {name}"
+    body["failover"] = {
+        "state": FailoverState.UNKNOWN.value,
+        "candidates": [],
+        "successors": None,  # clients then judge the reply like that of an older daemon
+        "problems": [
+            Problem(name, FailoverCode.INTERNAL_ERROR, Impact.NONE, text, remedy).encoded()
+        ],
+    }
+    return body
+
+
+def _unassessed(
+    plan: Plan, core: CoreStatus, process: ProcessState, move: LastMove | None
+) -> StatusReply:
+    rows = {row["name"]: row for row in core["nodes"]}
+    is_on, hook_ms = core["escalated"], core["hook_runs_ms"]
+    election = {key: value for key, value in core.items() if key in ElectionStatus.__annotations__}
+    beats = heartbeat(plan, rows, process.links, process.paths)
+    texts = warnings(plan, core, process)
+    codes = dict.fromkeys(process.keeper_warnings, "postgresql")
+    codes |= dict.fromkeys(_alarm_warnings(plan, core), "alarm")
+    election["quorum"] = failover.voting_quorum(core)
+    server, problems = plan.node.postgresql, _problems(process)
     undrained = {name for name, row in rows.items() if not row["drained"]}
     working = [one._asdict() for one in problems if one.node in undrained]
     probes = _probes(plan, core)
-    body: StatusReply = {
+    return {
         "schema": SCHEMA,
         "cluster": plan.node.cluster,
         "local": plan.node.name,
@@ -158,10 +190,6 @@ def view(
         "warnings": texts,
         "warning_codes": [codes.get(text, "other") for text in texts],
     }
-    own = [x for x in _own_warnings(plan, core, process) if x not in health_view.SILENT_PROCESSES]
-    found = symptoms.of_reply(_validated(body), ((codes.get(x, "other"), x) for x in own))
-    body["failover"] = failover.assess(core, workloads, [*found])
-    return body
 
 
 def _validated(body: StatusReply) -> StatusReply:

@@ -211,3 +211,17 @@ def test_on_loss_release_makes_a_node_without_lifecheck_step_down(plan: Plan) ->
         line.close()
 
     assert play(released, story)[0] == 0
+
+
+def test_a_bug_in_a_readiness_rule_is_reported_and_the_node_keeps_its_vips(plan, monkeypatch):
+    monkeypatch.setattr("watchdog.core.failover.RULES", (lambda _: 1 / 0,))
+
+    async def story(stage: Stage) -> None:
+        await stage.until_escalated()
+        body: Any = await asyncio.to_thread(call, plan.node.ipc.path, "status")
+        assert (body["escalated"], body["failover"]["state"]) == (True, "unknown")
+        assert body["failover"]["problems"][0]["code"] == "internal_error"
+        await stop(stage)
+
+    assert play(plan, story)[0] == 0
+    assert "ZeroDivisionError" in (Path(plan.node.data_dir) / "log").read_text()

@@ -1,14 +1,17 @@
 """Whole status replies of scripted nodes: one list of problems, one ranking, one exit code."""
 
 import copy
+import json
 import random
 from dataclasses import replace
+from typing import get_args, get_origin, get_type_hints, is_typeddict
 
 import pytest
 
 from tests.integration.plans import changed, plan_for
 from tests.unit.watchdog.core.test_failover import FIVE, THREE, WITNESSED, SelfTestedCluster
 from watchdog.core import events
+from watchdog.core.readiness import drill, network, probe_facts
 from watchdog.core.readiness.members import ALARMS, FINDINGS
 from watchdog.plan.model import HookPlan, PostgresqlPlan, VipPlan
 from watchdog.plan.services import ServicePlan
@@ -19,7 +22,7 @@ from watchdog.resources.services.rules.payload import DataRank, ServiceRow, Serv
 from watchdog.shell.views.health import validated
 from watchdog.shell.views.readiness import preferences, role_fact
 from watchdog.shell.views.status import ProcessState, view
-from watchdog.status import health, role
+from watchdog.status import health, postgresql, role
 from watchdog.status.failover import headline
 from watchdog.status.parse import normalize
 from watchdog.status.reasons import ReasonCode
@@ -284,3 +287,53 @@ def test_ready_never_stands_beside_a_problem_that_contradicts_it(shape):
         assert health.exit_code(body) >= health.exit_code(body | {"failover": None})
         assert verdict["state"] != "not_ready" or health.exit_code(body)
     assert states >= {"ready", "not_ready"}
+
+
+def test_a_failed_service_is_listed_once_with_its_cause_even_on_a_witness():
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.post("b", events.AlarmReported("SERVICE_FAILED", "web has failed here: no port"))
+    web = {"name": "web", "state": "running", "nodes": {"b": {"state": "failed", "why": "no port"}}}
+    for name, services in (("a", {"list": [web]}), ("b", {"list": [web]}), ("c", None)):
+        (problem,) = health.problems(reply_of(cluster.status(name), services=services))
+        assert problem["text"].endswith("web has failed on b: no port")
+
+
+KINDS = {
+    role.ROLE: role.RoleFact,
+    role.CHECKS: role.ChecksFact,
+    network.TOPICS[0]: network.NetworkFact,
+    probe_facts.TOPIC: probe_facts.ProbeFact,
+    postgresql.TOPIC: postgresql.ServerFact,
+    drill.SERVED: drill.ServedFact,
+    drill.DRILL: drill.DrillFact,
+}
+WORDS = ("", "a", "b", "1", "ff", "down", "{", "::/0", "silent address", "ok router", "503 80")
+
+
+def arbitrary(hint, dice):
+    """Return a JSON value that mostly has the type `hint`."""
+    origin, arguments = get_origin(hint), get_args(hint)
+    if dice.random() < 0.05:
+        return dice.choice((None, -1, 1e308, [], {}, [[]], "\ud800"))
+    if is_typeddict(hint):
+        return {key: arbitrary(kind, dice) for key, kind in get_type_hints(hint).items()}
+    if origin in (list, dict):
+        items = [arbitrary(arguments[-1], dice) for _ in range(dice.randrange(4))]
+        return items if origin is list else {dice.choice(WORDS): item for item in items}
+    if origin:
+        return arbitrary(arguments[0], dice)
+    return dice.choice({bool: (True, False), str: WORDS}.get(hint, (0, 1, 300, 2**63 - 1)))
+
+
+def test_arbitrary_facts_never_raise_an_error():
+    core, dice = SelfTestedCluster(THREE).status("a"), random.Random(1)
+    plan, codes = changed(PLAN, vips=(VIP,)), set()
+    for _ in range(150):
+        for row in core["nodes"]:
+            values = {topic: arbitrary(kind, dice) for topic, kind in KINDS.items()}
+            if isinstance(probes := values[probe_facts.TOPIC], dict):
+                probes["id"] = probe_facts.digest_of([VIP.address])
+            row["facts"] = {topic: json.dumps(value).encode() for topic, value in values.items()}
+        body = view(plan, core, ProcessState({}, {}, "rt"), None)
+        codes |= {one["code"] for one in body["failover"]["problems"]}
+    assert codes >= {"vips_missing", "check_failed", "mtu_smaller", "postgresql_disk_hung"}
