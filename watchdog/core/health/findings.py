@@ -57,6 +57,8 @@ def own_findings(parts: NodeComponents, now: Instant) -> Findings | None:
         for name, code in ALARM_CODES.items()
         if name in alarms and code not in codes
     ]
+    if not parts.facts:  # a recording of 0.3.0, which must replay with the same messages
+        return tuple((str(x), truncated(text, TEXT_BYTES_MAX)) for x, text in found[:FINDINGS_MAX])
     others = sorted(alarms.keys() - ALARM_CODES.keys() - WITHOUT_FINDING)
     found += [(name.lower(), alarms[name]) for name in others]
     return tuple((str(code), _shortened(text)) for code, text in found[:FINDINGS_MAX])

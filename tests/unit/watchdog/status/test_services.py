@@ -24,18 +24,21 @@ def with_app(waiting="", place=None, **changes):
     ("status", "found"),
     [
         (with_app(), []),
-        (with_app("fencing beta", state="stopped"), [("service app is stopped", "fencing beta")]),
+        (
+            with_app("fencing beta", state="stopped"),
+            ["service app is stopped on alpha: fencing beta"],
+        ),
         (with_app(state="stopped", stopped={"by": "ann"}), []),
-        (with_app(where="promoted"), [("service app is not promoted", "")]),
+        (with_app(where="promoted"), ["service app is not promoted on alpha"]),
         (
             with_app(state="stop_failed", stopped={"by": "ann"}, place={"why": "busy"}),
-            [("service app could not be stopped on alpha", "busy")],
+            ["service app could not be stopped on alpha: busy"],
         ),
     ],
 )
 def test_only_unplanned_service_states_are_problems(status, found) -> None:
     """A service that has recovered after a restart is not a problem."""
-    assert list(problems(status)) == found
+    assert [one.text for one in problems(status)] == found
 
 
 @pytest.mark.parametrize("value", [None, 5, [], {"list": 5}, {"list": [5]}])

@@ -152,6 +152,8 @@ def test_a_lost_quorum_shows_a_recovery_hint() -> None:
     """The help of that command lists the conditions, which need more than one line."""
     nodes = [row | {"reachable": row["name"] == "alpha"} for row in core_status()["nodes"]]
     text = render(body(nodes=nodes, quorum={"have": 1, "need": 2, "ok": False}))
+    text = " ".join(text.split())
+    assert "check the network of alpha" in text
     assert "if the missing nodes are permanently down, see `quorumdog form --help`" in text
 
 

@@ -155,14 +155,14 @@ def test_a_failing_check_is_published_even_if_not_all_checks_fit(reason):
 
 
 def test_an_alarm_has_the_same_text_and_one_remedy_on_every_node():
-    cluster = SelfTestedCluster(THREE)
+    cluster = configured(THREE)
     cluster.post("b", events.AlarmReported("SERVICE_STRAY", "x was active here; stop it at boot"))
     (problem,) = health.problems(agreed(cluster))
     assert (problem["text"], problem["remedy"]) == ("x was active on b", "stop it at boot")
 
 
 def test_a_long_alarm_is_shortened_to_whole_clauses():
-    cluster = SelfTestedCluster(THREE)
+    cluster = configured(THREE)
     cluster.post("b", events.AlarmReported("SERVICE_STRAY", "x was active here; " + "so " * 99))
     assert health.problems(agreed(cluster))[0]["text"] == "x was active on b"
 
