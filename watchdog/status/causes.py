@@ -85,6 +85,8 @@ def _consequences(cause: Problem) -> tuple[str, ...]:
 
 def _explains(cause: Problem, other: Problem) -> bool:
     is_related = cause.node is None or other.node in (cause.node, None)
+    # A coordinator that is cut off does not hear the standbys either.
+    is_related |= (cause.code, other.code) == (Code.VIP_UNREACHABLE, Code.NETWORK_UNVERIFIED)
     return is_related and other.code in _consequences(cause)
 
 

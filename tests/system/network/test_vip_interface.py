@@ -55,8 +55,9 @@ def test_the_vip_is_where_its_interface_works(two_lans: SystemCluster) -> None:
     other = next(name for name in MEMBERS if name != leader)
     plug(two_lans, leader, "down")
     wait("moved", lambda: two_lans.cluster.coordinator() == other, 10)
+    problem = f"{leader} cannot serve a VIP: public1 has no carrier"
     for name in two_lans.names:
-        wait(f"said by {name}", lambda at=name: says(at, f"{leader}: public1 has no carrier"), 10)
+        wait(f"said by {name}", lambda at=name: says(at, problem), 10)
     why = "public1 has no carrier (VIP public)"
 
     def refuses() -> bool:

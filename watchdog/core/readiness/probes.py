@@ -72,10 +72,16 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             found = _of_service(target, outcomes, seen.get(ProbeKey(vip, ADDRESS), {}), standbys)
         for finding in found:
             findings.setdefault(finding, []).append(vip)
-    for finding, vips in findings.items():
+    targets: dict[tuple[Finding, tuple[int, ...]], list[str]] = {}
+    for finding, numbers in findings.items():
+        # Services that fail in the same way probably have one cause.
+        kind = finding.target if finding.target in (ADDRESS, POSTGRESQL) else ""
+        group = finding._replace(target=kind), tuple(numbers)
+        targets.setdefault(group, []).append(finding.target)
+    for (finding, vips), names in targets.items():
         listed = _listed([addresses[vip] for vip in vips])
         if finding.fault is Fault.UNVERIFIED:
-            yield _note(finding, listed)
+            yield _note(finding, _services(names, listed))
         elif finding.target == ADDRESS:
             ports = {
                 node: f"{_interface(fact, vips[0]) or 'the VIP interface'} on {node}"
@@ -83,7 +89,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             }
             yield _network_problem(finding, listed, leader, ports)
         else:
-            yield _service_outage(finding, listed, leader)
+            yield _service_outage(finding, _services(names, listed), leader)
 
 
 def _routers(
@@ -173,9 +179,9 @@ def _network_problem(finding: Finding, vips: str, leader: str, ports: Mapping[st
     )
 
 
-def _service_outage(finding: Finding, vips: str, leader: str) -> Problem:
+def _service_outage(finding: Finding, service: str, leader: str) -> Problem:
     observers, outcome = _listed(finding.observers), finding.outcome
-    text = f"{service_name(finding.target, vips)} on {leader} {describe(outcome)}"
+    text = f"{service} on {leader} {describe(outcome)}"
     remedy = f"check the service and its log on {leader}"
     if outcome == Outcome.SILENT:
         remedy = f"check the firewall and the routes of {leader}"
@@ -190,17 +196,26 @@ def _service_outage(finding: Finding, vips: str, leader: str) -> Problem:
     return Problem(leader, code, Impact.NONE, text, remedy, Severity.OUTAGE)
 
 
-def _note(finding: Finding, vips: str) -> Problem:
+def _note(finding: Finding, service: str) -> Problem:
     why = "may have no route to" if finding.outcome == Outcome.NO_PATH else "cannot use"
-    text = f"{_listed(finding.observers)} {why} {service_name(finding.target, vips)}"
+    text = f"{_listed(finding.observers)} {why} {service}"
     text += ", which works for another node" if is_failure(finding.outcome) else " to verify it"
     code = FailoverCode.SERVICE_UNVERIFIED
     return Problem(finding.observers[0], code, Impact.NONE, text, "", Severity.NOTE)
 
 
 def service_name(target: str, vips: str) -> str:
-    name = f"port {target}" if target.isdecimal() else target
-    return name if vips in name else f"{'PostgreSQL' if target == POSTGRESQL else name} at {vips}"
+    return target if vips in target else f"{_target_name(target)} at {vips}"
+
+
+def _services(targets: Sequence[str], vips: str) -> str:
+    names = _listed([_target_name(target) for target in targets])
+    return f"{vips} ({names})" if len(targets) > 1 else service_name(targets[0], vips)
+
+
+def _target_name(target: str) -> str:
+    kind = "port " if target.isdecimal() else "URL " if target.startswith("/") else ""
+    return "PostgreSQL" if target == POSTGRESQL else kind + target
 
 
 def _interface(fact: ProbeFact, vip: int) -> str:

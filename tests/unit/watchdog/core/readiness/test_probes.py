@@ -64,6 +64,7 @@ def problems(cluster, vips=VIP):
         (PAIR, ("", "503 http://10.0.0.100/"), "a outage", "0.100/ on a returns HTTP status 503"),
         (THREE, ("", "silent 80", "silent 80"), "a outage", "as seen from b and c"),
         (THREE, ("", "silent 80", "ok 80"), "b note", "works for another node"),
+        (PAIR, ("", "refused 25, refused /up"), "a outage", "(URL /up and port 25) on a refuses"),
         (PAIR, ("", "no_path 80"), "b note", "may have no route"),
     ],
 )
