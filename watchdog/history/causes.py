@@ -683,7 +683,7 @@ def obstacles(local: NodeHistory) -> tuple[str, ...]:
         texts.append(f"{local.name} waits: {state.waiting}")
     implied = (ReasonCode.WITNESS, ReasonCode.NO_QUORUM) if texts else (ReasonCode.WITNESS,)
     texts += [
-        f"{name} cannot take over: {reason.text}"
+        f"{name} cannot take over: {legacy.clause(reason.text)}"
         for name, reason in state.ineligible
         if reason.code not in implied
     ]

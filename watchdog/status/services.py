@@ -11,6 +11,7 @@ from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
 from watchdog.status.reply import ServiceInstance, ServiceStatus, StatusReply
 
 UP: Final = ("running", "promoted")
+RESET: Final = "repair it, then run `quorumdog service reset {}`"
 BROKEN: Final = {"failed": "has failed", "stop_failed": "could not be stopped"}
 
 
@@ -81,6 +82,12 @@ def problems(body: StatusReply) -> Iterator[Problem]:
             if node not in ignored and _is_broken(service, one)
         ]
         yield from broken
+        failed = [
+            one.node for one in broken if one.node and one.code == FailoverCode.SERVICE_FAILED
+        ]
+        is_nowhere = len(failed) == len(service["nodes"].keys() - ignored) > 1
+        if is_nowhere and leader in failed and service["where"] != "everywhere":
+            yield _failure_everywhere(name, failed, service["nodes"][leader or ""]["why"])
         if not broken and not is_up(service) and not is_planned and leader:
             state = "not promoted" if service["state"] == "running" else service["state"]
             node = body["local"] if service["where"] == "everywhere" else leader
@@ -95,12 +102,19 @@ def _failure(name: str, node: str, one: ServiceInstance, *, is_coordinator: bool
     what = f"service {name} {BROKEN.get(one['state'], BROKEN['failed'])} on {node}"
     text = f"{what}: {one['why']}" if one["why"] else what
     code = FailoverCode.SERVICE_FAILED
-    remedy = f"repair it, then run `quorumdog service reset {name}`"
+    remedy = RESET.format(name)
     if one["state"] == "stop_failed":
         code, remedy = FailoverCode.SERVICE_STOP_FAILED, f"kill it on {node}, or reset that machine"
     if is_coordinator:
         return Problem(node, code, Impact.NONE, text, remedy, Severity.OUTAGE, is_detailed=True)
     return Problem(node, code, Impact.LEAD, text, remedy, is_detailed=True)
+
+
+def _failure_everywhere(name: str, nodes: list[str], why: str) -> Problem:
+    """Return the outage that stands for the failures on all `nodes`."""
+    what = f"service {name} is down, because it has failed on every node ({', '.join(nodes)})"
+    text, code = f"{what}: {why}" if why else what, FailoverCode.SERVICE_FAILED
+    return Problem(None, code, Impact.FAILOVER, text, RESET.format(name), Severity.OUTAGE, (code,))
 
 
 def _is_broken(service: ServiceStatus, instance: ServiceInstance) -> bool:

@@ -60,6 +60,8 @@ OUTAGES: Final = (*postgresql.OUTAGES, *UNAVAILABLE, "disk_hung", RESTORE_UNFINI
 """The problems that affect clients if the coordinator has them."""
 CLOSED: Final = ("not_listening", "server_unreachable", "replication_refused")
 """No standby can connect to a server with one of these problems."""
+UNHEEDED: Final = (*CLOSED, "port_differs", "read_only")
+"""A failover promotes a standby in spite of these problems."""
 _BEHIND: Final = ("not_streaming", "standby_incomplete", "lag_exceeded", "replay_blocked")
 _DOWN: Final = (*UNAVAILABLE, *_BEHIND, "server_unreachable")
 CONSEQUENCES: Final[dict[str, tuple[str, ...]]] = {
@@ -72,6 +74,7 @@ CONSEQUENCES: Final[dict[str, tuple[str, ...]]] = {
     "disk_hung": (*_DOWN, "commits_stalled", "order_failed", "settings_not_stored"),
     "settings_below_primary": (*_DOWN, "replay_paused"),
     "connections_exhausted": ("login_refused",),
+    "commits_wait": ("synchronous_blocks_commits", "synchronous_blocks_failover"),
     "not_listening": ("server_unreachable",),
     "port_differs": ("server_unreachable",),
     "replication_login_failed": _BEHIND,
@@ -87,7 +90,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     # Several nodes may have found the same closed server.
     found = {x[:2] if x.code in CLOSED else x: x for x in cluster.workloads.postgresql}.values()
     rows = (row for row in cluster.rows if row["reachable"])
-    current = [one for row in rows if (one := _of_fact(row, is_leader=row["name"] == leader))]
+    current = [*filter(None, (_of_fact(row, is_leader=row["name"] == leader) for row in rows))]
     yield from current
     replaced = {(one.node, one.code) for one in current}
     waiting = {one.node for one in found if one.code == "not_streaming"}
@@ -112,6 +115,11 @@ def _problem(found: NodeProblem, *, is_leader: bool) -> Problem:
     severity = Severity.OUTAGE if is_leader and code in OUTAGES else Severity.PROBLEM
     explains = [POSTGRESQL_PREFIX + x for x in CONSEQUENCES.get(code, ())]
     explains += [FailoverCode.NOT_FOLLOWING] if impact else []
+    if severity is Severity.OUTAGE or code == "login_refused":
+        explains.append(FailoverCode.POSTGRESQL_WARNING)
+    if is_leader and code in (*OUTAGES, "server_unreachable"):
+        explains += [FailoverCode.SERVICE_UNREACHABLE, FailoverCode.NO_PRIMARY]
+    remedy = remedy.replace(" there", f" on {node}").replace("that node", node)
     return Problem(
         node,
         POSTGRESQL_PREFIX + code,
@@ -120,7 +128,7 @@ def _problem(found: NodeProblem, *, is_leader: bool) -> Problem:
         remedy,
         severity,
         tuple(explains),
-        wins_anyway=code in (*CLOSED, "port_differs"),
+        wins_anyway=code in UNHEEDED,
     )
 
 

@@ -123,7 +123,7 @@ def of_unit(shown: str, provided: Provided) -> tuple[list[Need], Provided]:
             provided = provided._replace(anything=True)
         elif name.endswith(".mount") and not os.path.ismount(where := _mount_point(name)):
             provided = provided.with_path(where)
-    if where := unit.get("Where"):
+    if where := unit.get("Where", ""):
         needs.append(Need("device", _device(unit.get("What", "")), provided))
         return needs, provided.with_path(where)
     if not any(map(unit.get, OTHER_ROOT)):

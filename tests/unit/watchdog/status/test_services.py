@@ -5,6 +5,7 @@ import pytest
 from tests.unit.watchdog.status.normalizing import normalizing
 from tests.unit.watchdog.web.samples import body
 from watchdog.status import services as services_module
+from watchdog.status.causes import without_consequences
 
 problems = normalizing(services_module.problems)
 services = normalizing(services_module.services)
@@ -45,3 +46,11 @@ def test_only_unplanned_service_states_are_problems(status, found) -> None:
 def test_a_status_of_another_version_has_no_services(value) -> None:
     """The health port must answer nevertheless."""
     assert services({"services": value}) == []
+
+
+def test_a_service_that_has_failed_on_every_node_is_one_outage() -> None:
+    banned = {"state": "stopped", "barred_s": 60, "why": "no port"}
+    status = with_app(state="stopped", nodes={"alpha": banned, "beta": banned})
+    (outage,) = without_consequences(problems(status))
+    assert (outage.severity, outage.impact.name) == ("outage", "FAILOVER")
+    assert outage.text.endswith("has failed on every node (alpha, beta): no port")

@@ -25,7 +25,9 @@ REFUSALS: Final = {
 """The remedy for each of these phrases in an error of libpq."""
 
 
-def failure(local: LocalState, node: str, error: str, *, is_primary: bool) -> ReadinessProblem:
+def login_problem(
+    local: LocalState, node: str, error: str, *, is_primary: bool
+) -> ReadinessProblem:
     """Describe the failed login to `node` as a problem of the server that has the fault."""
     option = f"set hosts.{node} in [postgresql]"
     if why := next((one for one in NETWORK_ERRORS if one in error), ""):

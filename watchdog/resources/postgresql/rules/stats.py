@@ -174,8 +174,6 @@ def advice(
         )
     if not can_rewind:
         yield f"{HINTS}: set wal_log_hints = on on every server"
-    if found["role"] == "primary" and not found["standbys"]:
-        yield "no standby is connected, so none can take over"
     names = {name.lower() for name in synchronous.read(found["synchronous"]).names}
     if names and not found["commits_wait"]:
         level = found["synchronous_commit"]

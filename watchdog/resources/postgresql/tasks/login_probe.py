@@ -141,7 +141,7 @@ class LoginProbe:
             if is_primary and await self._drop_outdated_password(server, local, node):
                 return
             if info or is_primary:  # an older keeper does not publish whether its server runs
-                found(*logins.failure(local, node, str(error), is_primary=is_primary))
+                found(*logins.login_problem(local, node, str(error), is_primary=is_primary))
             return
         try:
             await self._use(server, local, node, verified, direct)

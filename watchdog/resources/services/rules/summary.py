@@ -5,7 +5,13 @@ from typing import Any, Final
 
 from watchdog.resources.api import ClusterView, HandoverProgress, ResourceReport
 from watchdog.resources.services.rules.legacy_orders import orders_of
-from watchdog.resources.services.rules.payload import DataRank, ServiceRow, ServicesPayload, cut
+from watchdog.resources.services.rules.payload import (
+    WHY_SIZE_MAX,
+    DataRank,
+    ServiceRow,
+    ServicesPayload,
+    cut,
+)
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.positions import ReplicationSample
 from watchdog.resources.services.rules.state import ServiceState
@@ -15,17 +21,23 @@ STRAY_MS: Final = 60_000
 """How long the alarm SERVICE_STRAY stays raised."""
 BROKEN_MS: Final = 30_000
 """How long replication must be broken before the alarm SERVICE_REPLICATION is raised."""
+DIVERGED_MS: Final = 5_000
+"""The same for another history, which a replica also has for a moment after a promotion."""
+REASONS_SIZE: Final = 640
+"""The room that the reasons of all services share, so that a few are sent in full."""
 WAITING_SIZE_MAX: Final = 300
 
 
 def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     """Return the service state for the peers. `boot_ms` is the wall-clock time of the boot."""
+    reason_count = sum(bool(x.outside or x.why) for x in planner.services.values())
+    why_size = max(WHY_SIZE_MAX, REASONS_SIZE // max(1, reason_count))
     rows = {
         name: ServiceRow(
             "restarting" if service.outside else service.status,
             service.fail_count,
             service.starts,
-            cut(service.outside or service.why),
+            cut(service.outside or service.why, why_size),
             boot_ms + until if (until := _banned_until(planner, service)) > planner.now else 0,
             service.probe_request if planner.election.epoch else "",
             "" if service.is_active else service.confirmed_probe,
@@ -101,7 +113,8 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
                 f"{name} has failed here (fail count {service.fail_count}): {service.why}"
                 f"{RESET_REMEDY}{name}"
             )
-        if service.broken_ms is not None and planner.now - service.broken_ms >= BROKEN_MS:
+        grace_ms = DIVERGED_MS if service.replication.is_diverged else BROKEN_MS
+        if service.broken_ms is not None and planner.now - service.broken_ms >= grace_ms:
             what = "does not replicate" if service.replication.is_known else "reports no position"
             found["SERVICE_REPLICATION"] = (
                 f"{name} {what} here, which can block a failover: {service.replication.why}"

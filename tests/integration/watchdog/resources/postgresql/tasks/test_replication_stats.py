@@ -48,7 +48,10 @@ def test_advice_is_included_if_the_server_is_bound_to_the_lease(tmp_path: Path) 
     """With `failover = "off"` the servers are none of our business."""
 
     async def story(server: FakeServer) -> None:
-        server.answer, server.answers = FACTS, SETTINGS
+        server.answer, server.answers = (
+            row_of(json.dumps(sample(synchronous="*")), "2026") + READY,
+            SETTINGS,
+        )
         for ends_it, count in ((True, 1), (False, 0)):
             one = survey(tmp_path, ends_it=ends_it)
             found = await one.poll(0)

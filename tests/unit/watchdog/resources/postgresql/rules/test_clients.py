@@ -64,13 +64,13 @@ def test_waiting_commits_are_an_outage_only_if_nothing_advances():
 )
 def test_a_failed_login_is_a_problem_of_the_node_with_the_fault(error, node):
     own, theirs = logins.attributed(
-        [("b", logins.failure(LOCAL, "b", error, is_primary=False))], {}
+        [("b", logins.login_problem(LOCAL, "b", error, is_primary=False))], {}
     )
     assert ["a"] * len(own) + [*theirs] == [node]
 
 
 def test_a_node_that_alone_reaches_no_server_has_the_fault_itself():
-    found = [(x, logins.failure(LOCAL, x, "timeout expired", is_primary=False)) for x in "bc"]
+    found = [(x, logins.login_problem(LOCAL, x, "timeout expired", is_primary=False)) for x in "bc"]
     own, theirs = logins.attributed(found, {})
     assert ([one.code for one in own], theirs) == ([logins.FAILED], {})
     confirmed = {"b": {"problems": encode([NodeProblem("c", logins.UNREACHABLE, "", "")])}}

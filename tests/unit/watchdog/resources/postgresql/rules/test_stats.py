@@ -49,9 +49,7 @@ def test_without_a_standby_nothing_is_known_of_a_loss(role: str) -> None:
     """Only the primary knows its standbys, and without one no node takes over."""
     found = answer(role=role)
     assert found["loss_bytes"] is None
-    assert advice_for(found) == ["no standby is connected, so none can take over"] * (
-        role == "primary"
-    )
+    assert advice_for(found) == [], "a missing standby is reported on its own node"
 
 
 def test_a_large_server_needs_a_longer_hard() -> None:
