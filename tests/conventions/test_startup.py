@@ -11,9 +11,9 @@ from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.cli.monitoring.test_status import full_cluster
 
 PROGRAM = """
-import atexit, sys
+import os, sys
 before = set(sys.modules)
-atexit.register(lambda: print(*set(sys.modules) - before, file=sys.stderr))
+os._exit = lambda code: print(*set(sys.modules) - before, file=sys.stderr) or sys.exit(code)
 from watchdog.cli import main
 main()
 """

@@ -15,7 +15,7 @@ from lifecheck.processes import accelerators
 from lifecheck.processes.matching import ProcessRule
 from watchdog.child import node_link
 from watchdog.cli.checks import check_change
-from watchdog.cli.monitoring import status_details, wait
+from watchdog.cli.monitoring import status_details, status_text, wait
 from watchdog.config.checks import rules, schema, values
 from watchdog.config.checks.parse import read_check
 from watchdog.config.checks.plan import check_row
@@ -25,6 +25,7 @@ from watchdog.guardian.rules import helper_supervisor, node_supervisor
 from watchdog.plan.model import check_from
 from watchdog.shell import __main__ as node_process
 from watchdog.shell.views import pgpool
+from watchdog.status import drill
 from watchdog.web import __main__ as web
 from watchdog.web import metrics
 
@@ -55,6 +56,7 @@ SAMPLES: Final[dict[str, dict[str, Any]]] = {
         (web.EXIT_REFUSED, helper_supervisor.EXIT_REFUSED),
         (lifecheck.EXIT_REFUSED, helper_supervisor.EXIT_REFUSED),
         (node_link.NAME, events.LIFECHECK),
+        (status_text.DRILL, drill.REASON),
         (status_details.LIFECHECK, events.LIFECHECK),
         (set(metrics.STATES), {state.value for state in State}),
         (set(pgpool.NUMBERS), {state.value for state in State}),

@@ -5,6 +5,7 @@ run without click. Every other command line, including every mistake, is left to
 """
 
 import gc
+import os
 import sys
 
 try:
@@ -20,7 +21,7 @@ except ImportError:
 def main() -> None:
     options = status_options(sys.argv[1:])
     if options is not None:
-        sys.exit(_status(options))
+        os._exit(_status(options))  # the output is flushed, and Python's clean-up is slow
     from watchdog.cli import group
 
     group.main(prog_name="quorumdog")
@@ -54,5 +55,3 @@ def _status(options: dict[str, str]) -> int:
             return show(daemon, as_json="--json" in options, verbose="--verbose" in options)
     except KeyboardInterrupt:
         sys.exit("\nAborted!")  # as click does
-    finally:
-        gc.freeze()  # spares the collections at exit

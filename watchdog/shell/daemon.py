@@ -617,8 +617,8 @@ class NodeDaemon:
         if self._damage:
             found.append(f"at the start {self._damage}; if this recurs, check the disk (dmesg)")
         if os.geteuid() == 0:
-            why = "the start-up log gives the reason (event=privileges_kept)"
-            found.append(f"the node process runs as root; {why}")
+            remedy = "make sure that the user quorumdog exists, or see privileges_kept in the log"
+            found.append(f"the node process runs as root; {remedy}")
         if self._recorder is not None and self._recorder.has_failed:
             why = "a write failed or was too slow"
             found.append(f"the recording {self._plan.node.record} is incomplete: {why}")

@@ -216,6 +216,8 @@ class NodeStatus(TypedDict):
     checks: dict[str, CheckStatus]
     called_dead_by: list[str]
     postgresql: NodePostgresql | None
+    services: dict[str, str] | None
+    """The state of each service on a peer. Unlike `services` of the reply, a witness has it."""
     vetoed: bool
     config_differs: list[str]
     reason: str

@@ -19,12 +19,15 @@ def services(body: StatusReply) -> list[ServiceStatus]:
     return body["services"]["list"] if body["services"] else []
 
 
-def names_in_note(note: str) -> list[str]:
-    """Return the services in the state that a service runner sends to its peers; [] if none."""
+def states_in_note(note: str) -> dict[str, str]:
+    """Return the state of each service in what a service runner sends to its peers."""
     try:
-        return [name for name in json.loads(note[note.index("{") :])["rows"] if name.isascii()]
+        rows = json.loads(note[note.index("{") :])["rows"]
+        return {
+            name: str(row[0]) if row else "unknown" for name, row in rows.items() if name.isascii()
+        }
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
-        return []
+        return {}
 
 
 def waiting(body: StatusReply) -> str:

@@ -148,7 +148,7 @@ def _vips(vips: Sequence[VipStatus]) -> Iterator[str]:
         yield f"VIP {vip['name']} {vip['address']}: {'' if vip['held'] else 'not '}held here"
         for probe in vip["probes"]:
             why = f" ({probe['detail']})" if probe["detail"] else ""
-            yield f"  from {probe['node']}: {probe['target']} {results[probe['ok']]}{why}"
+            yield f"- from {probe['node']}: {probe['target']} {results[probe['ok']]}{why}"
 
 
 def _links(body: StatusReply) -> Iterator[str]:

@@ -1,7 +1,7 @@
 """The table of `status`: a row per node, and only the columns that the cluster has a use for."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Final
 
 from watchdog.cli.common.table import NONE, cut, fitted, rough_size
@@ -41,7 +41,7 @@ def _cells(row: NodeStatus, body: StatusReply, *, is_compact: bool) -> dict[str,
     lag = server["lag_bytes"] if server else None
     # The last report of an unreachable node may be outdated.
     checks = row["checks"].values() if row["reachable"] else ()
-    states = dict(_service_states(name, body)) if row["reachable"] else {}
+    states = _service_states(row, body) if row["reachable"] else {}
     named = (_marked(one, "" if state == "running" else state) for one, state in states.items())
     return {
         "  NODE": f"{'*' if name == body['coordinator'] else ' '} {name}",
@@ -69,20 +69,19 @@ def _check_state(check: CheckStatus) -> str:
     return "" if check["verdict"] == "disarmed" else check["verdict"]
 
 
-def _service_states(node: str, body: StatusReply) -> Iterator[tuple[str, str]]:
-    """Yield the name and state of each service on `node`, unless it belongs on another node."""
+def _service_states(row: NodeStatus, body: StatusReply) -> dict[str, str]:
+    """Return the state of each service on a node, except those that are stopped on a standby."""
+    states = dict(row["services"] or {})
     for service in services.services(body):
-        instance = service["nodes"].get(node)
-        if instance is None:
-            continue
-        state = instance["state"]
-        if instance["syncing"]:
-            state = "syncing"
-        elif state == "stopped" and instance["barred_s"] is not None:
-            state = "failed"
-        is_expected = node == body["coordinator"] or service["where"] in ("everywhere", "promoted")
-        if is_expected or state != "stopped":
-            yield service["name"], state.replace("_", " ")
+        if instance := service["nodes"].get(row["name"]):
+            is_banned = instance["state"] == "stopped" and instance["barred_s"] is not None
+            state = "syncing" if instance["syncing"] else instance["state"]
+            states[service["name"]] = "failed" if is_banned else state
+    return {
+        name: state.replace("_", " ")
+        for name, state in states.items()
+        if state != "stopped" or row["name"] == body["coordinator"]
+    }
 
 
 def _marked(text: str, *marks: str) -> str:

@@ -34,6 +34,7 @@ WIDTH: Final = 100
 LISTED_MAX: Final = 2
 """More VIPs or probed services than this are counted, not listed."""
 LOADING: Final = "LOADING"
+DRILL: Final = "quorumdog drill"
 COLOURS: Final = {
     "OUTAGE:": "1;31",
     "failover: NOT READY": "1;31",
@@ -48,7 +49,7 @@ def show(daemon: DaemonSocket, *, as_json: bool, verbose: bool) -> int:
     """Print the status, and return the exit code."""
     raw = daemon.raw_status()
     body = normalize(raw)
-    print(json.dumps(raw, indent=2) if as_json else screen(body, verbose=verbose))
+    print(json.dumps(raw, indent=2) if as_json else screen(body, verbose=verbose), flush=True)
     return health.exit_code(body)
 
 
@@ -116,13 +117,17 @@ def _verdict(
         rest = [one for one in rest if one["code"] != FailoverCode.DRAINED]
     if readiness := body["failover"]:
         main = failover.main_problem(readiness)
+        if main and main not in problems:  # that of an older daemon has been given more details
+            same = (x for x in problems if (x["node"], x["code"]) == (main["node"], main["code"]))
+            main = next(same, main)
+            readiness = {**readiness, "problems": [main]}
         if readiness["state"] == FailoverState.UNKNOWN and main in shown:
             yield "failover: unknown: see the outage above"
         else:
             yield f"failover: {failover.headline(readiness)}"
-        if cause := next((one for one in rest if main and one["text"] == main["text"]), None):
-            rest.remove(cause)
-            yield from _remedy(cause)
+        if main and main in rest:
+            rest.remove(main)
+            yield from _remedy(main)
     yield from _problems(rest)
 
 
@@ -141,17 +146,21 @@ def _remedy(problem: FailoverProblem) -> Iterator[str]:
 
 
 def _vips(body: StatusReply, *, has_outage: bool) -> Iterator[str]:
-    """Yield a line for each place where VIPs are, which is normally one."""
+    """Yield a line for each group of VIPs with the same place and evidence, normally one."""
+    reached = [set() if has_outage else _reached(vip) for vip in body["vips"]]
+    if len(set(map(_evidence, reached))) > LISTED_MAX:
+        reached = [set.intersection(*reached)] * len(reached)
     places: dict[str, list[VipStatus]] = {}
-    for vip in body["vips"]:
-        places.setdefault(_place(vip, body), []).append(vip)
+    for vip, targets in zip(body["vips"], reached, strict=True):
+        place = _place(vip, body)
+        evidence = _evidence(targets) if place == f"on {body['coordinator']}" else ""
+        places.setdefault(place + evidence, []).append(vip)
     for place, vips in places.items():
         names = " and ".join(vip["address"].partition("/")[0] for vip in vips)
         subject = f"VIP {names} is" if len(vips) == 1 else f"VIPs {names} are"
         if len(vips) > LISTED_MAX:
             subject = f"{len(vips)} VIPs are"
-        is_served = not has_outage and place == f"on {body['coordinator']}"
-        yield f"{subject} {place}{_evidence(vips) if is_served else ''}"
+        yield f"{subject} {place}"
 
 
 def _place(vip: VipStatus, body: StatusReply) -> str:
@@ -165,16 +174,16 @@ def _place(vip: VipStatus, body: StatusReply) -> str:
     return f"missing on {local}" if leader == local else f"on {leader}"
 
 
-def _evidence(vips: Sequence[VipStatus]) -> str:
-    """Return a clause about what the other nodes have reached at `vips`; "" if nothing."""
-    probes = [probe for vip in vips for probe in vip["probes"]]
-    failed = {probe["target"] for probe in probes if probe["ok"] is False}
-    reached = {probe["target"] for probe in probes if probe["ok"]} - failed
-    if not reached or not all(any(probe["ok"] for probe in vip["probes"]) for vip in vips):
-        return ""
+def _reached(vip: VipStatus) -> set[str]:
+    """Return the targets that another node has reached at `vip`, and none has failed to reach."""
+    failed = {probe["target"] for probe in vip["probes"] if probe["ok"] is False}
+    return {probe["target"] for probe in vip["probes"] if probe["ok"]} - failed
+
+
+def _evidence(reached: set[str]) -> str:
     targets = sorted(reached - {"address"})
     if not targets:
-        return ", and reachable there"
+        return ", and reachable there" if reached else ""
     if targets == ["postgresql"]:
         return ", and PostgreSQL accepts connections there"
     names = (
@@ -257,7 +266,7 @@ def _cause(move: MoveStatus) -> str:
     """Return a clause about the reason for a move. `why` and --verbose have the details."""
     code, text, former = move["reason_code"], move["reason"], move["from"]
     if code is ReasonCode.SWITCHOVER:
-        if text == "quorumdog drill":
+        if text == DRILL:
             return ", by `quorumdog drill`"
         if legacy.is_member_removal(text, former or ""):
             return f", because {former} left the cluster"

@@ -101,7 +101,7 @@ def view(
         preferences=process.preferences,
         has_fence=plan.node.fence is not None,
         confirming=postgresql.confirming_in_note(process.primary_note),
-        services={name: services.names_in_note(x) for name, x in process.runner_notes.items()}
+        services={name: [*services.states_in_note(x)] for name, x in process.runner_notes.items()}
         | {plan.node.name: [service.name for service in plan.node.services]},
     )
     codes = dict.fromkeys(process.keeper_warnings, "postgresql")
@@ -328,6 +328,9 @@ def _node(
             m.name for m in plan.node.members if member.name in rows[m.name]["verdicts"]
         ],
         "postgresql": _server(row, rows),
+        "services": None
+        if is_local
+        else services.states_in_note(process.runner_notes.get(member.name, "")),
         "vetoed": row["vetoed"],
         "config_differs": row["config_differs"],
         "reason": error or row["reason"],

@@ -829,3 +829,26 @@ def test_each_standby_is_shown_with_its_last_service(at, text) -> None:
 def test_the_server_of_an_older_daemon_is_shown_below_the_table() -> None:
     said = body() | {"postgresql": {"role": "standby", "behind_bytes": 0}}
     assert render(said).endswith("\nPostgreSQL: a standby, 0 B behind")
+
+
+def test_evidence_for_one_vip_is_not_claimed_for_another() -> None:
+    said = full_cluster(2)
+    said["vips"][1]["probes"] = [{"target": "address", "ok": True}]
+    assert render(said).splitlines()[7:9] == [
+        "VIP 10.0.0.100 is on alpha, and PostgreSQL accepts connections there",
+        "VIP 10.0.0.101 is on alpha, and reachable there",
+    ]
+
+
+def test_a_node_without_services_shows_those_of_its_peers() -> None:
+    notes = {"beta": '{"rows": {"db": ["promoted"], "web": ["stopped"]}}', "gamma": "{damaged"}
+    assert " db (promoted)\n" in render(body(replace(PROCESS, runner_notes=notes)))
+
+
+def test_the_cause_that_an_older_daemon_names_is_shown_once() -> None:
+    said = with_beta(reachable=False, state=None, reason="silent")
+    problem = {"node": "beta", "code": "unreachable", "text": "beta is not reachable"}
+    said["failover"] = {"state": "not_ready", "problems": [problem | {"blocking": True}]}
+    text = render(said)
+    assert "\nfailover: NOT READY: beta is not reachable: silent\nremedy: " in text
+    assert text.count("is not reachable") == 1
