@@ -12,7 +12,6 @@ import os
 import secrets
 import signal
 import socket
-import traceback
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -40,6 +39,7 @@ from watchdog.plan.feed import PlanFeed, PlanUpdate
 from watchdog.plan.model import Plan
 from watchdog.resources.api import KEEPER, RUNNER, ClusterView
 from watchdog.shell.connection_reset import ConnectionResetter
+from watchdog.shell.containment import Containment
 from watchdog.shell.effect_executor import EffectExecutor
 from watchdog.shell.election_loop import ElectionLoop, LoopLagMonitor
 from watchdog.shell.guardian_link import GuardianLink
@@ -129,6 +129,7 @@ class NodeDaemon:
     def __init__(self, inputs: NodeInputs, log: LogWriter) -> None:
         plan = self._plan = inputs.plan
         self._log = log
+        self._containment = Containment(log)
         self._inbox = Inbox()
         self._inc = secrets.token_bytes(INC_SIZE)
         self._refusals = RefusalCounter(clock.boot_ns, self._log_refusal)
@@ -183,7 +184,7 @@ class NodeDaemon:
             summary=self._summary,
             to_guardian=self._guard.send,
         )
-        self._guard.on_neighbour = self._network.answered
+        self._guard.on_neighbour = self._containment.wrap(self._network.answered)
         self._lifecheck = HealthRegistry(plan, self._inbox, log)
         self._self_test = SelfTest(
             Path(plan.node.data_dir),
@@ -252,7 +253,6 @@ class NodeDaemon:
             plan.node.name, self._peers, self._inbox, clock.boot_ns, self._restart_superseded
         )
         self._moves = MoveTracker()
-        self._status_errors = 0
         self._damage = self._unrecorded = ""
         self._start = self._load()
         # This must reach the core before any message from a peer.
@@ -282,7 +282,7 @@ class NodeDaemon:
 
     def _create_probes(self) -> tuple[Prober, OutageMeter]:
         resolver = ResolverClient(self._guard.send_if_idle)
-        self._guard.on_resolved = resolver.received
+        self._guard.on_resolved = self._containment.wrap(resolver.received)
         observer, resources = Observer(resolver), self._lifecheck.resources
         prober = Prober(
             observer,
@@ -319,6 +319,7 @@ class NodeDaemon:
             self._lifecheck.start()
             if self._feed is not None:
                 self._feed.listen(asyncio.get_running_loop(), partial(self._apply_plan, control))
+            contain = self._containment.run
             async with asyncio.TaskGroup() as tasks:
                 last_workers = [
                     tasks.create_task(self._peers.run(), name="peers"),
@@ -331,15 +332,15 @@ class NodeDaemon:
                     tasks.create_task(self._keys.run(), name="keys"),
                     tasks.create_task(self._checks.run(), name="checks"),
                     tasks.create_task(self._uplink.run(), name="uplink"),
-                    tasks.create_task(self._network.run(), name="host network"),
+                    tasks.create_task(contain(self._network.run), name="host network"),
                     tasks.create_task(self._rtt_monitor.run(), name="rtt monitor"),
                     tasks.create_task(self._hook_digests.run(), name="hook digests"),
                     tasks.create_task(self._self_test.run(), name="self-test"),
-                    tasks.create_task(self._prober.run(), name="probes"),
-                    tasks.create_task(self._outage_meter.run(), name="outage meter"),
+                    tasks.create_task(contain(self._prober.run), name="probes"),
+                    tasks.create_task(contain(self._outage_meter.run), name="outage meter"),
                     tasks.create_task(self._reloads.run(), name="reloads"),
-                    tasks.create_task(self._serving.run(), name="serving"),
-                    tasks.create_task(self._drills.run(), name="drills"),
+                    tasks.create_task(contain(self._serving.run), name="serving"),
+                    tasks.create_task(contain(self._drills.run), name="drills"),
                     tasks.create_task(self._clones.run(), name="clones"),
                     tasks.create_task(control.run(), name="control"),
                     tasks.create_task(
@@ -422,6 +423,8 @@ class NodeDaemon:
             last_reload=self._reloads.last,
         )
         core, move = self._core_status(), self._moves.last
+        if self._containment.failed_tasks:
+            return view_after_error(self._plan, core, process, move)
         try:
             preferences = readiness.preferences(
                 self._plan,
@@ -430,10 +433,7 @@ class NodeDaemon:
             )
             return view(self._plan, core, replace(process, preferences=preferences), move)
         except Exception:  # noqa: BLE001 a bug in a prediction must not move the VIPs
-            self._status_errors += 1
-            if self._status_errors.bit_count() == 1:
-                why, count = traceback.format_exc(limit=-5), self._status_errors
-                self._log.error("status_crashed", why=why, count=count)
+            self._containment.log_error()
             return view_after_error(self._plan, core, process, move)
 
     def _core_status(self) -> CoreStatus:

@@ -225,3 +225,29 @@ def test_a_bug_in_a_readiness_rule_is_reported_and_the_node_keeps_its_vips(plan,
 
     assert play(plan, story)[0] == 0
     assert "ZeroDivisionError" in (Path(plan.node.data_dir) / "log").read_text()
+
+
+@pytest.mark.parametrize(
+    "faulty",
+    [
+        "watchdog.status.symptoms.of_reply",
+        "watchdog.shell.monitors.serving.ServingMonitor._save",
+        "watchdog.shell.probes.prober.Prober._refresh",
+    ],
+)
+def test_a_bug_in_a_prediction_is_reported_and_keeps_the_coordinator(plan, monkeypatch, faulty):
+    def has_bug(body):
+        return "internal_error" in [one["code"] for one in body["failover"]["problems"]]
+
+    async def story(stage):
+        await stage.until("serving with a bug", lambda body: body["escalated"] and has_bug(body))
+        bug.undo()
+        await stage.until("recovered", lambda body: body["escalated"] and not has_bug(body))
+        await stop(stage)
+
+    monkeypatch.setattr("watchdog.shell.containment.RESTART_S", 0.5)
+    with monkeypatch.context() as bug:
+        bug.setattr(faulty, None)
+        code, stage = play(plan, story)
+    assert code == 0
+    assert "status_crashed" in stage.log()

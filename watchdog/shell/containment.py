@@ -1,0 +1,54 @@
+"""Keeps a bug in the code that only reports on the cluster from ending the node process.
+
+Any other unexpected exception ends the process, which releases the VIPs. Probes and predictions
+have the same inputs on all nodes, so a bug in them would end each successor as well.
+"""
+
+import asyncio
+import traceback
+from collections.abc import Awaitable, Callable
+from typing import Final, ParamSpec
+
+from watchdog.log.writer import LogWriter
+
+RESTART_S: Final = 5.0
+
+Parameters = ParamSpec("Parameters")
+
+
+class Containment:
+    def __init__(self, log: LogWriter) -> None:
+        self._log = log
+        self._errors = 0
+        self.failed_tasks = 0
+        """The number of tasks that await their restart. What they have published may be stale."""
+
+    def log_error(self) -> None:
+        """Log the current exception if it is the 1st, 2nd, 4th, 8th and so on."""
+        self._errors += 1
+        if self._errors.bit_count() == 1:
+            why = traceback.format_exc(limit=-5)
+            self._log.error("status_crashed", why=why, count=self._errors)
+
+    def wrap(self, callback: Callable[Parameters, None]) -> Callable[Parameters, None]:
+        def contained(*args: Parameters.args, **kwargs: Parameters.kwargs) -> None:
+            try:
+                callback(*args, **kwargs)
+            except Exception:  # noqa: BLE001 see the module's docstring
+                self.log_error()
+
+        return contained
+
+    async def run(self, task: Callable[[], Awaitable[None]]) -> None:
+        """Run `task`, and restart it after an exception."""
+        while True:
+            try:
+                # In a task of its own, because a failing TaskGroup cancels the task that it is in.
+                return await asyncio.ensure_future(task())  # noqa: TID251 it is awaited here
+            except Exception:  # noqa: BLE001 see the module's docstring
+                self.log_error()
+            if (current := asyncio.current_task()) and current.cancelling():
+                return None  # it failed while the daemon was stopping
+            self.failed_tasks += 1
+            await asyncio.sleep(RESTART_S)
+            self.failed_tasks -= 1
