@@ -1,6 +1,5 @@
 """Finds the problems in the state, the eligibility and the findings of each member."""
 
-import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -295,10 +294,11 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
 
 def _addresses_in(detail: str) -> dict[str, str]:
     """Return the VIP and the machine that a finding names. Every version sends only a text."""
-    vip = re.search(r"([\da-f]+[.:][\da-f.:]+) (?:at|is claimed|like)\b", detail)
-    mac = re.search(r" (?:at|by) ((?:[\da-f]{2}:){5}[\da-f]{2})", detail)
-    machine = f"the machine with MAC address {mac[1]}" if mac else "another machine"
-    return {"vip": vip[1] if vip else "a VIP", "machine": machine}
+    words = (word.strip("(),;") for word in detail.split())
+    addresses = (word for word in words if word.count(".") == 3 or word.count(":") > 1)
+    vip, mac = next(addresses, "a VIP"), next(addresses, "")
+    machine = f"the machine with MAC address {mac}" if mac else "another machine"
+    return {"vip": vip, "machine": machine}
 
 
 def _of_alarm(row: CoreNodeStatus, code: str, message: str) -> Problem:

@@ -86,7 +86,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
         return
     required = links_of(leader["facts"])
     for row in cluster.standbys:
-        name, causes = row["name"], {}
+        name, causes = row["name"], dict[str, Problem]()
         for vip, link in links_of(row["facts"]).items():
             if vip in required:
                 found = compare(NodeLink(name, link), NodeLink(leader["name"], required[vip]))

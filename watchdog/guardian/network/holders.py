@@ -11,7 +11,7 @@ import socket
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from watchdog.guardian.network import challenge
+from watchdog.guardian.network import arp, challenge
 from watchdog.guardian.network.arp import VipClaim
 from watchdog.guardian.network.challenge import ChallengeSource, HolderEvidence, ReplyKind
 from watchdog.guardian.network.link import (
@@ -50,7 +50,7 @@ def find_holders(
     With `by_ip`, only an IP packet from the VIP counts as evidence.
     """
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_ALL)) as packet:
-        evidence = _Examination(packet, suspects, port).run()
+        evidence = _Examination(packet, suspects, port).run(by_ip=by_ip)
     return [
         suspect
         for suspect, found in zip(suspects, evidence, strict=True)
@@ -96,9 +96,11 @@ class _Examination:
         self._poll = select.poll()
         self._poll.register(packet, select.POLLIN)
 
-    def run(self) -> list[HolderEvidence]:
+    def run(self, *, by_ip: bool) -> list[HolderEvidence]:
         """Query an unused MAC address, then the tested ones; only timing tells replies apart."""
         sources = [self._source(interface, claim.packed) for interface, claim in self._suspects]
+        if by_ip and any(one.packed in self._numbers or not any(one.packed) for one in sources):
+            raise OSError("this node has no address of its own on that network")
         decoy = b"\x02" + os.urandom(5)
         self._socket.setblocking(False)
         enlarge_buffers(self._socket)
@@ -112,6 +114,11 @@ class _Examination:
             for number, (interface, claim) in enumerate(self._suspects):
                 source, mac = sources[number], decoy if self._is_decoy else claim.mac
                 frames = [challenge.neighbour_request(source, mac, claim.packed)]
+                if by_ip and len(claim.packed) == 4:
+                    # Tell the suspect our MAC address. A holder ignores ARP requests from its VIP.
+                    frames = [
+                        mac + arp.request(source.mac, source.packed, claim.packed)[len(mac) :]
+                    ]
                 if self._port and not self._evidence[number].has_ip_reply:
                     frames += challenge.ip_requests(source, claim, number, self._port)
                 for frame in frames:
