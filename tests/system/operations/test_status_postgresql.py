@@ -22,7 +22,9 @@ def status(cluster, name):
     )
 
 
-def test_every_node_shows_a_healthy_cluster_in_the_same_few_lines() -> None:
+def test_every_node_shows_a_healthy_cluster_in_the_same_few_lines(monkeypatch) -> None:
+    monkeypatch.setenv("COLUMNS", "100")
+
     def create(lab):
         databases = Databases(lab.cluster, "", witnesses=1)
         stack.callback(databases.fleet.end)

@@ -62,7 +62,7 @@ def wrapped(text: str, width: int) -> list[str]:
     if len(text) <= width:
         return [text]
     lines: list[str] = []
-    for word in re.findall(rf"(?:`[^`]*`|\S){{1,{width - 4}}}", text):
+    for word in re.findall(rf"(?<=with: )quorumdog .*|(?:`[^`]*`|\S){{1,{width - 4}}}", text):
         if lines and len(lines[-1]) + len(word) < width:
             lines[-1] += f" {word}"
         else:

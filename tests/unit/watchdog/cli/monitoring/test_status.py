@@ -10,7 +10,7 @@ import pytest
 from tests.unit.watchdog.shell import samples
 from tests.unit.watchdog.shell.samples import core_status, plan
 from tests.unit.watchdog.status.normalizing import normalizing
-from watchdog.cli.common.table import rough_duration
+from watchdog.cli.common.table import rough_duration, wrapped
 from watchdog.cli.monitoring import status_details, status_text
 from watchdog.cli.monitoring.status_text import WIDTH
 from watchdog.plan.model import LifecheckPlan
@@ -206,6 +206,11 @@ def test_no_line_is_wider_than_a_terminal() -> None:
 def test_a_command_is_never_wrapped(width: int) -> None:
     command = "`quorumdog node replace beta=10.0.0.12 --timeout 30s`"
     assert command in render(body(ProcessState({}, {}, "rt", [f"{'y ' * 20}{command}"])), width)
+
+
+def test_the_takeover_command_is_never_wrapped() -> None:
+    command = "quorumdog form --without a-node-with-a-long-name"
+    assert wrapped(f"take over with: {command}", 40) == ["take over with:", f"    {command}"]
 
 
 def test_no_information_is_repeated() -> None:
