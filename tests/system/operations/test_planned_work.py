@@ -63,7 +63,7 @@ def test_a_drained_coordinator_hands_over_and_stays_away(served: SystemCluster) 
         assert "new disk" in shown.stdout
         refused = quorumdog(served, leader, "switchover", told.leader)
         assert refused.returncode == 1
-        assert "drained by" in refused.stderr
+        assert f"{told.leader} is drained" in refused.stderr
         assert served.stop(leader) == 0
         (left,) = {first, second} - {leader}
         assert served.wait_coordinator(other_than=leader) == left
