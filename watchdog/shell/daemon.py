@@ -431,7 +431,9 @@ class NodeDaemon:
                 notes | {local: resources.keeper_note},
                 runner_notes | {local: resources.runner_note},
             )
-            return view(self._plan, core, replace(process, preferences=preferences), move)
+            recovered = readiness.recovered(runner_notes | {local: resources.runner_note})
+            process = replace(process, preferences=preferences, recovered=recovered)
+            return view(self._plan, core, process, move)
         except Exception:  # noqa: BLE001 a bug in a prediction must not move the VIPs
             self._containment.log_error()
             return view_after_error(self._plan, core, process, move)

@@ -36,6 +36,7 @@ CONSEQUENCES: Final[dict[str, tuple[str, ...]]] = {
     Code.VIP_CONFLICT: ("vip_claimed",),
     Code.GATEWAY_SILENT: (Code.ROUTER_SILENT,),
     Code.VIP_UNSEEN: (Code.NETWORK_UNVERIFIED,),
+    Code.AGENT_UNUSABLE: (Code.SERVICE_FAILED,),
     Code.SERVICE_DOWN: (Code.SERVICE_UNREACHABLE,),
     Code.VIP_ABSENT: (Code.VIP_UNREACHABLE,),
     Code.SERVICE_STOP_FAILED: _UNFIT,

@@ -14,7 +14,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from watchdog import __version__
 from watchdog.status import health, postgresql, services
-from watchdog.status.failover import FailoverState, Severity
+from watchdog.status.failover import WITHOUT_ALARM, FailoverState, Severity
 from watchdog.status.reply import CheckStatus, HeartbeatStatus, StatusReply
 from watchdog.web.answers import local_node
 from watchdog.web.series import SERIES
@@ -166,7 +166,8 @@ def _failover(body: StatusReply) -> Iterator[Sample]:
     yield Sample("failover_candidates", (), len(found["candidates"]))
     for one in found["problems"]:
         labels = (one["node"] or "", one["code"], "true" if one["blocking"] else "false")
-        if one["blocking"] or one["severity"] != Severity.NOTE:
+        is_minor = one["severity"] in (Severity.WARNING, Severity.NOTE)
+        if one["blocking"] or not is_minor or one["code"] in WITHOUT_ALARM:
             yield Sample("failover_problem", labels, 1)
 
 

@@ -23,6 +23,8 @@ class Workloads(NamedTuple):
     """The names of the services that each reachable node manages."""
     vips: Sequence[str] = ()
     """The sorted addresses of the VIPs."""
+    recovered: Collection[str] = ()
+    """The nodes on which no service is failed or banned now, even if its alarm remains."""
     preferences: Mapping[str, Sequence[int]] = {}
     """How PostgreSQL or the promotable services rank each node. It overrules the election."""
 

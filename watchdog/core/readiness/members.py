@@ -277,7 +277,9 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
         impact, what, remedy = FINDINGS[code]
         if code == FailoverCode.RUNNER_DOWN and workloads.has_fence:
             impact = Impact.VOTE  # a quorum of the runners must store who runs the services
-        elif code == FailoverCode.ARP_CACHE and row["role"] != "coordinator":
+        elif (code == FailoverCode.SERVICE_FAILED and name in workloads.recovered) or (
+            code == FailoverCode.ARP_CACHE and row["role"] != "coordinator"
+        ):
             impact = Impact.NONE
         text = what.format(node=name, **_addresses_in(detail))
         text += f": {detail}" if detail and code not in WITHOUT_DETAIL else ""

@@ -79,9 +79,11 @@ def _compare(cluster: Evidence, row: CoreNodeStatus, leader: CoreNodeStatus) -> 
             tables.remove("service")
             yield _lacks(name, FailoverCode.SERVICES_MISSING, _listed("service", missing), other)
         if any(ROLE in one["facts"] for one in cluster.rows):
-            old = other if own else name
-            text = f"the readiness of {name} is not fully verified: {old} runs an older version"
-            remedy = f"upgrade quorumdog on {old}"
+            silent = leader if own else row
+            why, remedy = "runs an older version", f"upgrade quorumdog on {silent['name']}"
+            if silent["facts"]:
+                why, remedy = "has too many services to publish them", ""
+            text = f"the readiness of {name} is not fully verified: {silent['name']} {why}"
             yield Problem(name, FailoverCode.UNVERIFIED, Impact.NONE, text, remedy, Severity.NOTE)
     if tables:
         words = ", ".join("a hook script" if x == "hook" else f"[{x}]" for x in sorted(tables))

@@ -11,6 +11,7 @@ from watchdog.resources.services.rules import payload as runner_payload
 from watchdog.shell.monitors.hook_digests import hooks_of
 from watchdog.status import facts
 from watchdog.status.role import ROLE, RoleFact
+from watchdog.status.services import BROKEN
 
 
 def role_fact(plan: Plan) -> FactReported:
@@ -42,3 +43,13 @@ def preferences(
             runner = runner_payload.read(runner_notes.get(member.name, ""))
             found[member.name] = runner.preference if runner else ()
     return found
+
+
+def recovered(runner_notes: Mapping[str, str]) -> list[str]:
+    return [
+        name
+        for name, note in runner_notes.items()
+        if (runner := runner_payload.read(note))
+        and not runner.is_barred
+        and not any(row.barred_until_ms or row.state in BROKEN for row in runner.rows.values())
+    ]

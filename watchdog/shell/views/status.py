@@ -81,6 +81,7 @@ class ProcessState:
     runner_notes: Mapping[str, str] = field(default_factory=dict)
     """The encoded state of each reachable peer's service runner; "" if it has none."""
     preferences: Mapping[str, Sequence[int]] = field(default_factory=dict)
+    recovered: Sequence[str] = ()
     primary_note: str = ""
     """The encoded state that the coordinator's PostgreSQL manager has published."""
 
@@ -99,6 +100,7 @@ def view(
         bool(server and server.takes_over),
         vips=[vip.address for vip in plan.vips_by_address],
         preferences=process.preferences,
+        recovered=process.recovered,
         has_fence=plan.node.fence is not None,
         confirming=postgresql.confirming_in_note(process.primary_note),
         services={name: [*services.states_in_note(x)] for name, x in process.runner_notes.items()}

@@ -20,7 +20,7 @@ from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawbac
 from watchdog.resources.postgresql.rules.record import PrimaryRecord
 from watchdog.resources.services.rules.payload import DataRank, ServiceRow, ServicesPayload
 from watchdog.shell.views.health import validated
-from watchdog.shell.views.readiness import preferences, role_fact
+from watchdog.shell.views.readiness import preferences, recovered, role_fact
 from watchdog.shell.views.status import ProcessState, view
 from watchdog.status import health, postgresql, role
 from watchdog.status.failover import headline
@@ -296,6 +296,17 @@ def test_a_failed_service_is_listed_once_with_its_cause_even_on_a_witness():
     for name, services in (("a", {"list": [web]}), ("b", {"list": [web]}), ("c", None)):
         (problem,) = health.problems(reply_of(cluster.status(name), services=services))
         assert problem["text"].endswith("web has failed on b: no port")
+
+
+@pytest.mark.parametrize(
+    ("row", "state"),
+    [(ServiceRow("running"), "ready"), (ServiceRow("stopped", barred_until_ms=9), "not_ready")],
+)
+def test_a_failed_service_blocks_its_node_until_it_runs_again(row, state):
+    cluster = SelfTestedCluster(WITNESSED)
+    cluster.post("b", events.AlarmReported("SERVICE_FAILED", "web has failed here"))
+    body = agreed(cluster, recovered=recovered({"b": ServicesPayload({"web": row}).text}))
+    assert body["failover"]["state"] == state
 
 
 KINDS = {
