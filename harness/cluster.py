@@ -332,3 +332,7 @@ def diagnosed(cluster: SystemCluster, check: Check) -> Iterator[None]:
                 lines = cluster.log(name).splitlines()[-LOG_LINES:]
                 print(f"--- {name}, the last lines:", *lines, sep="\n")
             raise
+        for name in cluster.cluster.running:  # the daemon survives these bugs, but no test may
+            with suppress(OSError):
+                _, event, rest = cluster.log(name).partition("status_crashed")
+                assert not event, f"{name} logged {event}{rest[:2000]}"
