@@ -26,7 +26,7 @@ def test_the_probes_are_not_logged_and_find_a_firewall_before_the_primary() -> N
 
         databases.alter("alpha", log_line_prefix="%h ")
         expect(ok=True)
-        cluster.pause(6)  # one more round
+        cluster.pause(8)  # one more round
         witness = cluster.address("gamma")  # it makes no other connection
         assert witness not in log.read_text(encoding="utf-8")
 

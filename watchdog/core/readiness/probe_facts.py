@@ -8,6 +8,7 @@ A set of VIPs is a hexadecimal bit mask over the sorted list of their addresses.
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
+from functools import lru_cache
 from typing import Final, NamedTuple, TypedDict
 
 from watchdog.core.status import CoreStatus
@@ -139,7 +140,7 @@ def pack(results: Results, room: int) -> dict[str, str]:
     groups: dict[tuple[bool, str, str], list[int]] = {}
     for (vip, target), outcome in results.items():
         groups.setdefault((target not in failed, target, outcome), []).append(vip)
-    packed = {}
+    packed: dict[str, str] = {}
     for (_, target, outcome), vips in sorted(groups.items()):
         entry = {f"{outcome} {target}": mask_of(vips)}
         room -= len(facts.encode(entry))
@@ -150,7 +151,7 @@ def pack(results: Results, room: int) -> dict[str, str]:
 
 
 def unpack(packed: Mapping[str, str], count: int) -> Results:
-    results = {}
+    results: Results = {}
     for name, mask in packed.items():
         (outcome, _, target), bits = name.partition(" "), bits_of(mask)
         results |= {ProbeKey(vip, target): outcome for vip in range(count) if bits >> vip & 1}
@@ -177,14 +178,20 @@ def current(core: CoreStatus, addresses: Sequence[str]) -> dict[str, ProbeFact]:
 
 
 def status_rows(core: CoreStatus, addresses: Sequence[str]) -> list[list[VipProbeStatus]]:
-    """Return the results for each of `addresses`."""
-    rows: list[list[VipProbeStatus]] = [[] for _ in addresses]
+    """Return the results for each of `addresses`. The lists are shared, so do not modify them."""
     answered = current(core, addresses)
-    for node, fact in _published(core, addresses).items() if addresses else ():
-        if node == core["coordinator"]:
-            continue
-        results = unpack(fact["results"], len(addresses)) if node in answered else NO_RESULTS
-        outage = fact["outage"]
+    encoded = {x["name"]: x["facts"][TOPIC] for x in core["nodes"] if x["name"] in answered}
+    observers = (node for node in _published(core, addresses) if node != core["coordinator"])
+    return _rows(tuple((node, encoded.get(node, b"")) for node in observers), len(addresses))
+
+
+@lru_cache(maxsize=1)
+def _rows(observers: tuple[tuple[str, bytes], ...], count: int) -> list[list[VipProbeStatus]]:
+    rows: list[list[VipProbeStatus]] = [[] for _ in range(count)]
+    for node, encoded in observers if count else ():
+        fact = facts.read({TOPIC: encoded}, TOPIC, ProbeFact)
+        results = unpack(fact["results"], count) if fact else NO_RESULTS
+        outage = fact["outage"] if fact else None
         for (vip, target), outcome in results.items():
             is_measured = outage and (outage["vip"], outage["target"]) == (vip, target)
             row: VipProbeStatus = {
@@ -195,6 +202,6 @@ def status_rows(core: CoreStatus, addresses: Sequence[str]) -> list[list[VipProb
                 "pending": outcome == Outcome.CHANGING,
                 "outage_s": outage["ms"] / 1000 if outage and is_measured else None,
             }
-            if len(rows[vip]) < ROWS_MAX // len(addresses):
+            if len(rows[vip]) < ROWS_MAX // count:
                 rows[vip].append(row)
     return rows

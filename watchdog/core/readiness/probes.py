@@ -56,6 +56,9 @@ class Finding(NamedTuple):
 def problems(cluster: Evidence) -> Iterator[Problem]:
     addresses, leader = cluster.workloads.vips, cluster.core["coordinator"] or ""
     published = probe_facts.current(cluster.core, addresses)
+    entries = (x.partition(" ") for fact in published.values() for x in fact["results"])
+    if not any(is_failure(x) or (x == Outcome.NO_PATH and to != ADDRESS) for x, _, to in entries):
+        return  # unpacking the results for many VIPs takes milliseconds
     seen: dict[ProbeKey, dict[str, str]] = {}
     for node, fact in published.items():
         for key, outcome in probe_facts.unpack(fact["results"], len(addresses)).items():

@@ -55,7 +55,7 @@ class Survey(NamedTuple):
 
 
 async def run_all(probes: Mapping[ProbeKey, Callable[[], Coroutine[Any, Any, str]]]) -> Results:
-    tasks = {}
+    tasks: dict[ProbeKey, asyncio.Task[str]] = {}
     async with asyncio.TaskGroup() as group:
         for key, probe in probes.items():
             if tasks:

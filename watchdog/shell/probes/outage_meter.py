@@ -15,6 +15,7 @@ from watchdog.core.status import CoreStatus
 from watchdog.shell.probes import services
 from watchdog.shell.probes.observer import WAITS_MS, Observer, Survey
 from watchdog.shell.probes.prober import Prober
+from watchdog.timing import clock
 
 SAMPLE_S: Final = 0.1
 SAMPLE_CONNECT_S: Final = 0.25
@@ -57,11 +58,10 @@ class OutageMeter:
                 break
         else:
             return None
-        now_s = asyncio.get_running_loop().time
-        answered_s, gap_s = now_s(), 0.0
+        answered_s, gap_s = clock.boot_s(), 0.0
         while True:
             await asyncio.sleep(SAMPLE_S)
-            survey, asked_s = self._prober.survey or first, now_s()
+            survey, asked_s = self._prober.survey or first, clock.boot_s()
             has_moved = survey.id != first.id
             if survey.vips != first.vips or (has_moved and survey.is_holder):
                 return None

@@ -34,8 +34,9 @@ from watchdog.shell.probes.results import IN_TURN, ProbeHistory
 from watchdog.status import facts, postgresql
 from watchdog.status.parse import converted
 from watchdog.status.reply import ServicesStatus
+from watchdog.timing import clock
 
-PERIOD_S: Final = 5.0
+PERIOD_S: Final = 7.0
 MANY_VIPS_PERIOD_S: Final = 2.0
 RETRY_S: Final = 1.0
 """The pause between rounds while a VIP is suspected, and the shortest one."""
@@ -144,25 +145,25 @@ class Prober:
         self._publish()
 
     async def _run_rounds(self, history: ProbeHistory) -> None:
-        loop = asyncio.get_running_loop()
         while (survey := self.survey) and self._history is history:
             self._has_suspect.clear()
             if not survey.is_holder:
                 vips = history.select({key.vip for key in self._suspected})
-                history.record(await self._observer.probe(survey, vips), loop.time())
+                history.record(await self._observer.probe(survey, vips), clock.boot_s())
                 self._publish()
             await self._pause(survey)
-            self._refresh()
+            # Everything else that matters to an observer arrives as news.
+            if survey.is_holder or self._local_network(survey.plan).attached is not survey.attached:
+                self._refresh()
 
     async def _pause(self, survey: Survey) -> None:
-        loop = asyncio.get_running_loop()
-        earliest_s = loop.time() + RETRY_S
+        earliest_s = clock.boot_s() + RETRY_S
         has_many = len(survey.vips) > IN_TURN and not survey.is_holder
         if not self._history.suspects:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(MANY_VIPS_PERIOD_S if has_many else PERIOD_S):
                     await self._has_suspect.wait()
-        if (left_s := earliest_s - loop.time()) > 0:
+        if (left_s := earliest_s - clock.boot_s()) > 0:
             await asyncio.sleep(left_s)
 
     def _suspected_interfaces(self, survey: Survey) -> dict[str, list[int]]:
