@@ -292,7 +292,7 @@ def test_a_read_only_database_is_an_outage_only_if_no_other_accepts_writes(pair)
 
 def test_a_standby_must_listen_at_a_vip_at_which_the_primary_does(pair) -> None:
     with pair.configured("a", f"listen_addresses = '127.0.0.2,{VIP}'", "restart"):
-        pair.expect()  # both servers share this network, so the port is open for both
+        pair.expect("b not_listening")
         port = f"port = {pair.servers.port + 1}"
         with pair.configured("b", port, "restart"):
             pair.expect("b not_listening", "b port_differs")

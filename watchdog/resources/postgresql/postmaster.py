@@ -125,22 +125,24 @@ def memory_of(pid: int) -> int:
 
 
 def bound_addresses(server: Postmaster) -> list[str]:
-    """Return the addresses at which the server's port is open. Raises OSError.
+    """Return the addresses at which the server listens. Raises OSError.
 
     `listen_addresses` does not tell: the server skips an address that is absent when it starts.
     """
-    found = set()
+    found, files = set(), set()
+    for descriptor in Path(f"/proc/{server.pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            files.add(str(descriptor.readlink()))
     ipv4, ipv6 = (Path(f"/proc/{server.pid}/net/{name}") for name in ("tcp", "tcp6"))
     for table in (ipv4, ipv6) if ipv6.exists() else (ipv4,):
         with table.open(encoding="ascii") as rows:
             next(rows)
             for row in rows:
-                _, local, _, state, *_ = row.split()
+                _, local, _, state, *_, inode = row.split()[:10]
                 if state != TCP_LISTEN:  # the kernel lists the listening sockets first
                     break
-                host, port = local.split(":")
-                if int(port, 16) == server.port:
-                    words = struct.iter_unpack(">I", bytes.fromhex(host))
+                if f"socket:[{inode}]" in files:  # a pooler may have the same port at a VIP
+                    words = struct.iter_unpack(">I", bytes.fromhex(local.partition(":")[0]))
                     packed = b"".join(struct.pack("=I", *word) for word in words)
                     found.add(str(ipaddress.ip_address(packed)))
     return sorted(found)

@@ -33,11 +33,7 @@ SLOW: Final = (
     f"a sync takes more than {SLOW_MS // 1000} s on this server's disk, which delays commits and "
     "failovers; check its storage"
 )
-FAILING_REMEDY: Final = "check that disk (`dmesg`, `mount`)"
-REMEDY: Final = (
-    f"check its storage. A primary is replaced after {HUNG_MS // 1000} s, provided that a standby "
-    "with a working disk can take over"
-)
+REMEDY: Final = "check that disk (`dmesg`, `mount`)"
 
 
 class _Access(NamedTuple):
@@ -91,10 +87,10 @@ class DiskProbe:
         self._state.disk = DiskState(self._is_tested, stalled_ms, sync_ms)
         problems, advice = [], []
         if access and self._state.disk.is_stalled:
-            cause = f"the disk of {access.directory} completes no write"
+            cause = f"it cannot write, because the disk of {access.directory} does not respond"
             problems = [ReadinessProblem("disk_hung", cause, REMEDY)]
         elif self._error and self._is_failing:
-            problems = [ReadinessProblem("disk_failing", f"it {self._error}", FAILING_REMEDY)]
+            problems = [ReadinessProblem("disk_failing", f"it {self._error}", REMEDY)]
         elif self._error:
             advice = [f"a hung disk would not be noticed: {self._error}"]
         elif min(self._took_ms.copy()) >= SLOW_MS or waited_ms >= HUNG_MS:
