@@ -268,8 +268,9 @@ def test_a_commit_that_a_connected_standby_does_not_confirm_is_an_outage(pair) -
     with pair.configured("a", "synchronous_standby_names = 'b'"), sessions(pair) as begin:
         pair.expect("a synchronous_blocks_commits")
         with frozen(receiver):
-            begin("insert into rows values (3)")
+            begin("insert into public.rows values (3)")
             pair.expect("a synchronous_blocks_commits", "a commits_wait", "b not_streaming")
+            assert pair.facts["a"]["standbys"], "found before wal_sender_timeout"
 
 
 @pytest.mark.postgresql_short

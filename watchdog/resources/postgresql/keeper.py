@@ -6,6 +6,7 @@ which node is the primary is always on disk before it is announced to the peers.
 
 import asyncio
 import contextlib
+import itertools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
@@ -203,9 +204,11 @@ class Keeper:
         self._sleep_timeout = None
 
     async def _status_loop(self, stats_source: StatsSource, node: NodeChannel) -> None:
-        while True:
+        fact: postgresql.ServerFact | None = None
+        for count in itertools.count():
             stats = await stats_source.poll(clock.now_ms())
-            fact = self._summary(stats) if self._has_polled else None
+            if self._has_polled:
+                fact = summary.paced(self._summary(stats), fact, count)
             node.send_status({**stats, postgresql.FACT_KEY: fact})
             await asyncio.sleep(POLL_INTERVAL_S)
 

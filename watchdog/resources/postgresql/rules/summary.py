@@ -10,6 +10,7 @@ from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, Serv
 from watchdog.status.postgresql import STANDBY, ServerFact
 
 DETAIL_SIZE_MAX: Final = 100
+LAG_POLLS: Final = 5
 ROLE_WORDS: Final = {
     ServerRole.PRIMARY: "primary",
     ServerRole.STARTING: "not responding",
@@ -56,6 +57,13 @@ def summarize(
         "stalled_s": stalled_ms // 1000 if is_stalled else 0,
         "replaced_in_s": left_s if is_stalled and has_successor else None,
     }
+
+
+def paced(fact: ServerFact, last: ServerFact | None, poll_count: int) -> ServerFact:
+    """Update the lags only at every few polls, because each change is sent to all nodes."""
+    if last and poll_count % LAG_POLLS and last["lags"].keys() == fact["lags"].keys():
+        return {**fact, "lags": last["lags"]}
+    return fact
 
 
 def _activity(action: actions.Action | None, progress: str) -> tuple[str, str]:

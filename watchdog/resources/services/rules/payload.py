@@ -265,7 +265,7 @@ def _rank(row: list[Any]) -> DataRank:
 
 
 def _sample(row: list[Any]) -> ReplicationSample:
-    sample = ReplicationSample(*_typed(ReplicationSample(), row))
+    sample = ReplicationSample(*_typed(ReplicationSample(), [*row, False]))  # `is_diverged`
     counts: tuple[Any, ...] = (
         *sample.received.values(),
         *sample.applied.values(),

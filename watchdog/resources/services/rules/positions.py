@@ -31,10 +31,10 @@ class ReplicationSample(NamedTuple):
     """No instance was promoted when the server was asked."""
     is_stopped: bool = False
     """MariaDB's SQL thread does not run."""
-    is_diverged: bool = False
-    """The server has another history than its primary, so `lag` only says that they differ."""
     lag: int = 0
     lag_s: int = 0
+    is_diverged: bool = False
+    """The server has another history than its primary, so `lag` only says that they differ."""
 
     @property
     def backlog(self) -> int:

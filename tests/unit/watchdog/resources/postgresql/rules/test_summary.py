@@ -5,7 +5,7 @@ import pytest
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample, sender
 from watchdog.resources.postgresql.rules import actions, stats
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
-from watchdog.resources.postgresql.rules.summary import RejoinStep, summarize
+from watchdog.resources.postgresql.rules.summary import RejoinStep, paced, summarize
 from watchdog.status.postgresql import node_status
 
 PRIMARY = ServerState(ServerRole.PRIMARY, timeline=3)
@@ -39,3 +39,13 @@ def test_a_rejoin_shows_its_step_but_not_the_error_of_an_earlier_attempt():
     copying = summarize(down, {}, rejoin, RejoinStep.COPY.report("7%"))
     assert (copying["role"], copying["detail"]) == ("rejoining (step 3 of 4)", "7%")
     assert summarize(down, {}, rejoin, "no space")["role"] == "stopped"
+
+
+def test_a_new_lag_waits_for_its_turn_but_a_lost_standby_does_not():
+    alone = summarize(PRIMARY, {})
+    last, busy = alone | {"lags": {"b": 0}}, alone | {"lags": {"b": 9}}
+    assert [paced(busy, last, 4), paced(busy, last, 5), paced(alone, last, 4)] == [
+        last,
+        busy,
+        alone,
+    ]

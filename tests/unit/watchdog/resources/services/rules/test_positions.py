@@ -30,7 +30,8 @@ def test_the_lag_has_the_age_of_the_oldest_missing_write():
 
     def lag(own, source, now_s):
         sample = ReplicationSample({"x": own}, {"x": own})
-        return meter.measure(sample, {"x": source}, now_s * 1000)[-2:]
+        found = meter.measure(sample, {"x": source}, now_s * 1000)
+        return found.lag, found.lag_s
 
     assert [lag(0, 1, 1), lag(0, 5, 3), lag(1, 9, 7), lag(12, 9, 8)] == [
         (1, 0),
