@@ -165,6 +165,7 @@ SEVERITIES: Final[dict[str, Severity]] = {
 }
 """The findings that change the exit code only if no failover is possible because of them."""
 WITHOUT_DETAIL: Final = (
+    FailoverCode.NOT_FOLLOWING,
     FailoverCode.ARP_CACHE,
     FailoverCode.GATEWAY_SILENT,
     FailoverCode.TAKEOVER_BLOCKED,
