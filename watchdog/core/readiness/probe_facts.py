@@ -38,6 +38,7 @@ class Outcome(StrEnum):
     NO_PATH = "no_path"
     PROXIED = "proxied"
     UNUSED = "unused"
+    NEVER_OPEN = "never_open"
     SUSPENDED = "suspended"
     NOT_SENT = "not_sent"
 
@@ -55,6 +56,7 @@ UNVERIFIED: Final[Mapping[str, str]] = {
     Outcome.NO_PATH: "it has never answered there, and may be on another network",
     Outcome.PROXIED: "a router or proxy answers for it",
     Outcome.UNUSED: "PostgreSQL has never answered at this VIP",
+    Outcome.NEVER_OPEN: "PostgreSQL has never admitted this node at a VIP",
     Outcome.SUSPENDED: "the service may be stopped on purpose",
     Outcome.NOT_SENT: "the probe could not be sent",
 }
@@ -69,6 +71,8 @@ class Offer(TypedDict):
     """The VIPs in whose subnet it has an address of its own."""
     postgresql_port: int
     logs_connections: bool
+    has_reached_postgresql: bool
+    """It has connected to an earlier primary at a VIP, so members are meant to be admitted."""
     in_maintenance: bool
     has_stopped_service: bool
 

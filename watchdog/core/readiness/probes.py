@@ -32,6 +32,8 @@ CONSEQUENCES: Final = (
     FailoverCode.NETWORK_UNVERIFIED,
 )
 """What else is found on a node that is cut off from the network of a VIP."""
+REPORTED: Final = (Outcome.NEVER_OPEN, Outcome.NO_PATH)
+"""The reasons for which an unverified service is listed."""
 Outcomes = Mapping[str, str]
 """The outcome of one probe on each node."""
 
@@ -57,7 +59,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     addresses, leader = cluster.workloads.vips, cluster.core["coordinator"] or ""
     published = probe_facts.current(cluster.core, addresses)
     entries = (x.partition(" ") for fact in published.values() for x in fact["results"])
-    if not any(is_failure(x) or (x == Outcome.NO_PATH and to != ADDRESS) for x, _, to in entries):
+    if not any(is_failure(x) or (x in REPORTED and to != ADDRESS) for x, _, to in entries):
         return  # unpacking the results for many VIPs takes milliseconds
     seen: dict[ProbeKey, dict[str, str]] = {}
     for node, fact in published.items():
@@ -150,8 +152,8 @@ def _of_service(
             yield Finding(Fault.UNVERIFIED, target, excluded, usable[excluded[0]])
     elif failing:
         yield Finding(Fault.COORDINATOR, target, failing, usable[failing[0]])
-    elif distant := tuple(node for node in standbys if usable.get(node) == Outcome.NO_PATH):
-        yield Finding(Fault.UNVERIFIED, target, distant, Outcome.NO_PATH)
+    elif distant := tuple(node for node in standbys if usable.get(node) in REPORTED):
+        yield Finding(Fault.UNVERIFIED, target, distant, usable[distant[0]])
 
 
 def _network_problem(finding: Finding, vips: str, leader: str, ports: Mapping[str, str]) -> Problem:
@@ -200,10 +202,17 @@ def _service_outage(finding: Finding, service: str, leader: str) -> Problem:
 
 
 def _note(finding: Finding, service: str) -> Problem:
+    code = FailoverCode.SERVICE_UNVERIFIED
+    if finding.outcome == Outcome.NEVER_OPEN:
+        text = f"{service} has never accepted a connection from {_listed(finding.observers)}"
+        remedy = (
+            "check the coordinator's firewall; if that is intended, set `probe` in [vip] to the "
+            "port that clients use, or to false"
+        )
+        return Problem(None, code, Impact.NONE, text, remedy, Severity.WARNING)
     why = "may have no route to" if finding.outcome == Outcome.NO_PATH else "cannot use"
     text = f"{_listed(finding.observers)} {why} {service}"
     text += ", which works for another node" if is_failure(finding.outcome) else " to verify it"
-    code = FailoverCode.SERVICE_UNVERIFIED
     return Problem(finding.observers[0], code, Impact.NONE, text, "", Severity.NOTE)
 
 

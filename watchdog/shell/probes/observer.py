@@ -74,6 +74,10 @@ class Observer:
         self._is_routed: dict[tuple[str, int], bool] = {}
         """The form of request that was last answered, by interface and family."""
 
+    @property
+    def has_reached_postgresql(self) -> bool:
+        return any(target == POSTGRESQL for _, target in self._served)
+
     async def probe(self, survey: Survey, vips: Sequence[int]) -> Results:
         results = await run_all(
             {
@@ -89,6 +93,10 @@ class Observer:
                 and self._is_unused(survey, key.vip)
             ):
                 results[key] = Outcome.UNUSED
+            elif key.target == POSTGRESQL and outcome in (Outcome.SILENT, Outcome.REFUSED):
+                # Nobody asked for this probe, and a firewall may admit only the applications.
+                was_open = self.has_reached_postgresql or survey.offer["has_reached_postgresql"]
+                results[key] = outcome if was_open else Outcome.NEVER_OPEN
         return results
 
     async def _one(self, survey: Survey, vip: int, target: str) -> str:

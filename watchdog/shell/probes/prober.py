@@ -222,6 +222,7 @@ class Prober:
             "on_link": mask_of(vip for vip, one in enumerate(local.attached) if one.sources),
             "postgresql_port": port,
             "logs_connections": logs_connections,
+            "has_reached_postgresql": self._observer.has_reached_postgresql,
             "in_maintenance": is_paused or workloads.is_handing_over,
             "has_stopped_service": bool(services and any(x["stopped"] for x in services["list"])),
         }

@@ -113,6 +113,15 @@ def test_postgresql_need_not_listen_at_every_vip() -> None:
         assert outcomes(probing, asked, "postgresql") == "refused unused"
 
 
+@pytest.mark.parametrize(("was_open", "outcome"), [(False, "never_open"), (True, "refused")])
+def test_postgresql_may_be_closed_to_all_members(was_open, outcome) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.2", 0))
+        offer = {"postgresql_port": closed.getsockname()[1], "has_reached_postgresql": was_open}
+        asked = survey(None, vips=["127.0.0.2"], **offer)
+        assert outcomes(observer(list), asked, "postgresql") == outcome
+
+
 def test_a_bond_may_answer_with_the_address_of_any_port() -> None:
     bond = link(mac=HOLDER)
     ports = [link(mac=mac, is_bond_port=True) for mac in (HOLDER, STRANGER)]

@@ -65,6 +65,7 @@ def problems(cluster, vips=VIP):
         (THREE, ("", "silent 80", "silent 80"), "a outage", "as seen from b and c"),
         (THREE, ("", "silent 80", "ok 80"), "b note", "works for another node"),
         (PAIR, ("", "refused 25, refused /up"), "a outage", "(URL /up and port 25) on a refuses"),
+        (PAIR, ("", "never_open postgresql"), "None warning", "never accepted a connection from b"),
         (PAIR, ("", "no_path 80"), "b note", "may have no route"),
     ],
 )
