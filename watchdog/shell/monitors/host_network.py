@@ -10,6 +10,7 @@ its successors only what it already had before it first led.
 import asyncio
 import contextlib
 import socket
+import threading
 from collections.abc import Callable, Collection, Iterator
 from functools import lru_cache
 from ipaddress import ip_network
@@ -78,6 +79,7 @@ class HostNetworkMonitor:
         self._answered: set[ProbeNeighbour] = set()
         self._has_led = False
         self._before_leading: dict[str, LinkFact] = {}
+        self._dumps: dict[int, Dumps | None] = {}
         self._inputs: object = None
         self._is_faulty = False
         self._published: dict[str, bytes] = {}
@@ -107,6 +109,7 @@ class HostNetworkMonitor:
         await asyncio.sleep(START_S)
         while True:
             self._changed.clear()
+            await self.read_routes()
             self.sample()
             for number, probe in enumerate([*self._misses]):
                 if number and not number % GROUP:
@@ -119,6 +122,25 @@ class HostNetworkMonitor:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(PERIOD_S - RETRY_S):
                         await self._changed.wait()
+
+    async def read_routes(self) -> None:
+        """Read the routes in a thread, because the kernel may wait for its RTNL lock."""
+        loop, is_done = asyncio.get_running_loop(), asyncio.Event()
+        families = {vip.family for vip in _first_vips(self._plan().held_vips)}
+        dumps: dict[int, Dumps | None] = dict.fromkeys(families)
+
+        def work() -> None:
+            try:
+                dumps.update({family: _dump(family) for family in families})
+            finally:
+                with contextlib.suppress(RuntimeError):  # the loop has been closed
+                    loop.call_soon_threadsafe(is_done.set)
+
+        if families:
+            with contextlib.suppress(RuntimeError):  # no thread can be started
+                threading.Thread(target=work, name="routes", daemon=True).start()
+                await is_done.wait()
+        self._dumps = dumps
 
     def sample(self) -> None:
         """Inspect the host, select the neighbours to ask, and publish what has changed."""
@@ -135,7 +157,7 @@ class HostNetworkMonitor:
             and not interfaces.link_problem(index)
         }
         links = {vip: _inspect(vip, index, interfaces, plan) for vip, index in usable.items()}
-        dumps = {family: _dump(family) for family in {vip.family for vip in usable}}
+        dumps = {vip.family: self._dumps.get(vip.family) for vip in usable}
         states = [(min(n, SILENT_MISSES), one in self._answered) for one, n in self._misses.items()]
         inputs = links, usable, dumps, summary, states, dict(self._heard), plan
         if inputs == self._inputs:
@@ -282,12 +304,14 @@ def _has_forwarded(family: int) -> bool:
 def _dump(version: int) -> Dumps | None:
     family = socket.AF_INET if version == 4 else socket.AF_INET6
     try:
-        return routes.dump(routes.GET_ROUTE, family), routes.dump(routes.GET_RULE, family)
+        dumps = routes.dump(routes.GET_ROUTE, family), routes.dump(routes.GET_RULE, family)
     except OSError:
         return None
+    _parsed(dumps)  # fills the cache outside of the event loop
+    return dumps
 
 
-@lru_cache(maxsize=2)
+@lru_cache(maxsize=4)
 def _parsed(dumps: Dumps) -> tuple[list[Route], list[routes.Rule]]:
     return routes.parse_routes(dumps[0]), routes.parse_rules(dumps[1])
 

@@ -62,7 +62,7 @@ class Rule(NamedTuple):
 
 
 def dump(kind: int, family: int) -> tuple[bytes, ...]:
-    """Return the kernel's routes or rules, unparsed. Raises OSError, and does not block."""
+    """Return the kernel's routes or rules, unparsed. Raises OSError, and may block."""
     found: list[bytes] = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.setsockopt(_SOL_NETLINK, _STRICT_CHECK, 1)  # omits the cached routes to clients

@@ -16,6 +16,7 @@ from watchdog.child.packets import NeighbourAnswered
 from watchdog.core.readiness import network
 from watchdog.core.status import StatusSummary
 from watchdog.plan.model import HookPlan, VipPlan
+from watchdog.shell.monitors import host_network
 from watchdog.shell.monitors.host_network import HostNetworkMonitor
 from watchdog.shell.monitors.interfaces import Interfaces
 
@@ -56,7 +57,12 @@ def published(name, commands, heard=(), *, takeover="", answers=None, **options)
     plan, inbox = changed(plan, probes_neighbours=True), FakeInbox()
     summary = StatusSummary("STANDBY", False, None, True, False, 0, ("STANDBY",))
 
+    asked = []
+
     def ask(probe) -> None:
+        asked.append(probe.address)
+        if asked.count(ROUTER) > host_network.SILENT_MISSES:
+            asyncio.current_task().cancel()
         if probe.address in answers or ":" in probe.address:
             monitor.answered(NeighbourAnswered(*probe))
 
@@ -69,15 +75,17 @@ def published(name, commands, heard=(), *, takeover="", answers=None, **options)
         configure(f"addr add 10.0.0.{host}/24 dev v0; addr add 10.1.0.{host}/24 dev v1")
         configure(f"addr add fd00::{host}/64 dev v0 nodad; {commands}")
         until("the carrier", lambda: all("state UP" in ip(f"link show v{n}") for n in (0, 1)))
+        asyncio.run(monitor.read_routes())
         monitor.sample()
         summary = summary._replace(coordinator="a")
         configure(takeover)
         peer = plan.node.peers[0].name
         monitor.observe(peer, hello(peer, facts=tuple(dict(heard).items())))
+        asyncio.run(monitor.read_routes())
         monitor.sample()
         if answers is not None:
-            with pytest.raises(TimeoutError):
-                asyncio.run(asyncio.wait_for(monitor.run(), 12))
+            with pytest.raises(asyncio.CancelledError):
+                asyncio.run(asyncio.wait_for(monitor.run(), 60))
     return {event.topic: event.value for event in inbox.events}
 
 
@@ -159,7 +167,11 @@ def test_what_a_hook_may_have_set_up_is_not_required_of_a_standby() -> None:
         (set(), {ROUTER}, "(network_unverified)"),
     ],
 )
-def test_silence_is_blamed_on_the_standby_only_with_evidence(a_hears, b_hears, expected) -> None:
+def test_silence_is_blamed_on_the_standby_only_with_evidence(
+    a_hears, b_hears, expected, monkeypatch
+) -> None:
+    for interval in ("PERIOD_S", "RETRY_S", "REQUEST_GAP_S"):
+        monkeypatch.setattr(host_network, interval, 0.001)
     a = published("a", DEFAULT, published("b", DEFAULT), answers=a_hears)
     assert verdict(a, published("b", DEFAULT, a, answers=b_hears)) == expected
 
