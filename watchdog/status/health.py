@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from watchdog.status import causes, postgresql, symptoms
+from watchdog.status import causes, postgresql, services, symptoms
 from watchdog.status.failover import (
     LEADERLESS,
     POSTGRESQL_PREFIX,
@@ -17,6 +17,8 @@ from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import FailoverProblem, StatusReply
 
 FAILING: Final = (Severity.OUTAGE, Severity.PROBLEM)
+LAG_BYTES: Final = 1 << 20
+LAG_S: Final = 1
 _ORDER: Final = {severity.value: at for at, severity in enumerate(Severity)}
 
 
@@ -71,11 +73,30 @@ def switchover(body: StatusReply, target: str | None = None) -> Switchover:
     def against(name: str) -> list[FailoverProblem]:
         return [one for one in found if one["node"] == name and one["blocks_switchover"]]
 
-    chosen = target or min(ranked, key=lambda name: bool(against(name)), default="")
+    chosen = target or min(
+        ranked, key=lambda x: (bool(against(x)), _is_held_back(body, x), _lags(body, x)), default=""
+    )
     if chosen in ranked:
         return Switchover(chosen, against(chosen))
     refusal = Problem(target, FailoverCode.INELIGIBLE, Impact.LEAD, _why_not(body, target), "")
     return Switchover(None, [refusal.encoded()])
+
+
+def _is_held_back(body: StatusReply, name: str) -> bool:
+    """Return whether WAL replay is delayed or paused on `name`, which a primary would refuse."""
+    servers = (row["postgresql"] for row in body["nodes"] if row["name"] == name)
+    codes = (one["code"] for one in problems(body) if one["node"] == name)
+    is_delayed = any(one and one["role"].startswith("delayed") for one in servers)
+    return is_delayed or f"{POSTGRESQL_PREFIX}replay_paused" in codes
+
+
+def _lags(body: StatusReply, name: str) -> bool:
+    """Return whether a switchover would have to wait noticeably for a replica on `name`."""
+    servers = (row["postgresql"] for row in body["nodes"] if row["name"] == name)
+    replicas = (service["nodes"].get(name) for service in services.services(body))
+    if any(one and (one["lag_bytes"] or 0) >= LAG_BYTES for one in servers):
+        return True
+    return any(one and (one["lag_s"] or 0) >= LAG_S for one in replicas)
 
 
 def _why_not(body: StatusReply, target: str | None) -> str:

@@ -1,6 +1,6 @@
 """What a drill requires of the cluster and of each node, and the problems that it leaves."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.core.messages import truncated
@@ -8,7 +8,7 @@ from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.readiness.probe_facts import ADDRESS, Outcome, describe, unpack
 from watchdog.core.readiness.probes import service_name
 from watchdog.core.status import CoreNodeStatus
-from watchdog.status import facts, health, services
+from watchdog.status import facts, health, services, switchover
 from watchdog.status.drill import (
     DRILL,
     SERVED,
@@ -178,6 +178,19 @@ def stepped_down(before: StatusReply, body: StatusReply, name: str) -> DrillFail
     return new_problem(before, body, name) or failure(name, text, "run `quorumdog why`")
 
 
+def fallbacks(body: StatusReply, proven: Sequence[str], failed: Collection[str]) -> list[str]:
+    """Return where the service may go after a drill has ended early, best first.
+
+    A node with an obstacle is the last resort: a broken coordinator may be what causes it.
+    """
+    leader = body["coordinator"] or ""
+    present = {row["name"] for row in body["nodes"] if row["reachable"] and not row["drained"]}
+    ranked = dict.fromkeys((*proven, leader, *health.successors(body)))
+    names = [name for name in ranked if name in present and name not in failed]
+    fit = [name for name in names if name == leader or not obstacle(body, name)]
+    return fit or [x for x in names if x in proven and not switchover.is_settling(body, x)]
+
+
 def doubtful_check(body: StatusReply) -> str:
     """Describe a local check that is not known to pass; "" if there is none."""
     suspended = services.suspended_checks(body)
@@ -290,4 +303,4 @@ def gaps(
     if targets:
         yield "the content of the servers' replies, and UDP services"
     elif reached:
-        yield "a server at the VIP, because the other nodes found no open TCP port"
+        yield "a server at the VIP, because no TCP port was known to test"

@@ -7,6 +7,7 @@ ends early. The drill only orders ordinary switchovers, with all their guards ag
 
 import asyncio
 import secrets
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
@@ -133,7 +134,8 @@ class DrillRun:
         """The latest status, and the one from before the latest move."""
         self._origin = body["coordinator"] or ""
         self._working = [self._origin]
-        """The nodes on which the service is known to work."""
+        """The nodes on which the service has worked."""
+        self._failed: set[str] = set()
         self._baseline: Answers = {}
         self._ports: dict[str, int] = {}
         """The probe targets for the ports of the original coordinator."""
@@ -159,22 +161,25 @@ class DrillRun:
         }
 
     async def run(self) -> None:
-        report, result = self.report, DrillResult.PASSED
+        report, result = self.report, DrillResult.INTERRUPTED
         try:
             await self._begin()
             for name in report["route"][1:]:
                 await self._visit(name)
             for name in self.targets:
                 await self._await_standby(name)
-            report["serving"] = True
+            result, report["serving"] = DrillResult.PASSED, True
         except DrillError as error:
             result, report["failure"] = error.result, error.cause
             if report["moves"]:
                 self._print(f"stopping: {error}")
-                await self._record_failure(error)
+                await self._record_failure(error, report["moves"][-1]["to"])
                 report["serving"] = await self._recover()
-        self._cluster.inbox.put_local(FactReported(DRILL, b""))
-        report["result"], report["coordinator"] = result, self._body["coordinator"]
+        finally:
+            if result != DrillResult.PASSED and not report["failure"]:
+                report["failure"] = failure(None, "the daemon ended the drill", "see its log")
+            self._cluster.inbox.put_local(FactReported(DRILL, b""))
+            report["result"], report["coordinator"] = result, self._body["coordinator"]
 
     async def _begin(self) -> None:
         """Exclude other drills, and find out what the original coordinator serves."""
@@ -356,7 +361,7 @@ class DrillRun:
     async def _hold(self, move: DrillMove, own: SelfReport | None) -> None:
         """Stay long enough to notice a service that dies soon after its start."""
         name, began_s = move["to"], _now_s()
-        needed_s = own["hold_s"] + 2 * RETRY_S if own else 0
+        needed_s = own["hold_s"] + 2 * RETRY_S if own and own["hold_s"] else 0
         hold_s = self._request.hold_ms / 1000 or min(max(HOLD_MIN_S, needed_s), HOLD_MAX_S)
         if hold_s < needed_s:
             self._note(f"failures that a check or monitor needs more than {hold_s:g} s to notice")
@@ -391,13 +396,13 @@ class DrillRun:
         if cause:
             raise DrillError(cause, DrillResult.INTERRUPTED)
 
-    async def _record_failure(self, error: DrillError) -> None:
+    async def _record_failure(self, error: DrillError, name: str) -> None:
         if error.is_proven:
-            move = self.report["moves"][-1]
-            move["ok"], move["outage_s"], move["verified"] = False, None, []
+            if (move := self.report["moves"][-1])["to"] == name:
+                move["ok"], move["outage_s"], move["verified"] = False, None, []
             self._failed_s = self._failed_s or self._moved_s
-            error.cause["node"] = move["to"]
-            self._working = [name for name in self._working if name != move["to"]]
+            self._failed.add(name)
+            error.cause["node"] = name
             found: NodeFailure = {
                 "cause": rules.shortened(str(error)),
                 "ports": [
@@ -406,30 +411,31 @@ class DrillRun:
                     if x.target in self._ports and x.target.isdecimal()
                 ][:1],
             }
-            await self._exchange(node=move["to"], found=found)
+            await self._exchange(node=name, found=found)
 
     async def _recover(self) -> bool | None:
         """Bring the service to a node where it works, the original one if possible."""
-        began_s, left = _now_s(), [*dict.fromkeys(self._working)]
-        while left and _now_s() - began_s < REJOIN_S:
+        began_s, refusals = _now_s(), Counter[str]()
+        while (waited_s := _now_s() - began_s) < REJOIN_S:
             body = await self._poll(HOLD_POLL_S)
-            leader = body["coordinator"]
+            leader, origin = body["coordinator"], self._origin
             if self._is_overruled():
                 return None
-            present = [x["name"] for x in body["nodes"] if x["reachable"] and not x["drained"]]
-            able = (x for x in left if x in present and not switchover.is_settling(body, x))
-            name = next(able, None)
-            if leader is None or name is None or (leader in left and not body["coordinator_ready"]):
+            is_broken = leader in self._failed
+            if leader is None or not (is_broken or body["coordinator_ready"]):
                 continue
-            if name != left[0] and _now_s() - began_s < STARTUP_S:
+            is_rejoining = origin not in self._failed and switchover.is_settling(body, origin)
+            if is_rejoining and waited_s < (STARTUP_S if is_broken else REJOIN_S / 2):
                 continue
+            if not (names := rules.fallbacks(body, self._working, self._failed)):
+                continue
+            name = min(names, key=refusals.__getitem__)
             try:
                 await self._return_to(name)
             except DrillError as error:
                 self._print(f"  {error}")
-                await self._record_failure(error)
-                left.remove(name)
-                left += [] if error.is_proven else [name]
+                await self._record_failure(error, name)
+                refusals[name] += 1
             else:
                 return True
         return False
@@ -443,7 +449,6 @@ class DrillRun:
         last = self.report["moves"][-1]
         move: DrillMove = last if last["to"] == name else {**last, "to": name}
         await self._verify(move)
-        move["ok"] = True
         if self._failed_s is None:
             self._print(f"  {name} serves; outage: {_outage_text(move)}")
         else:
@@ -451,7 +456,9 @@ class DrillRun:
             self._print(
                 f"  {name} serves again; outage since the failed move: {_outage_text(move)}"
             )
-        await self._exchange(node=name)
+        if name in self._working:  # any other node has not been watched for long enough
+            move["ok"] = True
+            await self._exchange(node=name)
 
     # --- the other nodes
 

@@ -12,6 +12,7 @@ import contextlib
 import ipaddress
 import threading
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +23,7 @@ from watchdog.core.readiness.probe_facts import ProbeKey, pack
 from watchdog.core.status import CoreStatus
 from watchdog.plan.model import NO_PROBES, Plan
 from watchdog.shell.inbox import Inbox
+from watchdog.shell.probes.observer import run_all
 from watchdog.shell.probes.services import probe
 from watchdog.status import facts, services, switchover
 from watchdog.status.drill import SELF_REPORT, SERVED, DrillFact, ServedFact
@@ -185,14 +187,13 @@ class ServingMonitor:
 async def _probe(plan: Plan, drill: DrillFact) -> dict[str, str]:
     named = plan.vip_probes or {}
     vips = {vip.address: vip for vip in plan.vips if NO_PROBES not in named.get(vip.name, ())}
-    async with asyncio.TaskGroup() as group:
-        tasks = {
-            ProbeKey(number, target): group.create_task(probe(vips[address], target))
-            for number, address in enumerate(drill["vips"])
-            for target in drill["targets"]
-            if address in vips
-        }
-    return pack({key: task.result() for key, task in tasks.items()}, RESULTS_SIZE_MAX)
+    probes = {
+        ProbeKey(number, target): partial(probe, vips[address], target)
+        for number, address in enumerate(drill["vips"])
+        for target in drill["targets"]
+        if address in vips
+    }
+    return pack(await run_all(probes), RESULTS_SIZE_MAX)
 
 
 def _describe(plan: Plan, before: StatusReply, body: StatusReply) -> dict[str, object]:

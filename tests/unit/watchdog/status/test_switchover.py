@@ -43,3 +43,14 @@ def test_force_is_offered_only_where_it_would_work(able, force, remedy) -> None:
     with pytest.raises(SwitchoverError) as refused:
         choose(normalize(led_by_a(c="check_failed")), "c", able, force=force)
     assert refused.value.args == ("check_failed", remedy)
+
+
+def test_a_current_replica_is_preferred_to_one_that_lags() -> None:
+    database, service = led_by_a(), led_by_a()
+    database["nodes"][2]["postgresql"] = {"lag_bytes": 50_000_000}
+    service["services"] = {"list": [{"nodes": {"c": {"lag_s": 5}}}]}
+    delayed, paused = led_by_a(), led_by_a(c="postgresql_replay_paused")
+    delayed["nodes"][2]["postgresql"] = {"role": "delayed standby"}
+    paused["failover"]["problems"][0]["blocks_switchover"] = False
+    for body in (database, service, delayed, paused):
+        assert choose(normalize(body), None, ["b", "c"], force=False) == "b"

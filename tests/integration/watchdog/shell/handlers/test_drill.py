@@ -189,7 +189,7 @@ def test_the_way_back_waits_for_the_replica(cluster) -> None:
 
 
 def test_a_refused_way_back_is_reported_and_never_forced(cluster) -> None:
-    cluster.after["b"], cluster.refuses = (1, cluster.crash_service), "a"
+    cluster.after["b"], cluster.refuses = (1, cluster.crash_service), "ac"
     assert cluster.outcome() == ("failed", "ab", "b")
     assert cluster.report["serving"] is False
 
@@ -216,6 +216,18 @@ def test_a_way_back_that_the_cluster_has_already_taken_is_not_an_error(cluster) 
     cluster.after["b"], cluster.refuses = (1, fail), "a"
     assert cluster.outcome() == ("failed", "aba", "b")
     assert "cannot switch over" not in str(cluster.report["progress"])
+
+
+def test_a_working_service_is_not_moved_back_to_a_node_that_has_broken(cluster) -> None:
+    cluster.after["b"] = 0, partial(cluster.block, "a", "check_failed")
+    assert cluster.outcome(cancel_on="b") == ("interrupted", "ab", "")
+    assert cluster.report["serving"] is True
+
+
+def test_an_untested_standby_is_better_than_a_broken_coordinator(cluster) -> None:
+    cluster.after["b"], cluster.refuses = (1, cluster.crash_service), "a"
+    assert cluster.outcome() == ("failed", "abc", "b")
+    assert cluster.report["serving"] is True
 
 
 def test_of_two_simultaneous_drills_exactly_one_runs(cluster) -> None:

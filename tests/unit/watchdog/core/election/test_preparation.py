@@ -92,7 +92,7 @@ def test_a_failed_preparation_keeps_the_coordinator_and_raises_an_alarm() -> Non
     report(rig, failure="b lacks 12 MiB")
     assert phase(rig) == "escalated"
     assert rig.node.cluster_view().preparation == 0
-    assert "(switchover)" in alarms(rig)[HANDOVER_FAILED]
+    assert "the switchover was cancelled" in alarms(rig)[HANDOVER_FAILED]
     assert alarms(rig)[HANDOVER_FAILED].endswith("b lacks 12 MiB")
     ask(rig)
     assert HANDOVER_FAILED not in alarms(rig), "a new attempt ends the alarm"
