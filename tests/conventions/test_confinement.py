@@ -88,6 +88,7 @@ STEPPERS = {
 }
 
 CATCHERS = {
+    "watchdog/shell/containment.py": "a bug in a prediction must not move the VIPs",
     "watchdog/shell/daemon.py": "the daemon's edge",
     "watchdog/shell/__main__.py": "the daemon's edge",
     "watchdog/shell/election_loop.py": "passes an exception from a callback to the daemon",

@@ -40,15 +40,17 @@ class Containment:
         return contained
 
     async def run(self, task: Callable[[], Awaitable[None]]) -> None:
-        """Run `task`, and restart it after an exception."""
+        """Run the endless `task`, and restart it after an exception."""
         while True:
-            try:
-                # In a task of its own, because a failing TaskGroup cancels the task that it is in.
-                return await asyncio.ensure_future(task())  # noqa: TID251 it is awaited here
-            except Exception:  # noqa: BLE001 see the module's docstring
-                self.log_error()
-            if (current := asyncio.current_task()) and current.cancelling():
-                return None  # it failed while the daemon was stopping
+            # In a task of its own, so that an exception cannot swallow the cancellation.
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._attempt(task))
             self.failed_tasks += 1
             await asyncio.sleep(RESTART_S)
             self.failed_tasks -= 1
+
+    async def _attempt(self, task: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await task()
+        except Exception:  # noqa: BLE001 see the module's docstring
+            self.log_error()

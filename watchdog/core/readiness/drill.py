@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from watchdog.core.messages import truncated
 from watchdog.core.readiness.evidence import Evidence
-from watchdog.core.readiness.probe_facts import ADDRESS, Outcome, describe, unpack
+from watchdog.core.readiness.probe_facts import ADDRESS, ProbeOutcome, describe_outcome, unpack
 from watchdog.core.readiness.probes import service_name
 from watchdog.core.status import CoreNodeStatus
 from watchdog.status import facts, health, services, switchover
@@ -246,9 +246,9 @@ def by_endpoint(body: StatusReply, reports: Mapping[str, SelfReport]) -> Answers
     }
     for node, report in reports.items():
         for (number, target), outcome in unpack(report["results"], len(vips)).items():
-            if outcome != Outcome.NOT_SENT:
-                is_ok = outcome == Outcome.OK
-                rows[vips[number], target, node] = Answer(node, is_ok, describe(outcome))
+            if outcome != ProbeOutcome.NOT_SENT:
+                is_ok = outcome == ProbeOutcome.OK
+                rows[vips[number], target, node] = Answer(node, is_ok, describe_outcome(outcome))
     answers: dict[Endpoint, list[Answer]] = {}
     for (address, target, _), answer in sorted(rows.items()):
         answers.setdefault(Endpoint(address, target), []).append(answer)

@@ -20,7 +20,7 @@ ADDRESS: Final = "address"
 POSTGRESQL: Final = "postgresql"
 
 
-class Outcome(StrEnum):
+class ProbeOutcome(StrEnum):
     """The result of a probe. An HTTP error is given as its status code instead."""
 
     OK = "ok"
@@ -44,21 +44,21 @@ class Outcome(StrEnum):
 
 
 FAILURES: Final[Mapping[str, str]] = {
-    Outcome.SILENT: "does not answer",
-    Outcome.OTHER_INTERFACE: "answers only from another interface of the coordinator",
-    Outcome.OTHER_MACHINE: "is answered only by another machine",
-    Outcome.REFUSED: "refuses connections",
-    Outcome.HANGS: "accepts connections but does not respond",
-    Outcome.BAD_REPLY: "sends no valid response",
+    ProbeOutcome.SILENT: "does not answer",
+    ProbeOutcome.OTHER_INTERFACE: "answers only from another interface of the coordinator",
+    ProbeOutcome.OTHER_MACHINE: "is answered only by another machine",
+    ProbeOutcome.REFUSED: "refuses connections",
+    ProbeOutcome.HANGS: "accepts connections but does not respond",
+    ProbeOutcome.BAD_REPLY: "sends no valid response",
 }
 UNVERIFIED: Final[Mapping[str, str]] = {
-    Outcome.NO_LINK: "the interface is missing, is down or does not use ARP",
-    Outcome.NO_PATH: "it has never answered there, and may be on another network",
-    Outcome.PROXIED: "a router or proxy answers for it",
-    Outcome.UNUSED: "PostgreSQL has never answered at this VIP",
-    Outcome.NEVER_OPEN: "PostgreSQL has never admitted this node at a VIP",
-    Outcome.SUSPENDED: "the service may be stopped on purpose",
-    Outcome.NOT_SENT: "the probe could not be sent",
+    ProbeOutcome.NO_LINK: "the interface is missing, is down or does not use ARP",
+    ProbeOutcome.NO_PATH: "it has never answered there, and may be on another network",
+    ProbeOutcome.PROXIED: "a router or proxy answers for it",
+    ProbeOutcome.UNUSED: "PostgreSQL has never answered at this VIP",
+    ProbeOutcome.NEVER_OPEN: "PostgreSQL has never admitted this node at a VIP",
+    ProbeOutcome.SUSPENDED: "the service may be stopped on purpose",
+    ProbeOutcome.NOT_SENT: "the probe could not be sent",
 }
 
 
@@ -104,7 +104,7 @@ class ProbeKey(NamedTuple):
 
 
 Results = dict[ProbeKey, str]
-NO_RESULTS: Final[Results] = {ProbeKey(0, "all"): Outcome.CHANGING}
+NO_RESULTS: Final[Results] = {ProbeKey(0, "all"): ProbeOutcome.CHANGING}
 ROWS_MAX: Final = 2048
 """Keeps a status reply for 256 VIPs and many nodes within its size limit."""
 
@@ -114,16 +114,16 @@ def is_failure(outcome: str) -> bool:
 
 
 def is_suspect(outcome: str) -> bool:
-    return outcome == Outcome.CHANGING or is_failure(outcome)
+    return outcome == ProbeOutcome.CHANGING or is_failure(outcome)
 
 
-def describe(outcome: str) -> str:
+def describe_outcome(outcome: str) -> str:
     if outcome.isdecimal():
         return f"returns HTTP status {outcome}"
     return FAILURES.get(outcome) or UNVERIFIED.get(outcome, "")
 
 
-def digest_of(addresses: Sequence[str]) -> str:
+def vips_digest(addresses: Sequence[str]) -> str:
     return hashlib.sha256(" ".join(addresses).encode()).hexdigest()[:8]
 
 
@@ -164,7 +164,7 @@ def unpack(packed: Mapping[str, str], count: int) -> Results:
 
 def _published(core: CoreStatus, addresses: Sequence[str]) -> dict[str, ProbeFact]:
     """Return the facts of the nodes that probe `addresses`, while a coordinator is ready."""
-    digest = digest_of(addresses)
+    digest = vips_digest(addresses)
     found = {
         row["name"]: fact
         for row in sorted(core["nodes"], key=lambda row: row["name"])
@@ -201,9 +201,13 @@ def _rows(observers: tuple[tuple[str, bytes], ...], count: int) -> list[list[Vip
             row: VipProbeStatus = {
                 "node": node,
                 "target": target,
-                "ok": True if outcome == Outcome.OK else False if is_failure(outcome) else None,
-                "detail": describe(outcome),
-                "pending": outcome == Outcome.CHANGING,
+                "ok": True
+                if outcome == ProbeOutcome.OK
+                else False
+                if is_failure(outcome)
+                else None,
+                "detail": describe_outcome(outcome),
+                "pending": outcome == ProbeOutcome.CHANGING,
                 "outage_s": outage["ms"] / 1000 if outage and is_measured else None,
             }
             if len(rows[vip]) < ROWS_MAX // count:

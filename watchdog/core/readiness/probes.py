@@ -14,10 +14,10 @@ from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.readiness.probe_facts import (
     ADDRESS,
     POSTGRESQL,
-    Outcome,
     ProbeFact,
     ProbeKey,
-    describe,
+    ProbeOutcome,
+    describe_outcome,
     is_failure,
     is_suspect,
 )
@@ -32,7 +32,7 @@ CONSEQUENCES: Final = (
     FailoverCode.NETWORK_UNVERIFIED,
 )
 """What else is found on a node that is cut off from the network of a VIP."""
-REPORTED: Final = (Outcome.NEVER_OPEN, Outcome.NO_PATH)
+REPORTED: Final = (ProbeOutcome.NEVER_OPEN, ProbeOutcome.NO_PATH)
 """The reasons for which an unverified service is listed."""
 Outcomes = Mapping[str, str]
 """The outcome of one probe on each node."""
@@ -68,7 +68,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     standbys = [row["name"] for row in cluster.standbys]
     findings: dict[Finding, list[int]] = {}
     for (vip, target), outcomes in sorted(seen.items()):
-        if Outcome.CHANGING in outcomes.values():
+        if ProbeOutcome.CHANGING in outcomes.values():
             continue
         if target == ADDRESS:
             routers = dict(_routers(cluster, published, vip))
@@ -120,7 +120,7 @@ def _routers(
 def _of_address(
     outcomes: Outcomes, routers: Mapping[str, bool], leader: str, standbys: Sequence[str]
 ) -> Iterator[Finding]:
-    reaching = [node for node, outcome in outcomes.items() if outcome == Outcome.OK]
+    reaching = [node for node, outcome in outcomes.items() if outcome == ProbeOutcome.OK]
     failing = tuple(node for node, outcome in outcomes.items() if is_failure(outcome))
     # A witness may be on any network, so its failure only supports that of a standby.
     affected = [node for node in failing if node in standbys]
@@ -130,9 +130,9 @@ def _of_address(
     is_holder_cut_off = bool(connected) and routers.get(leader) is False
     if affected and is_holder_cut_off:
         evidence = f", and the router there answers {connected[0]} but not {leader}"
-        yield Finding(Fault.COORDINATOR, ADDRESS, failing, Outcome.SILENT, evidence)
+        yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT, evidence)
     elif affected and not reaching and len(failing) - len(cut_off) > 1:
-        yield Finding(Fault.COORDINATOR, ADDRESS, failing, Outcome.SILENT)
+        yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT)
     else:
         for node in affected:
             evidence = ", nor the router there" if node in cut_off else ""
@@ -146,7 +146,7 @@ def _of_service(
 ) -> Iterator[Finding]:
     usable = {node: one for node, one in outcomes.items() if not is_suspect(address.get(node, ""))}
     failing = tuple(node for node, outcome in usable.items() if is_failure(outcome))
-    if Outcome.OK in outcomes.values():
+    if ProbeOutcome.OK in outcomes.values():
         # A firewall may admit only some hosts, and a standby need not be a client.
         if excluded := tuple(node for node in failing if node in standbys):
             yield Finding(Fault.UNVERIFIED, target, excluded, usable[excluded[0]])
@@ -170,7 +170,7 @@ def _network_problem(finding: Finding, vips: str, leader: str, ports: Mapping[st
             "from the clients' network, and no third node or router shows which"
         )
         remedy = f"try the VIP from a client; if it answers, {remedy}, otherwise of {ports[leader]}"
-    elif finding.outcome == Outcome.OTHER_INTERFACE:
+    elif finding.outcome == ProbeOutcome.OTHER_INTERFACE:
         text = f"{ports[node]} is connected to another network than {vips}"
         remedy += ", and `interface` in [vip]"
     return Problem(
@@ -186,15 +186,15 @@ def _network_problem(finding: Finding, vips: str, leader: str, ports: Mapping[st
 
 def _service_outage(finding: Finding, service: str, leader: str) -> Problem:
     observers, outcome = _listed(finding.observers), finding.outcome
-    text = f"{service} on {leader} {describe(outcome)}"
+    text = f"{service} on {leader} {describe_outcome(outcome)}"
     remedy = f"check the service and its log on {leader}"
-    if outcome == Outcome.SILENT:
+    if outcome == ProbeOutcome.SILENT:
         remedy = f"check the firewall and the routes of {leader}"
         if len(finding.observers) == 1:
             remedy += f"; if clients do get through, those of {observers}"
-    elif outcome == Outcome.REFUSED and finding.target == POSTGRESQL:
+    elif outcome == ProbeOutcome.REFUSED and finding.target == POSTGRESQL:
         remedy = f"check listen_addresses and the firewall on {leader}"
-    elif outcome == Outcome.REFUSED:
+    elif outcome == ProbeOutcome.REFUSED:
         remedy = f"check that the service on {leader} listens at the VIP, and the firewall there"
     code = FailoverCode.SERVICE_UNREACHABLE
     text += f", as seen from {observers}"
@@ -203,14 +203,14 @@ def _service_outage(finding: Finding, service: str, leader: str) -> Problem:
 
 def _note(finding: Finding, service: str) -> Problem:
     code = FailoverCode.SERVICE_UNVERIFIED
-    if finding.outcome == Outcome.NEVER_OPEN:
+    if finding.outcome == ProbeOutcome.NEVER_OPEN:
         text = f"{service} has never accepted a connection from {_listed(finding.observers)}"
         remedy = (
             "check the coordinator's firewall; if that is intended, set `probe` in [vip] to the "
             "port that clients use, or to false"
         )
         return Problem(None, code, Impact.NONE, text, remedy, Severity.WARNING)
-    why = "may have no route to" if finding.outcome == Outcome.NO_PATH else "cannot use"
+    why = "may have no route to" if finding.outcome == ProbeOutcome.NO_PATH else "cannot use"
     text = f"{_listed(finding.observers)} {why} {service}"
     text += ", which works for another node" if is_failure(finding.outcome) else " to verify it"
     return Problem(finding.observers[0], code, Impact.NONE, text, "", Severity.NOTE)

@@ -14,8 +14,8 @@ from watchdog.core.readiness.probe_facts import (
     ADDRESS,
     POSTGRESQL,
     Offer,
-    Outcome,
     ProbeKey,
+    ProbeOutcome,
     Results,
     bits_of,
     is_failure,
@@ -92,11 +92,14 @@ class Observer:
                 and is_failure(outcome)
                 and self._is_unused(survey, key.vip)
             ):
-                results[key] = Outcome.UNUSED
-            elif key.target == POSTGRESQL and outcome in (Outcome.SILENT, Outcome.REFUSED):
+                results[key] = ProbeOutcome.UNUSED
+            elif key.target == POSTGRESQL and outcome in (
+                ProbeOutcome.SILENT,
+                ProbeOutcome.REFUSED,
+            ):
                 # Nobody asked for this probe, and a firewall may admit only the applications.
                 was_open = self.has_reached_postgresql or survey.offer["has_reached_postgresql"]
-                results[key] = outcome if was_open else Outcome.NEVER_OPEN
+                results[key] = outcome if was_open else ProbeOutcome.NEVER_OPEN
         return results
 
     async def _one(self, survey: Survey, vip: int, target: str) -> str:
@@ -113,18 +116,18 @@ class Observer:
         vip, macs = survey.vips[number], survey.offer["macs"]
         expected = {mac for mac, mask in macs.items() if bits_of(mask) >> number & 1}
         if not (expected and survey.attached[number].can_ask):
-            return Outcome.NO_LINK
+            return ProbeOutcome.NO_LINK
         answers: set[str] = set()
         # A switch may drop a request without a sender, and a host one from a foreign subnet.
         first = self._is_routed.get((vip.interface, vip.family), False)
         for wait_ms, form in zip(WAITS_MS, (first, not first), strict=True):
             found = await self._resolver.ask(vip.interface, vip.address, wait_ms, is_routed=form)
             if found is None:
-                return Outcome.NOT_SENT
+                return ProbeOutcome.NOT_SENT
             if found & expected:
                 self._resolved.add((vip, survey.coordinator))
                 self._is_routed[vip.interface, vip.family] = form
-                return Outcome.OK
+                return ProbeOutcome.OK
             answers |= found
         return self._unanswered(survey, number, answers)
 
@@ -132,35 +135,35 @@ class Observer:
         vip, attached = survey.vips[number], survey.attached[number]
         has_answered = (vip, survey.coordinator) in self._resolved
         if answers - survey.offer["macs"].keys():
-            return Outcome.OTHER_MACHINE if has_answered else Outcome.PROXIED
+            return ProbeOutcome.OTHER_MACHINE if has_answered else ProbeOutcome.PROXIED
         has_subnet = vip.prefix < (32 if vip.family == 4 else 128)
         is_lan = bits_of(survey.offer["on_link"]) >> number & 1 or not attached.has_node_address
         should_share = has_subnet and (is_lan or answers) and not survey.plan.node.is_witness
         if has_answered or attached.sources or should_share:
-            return Outcome.OTHER_INTERFACE if answers else Outcome.SILENT
-        return Outcome.NO_PATH
+            return ProbeOutcome.OTHER_INTERFACE if answers else ProbeOutcome.SILENT
+        return ProbeOutcome.NO_PATH
 
     async def _service(self, survey: Survey, number: int, target: str) -> str:
         vip, offer, attached = survey.vips[number], survey.offer, survey.attached[number]
         source, is_database = services.source_address(vip), target == POSTGRESQL
         if source in ("", vip.address) or (attached.sources and not attached.is_up):
-            return Outcome.NO_PATH
+            return ProbeOutcome.NO_PATH
         outcome = await services.probe(
             vip,
             str(offer["postgresql_port"]) if is_database else target,
             awaits_close=is_database and not offer["logs_connections"],
         )
-        if outcome == Outcome.OK:
+        if outcome == ProbeOutcome.OK:
             self._served.add((vip, target))
         if not is_failure(outcome):
             return outcome
         if offer["in_maintenance"] or (offer["has_stopped_service"] and not is_database):
-            return Outcome.SUSPENDED
-        has_path = source in attached.sources or outcome != Outcome.SILENT
+            return ProbeOutcome.SUSPENDED
+        has_path = source in attached.sources or outcome != ProbeOutcome.SILENT
         is_expected = (vip, target) in self._served or (
             has_path and not survey.plan.node.is_witness
         )
-        return outcome if is_expected else Outcome.NO_PATH
+        return outcome if is_expected else ProbeOutcome.NO_PATH
 
     def _is_unused(self, survey: Survey, vip: int) -> bool:
         """Return whether clients seem to use another VIP, or a pooler, to reach PostgreSQL."""

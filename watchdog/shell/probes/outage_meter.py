@@ -10,7 +10,7 @@ import secrets
 from collections.abc import Callable
 from typing import Final
 
-from watchdog.core.readiness.probe_facts import ADDRESS, POSTGRESQL, Outage, Outcome
+from watchdog.core.readiness.probe_facts import ADDRESS, POSTGRESQL, Outage, ProbeOutcome
 from watchdog.core.status import CoreStatus
 from watchdog.shell.probes import services
 from watchdog.shell.probes.observer import WAITS_MS, Observer, Survey
@@ -76,5 +76,6 @@ class OutageMeter:
             return is_here or bool(await self._observer.resolve(survey.vips[vip], WAITS_MS[0]))
         port = str(survey.offer["postgresql_port"]) if target == POSTGRESQL else target
         return (
-            await services.probe(survey.vips[vip], port, connect_s=SAMPLE_CONNECT_S) == Outcome.OK
+            await services.probe(survey.vips[vip], port, connect_s=SAMPLE_CONNECT_S)
+            == ProbeOutcome.OK
         )

@@ -179,7 +179,7 @@ class Prober:
             return None
         local = self._local_network(plan)
         addresses = [vip.address for vip in local.vips]
-        self._digest = probe_facts.digest_of(addresses)
+        self._digest = probe_facts.vips_digest(addresses)
         core = self._core()
         leader = core["coordinator"]
         if leader is None or not core["coordinator_ready"]:

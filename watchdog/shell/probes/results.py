@@ -4,7 +4,13 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
-from watchdog.core.readiness.probe_facts import Outcome, ProbeKey, Results, is_failure, is_suspect
+from watchdog.core.readiness.probe_facts import (
+    ProbeKey,
+    ProbeOutcome,
+    Results,
+    is_failure,
+    is_suspect,
+)
 
 FAILURES_MIN: Final = 3
 FAILING_MIN_S: Final = 4.0
@@ -65,7 +71,7 @@ class ProbeHistory:
                 self._changes.pop(key, None)
         for key, outcome in outcomes.items():
             is_settled = self._is_settled(key, now_s, has_failed=is_failure(outcome))
-            self.results[key] = outcome if is_settled else Outcome.CHANGING
+            self.results[key] = outcome if is_settled else ProbeOutcome.CHANGING
 
     def _is_settled(self, key: ProbeKey, now_s: float, *, has_failed: bool) -> bool:
         change = self._changes.pop(key, None)

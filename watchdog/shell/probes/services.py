@@ -17,7 +17,7 @@ from lifecheck.probes import http_protocol
 from lifecheck.probes.endpoint import join
 from lifecheck.probes.http_protocol import Url
 from lifecheck.probes.stream import PlainStream, TlsStream, handshake
-from watchdog.core.readiness.probe_facts import Outcome
+from watchdog.core.readiness.probe_facts import ProbeOutcome
 from watchdog.plan.model import VipPlan
 
 CONNECT_S: Final = 1.5
@@ -63,21 +63,23 @@ async def probe(
                 if awaits_close:
                     connection.shutdown(socket.SHUT_WR)
                     return (
-                        Outcome.BAD_REPLY if await PlainStream(connection).recv(1) else Outcome.OK
+                        ProbeOutcome.BAD_REPLY
+                        if await PlainStream(connection).recv(1)
+                        else ProbeOutcome.OK
                     )
-                return await _get(connection, url) if url else Outcome.OK
+                return await _get(connection, url) if url else ProbeOutcome.OK
     except OSError as error:
         return _outcome_of(error, is_connected=is_connected)
     except (ValueError, OverflowError):
-        return Outcome.NOT_SENT
+        return ProbeOutcome.NOT_SENT
 
 
-def _outcome_of(error: OSError, *, is_connected: bool) -> Outcome:
+def _outcome_of(error: OSError, *, is_connected: bool) -> ProbeOutcome:
     if is_connected:
-        return Outcome.HANGS if isinstance(error, TimeoutError) else Outcome.BAD_REPLY
+        return ProbeOutcome.HANGS if isinstance(error, TimeoutError) else ProbeOutcome.BAD_REPLY
     if isinstance(error, PermissionError) or error.errno in LOCAL_ERRORS:
-        return Outcome.NOT_SENT
-    return Outcome.REFUSED if isinstance(error, ConnectionError) else Outcome.SILENT
+        return ProbeOutcome.NOT_SENT
+    return ProbeOutcome.REFUSED if isinstance(error, ConnectionError) else ProbeOutcome.SILENT
 
 
 async def _get(connection: socket.socket, url: Url) -> str:
@@ -93,9 +95,9 @@ async def _get(connection: socket.socket, url: Url) -> str:
         head += piece
     status = http_protocol.parse_status(head)
     if status is None:
-        return Outcome.BAD_REPLY
+        return ProbeOutcome.BAD_REPLY
     await _drain(stream)
-    return Outcome.OK if status < 400 or status in DENIED else str(status)
+    return ProbeOutcome.OK if status < 400 or status in DENIED else str(status)
 
 
 async def _drain(stream: PlainStream | TlsStream) -> None:

@@ -343,7 +343,7 @@ def test_arbitrary_facts_never_raise_an_error():
         for row in core["nodes"]:
             values = {topic: arbitrary(kind, dice) for topic, kind in KINDS.items()}
             if isinstance(probes := values[probe_facts.TOPIC], dict):
-                probes["id"] = probe_facts.digest_of([VIP.address])
+                probes["id"] = probe_facts.vips_digest([VIP.address])
             row["facts"] = {topic: json.dumps(value).encode() for topic, value in values.items()}
         body = view(plan, core, ProcessState({}, {}, "rt"), None)
         codes |= {one["code"] for one in body["failover"]["problems"]}

@@ -18,7 +18,7 @@ CODES = ("vip_unreachable", "vip_network", "service_unreachable", "service_unver
 def publish(cluster, node, results, vips=VIP, epoch=1, **more) -> None:
     mask = mask_of(range(len(vips)))
     fact = {
-        "id": f"{epoch} {probe_facts.digest_of(vips)}",
+        "id": f"{epoch} {probe_facts.vips_digest(vips)}",
         "offer": {} if node == "a" else None,
         "results": dict.fromkeys((x for x in results.split(", ") if x and "router" not in x), mask),
         "interfaces": {"eth1": mask},
