@@ -24,6 +24,7 @@ class NodeFailure(TypedDict):
     """Why a node failed a drill, and the `ports` that it did not serve."""
 
     cause: str
+    remedy: str
     ports: list[int]
 
 

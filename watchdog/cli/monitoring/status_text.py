@@ -257,7 +257,7 @@ def _history(body: StatusReply, now: datetime) -> Iterator[str]:
             names.setdefault(_ago(at, now) if at else "", []).append(row["name"])
     untested = ", ".join(names.pop("", []))
     parts = [f"{', '.join(nodes)}, {when}" for when, nodes in names.items()]
-    parts += [f"no record for {untested}"] if untested else []
+    parts += [f"no record for {untested} (test with `{DRILL}`)"] if untested else []
     if parts:
         yield f"last served: {'; '.join(parts)}"
 

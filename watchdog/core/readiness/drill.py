@@ -25,6 +25,7 @@ RETESTED: Final = (FailoverCode.DRILL_FAILED, FailoverCode.HOOK_FAILED)
 """The results of earlier attempts, which only another attempt can refute."""
 SCHEDULE_MARGIN_S: Final = 600
 TEXT_BYTES_MAX: Final = 300
+REMEDY_SIZE_MAX: Final = 150
 VIPS_MAX: Final = 8
 """At how many VIPs the ports of the original coordinator are probed."""
 WEB_PORTS: Final = {80: "http", 443: "https", 8000: "http", 8080: "http"}
@@ -57,7 +58,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             cause = fact["failure"]["cause"].removeprefix(f"on {name}, ")
             text = f"{name} failed its last drill: {cause.replace(f' on {name}:', ':', 1)}"
             command = "quorumdog drill" if row is cluster.coordinator else f"quorumdog drill {name}"
-            remedy = f"after the repair, run `{command}`"
+            remedy = f"{fact['failure']['remedy'] or 'repair that'}; then run `{command}`"
             yield Problem(
                 name,
                 FailoverCode.DRILL_FAILED,
@@ -81,6 +82,12 @@ def running(rows: Iterable[CoreNodeStatus]) -> dict[str, DrillFact]:
 def shortened(text: str) -> str:
     """Limit a text, which may quote a program's output, so that its fact can be sent."""
     return truncated(text.encode("ascii", "replace").decode(), TEXT_BYTES_MAX)
+
+
+def lasting_remedy(remedy: str) -> str:
+    """Return `remedy` if it fits into a fact and makes sense in `status`; otherwise ""."""
+    is_circular = "quorumdog status" in remedy or "quorumdog drill" in remedy
+    return "" if is_circular or len(remedy) > REMEDY_SIZE_MAX else shortened(remedy)
 
 
 def _first(found: Iterable[FailoverProblem]) -> DrillFailure | None:

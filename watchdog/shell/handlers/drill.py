@@ -405,6 +405,7 @@ class DrillRun:
             error.cause["node"] = name
             found: NodeFailure = {
                 "cause": rules.shortened(str(error)),
+                "remedy": rules.lasting_remedy(error.cause["remedy"]),
                 "ports": [
                     int(x.target)
                     for x in self._lost

@@ -818,7 +818,7 @@ def test_the_first_election_is_not_a_move() -> None:
 @pytest.mark.parametrize(
     ("at", "text"),
     [
-        (None, "no record for beta"),
+        (None, "no record for beta (test with `quorumdog drill`)"),
         ("2025-12-03T06:00:00.000Z", "beta, 30 days ago"),
         ("2026-01-02T06:30:01.000Z", "beta, just now"),
         ("2027-01-01T00:00:00.000Z", "beta, at 2027-01-01T00:00:00.000Z"),
