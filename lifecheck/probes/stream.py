@@ -43,6 +43,10 @@ class TlsStream:
                 await self._flush()
                 return
 
+    def certificate(self) -> bytes:
+        """Return the server's certificate in DER."""
+        return self._tls.getpeercert(binary_form=True) or b""
+
     async def send(self, data: bytes) -> None:
         """Encrypt and send `data`, which must be small because it is buffered in memory."""
         self._tls.write(data)

@@ -35,7 +35,8 @@ class DrillFact(TypedDict):
     round: int
     vips: list[str]
     targets: list[str]
-    """The ports and URLs that all nodes but the coordinator are to probe at `vips`."""
+    """The ports and URLs that all nodes but the coordinator are to probe at `vips`; and
+    `router`, which the coordinator probes."""
     node: str
     """The node that has just passed, or else has the `failure`."""
     failure: NodeFailure | None

@@ -8,12 +8,13 @@ import sys
 import pytest
 
 from harness.cluster import run_cluster
+from harness.gateway import ROUTER, ROUTER_ADDRESS
 from harness.safety import expect_rows
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_cluster import all_follow, insert, rows, site
 from tests.system.programs import Nginx
 from tests.system.services.test_agents import machines, page, ready
-from watchdog.cli.demo.lab import VIP
+from watchdog.cli.demo.lab import INTERFACE, VIP, run
 
 pytestmark = pytest.mark.root
 WEB = '[service.web]\nagent = "lsb:nginx"\nrestarts = 0\n'
@@ -97,6 +98,25 @@ def test_a_server_that_no_table_names_is_missed_and_a_killed_drill_returns() -> 
             assert served == {first, good}
         finally:
             nginx.end()
+
+
+def test_a_router_with_a_static_arp_entry_fails_the_drill() -> None:
+    with run_cluster(2, outsiders=(ROUTER,), start=False, serves=False) as cluster:
+
+        def ip(name, words):
+            return run(cluster.lab.command(name, ["ip", *words.split()]))
+
+        for name in cluster.names:
+            ip(name, f"route replace default via {ROUTER_ADDRESS}")
+        cluster.cluster.start_all()
+        first = cluster.wait_healthy()
+        dry = ("drill", "--dry-run")
+        cluster.wait("a standby", lambda: not quorumdog(cluster, first, *dry).returncode, 30)
+        mac = ip(first, f"-br link show {INTERFACE}").split()[2]
+        ip(ROUTER, f"neigh replace {VIP} dev {INTERFACE} lladdr {mac} nud permanent")
+        report = drill(cluster, first)
+        assert f"the router does not deliver packets for {VIP}" in report["failure"]["text"]
+        assert (report["serving"], report["coordinator"]) == (True, first)
 
 
 @pytest.mark.postgresql

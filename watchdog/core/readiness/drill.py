@@ -28,15 +28,20 @@ TEXT_BYTES_MAX: Final = 300
 REMEDY_SIZE_MAX: Final = 150
 VIPS_MAX: Final = 8
 """At how many VIPs the ports of the original coordinator are probed."""
+ROUTER: Final = "router"
+"""The target with which the coordinator tests that its router delivers to a VIP."""
+NETWORK_TARGETS: Final = frozenset((ADDRESS, ROUTER))
 WEB_PORTS: Final = {80: "http", 443: "https", 8000: "http", 8080: "http"}
 
 
 class Endpoint(NamedTuple):
     vip: str
     target: str
-    """That of a probe: `address`, `postgresql`, a port or a URL."""
+    """That of a probe: `address`, `router`, `postgresql`, a port or a URL."""
 
     def __str__(self) -> str:
+        if self.target == ROUTER:
+            return f"the router's path to {self.vip}"
         return self.vip if self.target == ADDRESS else service_name(self.target, self.vip)
 
 
@@ -236,7 +241,7 @@ def outage_s(body: StatusReply, baseline: Answers, move_s: float) -> float:
     """Prefer what a probe has measured to `move_s`, unless it saw only the address of a server."""
     rows = [row for vip in body["vips"] for row in vip["probes"] if row["outage_s"] is not None]
     measured = [row["outage_s"] or 0 for row in rows]
-    has_server = services.services(body) or any(x.target != ADDRESS for x in working(baseline))
+    has_server = services.services(body) or {x.target for x in working(baseline)} - NETWORK_TARGETS
     if has_server and all(row["target"] == ADDRESS for row in rows):
         measured.append(move_s)
     return round(max(measured, default=move_s), 2)
@@ -267,17 +272,34 @@ def working(answers: Answers) -> list[Endpoint]:
 
 
 def lost_endpoints(baseline: Answers, answers: Answers) -> dict[Endpoint, str]:
-    """Return what worked before and now works for no observer, with the error.
+    """Return what worked before and now fails for all observers or the same one, with the error.
 
+    That one may be the only observer behind a router, where the clients are.
     An observer that failed before, as behind a firewall, is not counted.
     """
     lost, reached = {}, working(answers)
     for endpoint in working(baseline):
-        excluded = {row.node for row in baseline[endpoint] if not row.is_ok}
-        for row in () if endpoint in reached else answers.get(endpoint, ()):
-            if not row.is_ok and row.node not in excluded:
-                lost[endpoint] = row.error
+        was_ok = {row.node: row.is_ok for row in baseline[endpoint]}
+        for row in answers.get(endpoint, ()):
+            if not row.is_ok and was_ok.get(row.node, endpoint not in reached):
+                lost[endpoint] = row.error + (f" (from {row.node})" if endpoint in reached else "")
     return lost
+
+
+def describe_loss(name: str, endpoint: Endpoint, error: str, port: int | None) -> DrillFailure:
+    """Describe a lost endpoint. `port` is given if only the drill asks for it."""
+    if endpoint.target == ROUTER:
+        text = f"the router does not deliver packets for {endpoint.vip} to {name}"
+        entry = "neighbour" if ":" in endpoint.vip else "ARP"
+        remedy = f"look for a static or stale {entry} entry on the router, or a filter on the way"
+        return failure(name, text, remedy)
+    what = "network" if endpoint.target == ADDRESS else "server, the routes"
+    remedy = f"check the {what} and the firewall of {name}"
+    if error.startswith(describe_outcome(ProbeOutcome.EXPIRED)):
+        remedy = f"install the current certificate on {name}, and reload the server"
+    elif port:
+        remedy += f"; if clients do not need that port, add --ignore-port {port}"
+    return failure(name, f"on {name}, {endpoint} {error}, but worked before", remedy)
 
 
 def evidence(body: StatusReply, answers: Answers, own: SelfReport | None) -> list[str]:
@@ -296,6 +318,8 @@ def gaps(
     name, reached = body["coordinator"], working(answers)
     if own is None:
         yield f"the details of {name}, which runs an earlier version and stores no result"
+    if body["two_node"] and body["two_node"]["mode"] == "fence":
+        yield "that the fence devices really switch a node off, which no switchover needs"
     if not body["vips"]:
         yield "that clients reach the service, because no VIP is configured"
         return
@@ -306,8 +330,9 @@ def gaps(
         yield f"{missing[0]}{more} on {name}, which no other node can probe"
     if body["vips"][VIPS_MAX:]:
         yield f"unnamed ports beyond the first {VIPS_MAX} VIPs"
-    targets = {endpoint.target for endpoint in reached} - {ADDRESS}
-    if targets:
-        yield "the content of the servers' replies, and UDP services"
+    if all(endpoint.target != ROUTER for endpoint in working(baseline)):
+        yield "clients behind a router, because no router on the VIP's network answered"
+    if {endpoint.target for endpoint in reached} - NETWORK_TARGETS:
+        yield "logins, the content of the servers' replies, and UDP services"
     elif reached:
         yield "a server at the VIP, because no TCP port was known to test"

@@ -33,6 +33,7 @@ class ProbeOutcome(StrEnum):
     REFUSED = "refused"
     HANGS = "hangs"
     BAD_REPLY = "bad_reply"
+    EXPIRED = "expired"
 
     NO_LINK = "no_link"
     NO_PATH = "no_path"
@@ -50,6 +51,7 @@ FAILURES: Final[Mapping[str, str]] = {
     ProbeOutcome.REFUSED: "refuses connections",
     ProbeOutcome.HANGS: "accepts connections but does not respond",
     ProbeOutcome.BAD_REPLY: "sends no valid response",
+    ProbeOutcome.EXPIRED: "has an expired certificate",
 }
 UNVERIFIED: Final[Mapping[str, str]] = {
     ProbeOutcome.NO_LINK: "the interface is missing, is down or does not use ARP",

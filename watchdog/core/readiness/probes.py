@@ -24,6 +24,7 @@ from watchdog.core.readiness.probe_facts import (
 from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
 
 LISTED_MAX: Final = 3
+MOVE_FIRST: Final = "run `quorumdog switchover`, then "
 CONSEQUENCES: Final = (
     FailoverCode.VIP_UNSEEN,
     FailoverCode.GATEWAY_SILENT,
@@ -160,7 +161,7 @@ def _network_problem(finding: Finding, vips: str, leader: str, ports: Mapping[st
     check, node = "check the VLAN, switch port and cable of", finding.observers[0]
     if finding.fault is Fault.COORDINATOR:
         text = f"{_listed(finding.observers)} cannot reach {vips} on {leader}{finding.evidence}"
-        remedy = f"run `quorumdog switchover`, then {check} {ports[leader]}"
+        remedy = f"{MOVE_FIRST}{check} {ports[leader]}"
         code = FailoverCode.VIP_UNREACHABLE
         return Problem(leader, code, Impact.NONE, text, remedy, Severity.OUTAGE, CONSEQUENCES)
     text, remedy = f"{ports[node]} cannot reach {vips}{finding.evidence}", f"{check} {ports[node]}"

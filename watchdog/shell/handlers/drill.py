@@ -16,7 +16,7 @@ from ipc.words import OK
 from watchdog.core.events import FactReported
 from watchdog.core.readiness import drill as rules
 from watchdog.core.readiness.drill import Answers
-from watchdog.core.readiness.probe_facts import ADDRESS
+from watchdog.core.readiness.probes import MOVE_FIRST
 from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.shell.inbox import Inbox
@@ -139,6 +139,8 @@ class DrillRun:
         self._baseline: Answers = {}
         self._ports: dict[str, int] = {}
         """The probe targets for the ports of the original coordinator."""
+        self._routers = {rules.ROUTER}
+        """The target for the routers, unless none answered the original coordinator."""
         self._lost: dict[rules.Endpoint, str] = {}
         self._gaps: list[str] = []
         self._round = 0
@@ -202,6 +204,7 @@ class DrillRun:
         self._baseline = await self._probe()
         served = {endpoint.target for endpoint in rules.working(self._baseline)}
         self._ports = {target: port for target, port in self._ports.items() if target in served}
+        self._routers &= served
         if found := ", ".join(str(x) for x in ports if x in self._ports.values()):
             self._print(f"TCP ports that {self._origin} serves, and each standby must: {found}")
         if closed := ", ".join(str(x) for x in ports if x not in self._ports.values()):
@@ -345,11 +348,7 @@ class DrillRun:
         if found := rules.outage(body) or rules.new_problem(self._before, body, name):
             return found
         for endpoint, error in self._lost.items():
-            what = "network" if endpoint.target == ADDRESS else "server"
-            remedy = f"check the {what} and the firewall of {name}"
-            if port := self._ports.get(endpoint.target):
-                remedy += f"; if clients do not need that port, add --ignore-port {port}"
-            return failure(name, f"{endpoint} {error} on {name}, but worked before", remedy)
+            return rules.describe_loss(name, endpoint, error, self._ports.get(endpoint.target))
         if own and own["doubt"]:
             return failure(name, own["doubt"], f"repair the checked service on {name}")
         if rules.is_pending(body):
@@ -403,6 +402,7 @@ class DrillRun:
             self._failed_s = self._failed_s or self._moved_s
             self._failed.add(name)
             error.cause["node"] = name
+            error.cause["remedy"] = error.cause["remedy"].removeprefix(MOVE_FIRST)  # the drill does
             found: NodeFailure = {
                 "cause": rules.shortened(str(error)),
                 "remedy": rules.lasting_remedy(error.cause["remedy"]),
@@ -486,7 +486,7 @@ class DrillRun:
             "id": self.report["id"],
             "round": self._round,
             "vips": rules.addresses(self._body)[: rules.VIPS_MAX] if probes else [],
-            "targets": [*self._ports] if probes else [],
+            "targets": [*self._ports, *self._routers] if probes else [],
             "node": node,
             "failure": found,
         }

@@ -19,12 +19,13 @@ from typing import Final
 from watchdog.core.events import Event, FactReported, MessageReceived, SuccessorsAssessed
 from watchdog.core.messages import Hello
 from watchdog.core.readiness import drill as rules
+from watchdog.core.readiness.network import links_of
 from watchdog.core.readiness.probe_facts import ProbeKey, pack
 from watchdog.core.status import CoreStatus
-from watchdog.plan.model import NO_PROBES, Plan
+from watchdog.plan.model import NO_PROBES, Plan, VipPlan
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.probes.observer import run_all
-from watchdog.shell.probes.services import probe
+from watchdog.shell.probes.services import probe, probe_router
 from watchdog.status import facts, services, switchover
 from watchdog.status.drill import SELF_REPORT, SERVED, DrillFact, ServedFact
 from watchdog.status.parse import normalize
@@ -76,6 +77,8 @@ class ServingMonitor:
         """It failed a drill and has led ever since, which refutes nothing."""
         self._drill_id = 0
         self._answered: DrillFact | None = None
+        self._results: dict[str, str] = {}
+        """Those of this node's probes in the round that it has answered."""
         self._before: StatusReply | None = None
         """The status from before this node took over in the current drill."""
         self._published = {SELF_REPORT: b""}
@@ -145,10 +148,14 @@ class ServingMonitor:
             self._before = body
         if is_leading:
             report |= _describe(self._plan(), self._before or body, body)
-        else:
-            report["results"] = await _probe(self._plan(), drill)
+        if drill != self._answered:
+            self._results = await (
+                _probe_routers(self._plan(), drill, self._core())
+                if is_leading
+                else _probe(self._plan(), drill)
+            )
         self._answered = drill
-        return facts.encode(report)
+        return facts.encode(report | {"results": self._results})
 
     def _merge_times(self, core: CoreStatus) -> None:
         known = {row["name"]: facts.read(row["facts"], SERVED, ServedFact) for row in core["nodes"]}
@@ -184,14 +191,32 @@ class ServingMonitor:
             self._writer.start()
 
 
-async def _probe(plan: Plan, drill: DrillFact) -> dict[str, str]:
+def _probed_vips(plan: Plan, drill: DrillFact) -> list[tuple[int, VipPlan]]:
     named = plan.vip_probes or {}
     vips = {vip.address: vip for vip in plan.vips if NO_PROBES not in named.get(vip.name, ())}
+    return [(number, vips[one]) for number, one in enumerate(drill["vips"]) if one in vips]
+
+
+async def _probe(plan: Plan, drill: DrillFact) -> dict[str, str]:
     probes = {
-        ProbeKey(number, target): partial(probe, vips[address], target)
-        for number, address in enumerate(drill["vips"])
+        ProbeKey(number, target): partial(probe, vip, target, checks_expiry=True)
+        for number, vip in _probed_vips(plan, drill)
         for target in drill["targets"]
-        if address in vips
+        if target != rules.ROUTER
+    }
+    return pack(await run_all(probes), RESULTS_SIZE_MAX)
+
+
+async def _probe_routers(plan: Plan, drill: DrillFact, core: CoreStatus) -> dict[str, str]:
+    if rules.ROUTER not in drill["targets"]:
+        return {}
+    own = next(row["facts"] for row in core["nodes"] if row["name"] == plan.node.name)
+    probes = {
+        ProbeKey(number, rules.ROUTER): partial(probe_router, vip, router, link["address"])
+        for link in links_of(own).values()
+        for router in link["routers"][:1]
+        for number, vip in _probed_vips(plan, drill)
+        if vip.interface == link["interface"] and (":" in router) == (vip.family == 6)
     }
     return pack(await run_all(probes), RESULTS_SIZE_MAX)
 

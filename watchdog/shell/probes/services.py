@@ -9,8 +9,10 @@ was sent, which also proves that it can start a backend. No name is ever resolve
 import asyncio
 import contextlib
 import errno
+import re
 import socket
 import struct
+from datetime import UTC, datetime
 from typing import Final
 
 from lifecheck.probes import http_protocol
@@ -19,14 +21,19 @@ from lifecheck.probes.http_protocol import Url
 from lifecheck.probes.stream import PlainStream, TlsStream, handshake
 from watchdog.core.readiness.probe_facts import ProbeOutcome
 from watchdog.plan.model import VipPlan
+from watchdog.timing import clock
 
 CONNECT_S: Final = 1.5
 """Includes one retransmission of the SYN."""
 RESPONSE_S: Final = 3.0
+ROUTER_PORT: Final = "53"
+"""Routers filter DNS less often than other ports. It need not be open: a reset is an answer too."""
 STATUS_LINE_MAX: Final = 256
 DENIED: Final = (401, 403, 429)
 """HTTP errors with which a working server turns away only this client."""
 LOCAL_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL)
+_VALIDITY: Final = re.compile(rb"\x30\x1e\x17\x0d\d{12}Z\x17\x0d(\d{12})Z")
+"""The two dates of a certificate that ends before 2050, in DER (RFC 5280, 4.1.2.5)."""
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 
 
@@ -44,7 +51,13 @@ def source_address(vip: VipPlan) -> str:
 
 
 async def probe(
-    vip: VipPlan, target: str, *, awaits_close: bool = False, connect_s: float = CONNECT_S
+    vip: VipPlan,
+    target: str,
+    *,
+    awaits_close: bool = False,
+    connect_s: float = CONNECT_S,
+    source: str = "",
+    checks_expiry: bool = False,
 ) -> str:
     """Return the outcome for a port, a URL or a URL's path. The host of a URL is only sent."""
     is_connected = False
@@ -52,6 +65,8 @@ async def probe(
         whole = f"http://{join(vip.address, 80)}{target}" if target.startswith("/") else target
         url = None if target.isdecimal() else http_protocol.parse_url(whole)
         with _socket(vip, socket.SOCK_STREAM) as connection:
+            if source:
+                connection.bind(_destination(vip._replace(address=source), 0))
             if not (url or awaits_close):
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
                 connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -67,11 +82,26 @@ async def probe(
                         if await PlainStream(connection).recv(1)
                         else ProbeOutcome.OK
                     )
-                return await _get(connection, url) if url else ProbeOutcome.OK
+                if url:
+                    return await _get(connection, url, checks_expiry=checks_expiry)
+                return ProbeOutcome.OK
     except OSError as error:
         return _outcome_of(error, is_connected=is_connected)
     except (ValueError, OverflowError):
         return ProbeOutcome.NOT_SENT
+
+
+async def probe_router(vip: VipPlan, router: str, own_address: str) -> str:
+    """On the holder of `vip`, find out whether `router` sends the packets for it to this host.
+
+    Silence means nothing if `own_address` gets no answer either. That goes first, so that no ARP
+    request from the VIP corrects the router's entry.
+    """
+    for source in filter(None, (own_address, vip.address)):
+        outcome = await probe(vip._replace(address=router), ROUTER_PORT, source=source)
+        if outcome not in (ProbeOutcome.OK, ProbeOutcome.REFUSED):
+            return outcome if source == vip.address else ProbeOutcome.NOT_SENT
+    return ProbeOutcome.OK
 
 
 def _outcome_of(error: OSError, *, is_connected: bool) -> ProbeOutcome:
@@ -82,11 +112,13 @@ def _outcome_of(error: OSError, *, is_connected: bool) -> ProbeOutcome:
     return ProbeOutcome.REFUSED if isinstance(error, ConnectionError) else ProbeOutcome.SILENT
 
 
-async def _get(connection: socket.socket, url: Url) -> str:
+async def _get(connection: socket.socket, url: Url, *, checks_expiry: bool) -> str:
     stream: PlainStream | TlsStream = PlainStream(connection)
     if url.tls:
         host = url.host.encode()  # a str would load the IDNA codec from the disk
         stream = await handshake(connection, http_protocol.tls_context(), host)
+        if checks_expiry and _has_expired(stream.certificate()):
+            return ProbeOutcome.EXPIRED
     await stream.send(http_protocol.request(url))
     head = b""
     while b"\n" not in head and len(head) < STATUS_LINE_MAX:
@@ -98,6 +130,12 @@ async def _get(connection: socket.socket, url: Url) -> str:
         return ProbeOutcome.BAD_REPLY
     await _drain(stream)
     return ProbeOutcome.OK if status < 400 or status in DENIED else str(status)
+
+
+def _has_expired(certificate: bytes) -> bool:
+    """`ssl` decodes only verified certificates, and this host may not know the issuer."""
+    found, now = _VALIDITY.search(certificate), datetime.fromtimestamp(clock.wall_ms() / 1000, UTC)
+    return found is not None and found[1].decode() < f"{now:%y%m%d%H%M%S}"
 
 
 async def _drain(stream: PlainStream | TlsStream) -> None:

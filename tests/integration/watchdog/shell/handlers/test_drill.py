@@ -10,6 +10,9 @@ import pytest
 from ipc.messages import Drill, bad, ok
 from tests.unit.watchdog.shell import samples
 from watchdog.core.events import FactReported
+from watchdog.core.readiness import drill as rules
+from watchdog.core.readiness.evidence import Evidence, Workloads
+from watchdog.core.readiness.probes import MOVE_FIRST
 from watchdog.shell.handlers.drill import ClusterAccess, DrillHandler
 from watchdog.shell.monitors.serving import ServingMonitor
 from watchdog.status import facts
@@ -206,6 +209,17 @@ def test_a_failed_node_is_cleared_once_it_has_served_without_an_outage(cluster) 
 
     cluster.after["b"] = 1, cluster.crash_service
     cluster.run(story())
+
+
+def test_status_keeps_the_remedy_of_a_failed_drill_without_advising_another_move(cluster) -> None:
+    outage = {"severity": "outage", "remedy": f"{MOVE_FIRST}check the cable"}
+    cluster.after["b"] = 1, partial(cluster.problems.append, outage)
+    cluster.after["a"] = 0, cluster.problems.clear
+    assert cluster.outcome() == ("failed", "aba", "b")
+    assert cluster.report["failure"]["remedy"] == "check the cable"
+    core = cluster.core()
+    (problem,) = rules.problems(Evidence(core, core["nodes"], Workloads()))
+    assert problem.remedy == "check the cable; then run `quorumdog drill b`"
 
 
 def test_a_way_back_that_the_cluster_has_already_taken_is_not_an_error(cluster) -> None:

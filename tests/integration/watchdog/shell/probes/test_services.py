@@ -2,11 +2,14 @@
 
 import asyncio
 import socket
+import ssl
 
 import pytest
 
+from tests.integration.namespaces import ip, private_cable
+from tests.integration.watchdog.shell.transport.test_identity import NOW, YEAR, authority
 from watchdog.plan.model import VipPlan
-from watchdog.shell.probes.services import label_of, probe
+from watchdog.shell.probes.services import label_of, probe, probe_router
 
 VIP = VipPlan("web", "127.0.0.1", 8, 4, "lo")
 
@@ -59,6 +62,40 @@ def test_a_url_is_requested_from_the_vip_under_its_own_name(scheme, response, ou
 
     assert asyncio.run(ask()) == outcome
     assert b"shop.invalid" in requests[0]
+
+
+@pytest.mark.parametrize(("years", "outcome"), [(-1, "expired"), (1, "ok"), (80, "ok")])
+def test_an_expired_certificate_fails_only_on_request(years, outcome, tmp_path) -> None:
+    files = authority(tmp_path / "ca").issue("shop", ends=NOW + years * YEAR)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(files.cert, files.key)
+
+    async def answer(reader, writer) -> None:
+        try:
+            await reader.read(4096)
+            writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        finally:
+            writer.transport.abort()
+
+    async def ask():
+        async with await asyncio.start_server(answer, VIP.address, 0, ssl=tls) as server:
+            url = f"https://shop.invalid:{server.sockets[0].getsockname()[1]}/"
+            return await probe(VIP, url, checks_expiry=True), await probe(VIP, url)
+
+    assert asyncio.run(ask()) == (outcome, "ok")
+
+
+@pytest.mark.root
+@pytest.mark.parametrize(
+    ("router", "own", "outcome"),
+    [("fe80::1", "fe80::2", "ok"), ("fe80::9", "fe80::2", "not_sent"), ("fe80::9", "", "silent")],
+)
+def test_a_router_that_also_ignores_the_own_address_proves_nothing(router, own, outcome) -> None:
+    vip = VipPlan("six", "fd00::100", 64, 6, "v0")
+    with private_cable():
+        for address in ("fe80::1", "fe80::2", vip.address):
+            ip(f"addr add {address}/64 dev v0 nodad")
+        assert asyncio.run(probe_router(vip, router, own)) == outcome
 
 
 def test_the_query_of_a_url_is_not_published() -> None:

@@ -19,18 +19,27 @@ def seen(**outcomes):
         (seen(b="ok"), seen(a="refused"), True),
         (seen(b="ok", c="ok"), seen(a="502", c="502"), True),
         (seen(b="ok", c="ok"), seen(a="silent", c="ok"), False),
+        (seen(b="ok", c="ok"), seen(a="ok", c="silent"), True),
         (seen(b="ok", c="silent"), seen(c="silent"), False),
         (seen(b="refused"), seen(a="refused"), False),
         (seen(b="ok"), seen(a="not_sent"), False),
     ],
 )
-def test_a_port_is_lost_only_if_it_worked_and_now_fails_for_all(before, after, is_lost) -> None:
+def test_a_port_is_lost_if_it_now_fails_for_all_or_for_the_same_node(
+    before, after, is_lost
+) -> None:
     assert bool(drill.lost_endpoints(before, after)) is is_lost
 
 
 def test_a_missing_result_is_reported_as_not_verified() -> None:
     gaps = drill.gaps(BODY, seen(b="ok"), seen(), None)
     assert "fd00::1 on b, which no other node can probe" in gaps
+
+
+def test_fencing_and_a_silent_router_are_reported_as_not_verified() -> None:
+    gaps = " ".join(drill.gaps(BODY | {"two_node": {"mode": "fence"}}, seen(), seen(), None))
+    assert "fence devices" in gaps
+    assert "clients behind a router" in gaps
 
 
 def test_only_web_ports_receive_a_request() -> None:
