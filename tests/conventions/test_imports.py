@@ -128,6 +128,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.guardian.storage",  # `run` must not use the directories of another daemon
             "watchdog.history",
             "watchdog.resources.agents",  # for `service test`
+            "watchdog.resources.postgresql",  # for `quorumdog postgresql`
             "watchdog.shell.transport.identity",  # the preflight loads the certificates
             "watchdog.wire",
             "ipc",

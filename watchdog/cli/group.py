@@ -16,6 +16,10 @@ from watchdog.cli.common.stdout import SafeStdout
 
 SETUP: Final = {
     "init": ("watchdog.cli.setup.init", "Write a configuration and a key for a new cluster."),
+    "postgresql": (
+        "watchdog.cli.postgresql.group",
+        "Prepare the PostgreSQL primary, or clone a standby.",
+    ),
     "check": ("watchdog.cli.setup.check", "Validate the configuration and report every error."),
     "run": ("watchdog.cli.daemon.run", "Run the daemon in the foreground."),
     "reload": ("watchdog.cli.daemon.reload", "Reload the daemon's configuration file."),

@@ -1,0 +1,17 @@
+"""The `quorumdog postgresql` group."""
+
+import click
+
+from watchdog.cli.common.hints import HintingGroup
+
+
+@click.group(cls=HintingGroup)
+@click.pass_context
+def command(ctx: click.Context) -> None:
+    """Prepare the PostgreSQL primary, or clone a standby.
+
+    After `quorumdog init --postgresql`, run `prepare` on the node that has the data, and `clone` on
+    every other node with a server.
+    """
+    if ctx.default_map:  # set by --cluster
+        ctx.default_map = {ctx.invoked_subcommand or "": ctx.default_map}

@@ -1,0 +1,106 @@
+"""What the `quorumdog postgresql` commands share: options, the local node, consent and errors."""
+
+import json
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import click
+
+from ipc import client
+from ipc.client import RefusedError, UnreachableError
+from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, SET_HELP, loaded_or_exit, refuse
+from watchdog.cli.common.local import CONFIG_FILE, REFUSED_CODE, fail, find, printable
+from watchdog.cli.daemon.make_plan import local_node
+from watchdog.cli.members.stored import read_stored_state
+from watchdog.config.errors import ConfigError
+from watchdog.config.load import LoadedConfig
+from watchdog.config.plan import resolve
+from watchdog.plan.model import Plan, PostgresqlPlan, parse_plan
+from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.client.session import PG_ERRORS
+from watchdog.status.parse import normalize
+from watchdog.status.reply import StatusReply
+
+CONFIG_CODE: Final = 2
+OPTIONS: Final = (
+    click.Option(["--yes", "-y"], is_flag=True, help="Do not ask for confirmation."),
+    click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=FILE_HELP),
+    click.Option(["--node"], metavar="NAME", help=NODE_HELP),
+    click.Option(["--set", "settings"], multiple=True, metavar="KEY=VALUE", help=SET_HELP),
+)
+FAILURES: Final = (AdminError, *PG_ERRORS)
+
+
+class ServerNode(NamedTuple):
+    """The local node, which is configured to have a PostgreSQL server."""
+
+    loaded: LoadedConfig
+    plan: Plan
+    postgresql: PostgresqlPlan
+    servers: dict[str, str]
+    """The address of each member that is not a witness. A stored list overrides the file."""
+    status: StatusReply | None
+    """None if the daemon is not running."""
+
+    @property
+    def name(self) -> str:
+        return self.plan.node.name
+
+    @property
+    def data(self) -> Path:
+        return Path(self.postgresql.data)
+
+
+def server_node(config: str, node: str | None, settings: tuple[str, ...]) -> ServerNode:
+    """Load the configuration. Exit if it is invalid, or gives this node no server."""
+    loaded = loaded_or_exit(config, settings)
+    try:
+        resolved = resolve(loaded, local_node(loaded, node), env=os.environ)
+    except ConfigError as error:
+        refuse(error)
+    plan = parse_plan(json.dumps(resolved))
+    if plan.node.postgresql is None:
+        remedy = "add it, or write a new configuration with `quorumdog init --postgresql`"
+        fail(CONFIG_CODE, f"{config} has no [postgresql] table", remedy)
+    servers = {one.name: one.address for one in plan.node.members if not one.is_witness}
+    if listed := read_stored_state(resolved).listed:
+        servers = {seat.name: seat.address for seat in listed.present if not seat.witness}
+    if plan.node.is_witness:
+        what = f"{plan.node.name} is a witness, which has no PostgreSQL server"
+        fail(REFUSED_CODE, what, f"run this on {' or '.join(servers)}")
+    return ServerNode(loaded, plan, plan.node.postgresql, servers, _status(config, plan, settings))
+
+
+def _status(config: str, plan: Plan, settings: tuple[str, ...]) -> StatusReply | None:
+    daemon = find(config, plan.node.name, settings, plan.node.ipc.path)
+    try:
+        return normalize(client.call(daemon.socket, "status", None, key=daemon.key))
+    except RefusedError as error:
+        fail(REFUSED_CODE, f"the daemon refuses to report its status: {printable(error.message)}")
+    except UnreachableError as error:
+        if isinstance(error.__cause__, FileNotFoundError | ConnectionRefusedError):
+            return None
+        daemon.fail_unreachable(error)
+
+
+def confirm(question: str, *, yes: bool) -> None:
+    """Exit unless the operator agrees. Call it before the first change."""
+    with suppress(click.Abort):
+        if yes or click.confirm(question, err=True):
+            return
+    fail(REFUSED_CODE, "not confirmed, so nothing was changed", "in scripts, add --yes")
+
+
+@contextmanager
+def exit_on_failure(*advice: str) -> Iterator[None]:
+    """Print an error of a server, program or file, and exit. Its further lines are remedies."""
+    try:
+        yield
+    except FAILURES as error:
+        lines = (str(error) or "PostgreSQL did not answer in time").splitlines()
+        if isinstance(error, PermissionError) and os.getuid() != 0:
+            lines.append("run this as root")
+        fail(REFUSED_CODE, *map(printable, lines), *advice)
