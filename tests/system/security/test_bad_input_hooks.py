@@ -54,10 +54,10 @@ def put(path: Path, text: str) -> None:
 
 def shaped(testbed: SecurityTestbed, name: str) -> NodeSettings:
     """Return a node's settings. Each node has its own hooks."""
-    lines = [f'{kind} = "{hook(testbed, name, kind)}"' for kind in ("escalation", "de_escalation")]
-    stuck = f'state_change = "{hook(testbed, name, "state_change")}"' if name == "charlie" else ""
+    kinds = ("escalation", "de_escalation", "state_change")
+    lines = [f'{kind} = "{hook(testbed, name, kind)}"' for kind in kinds]
     bounds = 'escalation_timeout = "4s"\nde_escalation_timeout = "400ms"'
-    text = "\n".join(["[hooks]", *lines, stuck, bounds])
+    text = "\n".join(["[hooks]", *lines, bounds])
     return NodeSettings(MEMBERS, first=SUBJECT, hooks=text)
 
 
@@ -69,7 +69,7 @@ def testbed() -> Iterator[SecurityTestbed]:
             hook(made, name, "").mkdir(mode=0o755)
             for kind in ("escalation", "de_escalation"):
                 put(hook(made, name, kind), GOOD)
-            put(hook(made, name, "state_change"), HANG)
+            put(hook(made, name, "state_change"), HANG if name == "charlie" else "#!/bin/sh\n")
             made.start(name, shape=shaped(made, name))
         made.led()
         yield made

@@ -264,4 +264,5 @@ def test_a_missing_agent_and_a_hung_runner_are_found_before_a_failover(lab: Mana
     finally:
         os.kill(runner, signal.SIGCONT)
         agent.with_name("away").rename(agent)
-    lab.wait(lambda: reports("ready"))
+    # `local` has really failed if its monitor was due while the agent was missing.
+    lab.wait(lambda: reports("ready") or reports("ready", (first, "service_failed")))

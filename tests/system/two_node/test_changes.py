@@ -57,6 +57,9 @@ def test_a_pair_starts_with_one_machine_gains_and_loses_a_witness_and_replaces_a
                 run(cluster, name, "reload")
             daemons.names = cluster.names
             cluster.wait_healthy(PATIENCE_S)
+            wait_status(
+                cluster, "beta", "a third vote", lambda x: x["failover"]["state"] == "ready"
+            )
             said = run(cluster, "beta", "status --verbose")
             assert "manual is not in effect: it needs exactly two voters" in said
             assert "failover: ready (beta)" in said
