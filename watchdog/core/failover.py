@@ -191,7 +191,9 @@ def _configured_limit(
     if not weights.has_quorum([row["name"] for row in survivors]):
         text = f"the other members have no quorum without {leader}"
         remedy = "add a witness with `quorumdog node add`"
-        if len(survivors) == 1:
+        if len(core["votes"]) > 1:
+            remedy = "wait until the change of the members is complete"
+        elif len(survivors) == 1:
             verb = "put two_node into effect" if core["two_node"] else "set two_node"
             remedy += f", or {verb} (docs/two-node.md)"
         return _general(FailoverCode.NO_QUORUM, text, remedy)

@@ -103,7 +103,11 @@ def problems(body: StatusReply) -> Iterator[Problem]:
 
 def _failure(name: str, node: str, one: ServiceInstance, *, is_coordinator: bool) -> Problem:
     what = f"service {name} {BROKEN.get(one['state'], BROKEN['failed'])} on {node}"
-    text = f"{what}: {one['why']}" if one["why"] else what
+    action, _, why = one["why"].partition(": ")
+    if action == "start" and one["state"] != "stop_failed":
+        text = f"service {name} failed to start on {node}: {why}"
+    else:
+        text = f"{what}: {one['why']}" if one["why"] else what
     code = FailoverCode.SERVICE_FAILED
     remedy = RESET.format(name)
     if one["state"] == "stop_failed":

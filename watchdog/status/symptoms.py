@@ -17,7 +17,7 @@ SETTLED: Final = ("STANDBY", "COORDINATOR")
 SEE_LOG: Final = "see quorumdog's log on {node}"
 _REMEDY: Final = (
     r"[;:] (?=(?:run `|set |check the |see |remove |stop it|install |make sure |put both |turn off "
-    r"|switch off |correct |if this recurs|use |after the repair))"
+    r"|chown |chmod |switch off |correct |if this recurs|use |after the repair))"
 )
 """Separates the cause from the remedy in the text of an alarm or a warning."""
 
@@ -54,9 +54,15 @@ def of_reply(body: StatusReply, warnings: Iterable[tuple[str, str]]) -> Iterator
         yield Problem(body["local"], code, Impact.NONE, text, remedy, Severity.WARNING)
 
 
+def split_remedy(message: str) -> tuple[str, str]:
+    """Return the cause in `message`, and the remedy with which it ends; "" if it has none."""
+    cause, remedy, *_ = *re.split(_REMEDY, message, maxsplit=1), ""
+    return cause, remedy
+
+
 def attributed(node: str, message: str) -> tuple[str, str]:
     """Return the cause and the remedy in a message of `node`, worded for a reader on any node."""
-    cause, remedy, *_ = *re.split(_REMEDY, message, maxsplit=1), ""
+    cause, remedy = split_remedy(message)
     named = re.sub(r"(?<= )here\b|(?<=^PostgreSQL)(?=:)", f" on {node}", cause)
     named = named.replace("  on ", " on ").replace("this node", node)
     return f"on {node}, {cause}" if named == cause else named, remedy.replace("this node", node)

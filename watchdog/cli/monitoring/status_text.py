@@ -25,7 +25,7 @@ from watchdog.cli.monitoring.status_table import node_table
 from watchdog.cli.services import service_lines
 from watchdog.history.resignations import REASONS
 from watchdog.status import failover, health, legacy, symptoms
-from watchdog.status.failover import FailoverCode, FailoverState, Severity
+from watchdog.status.failover import FailoverCode, Severity
 from watchdog.status.parse import normalize
 from watchdog.status.reasons import SERVICE_CODES, ReasonCode
 from watchdog.status.reply import CheckStatus, FailoverProblem, MoveStatus, StatusReply, VipStatus
@@ -121,10 +121,9 @@ def _verdict(
             same = (x for x in problems if (x["node"], x["code"]) == (main["node"], main["code"]))
             main = next(same, main)
             readiness = {**readiness, "problems": [main]}
-        if readiness["state"] == FailoverState.UNKNOWN and main in shown:
-            yield "failover: unknown: see the outage above"
-        else:
-            yield f"failover: {failover.headline(readiness)}"
+        if main and main in shown:
+            readiness = {**readiness, "problems": [{**main, "text": "see the outage above"}]}
+        yield f"failover: {failover.headline(readiness)}"
         if main and main in rest:
             rest.remove(main)
             yield from _remedy(main)
@@ -148,7 +147,7 @@ def _remedy(problem: FailoverProblem) -> Iterator[str]:
 def _vips(body: StatusReply, *, has_outage: bool) -> Iterator[str]:
     """Yield a line for each group of VIPs with the same place and evidence, normally one."""
     reached = [set() if has_outage else _reached(vip) for vip in body["vips"]]
-    if len(set(map(_evidence, reached))) > LISTED_MAX:
+    if len(reached) > LISTED_MAX:  # counted VIPs cannot be told apart
         reached = [set.intersection(*reached)] * len(reached)
     places: dict[str, list[VipStatus]] = {}
     for vip, targets in zip(body["vips"], reached, strict=True):

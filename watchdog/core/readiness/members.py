@@ -15,7 +15,7 @@ from watchdog.status.failover import (
     Severity,
 )
 from watchdog.status.reasons import Reason, ReasonCode
-from watchdog.status.symptoms import SEE_LOG, attributed
+from watchdog.status.symptoms import SEE_LOG, attributed, split_remedy
 
 _DISK: Final = "check the disk of data_dir on {node} (`dmesg`, `df`, `mount`)"
 _ROUTES: Final = "check the routes and firewalls between them"
@@ -282,15 +282,21 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
             code == FailoverCode.ARP_CACHE and row["role"] != "coordinator"
         ):
             impact = Impact.NONE
+        cause, remedy = detail, remedy.format(node=name)
+        is_vip_fault = code == FailoverCode.CANNOT_ESCALATE and detail.startswith("VIP ")
+        if code == FailoverCode.CANNOT_ESCALATE:
+            cause, advice = split_remedy(detail)
+            remedy = f"on {name}, {advice}" if advice else remedy
         text = what.format(node=name, **_addresses_in(detail))
-        text += f": {detail}" if detail and code not in WITHOUT_DETAIL else ""
+        text += f": {cause}" if cause and code not in WITHOUT_DETAIL else ""
         yield Problem(
             name,
             code,
             impact,
             text if what else attributed(name, detail)[0],
-            remedy.format(node=name),
+            remedy,
             SEVERITIES.get(code, Severity.PROBLEM),
+            explains=(FailoverCode.VIP_LINK_DOWN,) if is_vip_fault else (),
             allows_switchover=code in ONLY_FAILOVER and (row["eligible"] or row["heir"]),
         )
 

@@ -857,3 +857,23 @@ def test_the_cause_that_an_older_daemon_names_is_shown_once() -> None:
     text = render(said)
     assert "\nfailover: NOT READY: beta is not reachable: silent\nremedy: " in text
     assert text.count("is not reachable") == 1
+
+
+def test_many_vips_share_one_line_while_only_some_have_been_probed() -> None:
+    said = full_cluster(64)
+    said["vips"][0]["probes"] = []
+    assert "64 VIPs are on alpha" in render(said).splitlines()
+
+
+def test_a_missing_interface_is_one_problem_with_one_remedy() -> None:
+    findings = (
+        ("vip_link_down", "eth1 does not exist (VIP main)"),
+        ("cannot_escalate", "VIP main 10.1.0.100/24 on eth1: there is no such interface"),
+    )
+    assert piped(with_beta(findings=findings)).count("eth1") == 1
+
+
+def test_the_remedy_for_an_unsafe_hook_is_not_part_of_the_cause() -> None:
+    why = "hook /opt/ha/up: /opt/ha belongs to uid 33, who could change it; chown it to root"
+    text = piped(with_beta(findings=(("cannot_escalate", why),)))
+    assert "who could change it\nremedy: on beta, chown it to root" in text
