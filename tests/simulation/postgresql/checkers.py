@@ -1,4 +1,4 @@
-"""The safety guarantees of docs/postgresql.md, checked against acknowledged commits.
+"""The safety guarantees of docs/reference/postgresql.md, checked against acknowledged commits.
 
 Clients write to every server that lets them, with or without the VIP.
 """
