@@ -16,6 +16,7 @@ HOST_NETWORK: Final = (
     "checks/test_probes_real.py",
     "interfaces/test_http_process.py",
     "postgresql/test_admin.py",
+    "postgresql/test_drift.py",
     "postgresql/test_readiness.py",
     "postgresql/test_rejoin.py",
     "postgresql/test_replication.py",

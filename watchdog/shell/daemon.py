@@ -409,6 +409,7 @@ class NodeDaemon:
             problems=self._lifecheck.resources.problems,
             notes=[*notes.values()],
             runner_notes=runner_notes,
+            keeper_note=self._lifecheck.resources.keeper_note,
             primary_note=notes.get(
                 cluster.coordinator or "", self._lifecheck.resources.keeper_note
             ),

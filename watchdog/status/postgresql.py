@@ -15,6 +15,8 @@ from watchdog.status.reply import NodePostgresql, StatusReply
 
 KEY: Final = "problems"
 """The JSON key under which the PostgreSQL manager reports its problems."""
+WARNINGS_KEY: Final = "warnings"
+"""The same for findings that change no exit code. Versions before 0.4.0 ignore them."""
 SYNCHRONOUS_KEY: Final = "confirming"
 """The JSON key under which the primary's manager publishes which members confirm commits."""
 TOPIC: Final = "postgresql"
@@ -32,6 +34,15 @@ OUTAGES: Final = (
     "no_space",
 )
 """The codes of a running server that fails its clients, whether or not failover is automatic."""
+DRIFT_FAULTS: Final = (
+    "clients_rejected",
+    "ssl_off",
+    "locale_missing",
+    "collation_differs",
+    "library_missing",
+)
+"""The codes of a standby that would fail clients whom the primary serves."""
+NOT_COMPARED: Final = "not_compared"
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
 ROWS_MAX: Final = 256
@@ -89,12 +100,14 @@ def node_status(name: str, own: ServerFact, primary: ServerFact | None) -> NodeP
     return {"role": role, "timeline": own["timeline"], "lag_bytes": lag}
 
 
-def encode(problems: Iterable[NodeProblem]) -> list[dict[str, str]]:
+def encode(
+    problems: Iterable[NodeProblem], size_max: int = ENCODED_SIZE_MAX
+) -> list[dict[str, str]]:
     """Return as many problems as fit into a message to the peers, with passwords masked."""
     rows = [
         {key: _shortened(mask(text)) for key, text in one._asdict().items()} for one in problems
     ]
-    while len(rows) > 1 and len(json.dumps(rows)) > ENCODED_SIZE_MAX:
+    while len(rows) > 1 and len(json.dumps(rows)) > size_max:
         rows.pop()
     return rows
 
@@ -111,6 +124,10 @@ def decode(rows: object) -> list[NodeProblem]:
 
 def in_note(note: str) -> list[NodeProblem]:
     return decode(_split(note)[1]["published"].get(KEY))
+
+
+def warnings_in_note(note: str) -> list[NodeProblem]:
+    return decode(_split(note)[1]["published"].get(WARNINGS_KEY))
 
 
 def confirming_in_note(note: str) -> ConfirmingMembers:
@@ -132,9 +149,10 @@ def listener_in_note(note: str) -> tuple[int, bool]:
 
 
 def replace_in_note(note: str, problems: Iterable[NodeProblem]) -> str:
-    """Replace the problems in a PostgreSQL manager's published state, and keep the rest."""
+    """Replace the problems and warnings in a manager's published state, and keep the rest."""
     head, values = _split(note)
     values["published"][KEY] = encode(problems)
+    values["published"].pop(WARNINGS_KEY, None)
     return f"{head.rstrip() or NO_RECORD} {json.dumps(values)}"
 
 

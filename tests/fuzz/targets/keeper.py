@@ -1,6 +1,8 @@
 """Fuzzes the PostgreSQL manager's inputs: server responses and the payloads of its peers."""
 
+import base64
 import json
+import zlib
 from itertools import accumulate, pairwise
 from random import Random
 from typing import Final
@@ -10,6 +12,7 @@ from tests.fuzz.mutate import Mutator, Sample, damaged
 from tests.fuzz.texts import JsonMutator, pieces_sample
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
 from tests.unit.watchdog.resources.postgresql.rules.test_control import HISTORY, pg_control
+from tests.unit.watchdog.resources.postgresql.rules.test_drift import APP, CLIENTS, server
 from tests.unit.watchdog.resources.postgresql.speech import (
     AUTHENTICATION_OK,
     READY,
@@ -23,6 +26,8 @@ from watchdog.resources.postgresql.rules import (
     command_line,
     conninfo,
     control,
+    drift,
+    inventory,
     payload,
     stats,
     synchronous,
@@ -141,6 +146,10 @@ def server_texts() -> Target:
         after = synchronous.read(synchronous.turned(text, "a", "b"))
         assert (after.need, len(after.names)) == (before.need, len(before.names))
 
+    def published(text: str) -> None:
+        wanted = inventory.decode(base64.b64encode(zlib.compress(text.encode())).decode())
+        drift.findings(drift.Survey(server(APP, "off"), clients=CLIENTS), wanted, "a")
+
     readers = (
         (connection, rb"host=10.0.0.1 port = 5432 password='a\'b c' application_name=b"),
         (connection, b"postgresql://user:p%40ss@[::1]:5432,db/postgres?sslmode=require&ssl=true"),
@@ -152,6 +161,7 @@ def server_texts() -> Target:
             lambda text: command_line.options_of(command_line.split(text)[1:]),
             b'/usr/bin/postgres "-D" "/data" "-c" "config_file=/etc/pg.conf" "--port=5433"\n',
         ),
+        (published, json.dumps(server(f"{APP};hostssl sameuser +a ::/0 md5")._asdict()).encode()),
     )
     pool = (b"0", b"-1", b"9" * 30, b"F" * 17, b"'", b'"', b"\\", b"%20", b"(", b" " * 500, b"")
     mutators = [Mutator([pieces_sample(text, rb"\w+")], pool) for _, text in readers]

@@ -27,6 +27,7 @@ class Workloads(NamedTuple):
     """The nodes on which no service is failed or banned now, even if its alarm remains."""
     preferences: Mapping[str, Sequence[int]] = {}
     """How PostgreSQL or the promotable services rank each node. It overrules the election."""
+    postgresql_warnings: Sequence[NodeProblem] = ()
 
 
 class Evidence(NamedTuple):

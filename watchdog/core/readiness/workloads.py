@@ -60,7 +60,7 @@ OUTAGES: Final = (*postgresql.OUTAGES, *UNAVAILABLE, "disk_hung", RESTORE_UNFINI
 """The problems that affect clients if the coordinator has them."""
 CLOSED: Final = ("not_listening", "server_unreachable", "replication_refused")
 """No standby can connect to a server with one of these problems."""
-UNHEEDED: Final = (*CLOSED, "port_differs", "read_only")
+UNHEEDED: Final = (*CLOSED, "port_differs", "read_only", *postgresql.DRIFT_FAULTS)
 """A failover promotes a standby in spite of these problems."""
 _BEHIND: Final = ("not_streaming", "standby_incomplete", "lag_exceeded", "replay_blocked")
 _DOWN: Final = (*UNAVAILABLE, *_BEHIND, "server_unreachable")
@@ -103,6 +103,10 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             yield problem._replace(impact=Impact.FAILOVER)
         elif problem[:2] not in replaced and not (is_cut_off and one.code in _BEHIND):
             yield problem
+    for one in cluster.workloads.postgresql_warnings:
+        severity = Severity.NOTE if one.code == postgresql.NOT_COMPARED else Severity.WARNING
+        problem = _problem(one, is_leader=False)
+        yield problem._replace(impact=Impact.NONE, severity=severity, explains=())
 
 
 def _problem(found: NodeProblem, *, is_leader: bool) -> Problem:

@@ -25,6 +25,7 @@ from watchdog.resources.postgresql.state_file import KeeperStateFile
 from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ServerMembers
 from watchdog.resources.postgresql.tasks.disk_probe import DiskProbe
+from watchdog.resources.postgresql.tasks.drift_probe import DriftProbe
 from watchdog.resources.postgresql.tasks.login_probe import LoginProbe
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
 from watchdog.resources.postgresql.tasks.route_finder import RouteFinder
@@ -90,6 +91,11 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
             lag_max,
             has_guardian_support=binds_promotions,
             may_fall_back=node.postgresql.synchronous_fallback,
+        )
+    if data:
+        promotes = node.postgresql.takes_over
+        background.append(
+            DriftProbe(data, user, node.name, servers.addresses, state, promotes=promotes)
         )
     monitor = ServerMonitor(data, user, registration) if data else None
     validator = PrimaryValidator(node.name, stored, has_server=bool(data), takeover=takeover)

@@ -82,6 +82,8 @@ class ProcessState:
     """The encoded state of each reachable peer's service runner; "" if it has none."""
     preferences: Mapping[str, Sequence[int]] = field(default_factory=dict)
     recovered: Sequence[str] = ()
+    keeper_note: str = ""
+    """The encoded state that the local PostgreSQL manager has published."""
     primary_note: str = ""
     """The encoded state that the coordinator's PostgreSQL manager has published."""
 
@@ -101,6 +103,11 @@ def view(
         vips=[vip.address for vip in plan.vips_by_address],
         preferences=process.preferences,
         recovered=process.recovered,
+        postgresql_warnings=[
+            one
+            for note in (process.keeper_note, *process.notes)
+            for one in postgresql.warnings_in_note(note)
+        ],
         has_fence=plan.node.fence is not None,
         confirming=postgresql.confirming_in_note(process.primary_note),
         services={name: [*services.states_in_note(x)] for name, x in process.runner_notes.items()}

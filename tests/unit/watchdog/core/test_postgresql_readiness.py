@@ -8,7 +8,7 @@ from watchdog.core.readiness.evidence import Workloads
 from watchdog.resources.postgresql.rules.server import DiskState, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.summary import summarize
 from watchdog.status import facts, legacy
-from watchdog.status.postgresql import TOPIC, NodeProblem
+from watchdog.status.postgresql import DRIFT_FAULTS, TOPIC, NodeProblem
 
 
 @pytest.fixture
@@ -42,6 +42,20 @@ def test_only_the_cause_is_listed(cluster, found, candidates, severity):
     assert (names, problem["code"]) == ([*candidates], f"postgresql_{code}")
     assert problem["text"].startswith(f"PostgreSQL on {node} has fault")
     assert problem["severity"] == severity
+
+
+@pytest.mark.parametrize("code", DRIFT_FAULTS)
+def test_no_failover_is_ready_if_it_would_promote_a_server_that_fails_clients(cluster, code):
+    assert verdict(cluster, f"b {code}")[0] == []
+    assert verdict(cluster, f"c {code}")[0] == ["b"]
+
+
+def test_a_mere_difference_is_a_warning_that_blocks_nothing(cluster):
+    found = [NodeProblem("b", "setting_differs", "timezone differs", "set it there")]
+    result = cluster.verdict(Workloads(promotes=True, postgresql_warnings=found))
+    (one,) = (x for x in result["problems"] if x["severity"] != "note")
+    assert (result["candidates"], one["severity"]) == (["b", "c"], "warning")
+    assert (one["blocks_switchover"], one["remedy"]) == (False, "set it on b")
 
 
 def test_no_failover_is_ready_if_it_would_promote_a_server_that_nobody_reaches(cluster):

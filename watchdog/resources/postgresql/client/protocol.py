@@ -68,7 +68,7 @@ class PgMessageSplitter:
             yield PgMessage(kind, body)
 
 
-def row(body: bytes) -> tuple[str | None, ...]:
+def row(body: bytes, errors: str = "strict") -> tuple[str | None, ...]:
     """Decode a DataRow message. Raises PgProtocolError."""
     try:
         (count,) = _COUNT.unpack_from(body)
@@ -79,7 +79,7 @@ def row(body: bytes) -> tuple[str | None, ...]:
             at += _LENGTH.size
             if at + length > len(body):
                 raise PgProtocolError("a row that cannot be read: a value is truncated")
-            values.append(None if length < 0 else body[at : at + length].decode())
+            values.append(None if length < 0 else body[at : at + length].decode(errors=errors))
             at += max(length, 0)
     except (struct.error, UnicodeDecodeError) as error:
         raise PgProtocolError(f"a row that cannot be read: {error}") from None

@@ -16,6 +16,8 @@ from watchdog.resources.postgresql.rules import session_settings
 
 DATABASE: Final = "postgres"
 CHUNK: Final = 4096
+ROWS_MAX: Final = 100_000
+ROWS_PER_TURN: Final = 200
 INSUFFICIENT_PRIVILEGE: Final = "42501"
 
 
@@ -38,29 +40,41 @@ class PgSession:
 
     @classmethod
     async def log_in(
-        cls, server: Postmaster, user: str, *, replication: bool = False, writes: bool = True
+        cls,
+        server: Postmaster,
+        user: str,
+        *,
+        replication: bool = False,
+        writes: bool = True,
+        database: str = DATABASE,
     ) -> Self:
         """Connect and log in. Raises PgRefusedError, OSError, PgProtocolError."""
         settings = partial(session_settings.for_version, server.version, writes=writes)
         try:
             return await cls._log_in(
-                server, user, settings(is_superuser=True), replication=replication
+                server, user, database, settings(is_superuser=True), replication=replication
             )
         except PgRefusedError as refused:
             if refused.code != INSUFFICIENT_PRIVILEGE:
                 raise
         return await cls._log_in(
-            server, user, settings(is_superuser=False), replication=replication
+            server, user, database, settings(is_superuser=False), replication=replication
         )
 
     @classmethod
     async def _log_in(
-        cls, server: Postmaster, user: str, settings: dict[str, str], *, replication: bool
+        cls,
+        server: Postmaster,
+        user: str,
+        database: str,
+        settings: dict[str, str],
+        *,
+        replication: bool,
     ) -> Self:
         session = cls(await _connected(server))
         with contextlib.ExitStack() as undo:
             undo.callback(session.close)
-            message = protocol.start_up(user, DATABASE, settings, replication=replication)
+            message = protocol.start_up(user, database, settings, replication=replication)
             await session._send(message)
             await session._answer()
             undo.pop_all()
@@ -70,6 +84,13 @@ class PgSession:
         """Run a query and return its first row. Raises PgRefusedError, OSError, PgProtocolError."""
         await self._send(protocol.query(query))
         return await self._answer()
+
+    async def rows(self, query: str) -> list[tuple[str, ...]]:
+        """Like `ask`, but return all rows. NULL becomes "", and invalid UTF-8 is replaced."""
+        found: list[tuple[str, ...]] = []
+        await self._send(protocol.query(query))
+        await self._answer(found)
+        return found
 
     async def begin(self, command: str) -> None:
         """Send a command without waiting for its result. It completes even after `close`."""
@@ -81,8 +102,8 @@ class PgSession:
     async def _receive(self) -> bytes:
         return await asyncio.get_running_loop().sock_recv(self._connection, CHUNK)
 
-    async def _answer(self) -> tuple[str | None, ...]:
-        """Read until ReadyForQuery, and return the first row."""
+    async def _answer(self, rows: list[tuple[str, ...]] | None = None) -> tuple[str | None, ...]:
+        """Read until ReadyForQuery, and return the first row, or append all to `rows`."""
         first: tuple[str | None, ...] = ()
         refused: PgErrorResponse | None = None
         while True:
@@ -94,6 +115,12 @@ class PgSession:
                 raise ConnectionResetError("the server has closed the connection")
             for kind, body in self._splitter.feed(data):
                 match kind:
+                    case protocol.ROW if rows is not None:
+                        if len(rows) >= ROWS_MAX:
+                            raise PgProtocolError(f"more than {ROWS_MAX} rows")
+                        rows.append(tuple(x or "" for x in protocol.row(body, "replace")))
+                        if not len(rows) % ROWS_PER_TURN:
+                            await asyncio.sleep(0)  # a socket that has data never yields
                     case protocol.ROW:
                         first = first or protocol.row(body)
                     case protocol.ERROR:

@@ -40,6 +40,8 @@ class ClusterState:
         """The last known WAL position of the local server."""
         self.reached = 0
         """The highest known WAL position of the last primary; 0 if it is unknown."""
+        self.loaded_at: str | None = None
+        """When the local server last read its configuration; None while it does not answer."""
         self.restore_command = ""
         self.archive_sync_ms = 0
         """The duration of a sync that would delay a promotion as much as the archive does."""

@@ -57,6 +57,7 @@ class ReplicationStats:
     async def poll(self, now_ms: int) -> dict[str, Any]:
         """Return the server's problems, advice and (if it answers) statistics for `status`."""
         sample = await self._sampler.sample(now_ms)
+        self._state.loaded_at = self._sampler.loaded_at if sample else None
         if self._inspection is None or self._inspection.done():
             loop = asyncio.get_running_loop()
             self._inspection = loop.run_in_executor(None, self._inspect, now_ms)

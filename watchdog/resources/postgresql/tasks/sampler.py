@@ -52,7 +52,7 @@ class ServerSampler:
         self._user = user
         self._session: PgSession | None = None
         self._login_due_ms = 0
-        self._loaded_at: str | None = None
+        self.loaded_at: str | None = None
         self.server: Postmaster | None = None
         self.failure: ReadinessProblem | None = None
         self.settings = ServerSettings()
@@ -68,10 +68,10 @@ class ServerSampler:
             return found
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                loaded_at = self._loaded_at
+                loaded_at = self.loaded_at
                 with contextlib.suppress(ConnectionError, PgRefusedError):  # it may have restarted
                     found = await self._query()
-                if not found or self._loaded_at != loaded_at or now_ms >= self._login_due_ms:
+                if not found or self.loaded_at != loaded_at or now_ms >= self._login_due_ms:
                     self._login_due_ms = now_ms
                     await self._log_in(self.server)
                     found = await self._query()
@@ -109,7 +109,7 @@ class ServerSampler:
             return {}
         with contextlib.ExitStack() as undo:
             undo.callback(self.close)
-            text, self._loaded_at = await self._session.ask(stats.QUERY)
+            text, self.loaded_at = await self._session.ask(stats.QUERY)
             undo.pop_all()
         found: dict[str, Any] = json.loads(text or "")
         synchronous.read(found["synchronous"])  # raises ValueError here rather than in the rules
