@@ -127,7 +127,7 @@ class Machine:
         self._tickles = tcp_reset.TickleSender(self._settled_vips, loop.call_in)
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
         self._gateways = GatewayProber(plan, loop, log, feed, self._held_epoch)
-        self._resolver = AddressResolver(loop, plan.node.scheduling, self._send_resolved)
+        self._resolver = AddressResolver(loop, plan.node.scheduling, self._send_answer)
         self._hardware = hardware_watchdog.HardwareWatchdog(
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
         )
@@ -476,11 +476,12 @@ class Machine:
         if isinstance(packet, IgnoreClaims):
             self._gateways.ignore(packet.claims)
         if isinstance(packet, ProbeNeighbour):
-            answer = act.ProbeAnswered(NeighbourAnswered(*packet))
-            self._vips.probe_neighbour(*packet, lambda: self._feed(answer))
-        if isinstance(packet, ResolveAddress):
+            answer = NeighbourAnswered(*packet)
+            self._vips.probe_neighbour(*packet, lambda: self._send_answer(answer))
+        elif isinstance(packet, ResolveAddress):
             self._resolver.ask(packet, self._plan.vips, has_vips=self._deadline.has_vips)
-        self._feed(act.FromNode(packet))
+        else:
+            self._feed(act.FromNode(packet))
 
     def _on_node_exited(self, code: int) -> None:
         assert self._node, "a node process that was not started has ended"
@@ -497,7 +498,7 @@ class Machine:
             self._loop.forget(self._node.fd)
             self._feed(act.NodeClosed("it has stopped reading from its socket"))
 
-    def _send_resolved(self, packet: AddressResolved) -> None:
+    def _send_answer(self, packet: AddressResolved | NeighbourAnswered) -> None:
         if self._node:
             self._node.write(pack(packet))  # if it is lost, only a probe has no result
 

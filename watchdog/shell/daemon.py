@@ -444,7 +444,7 @@ class NodeDaemon:
         return status | {"gate": "nft"} if self._reloads.has_gate else status
 
     def _summary(self) -> StatusSummary:
-        return self._election.node.summary()
+        return self._election.summary()
 
     def _is_holder(self) -> bool:
         summary = self._summary()

@@ -11,6 +11,7 @@ from typing import Final
 
 from watchdog.core.effects import Effect
 from watchdog.core.events import Event, Stalled, Ticked
+from watchdog.core.status import StatusSummary
 from watchdog.history.recording import RecordedStart
 from watchdog.log.writer import LogWriter
 from watchdog.shell.effect_executor import EffectExecutor
@@ -70,6 +71,13 @@ class ElectionLoop:
         self._exit: asyncio.Future[int] | None = None
         self._timer = -1
         self._armed_ns = 0
+        self._summary: StatusSummary | None = None
+
+    def summary(self) -> StatusSummary:
+        """Return the node's summary, which is computed at most once per step."""
+        if self._summary is None:
+            self._summary = self.node.summary()
+        return self._summary
 
     def begin(
         self,
@@ -146,6 +154,7 @@ class ElectionLoop:
     def _step(self, event: Event) -> None:
         now = clock.now()
         outcome = self.node.step(now, event)
+        self._summary = None
         self.deadline_ns = self.node.next_deadline
         if self._recorder is not None:
             self._recorder.add(now, event, outcome)

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from watchdog.child.packets import (
     ArmExitRelease,
-    NeighbourAnswered,
     Notify,
     ProbeAnswer,
     ProbeGateway,
@@ -181,9 +180,9 @@ class VipsProbed(NamedTuple):
 
 
 class ProbeAnswered(NamedTuple):
-    """A result of SendProbe or ProbeNeighbour, for the node process."""
+    """A result of SendProbe, for the node process."""
 
-    answer: ProbeAnswer | NeighbourAnswered
+    answer: ProbeAnswer
 
 
 class TicketOpened(NamedTuple):

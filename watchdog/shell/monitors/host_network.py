@@ -108,10 +108,12 @@ class HostNetworkMonitor:
     async def run(self) -> None:
         await asyncio.sleep(START_S)
         while True:
+            is_routine = not self._changed.is_set()
             self._changed.clear()
             await self.read_routes()
             self.sample()
-            for number, probe in enumerate([*self._misses]):
+            due = [x for x in self._misses if not (is_routine and self._is_covered(x))]
+            for number, probe in enumerate(due):
                 if number and not number % GROUP:
                     await asyncio.sleep(REQUEST_GAP_S)
                 if probe in self._misses:
@@ -122,6 +124,15 @@ class HostNetworkMonitor:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(PERIOD_S - RETRY_S):
                         await self._changed.wait()
+
+    def _is_covered(self, probe: ProbeNeighbour) -> bool:
+        """Return whether `probe` asks for the coordinator, which has answered the last request.
+
+        It keeps asking for this node, and this node for its VIPs. A doubt of either wakes `run`.
+        """
+        links = self._peers.get(self._summary().coordinator or "", {}).values()
+        has_answered = probe in self._answered and not self._misses[probe]
+        return has_answered and any(link["address"] == probe.address for link in links)
 
     async def read_routes(self) -> None:
         """Read the routes in a thread, because the kernel may wait for its RTNL lock."""

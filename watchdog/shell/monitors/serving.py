@@ -16,7 +16,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from watchdog.core.events import Event, FactReported, MessageReceived, SuccessorsAssessed
+from watchdog.core.events import (
+    Event,
+    FactReported,
+    LinkClosed,
+    MessageReceived,
+    SuccessorsAssessed,
+)
 from watchdog.core.messages import Hello
 from watchdog.core.readiness import drill as rules
 from watchdog.core.readiness.network import links_of
@@ -36,6 +42,7 @@ from watchdog.timing import clock
 FILE_NAME: Final = "last-served"
 PROVEN_S: Final = 10.0
 IDLE_S: Final = 10.0
+STANDBY_IDLE_S: Final = 60.0
 GAP_S: Final = 0.5
 DRILL_GAP_S: Final = 0.05
 SAVE_S: Final = 600
@@ -83,12 +90,18 @@ class ServingMonitor:
         """The status from before this node took over in the current drill."""
         self._published = {SELF_REPORT: b""}
         self._assessed = SuccessorsAssessed()
+        self._hellos: dict[str, Hello] = {}
         self._changed = asyncio.Event()
 
     def observe(self, event: Event) -> None:
-        is_hello = isinstance(event, MessageReceived) and isinstance(event.message, Hello)
-        if is_hello or isinstance(event, FactReported):
+        if isinstance(event, (FactReported, LinkClosed)):
             self._changed.set()
+        elif isinstance(event, MessageReceived) and isinstance(event.message, Hello):
+            # Peers repeat their Hello. Only the coordinator also judges what changes without one.
+            is_repeated = self._hellos.get(event.peer) is event.message
+            self._hellos[event.peer] = event.message
+            if not is_repeated or event.message.leader == self._plan().node.name:
+                self._changed.set()
 
     def times(self) -> dict[str, int]:
         """Return the Unix time at which each node last served, if it ever did."""
@@ -104,8 +117,9 @@ class ServingMonitor:
             self._save()
             await asyncio.sleep(DRILL_GAP_S if self._drill_id else GAP_S)
             is_proving = self._ready_s is not None and not (self._server or self._own["failure"])
+            idle_s = STANDBY_IDLE_S if self._server and not self._own["is_serving"] else IDLE_S
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(GAP_S if self._drill_id or is_proving else IDLE_S):
+                async with asyncio.timeout(GAP_S if self._drill_id or is_proving else idle_s):
                     await self._changed.wait()
 
     async def _judge_self(self, core: CoreStatus) -> None:

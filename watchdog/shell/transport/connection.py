@@ -8,7 +8,9 @@ transports messages; the `ConnectionOwner` interprets them.
 
 import asyncio
 import socket
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Protocol, cast
 
 from watchdog.shell.transport.identity import Identity, WrongNameError
@@ -41,6 +43,9 @@ class ConnectionOwner(Protocol):
 
     def authenticated(self, connection: "Connection", name: str) -> None:
         """Handle a completed TLS handshake with the peer whose certificate names `name`."""
+
+    def receiving(self, read: Callable[[], None]) -> None:
+        """Call `read`, which processes newly received bytes, and then act on its results."""
 
     def frame_received(self, connection: "Connection", payload: bytes) -> None:
         """Handle a complete frame. Raising ProtocolError closes the connection."""
@@ -175,8 +180,10 @@ class Connection(asyncio.BufferedProtocol):
         return self._buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        if self._end is not None or self._is_dismissed:
-            return
+        if self._end is None and not self._is_dismissed:
+            self._owner.receiving(partial(self._read, nbytes))
+
+    def _read(self, nbytes: int) -> None:
         try:
             self._receive(self._buffer[:nbytes])
         except TlsError as error:

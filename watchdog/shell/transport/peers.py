@@ -279,6 +279,9 @@ class Peers:
 
     # -- ConnectionOwner callbacks -------------------------------------------------------------
 
+    def receiving(self, read: Callable[[], None]) -> None:
+        self._inbox.fill(read)
+
     def authenticated(self, connection: Connection, name: str) -> None:
         self._unauthenticated.discard(connection)
         link = self._links.get(name)
