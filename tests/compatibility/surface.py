@@ -25,6 +25,7 @@ from tests.support import REPOSITORY
 from watchdog.cli.group import main
 from watchdog.config.options import OPTIONS
 from watchdog.web.pages import PATHS
+from watchdog.web.patroni import ROUTES
 from watchdog.web.series import SERIES
 
 LOG_METHODS = {"info", "warning", "error", "note", "log", "_line", "say", "log_event"}
@@ -93,7 +94,7 @@ def environment():
 
 def http():
     """Paths of the health port."""
-    return PATHS
+    return (*PATHS, *ROUTES)
 
 
 def metrics():

@@ -165,6 +165,10 @@ class PostgresqlStatus(TypedDict):
     standbys: list[StandbyStatus]
     behind_bytes: float | None
     replay_behind_bytes: float | None
+    replay_lag_bytes: int | None
+    streaming: bool
+    receive_stalled: bool
+    replay_stalled: bool
     replay_paused: bool
     loss_bytes: float | None
     loss_s: float | None

@@ -1,7 +1,7 @@
 """Creates the HTTP response for each path (docs/reference/http.md, "Paths").
 
 GET, HEAD and OPTIONS return the same status code, because load balancers may use any of them. `/`
-serves the web page to browsers and 404 to other clients.
+serves the web page to browsers. Other clients get Patroni's check, or 404 without PostgreSQL.
 """
 
 import json
@@ -12,7 +12,7 @@ from typing import Final
 from aiohttp import web
 
 from watchdog.timing import clock
-from watchdog.web import metrics, page
+from watchdog.web import metrics, page, patroni
 from watchdog.web.answers import CHECKS, HealthAnswer
 from watchdog.web.collector import PageCollector
 from watchdog.web.connection_limiter import ConnectionLimiter
@@ -44,7 +44,10 @@ class HttpRoutes:
         collector: PageCollector,
         limiter: ConnectionLimiter,
         library_log: LibraryLog,
+        *,
+        has_postgresql: bool,
     ) -> None:
+        self._paths = (*PATHS, *patroni.ROUTES) if has_postgresql else PATHS
         self._collector = collector
         self._node = node
         self._history = history
@@ -52,20 +55,22 @@ class HttpRoutes:
         self._requests: Counter[tuple[str, int]] = Counter()
         self._library_log = library_log
 
-    async def respond(self, method: str, path: str, accept: str = "") -> web.Response:
+    async def respond(
+        self, method: str, path: str, query: patroni.Query, accept: str = ""
+    ) -> web.Response:
         if path == PAGE and method in METHODS and _is_browser(accept):
             self._requests[PAGE, HTTPStatus.OK] += 1
             headers = {**HEADERS, **page.HEADERS, "Content-Type": page.CONTENT_TYPE}
             body = b"" if method == "OPTIONS" else await self._collector.latest()
             return web.Response(headers=headers, body=body)
-        code, kind, body = await self._page(method, path)
-        self._requests[path if path in PATHS else "other", code] += 1
+        code, kind, body = await self._page(method, path, query)
+        self._requests[path if path in self._paths else "other", code] += 1
         headers = {**HEADERS, "Content-Type": kind}
         return web.Response(status=code, headers=headers, body=b"" if method == "OPTIONS" else body)
 
-    async def _page(self, method: str, path: str) -> tuple[int, str, bytes]:
-        if path not in PATHS:
-            return _line(HTTPStatus.NOT_FOUND, f"no such path; use one of: {' '.join(PATHS)}")
+    async def _page(self, method: str, path: str, query: patroni.Query) -> tuple[int, str, bytes]:
+        if path not in self._paths:
+            return _line(HTTPStatus.NOT_FOUND, f"no such path; use one of: {' '.join(self._paths)}")
         if method not in METHODS:
             why = f"this port is read-only; use one of: {ALLOW}"
             return _line(HTTPStatus.METHOD_NOT_ALLOWED, why)
@@ -88,9 +93,12 @@ class HttpRoutes:
             return HTTPStatus.OK, metrics.CONTENT_TYPE, page
         if path == CLUSTER:
             return _cluster(latest)
-        answer = HealthAnswer(False, latest.why)
-        if latest.status is not None:
+        if latest.status is None:
+            answer = HealthAnswer(False, latest.why)
+        elif path in CHECKS:
             answer = CHECKS[path](latest.status, age_s)
+        else:
+            answer = patroni.ROUTES[path](latest.status, age_s, query)
         code = HTTPStatus.OK if answer.is_yes else HTTPStatus.SERVICE_UNAVAILABLE
         return _line(code, f"{'yes' if answer.is_yes else 'no'}: {answer.why}")
 

@@ -86,7 +86,9 @@ async def serve(
             others = OtherNodes(plan.http, plan.peers)
             names = tuple(member.name for member in plan.members)
             collector = PageCollector(names, plan.name, node, others, history)
-            pages = HttpRoutes(node, history, collector, limiter, logs)
+            pages = HttpRoutes(
+                node, history, collector, limiter, logs, has_postgresql=plan.postgresql is not None
+            )
             tasks.create_task(sweep(limiter))
             server = HttpServer(pages, limiter)
             opened = [listener]

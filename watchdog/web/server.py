@@ -132,7 +132,7 @@ class HttpServer(web.Server):
             request.transport.pause_reading()
         try:
             accept = request.headers.get("Accept", "")
-            return await self._pages.respond(request.method, request.path, accept)
+            return await self._pages.respond(request.method, request.path, request.query, accept)
         finally:
             client.is_busy, client.idle_since_s = False, clock.boot_s()
             request.protocol.resume_reading(resume_parser=False)

@@ -36,6 +36,7 @@ LOCAL: Final = HttpPlan("127.0.0.1", 8780)
 TOKENS: Final = rb"[A-Za-z0-9*/._-]+"
 REQUESTS: Final = (
     b"GET /leader HTTP/1.1\r\nHost: x\r\n\r\n",
+    b"OPTIONS /replica?lag=1.5MB&tag_a=b HTTP/1.0\r\n\r\n",
     b"HEAD /v1/cluster HTTP/1.0\r\nHost: x\r\nConnection: keep-alive\r\n\r\n",
     b"OPTIONS /healthy?x=1#y HTTP/1.1\r\nHost: [::1]:80\r\nAccept: */*\r\nUser-Agent: curl\r\n\r\n",
     b"POST /livez HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello",
@@ -136,7 +137,8 @@ class Port:
         history, others = cast("HistoryClient", FakeHistory()), OtherNodes(LOCAL, ())
         collector = PageCollector(("alpha",), "alpha", node, others, history)
         self._front = HttpServer(
-            HttpRoutes(node, history, collector, visitors, self.faults), visitors
+            HttpRoutes(node, history, collector, visitors, self.faults, has_postgresql=True),
+            visitors,
         )
 
     def _escaped(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -167,7 +169,9 @@ class Port:
         messages, _, _ = parser.feed_data(data)
         codes = []
         for message, _ in messages:
-            response = await self._front._pages.respond(message.method, message.url.path)
+            response = await self._front._pages.respond(
+                message.method, message.url.path, message.url.query
+            )
             assert len(response.headers) < 20, "too many headers"
             codes.append(response.status)
         return codes

@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from watchdog.resources.postgresql.rules import clients, names_override, synchronous, topology
 from watchdog.resources.postgresql.rules.durability import COMMITS_WAIT
+from watchdog.resources.postgresql.rules.readiness import STALL_MS
 from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
 
@@ -53,6 +54,7 @@ GIB: Final = 1 << 30
 FREE_MS: Final = 80
 """The time in ms that the kernel needs to free each GiB of a killed server's shared memory."""
 STEP_MS: Final = 100
+RECEIVE_STALL_MS: Final = 5000
 HINTS: Final = "neither data checksums nor wal_log_hints are on, so pg_rewind cannot work"
 
 
@@ -78,6 +80,40 @@ class SynchronousSince:
             self.position = None
         elif self.position is None:
             self.position = position_of(found["flush_lsn"])
+
+
+class StandbyProgress:
+    """Compares a standby's positions with the one that the primary's node has published.
+
+    The server's own view is not enough: it shows a silent connection as streaming and up to date
+    until `wal_receiver_timeout`.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: dict[str, tuple[int, int]] = {}
+        """For each step that has WAL left to process: its position, and since when it is there."""
+
+    def update(self, sample: Mapping[str, Any], reached: int | None, now_ms: int) -> dict[str, Any]:
+        """Return the lag and the stalls. `reached` is None while no primary is confirmed."""
+        if reached is None or not sample.get("replay_lsn"):
+            self._waiting.clear()
+            return {"replay_lag_bytes": None, "receive_stalled": False, "replay_stalled": False}
+        replayed = position_of(sample["replay_lsn"])
+        received = replayed + int(sample["replay_behind_bytes"] or 0)
+        end = max(reached, received + int(sample["behind_bytes"] or 0))
+        return {
+            "replay_lag_bytes": end - replayed,
+            "receive_stalled": self._wait_ms("receive", received, end, now_ms) >= RECEIVE_STALL_MS,
+            "replay_stalled": self._wait_ms("replay", replayed, received, now_ms) >= STALL_MS,
+        }
+
+    def _wait_ms(self, step: str, position: int, target: int, now_ms: int) -> int:
+        before, since_ms = self._waiting.pop(step, (position, now_ms))
+        if position >= target:
+            return 0
+        since_ms = since_ms if position == before else now_ms
+        self._waiting[step] = position, since_ms
+        return now_ms - since_ms
 
 
 def _is_synchronous(found: Mapping[str, Any]) -> bool:

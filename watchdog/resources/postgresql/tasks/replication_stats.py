@@ -46,6 +46,7 @@ class ReplicationStats:
         self._rules = readiness.ReadinessRules(node, members, state, lag_max)
         self._grace = readiness.GraceFilter()
         self._since = stats.SynchronousSince()
+        self._progress = stats.StandbyProgress()
         self._inspect_due_ms = 0
         self._installation: list[ReadinessProblem] = []
         self._inspection: asyncio.Future[None] | None = None
@@ -56,7 +57,9 @@ class ReplicationStats:
 
     async def poll(self, now_ms: int) -> dict[str, Any]:
         """Return the server's problems, advice and (if it answers) statistics for `status`."""
+        reached = self._state.reached if self._state.primary else None
         sample = await self._sampler.sample(now_ms)
+        progress = self._progress.update(sample, reached, now_ms)
         self._state.loaded_at = self._sampler.loaded_at if sample else None
         if self._inspection is None or self._inspection.done():
             loop = asyncio.get_running_loop()
@@ -70,7 +73,7 @@ class ReplicationStats:
             awaits_delay = sample["replay_delayed"] and not sample["streaming"]
             self._state.publish(readiness.DELAY_KEY, awaits_delay or None)
             others = {node: at for node, at in self._members.items() if node != self._node}
-            facts = stats.facts(sample, others, self._rules.standby_names(), self._since)
+            facts = stats.facts(sample, others, self._rules.standby_names(), self._since) | progress
             facts["failover"] = "auto" if self._plan.takes_over else "off"
         if not self._plan.takes_over:
             advice = [f"{problem.cause}; {problem.remedy}" for problem in self._installation]
