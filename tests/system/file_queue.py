@@ -17,6 +17,7 @@ HOST_NETWORK: Final = (
     "interfaces/test_http_process.py",
     "postgresql/test_admin.py",
     "postgresql/test_drift.py",
+    "postgresql/test_clone.py",
     "postgresql/test_readiness.py",
     "postgresql/test_rejoin.py",
     "postgresql/test_replication.py",

@@ -14,7 +14,7 @@ from watchdog.config.errors import OptionProblem
 from watchdog.config.schema import Config, plain_values
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import binaries
-from watchdog.resources.postgresql.files import control_of, has_tablespaces
+from watchdog.resources.postgresql.files import control_of
 from watchdog.resources.postgresql.rules import requirements, settings
 
 VERSION_SIZE: Final = 16
@@ -144,8 +144,7 @@ def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Op
         return
     with contextlib.suppress(OSError, ValueError):
         can_rewind = control_of(data).can_rewind
-        why_no_copy = "it has tablespaces" if has_tablespaces(data) else ""
-        why_no_copy = why_no_copy if rejoin == "copy" else 'rejoin = "rewind"'
+        why_no_copy = "" if rejoin == "copy" else 'rejoin = "rewind"'
         if not can_rewind:
             yield OptionProblem(
                 ("postgresql", "rejoin"),
@@ -153,12 +152,6 @@ def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Op
                 "a former primary must be re-cloned before it can rejoin"
                 + (f", and that is not possible either: {why_no_copy}" if why_no_copy else ""),
                 "set wal_log_hints = on, and restart the servers one at a time",
-            )
-        elif why_no_copy and rejoin == "copy":
-            yield OptionProblem(
-                ("postgresql", "rejoin"),
-                f"a former primary cannot be re-cloned: {why_no_copy}",
-                "if pg_rewind fails, it cannot rejoin until an operator re-clones it",
             )
 
 

@@ -106,7 +106,7 @@ class PostgresqlPlan:
     data: str
     """The server's data directory; empty on a witness, which has no server."""
     uid: int | None
-    """The owner of the data directory at start-up, who runs the manager; None if it was missing."""
+    """Who runs the manager: the owner of the data directory at start-up, or else `postgres`."""
     takes_over: bool = False
     """Whether this server may be promoted when the primary is lost."""
     rejoin: Annotated[Literal["copy", "rewind", "off"], PlainOption(), INLINE] = "copy"

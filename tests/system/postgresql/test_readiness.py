@@ -172,7 +172,7 @@ def test_a_file_of_root_in_the_data_directory_prevents_a_rejoin(pair: SurveyedPa
     with owner_of(stray.parent).privileges():
         unreadable = files.unreadable_entries(stray.parent)
     stray.unlink()
-    (problem,) = rejoin_problems("copy", unreadable, can_rewind=True, has_tablespaces=False)
+    (problem,) = rejoin_problems("copy", unreadable, can_rewind=True)
     assert stray.name in problem.cause
 
 

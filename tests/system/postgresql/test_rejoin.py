@@ -213,7 +213,7 @@ def test_wal_that_the_old_primary_had_not_archived_is_archived_or_kept(is_repair
 
 
 def test_a_rewind_waits_for_the_directory_of_a_new_tablespace(make_servers):
-    """Otherwise `pg_rewind` fails halfway, and tablespaces cannot be re-cloned."""
+    """Otherwise `pg_rewind` fails halfway, and a re-clone could miss a mount."""
     servers = make_servers("", "-k")
     diverged(servers)
     space = servers.folder / "space"

@@ -17,6 +17,7 @@ from watchdog.config.local.files import (
 from watchdog.config.plan import digest_of
 from watchdog.config.postgresql import owner_of
 from watchdog.config.reloading import options_of
+from watchdog.guardian.programs import users
 
 
 def plan_or_exit(
@@ -55,7 +56,9 @@ def plan_or_exit(
         "record": record,
     }
     if plan["postgresql"] is not None:
-        plan["postgresql"]["uid"] = owner_of(plan["postgresql"]["data"])
+        data = plan["postgresql"]["data"]
+        future = users.find(users.POSTGRES) if data and os.geteuid() == 0 else None
+        plan["postgresql"]["uid"] = owner_of(data) or (future.uid if future else None)
     return plan, report.membership_warning
 
 

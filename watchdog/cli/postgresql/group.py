@@ -3,6 +3,7 @@
 import click
 
 from watchdog.cli.common.hints import HintingGroup
+from watchdog.cli.postgresql import clone
 
 
 @click.group(cls=HintingGroup)
@@ -15,3 +16,6 @@ def command(ctx: click.Context) -> None:
     """
     if ctx.default_map:  # set by --cluster
         ctx.default_map = {ctx.invoked_subcommand or "": ctx.default_map}
+
+
+command.add_command(clone.command)

@@ -205,7 +205,7 @@ def keeper_account(data: str, run_dir: str) -> users.Account | None:
     """
     if os.geteuid() != 0 or not users.setpriv():
         return None
-    account = users.owner_of(data, run_dir)
+    account = users.owner_of(data, run_dir, users.POSTGRES)
     return account if account and account.uid and not _unreadable(account) else None
 
 

@@ -14,6 +14,8 @@ from typing import Final, NamedTuple
 from watchdog.system import executables
 
 SETPRIV: Final = ("/usr/bin/setpriv", "/bin/setpriv")
+POSTGRES: Final = "postgres"
+"""The future owner of a PostgreSQL data directory that has yet to be created or mounted."""
 
 
 class Account(NamedTuple):
@@ -23,14 +25,18 @@ class Account(NamedTuple):
     groups: tuple[int, ...]
 
 
-def owner_of(place: str, also_in: str) -> Account | None:
-    """Return the owner of path `place`, also in the group of path `also_in`; None if unknown."""
+def owner_of(place: str, also_in: str, default: str = "") -> Account | None:
+    """Return the owner of path `place`, also in the group of path `also_in`; None if unknown.
+
+    The user `default` stands in while `place` is missing or belongs to root.
+    """
     try:
-        entry = pwd.getpwuid(os.stat(place).st_uid)
+        is_unowned = default and not (os.path.exists(place) and os.stat(place).st_uid)
+        name = default if is_unowned else pwd.getpwuid(os.stat(place).st_uid).pw_name
         group = os.stat(also_in).st_gid
     except (OSError, KeyError):
         return None
-    account = find(entry.pw_name)
+    account = find(name)
     return account and account._replace(groups=(*account.groups, group))
 
 

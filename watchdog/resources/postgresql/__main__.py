@@ -120,7 +120,8 @@ def _stats_source(
 def _owner_of(data: str) -> str:
     """Return the database user to log in as: the owner of the data directory."""
     try:
-        return pwd.getpwuid(Path(data).stat().st_uid).pw_name
+        uid = Path(data).stat().st_uid
+        return pwd.getpwuid(uid).pw_name if uid else DEFAULT_USER
     except (OSError, KeyError):
         return DEFAULT_USER
 

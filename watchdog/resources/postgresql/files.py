@@ -39,11 +39,6 @@ def unarchived_wal(data: Path) -> set[str]:
     return {marker.stem for marker in data.glob("pg_wal/archive_status/*.ready")}
 
 
-def has_tablespaces(data: Path) -> bool:
-    """Return True if the server has tablespaces, which quorumdog cannot re-clone."""
-    return any(data.glob("pg_tblspc/*"))
-
-
 def unreadable_entries(data: Path) -> list[str]:
     """Return files and directories at the top level that this user cannot read. Raises OSError."""
     entries = (entry for entry in data.iterdir() if not entry.is_symlink())

@@ -116,7 +116,7 @@ def takeover(data: Path, rejoin: str = "copy") -> str:
     [
         ("copy", 1, False, []),
         ("copy", 0, False, ["neither checksums nor wal_log_hints"]),
-        ("copy", 1, True, ["cannot be re-cloned: it has tablespaces"]),
+        ("copy", 1, True, []),
         ("rewind", 0, False, ["neither checksums nor wal_log_hints"]),
         ("off", 0, True, []),
     ],

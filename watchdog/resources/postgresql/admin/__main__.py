@@ -10,7 +10,6 @@ import argparse
 import os
 import sys
 import time
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,8 +17,8 @@ from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.admin import adoption, archiving, rejoin, standby, starting
 from watchdog.resources.postgresql.admin.following import StandbyStarter
 from watchdog.resources.postgresql.admin.installation import Installation
-from watchdog.resources.postgresql.admin.owner import AdminError, as_root
-from watchdog.resources.postgresql.admin.state import AdoptionFile
+from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin.state import AdoptionFile, write_report
 
 HEALTHY_S: Final = 30.0
 """How long a server may take to start streaming, after an operator has replaced half-rewound
@@ -64,14 +63,7 @@ class AdminJob:
                 rejoin.remove_leftovers(instance.data)
 
     def write_report(self, text: str) -> None:
-        """Write the job's progress or error to its report file, atomically and symlink-safe."""
-        new = self._report.with_name(f"{self._report.name}.{os.getpid()}")
-        with as_root(), suppress(OSError):  # stopping quorumdog removes its directory
-            new.unlink(missing_ok=True)
-            with new.open("x", encoding="utf-8") as output:
-                output.write(text)
-                os.fchmod(output.fileno(), 0o644)
-            new.replace(self._report)
+        write_report(self._report, text)
 
     def _release(self) -> None:
         data = Path(self._state.changes.data)

@@ -1,102 +1,182 @@
-"""Re-clones the data with `pg_basebackup`.
+"""Replaces the data with a base backup, for a rejoin and for `quorumdog postgresql clone`.
 
-The clone is written to staging directories inside the data directory and inside `pg_wal`. Renames
-then swap the old entries for the new ones. Both directories stay in place, so they may be symlinks
-or mount points, and the node's configuration, keys and logs are never touched. A journal lists the
-renames, so that the next run can finish an interrupted swap without the primary.
+The copy is written to a staging directory on each volume: inside the data directory, `pg_wal` and
+each tablespace. Renames then swap the old entries for the new ones. The volumes stay in place, so
+they may be symlinks or mount points, and the node's keys and logs are never touched. A journal
+lists the renames, so that the next run can finish an interrupted swap without the primary. The old
+data stays in the staging directories until the server is consistent.
 """
 
 import json
 import os
 import re
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import files
-from watchdog.resources.postgresql.admin import durable, node_files, standby
+from watchdog.resources.postgresql.admin import durable, node_files, standby, volumes
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.owner import AdminError
 from watchdog.resources.postgresql.admin.source import SourceServer
-from watchdog.resources.postgresql.rules.summary import RejoinStep
+from watchdog.resources.postgresql.admin.volumes import Tablespace
+from watchdog.resources.postgresql.rules import timelines
 
 STAGE: Final = "pgsql_tmp.quorumdog"
 """Base backups of this server skip names with this prefix."""
+NEW: Final = f"{STAGE}/new"
+OLD: Final = f"{STAGE}/old"
+FAILED: Final = f"{STAGE}/failed"
+"""For an installed copy that never became consistent, while OLD has the data before it."""
 JOURNAL: Final = f"{STAGE}/renames"
-VOLUMES: Final = (Path(), Path("pg_wal"))
+WRITES: Final = f"{STAGE}/writes"
+"""The files to write after the renames."""
+TABLESPACES: Final = f"{STAGE}/tablespaces"
+"""Lists the tablespace directories that may have a staging directory."""
 UNTOUCHED: Final = frozenset(
     (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", standby.SIGNAL)
 )
-SPARE: Final = 1.1
-"""A clone needs this multiple of the primary's data size, because the primary keeps writing."""
-MIB: Final = 1 << 20
-_progress: Final = re.compile(r"\d+/(\d+) kB \((\d+)%\)")
+_progress: Final = re.compile(r"(\d+)/(\d+) kB \(\d+%\)")
+
+CopyProgress = Callable[[int, int], None]
+"""Gets the copied and the total bytes."""
 
 
-def require_possible(instance: Installation, source: SourceServer) -> None:
-    """Raise AdminError if tablespaces, links or mount points prevent a re-clone."""
-    if files.has_tablespaces(instance.data) or source.tablespaces():
-        raise AdminError("it has tablespaces, which must be copied manually")
-    for name in _entries(instance.data) - node_files.names(instance):
-        if (instance.data / name).is_symlink() or (instance.data / name).is_mount():
-            raise AdminError(
-                f"{instance.data / name} is a link or a mount point; re-clone manually"
-            )
+class BaseBackup:
+    """A copy of `source` for `instance`. All methods raise AdminError and OSError."""
+
+    def __init__(
+        self, instance: Installation, source: SourceServer, tablespaces: Iterable[Tablespace]
+    ) -> None:
+        """Check the layout and the free space, without changing anything."""
+        self._instance, self._data, self._source = instance, instance.data, source
+        self.tablespaces = list(tablespaces)
+        for name in _entries(self._data) - node_files.names(instance):
+            if (self._data / name).is_symlink() or (self._data / name).is_mount():
+                raise AdminError(
+                    f"{self._data / name} is a link or a mount point, which a clone cannot "
+                    "replace; make it an ordinary directory"
+                )
+        sizes = source.sizes()
+        self.size = sum(sizes.values())
+        """An estimate; 0 if the primary does not tell."""
+        self._needs = [(self._data, sizes.get("", 0)), (self._data / "pg_wal", 0)]
+        self._needs += [(one.directory, sizes.get(one.oid, 0)) for one in self.tablespaces]
+        self._free = volumes.require_space(self._needs)
+
+    @contextmanager
+    def staged(self, on_progress: CopyProgress, max_rate_kib: int = 0) -> Iterator[None]:
+        """Fetch the copy. It is discarded unless the `with` block calls `commit`."""
+        try:
+            self._make_stage()
+            self._fetch(on_progress, max_rate_kib)
+            self._source.retain_wal()  # the slot of pg_basebackup is gone, and a flush takes long
+            self._relink_tablespaces()
+            for volume in _volumes(self._data):
+                durable.sync_tree(volume / NEW)
+                durable.sync(volume / STAGE)
+            yield
+        finally:
+            discard_unfinished(self._data)
+
+    def _make_stage(self) -> None:
+        data = self._data
+        durable.make_directory(data / STAGE)
+        present = filter(Path.is_dir, volumes.links(data).values())
+        listed = {*_tablespaces(data), *present, *(one.directory for one in self.tablespaces)}
+        durable.write(data / TABLESPACES, json.dumps(sorted({str(x.resolve()) for x in listed})))
+        for volume in _volumes(data):
+            durable.make_directory(volume / STAGE)
+        for one in self.tablespaces:
+            probe = f"{STAGE}/{os.urandom(8).hex()}"
+            (one.directory / probe).touch()
+            is_shared = self._source.has_file(f"pg_tblspc/{one.oid}/{probe}")
+            (one.directory / probe).unlink()
+            if is_shared:
+                raise AdminError(
+                    f"the primary uses the same storage for {one.directory}; give each server its "
+                    "own tablespace directory"
+                )
+
+    def _fetch(self, on_progress: CopyProgress, max_rate_kib: int) -> None:
+        def report(output: str) -> None:
+            for done_kib, total_kib in _progress.findall(output[-1000:])[-1:]:
+                volumes.require_free(self._data, self._free, int(total_kib) << 10)
+                on_progress(int(done_kib) << 10, int(total_kib) << 10)
+            for directory, _ in self._needs:  # the amount of WAL is not known in advance
+                if shutil.disk_usage(directory).free < volumes.RESERVE // 2:
+                    raise AdminError(f"no space is left for the copy in {directory}; free some")
+
+        args = ["-D", str(self._data / NEW), f"--waldir={self._data / 'pg_wal' / NEW}"]
+        args += ["-X", "stream", "-c", "fast", "-P", "-w", "--no-sync"]
+        args += [f"--max-rate={max_rate_kib}"] if max_rate_kib else []
+        for one in self.tablespaces:
+            paths = (str(path).replace("=", r"\=") for path in (one.origin, one.directory / NEW))
+            args += ["-T", "=".join(paths)]
+        login = self._source.login.base_backup
+        self._source.transfer("pg_basebackup", *args, "-d", login, on_output=report)
+
+    def _relink_tablespaces(self) -> None:
+        for oid, target in volumes.links(self._data / NEW).items():
+            if target.match(NEW):
+                link = self._data / NEW / "pg_tblspc" / oid
+                link.unlink()
+                link.symlink_to(target.parents[1])
+
+    def add_wal(self, end: int) -> None:
+        """Extend the staged WAL to the primary's position `end`."""
+        directory = self._data / "pg_wal" / NEW
+        last = max(directory.glob("[0-9A-F]" * 24))
+        size = last.stat().st_size
+        for number in range(timelines.segment_number(last.name, size), (end - 1) // size + 1):
+            name = self._source.name_of(number, size)
+            content = self._source.read_wal(min(end, (number + 1) * size), size)
+            if content is None:
+                raise AdminError(f"the primary has removed WAL segment {name}; raise wal_keep_mib")
+            durable.write(directory / name, content.ljust(size, b"\0"))
+
+    def commit(self, writes: Mapping[Path, str | None]) -> None:
+        """Write the journal, after which any job installs the copy. The server must be stopped.
+
+        `writes` are files to install with it, or directories for None.
+        """
+        data = self._data
+        standby.block_starts(data)  # the entries must not change once they are listed
+        foreign = {entry.name for entry in (data / NEW).iterdir() if node_files.is_node_file(entry)}
+        skipped = node_files.names(self._instance) | foreign
+        old = FAILED if _has_old_data(data) else OLD
+        linked = {path.resolve() for path in volumes.links(data).values()}
+        renames = []
+        for volume in _volumes(data):
+            durable.make_directory(volume / old)
+            if volume in (data, data / "pg_wal"):
+                own = _entries(volume) - skipped
+            else:
+                own = volumes.contents(volume, self._instance) if volume in linked else set()
+            new = _entries(volume / NEW) - skipped
+            if taken := new & _entries(volume) - own:
+                raise AdminError(f"{volume / min(taken)} belongs to another server; move it away")
+            renames += [(volume / name, volume / old / name) for name in sorted(own)]
+            renames += [(volume / NEW / name, volume / name) for name in sorted(new)]
+        durable.write(data / WRITES, json.dumps(list(writes.items()), default=str))
+        durable.write(data / JOURNAL, json.dumps(renames, default=str))
 
 
 def _entries(directory: Path) -> set[str]:
-    return {entry.name for entry in directory.iterdir()} - UNTOUCHED
+    return {x.name for x in directory.iterdir()} - UNTOUCHED if directory.is_dir() else set()
 
 
-def fetch(instance: Installation, source: SourceServer, on_progress: Callable[[str], None]) -> None:
-    """Run `pg_basebackup` into a staging directory, and record the renames that will install it.
-
-    A failure leaves the existing data unchanged.
-    """
-    data = instance.data
-    remove_stage(data)
-    free = shutil.disk_usage(data).free
-
-    def report(output: str) -> None:
-        for size_kib, percent in _progress.findall(output)[-1:]:
-            needed = int(int(size_kib) * 1024 * SPARE)
-            if free < needed:
-                raise AdminError(
-                    f"no space for a copy beside the old data: {data} has {free // MIB} MiB free, "
-                    f"and {needed // MIB} MiB are needed"
-                )
-            on_progress(
-                RejoinStep.COPY.report(
-                    f"pg_basebackup copies the data: {percent}% of {int(size_kib) // 1024} MiB"
-                )
-            )
-
-    try:
-        for volume in VOLUMES:
-            durable.make_directory(data / volume / STAGE / "old")
-        new, new_wal = (data / volume / STAGE / "new" for volume in VOLUMES)
-        args = ["-D", str(new), f"--waldir={new_wal}", "-X", "stream", "-c", "fast", "-P", "-w"]
-        source.transfer("pg_basebackup", *args, "-d", source.login.base_backup, on_output=report)
-        for directory in (new, new_wal):
-            durable.sync(directory.parent)
-        standby.block_starts(data)  # the entries must not change once they are listed
-        durable.write(data / JOURNAL, json.dumps(_renames(instance), default=str))
-    except (AdminError, OSError):
-        remove_stage(data)
-        raise
+def _tablespaces(data: Path) -> list[Path]:
+    return list(map(Path, json.loads(durable.read(data / TABLESPACES) or "[]")))
 
 
-def _renames(instance: Installation) -> list[tuple[Path, Path]]:
-    new = instance.data / STAGE / "new"
-    foreign = {entry.name for entry in new.iterdir() if node_files.is_node_file(entry)}
-    skipped = node_files.names(instance) | foreign
-    renames = []
-    for volume in VOLUMES:
-        for origin, target in ((volume, volume / STAGE / "old"), (volume / STAGE / "new", volume)):
-            names = sorted(_entries(instance.data / origin) - skipped)
-            renames += [(origin / name, target / name) for name in names]
-    return renames
+def _volumes(data: Path) -> list[Path]:
+    return [data, data / "pg_wal", *_tablespaces(data)]
+
+
+def _has_old_data(data: Path) -> bool:
+    return any(_entries(volume / OLD) for volume in _volumes(data))
 
 
 def is_staged(data: Path) -> bool:
@@ -108,13 +188,40 @@ def install(data: Path, on_installed: Callable[[], None]) -> None:
     for origin, target in json.loads(durable.read(data / JOURNAL)):
         if not os.path.lexists(data / target):
             durable.rename(data / origin, data / target)
+    for name, content in json.loads(durable.read(data / WRITES) or "[]"):
+        _write(Path(name), content)
     on_installed()
     (data / JOURNAL).unlink()
     durable.sync(data / STAGE)
 
 
+def _write(path: Path, content: str | None) -> None:
+    """Create a file or directory. Debian's client tools read postgresql.conf as any user."""
+    if not path.parent.exists():
+        _write(path.parent, None)
+    inherited = path.parent.stat().st_mode
+    if content is None:
+        durable.make_directory(path, inherited & 0o755)
+    elif "pgpass" in path.name or "PRIVATE KEY" in content:
+        durable.write(path, content, 0o600)
+    else:
+        is_public = path.name in ("postgresql.conf", "start.conf") and not path.exists()
+        durable.write(path, content, inherited & 0o644 if is_public else 0)
+
+
+def discard_unfinished(data: Path) -> None:
+    """Remove a copy that was not committed, but not the data that an earlier one has replaced."""
+    if is_staged(data):
+        return
+    if not _has_old_data(data):
+        remove_stage(data)
+    for volume in _volumes(data):
+        durable.remove(volume / NEW)
+        durable.remove(volume / FAILED)
+
+
 def remove_stage(data: Path) -> None:
     """Remove the staging directories, which hold an unfinished clone or the replaced data."""
     durable.remove(data / JOURNAL)
-    for volume in reversed(VOLUMES):
-        durable.remove(data / volume / STAGE)
+    for volume in reversed(_volumes(data)):
+        durable.remove(volume / STAGE)

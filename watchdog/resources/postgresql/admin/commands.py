@@ -22,7 +22,7 @@ KILL_S: Final = 30.0
 TICK_S: Final = 0.5
 POLL_S: Final = 0.02
 TEXT_MAX: Final = 300
-OUTPUT_MAX: Final = 1 << 20
+OUTPUT_MAX: Final = 4 << 20
 
 Watcher = Callable[[str, float], None]
 """A callback that gets a program's stderr and the seconds without progress. It may raise to cancel
@@ -118,6 +118,8 @@ def run_while_progressing(
             if watch is not None:
                 watch(program.errors, idle_s)
         program.result()
+        if watch is not None:
+            watch(program.errors, 0)
 
 
 def _activity(pid: int) -> list[object]:

@@ -16,6 +16,14 @@ def sync(path: Path) -> None:
         os.close(descriptor)
 
 
+def sync_tree(path: Path) -> None:
+    """Flush all files and directories below `path`, without following links."""
+    for directory, _, names in os.walk(path):
+        for entry in (Path(directory, name) for name in (*names, "")):
+            if not entry.is_symlink():
+                sync(entry)
+
+
 def read(file: Path) -> str:
     """Read a file so that `write` can restore its exact bytes; "" if the file is missing."""
     try:

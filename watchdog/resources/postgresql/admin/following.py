@@ -143,7 +143,7 @@ class StandbyStarter:
             with suppress(AdminError):  # a failover may need this server's WAL
                 source = self._source()
         if source is None:
-            self._launch(wal.timeline)
+            self.launch(wal.timeline)
             return
         cause = diagnosis.divergence(wal, source)
         if cause is not None and cause.is_rewindable:
@@ -209,7 +209,7 @@ class StandbyStarter:
             if span.timeline > wal.timeline and not is_known:
                 file = wal.directory / timelines.history_name(span.timeline)
                 durable.write(file, source.history_of(span.timeline))
-        self._launch(max(source.timeline, wal.timeline))
+        self.launch(max(source.timeline, wal.timeline))
         has_old_data = cause and rejoin.has_leftovers(instance.data)
         if has_old_data and starting.wait_until_up(instance, CONSISTENT_S):
             rejoin.remove_leftovers(instance.data)
@@ -226,7 +226,7 @@ class StandbyStarter:
         if self._is_archive_down or not LocalWal(self._instance).has_responsive_archive(limit_s):
             standby.set_archive_suspended(self._instance.data, is_suspended=True)
 
-    def _launch(self, timeline: int) -> None:
+    def launch(self, timeline: int) -> None:
         """Start a standby that targets `timeline`; raise `max_connections` etc. if WAL needs it."""
         instance = self._instance
         self._on_progress(RejoinStep.START.report("the server is being started"))

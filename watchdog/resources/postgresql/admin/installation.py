@@ -117,7 +117,7 @@ def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
         args = adopted.command
         durable.write(data / binaries.LAST_START, command_line.join(args))
     options = command_line.options_of(args[1:])
-    cluster = _debian_cluster(data, version)
+    cluster = debian_cluster(data, version)
     candidates = (
         DEBIAN / version / cluster / CONFIGURATION,
         data / options.config_file,
@@ -131,7 +131,7 @@ def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
     )
 
 
-def _debian_cluster(data: Path, version: str) -> str:
+def debian_cluster(data: Path, version: str) -> str:
     for file in DEBIAN.glob(f"{version}/*/{CONFIGURATION}"):
         try:
             configured = settings.read(durable.read(file)).get("data_directory", "")

@@ -31,10 +31,12 @@ PATH_SETTINGS: Final = ("log_directory", "hba_file", "ssl_cert_file", "ssl_key_f
 
 def names(instance: Installation) -> set[str]:
     """Return the node-specific entries of the data directory: configuration, keys, links, logs."""
-    configured = {_entry_of(instance, setting) for setting in PATH_SETTINGS}
+    configured = set()
+    if instance.config.exists() and (instance.data / "base").exists():
+        configured = {_entry_of(instance, setting) for setting in PATH_SETTINGS}
     return {
         entry.name
-        for entry in instance.data.iterdir()
+        for entry in instance.data.glob("*")
         if is_node_file(entry) or (entry.name in configured and not _matches(entry, SERVER))
     }
 

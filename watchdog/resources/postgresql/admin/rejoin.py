@@ -18,6 +18,7 @@ from watchdog.resources.postgresql.admin import (
     node_files,
     standby,
     stopping,
+    volumes,
 )
 from watchdog.resources.postgresql.admin.diagnosis import RebuildCause
 from watchdog.resources.postgresql.admin.installation import Installation
@@ -34,7 +35,7 @@ NEW: Final = ".quorumdog-new"
 OLD: Final = ".quorumdog-old"
 """Version 0.2.0 staged a clone beside the data directory, with these suffixes."""
 HALF_DONE: Final = "an earlier pg_rewind did not finish, so the data must be re-cloned"
-BY_HAND: Final = "replace the data directory with pg_basebackup -R, and start the server"
+BY_HAND: Final = "run `quorumdog postgresql clone` on that node"
 ALL_WAL: Final = "1000GB"
 """The `wal_keep_size` during crash recovery: `pg_rewind` reads the WAL back to the last common
 checkpoint."""
@@ -113,17 +114,27 @@ class DataRebuild:
         obstacle = obstacle or self._try_rewind(cause.diverged_at or 0)
         if not obstacle:
             return
-        self._require_clone(obstacle)
+        backup = self._require_clone(obstacle)
         self._on_progress(RejoinStep.COPY.report("pg_basebackup copies the data"))
         try:
-            clone.fetch(instance, self._source, self._on_progress)
+            with backup.staged(self._report_copy):
+                backup.commit({})
         except AdminError as error:
             raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
         finish_interrupted(instance.data, self._state)
 
+    def _report_copy(self, done: int, total: int) -> None:
+        text = f"pg_basebackup copies the data: {100 * done // max(total, 1)}% of {total >> 20} MiB"
+        self._on_progress(RejoinStep.COPY.report(text))
+
     def _require_tablespace_directories(self) -> None:
-        """Raise AdminError if a new tablespace of the primary has no writable directory here."""
+        """Raise AdminError if a tablespace has no writable directory, as without its mount."""
+        own = volumes.links(self._instance.data)
         for oid, directory in self._source.tablespaces().items():
+            if oid in own and not own[oid].is_dir():
+                raise AdminError(
+                    f"the tablespace directory {own[oid]} is missing; mount or create it"
+                )
             is_new = not os.path.lexists(self._instance.data / "pg_tblspc" / oid)
             if is_new and not os.access(directory, os.W_OK, effective_ids=True):
                 raise AdminError(
@@ -131,11 +142,14 @@ class DataRebuild:
                     f"owned by {self._instance.owner.name}"
                 )
 
-    def _require_clone(self, obstacle: str) -> None:
+    def _require_clone(self, obstacle: str) -> clone.BaseBackup:
         if self._allowed == "rewind":
             raise AdminError(f'{obstacle}; set rejoin = "copy", or {BY_HAND}')
+        instance, own = self._instance, volumes.links(self._instance.data)
+        clone.remove_stage(instance.data)
         try:
-            clone.require_possible(self._instance, self._source)
+            tablespaces = volumes.tablespaces(instance, self._source.tablespaces() or own, own)
+            return clone.BaseBackup(instance, self._source, tablespaces)
         except AdminError as error:
             raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
 

@@ -2,8 +2,10 @@
 
 import os
 import re
+import subprocess
 import time
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -25,6 +27,30 @@ SILENT_S: Final = 5.0
 PING_S: Final = 10
 CHECKPOINT_TIMELINE: Final = "SELECT timeline_id FROM pg_control_checkpoint()"
 TABLESPACES: Final = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace"
+SIZES: Final = """
+WITH RECURSIVE entry (space, path, isdir, size) AS (
+    VALUES ('', 'base', true, 0::bigint)
+    UNION ALL
+    SELECT space, concat_ws('/', 'pg_tblspc', space, name), true, 0
+    FROM pg_ls_dir('pg_tblspc', true, false) space,
+         pg_ls_dir('pg_tblspc/' || space, true, false) name
+    WHERE starts_with(name, 'PG_' || current_setting('server_version_num')::int / 10000)
+    UNION ALL
+    SELECT space, path || '/' || name, file.isdir, file.size
+    FROM entry, pg_ls_dir(CASE WHEN entry.isdir THEN path END, true, false) name,
+         pg_stat_file(path || '/' || name, true) file
+    WHERE name <> 'pgsql_tmp')
+SELECT space, sum(size) FROM entry e
+WHERE NOT EXISTS (SELECT FROM entry init WHERE init.path = regexp_replace(e.path, '[.][0-9]+$', '')
+                  || '_init')
+GROUP BY space
+"""
+"""Unlike `pg_tablespace_size`, this needs only the privileges of `pg_rewind`, and omits unlogged
+tables, as a base backup does."""
+
+
+class NotPrimaryError(AdminError):
+    """The server is a standby."""
 
 
 class ForeignClusterError(AdminError):
@@ -37,27 +63,32 @@ class SourceServer:
     def __init__(
         self, instance: Installation, settings: Mapping[str, str], address: str, system: int
     ) -> None:
-        """Raises AdminError unless `address` has a primary with the system identifier `system`."""
+        """Raises AdminError unless `address` has a primary with the system identifier `system`.
+
+        0 accepts any identifier.
+        """
         self._instance = instance
+        self._sessions = ExitStack()
         self.login = connection.login(settings, address, instance.owner)
         # Version 13 has no in_hot_standby, but a standby's transactions are always read-only.
-        answer = self._replication("SHOW transaction_read_only", "IDENTIFY_SYSTEM")
+        answer = self.replication("SHOW transaction_read_only", "IDENTIFY_SYSTEM")
         read_only, identity = answer.splitlines()
         there, timeline, position, _ = identity.split("|")
-        if int(there) != system:
+        self.system = int(there)
+        if system not in (0, self.system):
             raise ForeignClusterError(
                 f"another database cluster: its system identifier is {system}, and the primary has "
-                f"{there}; an operator must replace the data"
+                f"{there}; run `quorumdog postgresql clone` to replace the data"
             )
         if read_only != "off":
-            raise AdminError(f"the server at {address} is not a primary")
+            raise NotPrimaryError(f"the server at {address} is not a primary")
         self.timeline, self.position = int(timeline), position_of(position)
         self.history = self.history_of(self.timeline) if self.timeline > 1 else ""
         self.lineage = timelines.lineage(self.timeline, self.history)
 
     def history_of(self, timeline: int) -> str:
         """Return the contents of a history file. Raises AdminError."""
-        answer = self._replication(f"TIMELINE_HISTORY {timeline}")
+        answer = self.replication(f"TIMELINE_HISTORY {timeline}")
         return answer.partition("|")[2].removesuffix("\n")
 
     def name_of(self, number: int, size: int) -> str:
@@ -98,7 +129,7 @@ class SourceServer:
 
     def require_privileges(self) -> None:
         """Raise AdminError if the user may not read the primary's files, as `pg_rewind` must."""
-        if self._psql(self.login.database, MAY_REWIND).strip() != "t":
+        if self.query(MAY_REWIND).strip() != "t":
             raise AdminError(
                 f"pg_rewind may not read the primary's files: user {self.login.user} needs EXECUTE "
                 "on pg_ls_dir, pg_stat_file and pg_read_binary_file (docs/postgresql.md)"
@@ -107,16 +138,47 @@ class SourceServer:
     def tablespaces(self) -> dict[str, Path]:
         """Return the primary's tablespace directories by OID; {} without the privilege."""
         try:
-            lines = self._psql(self.login.database, TABLESPACES).splitlines()
+            lines = self.query(TABLESPACES).splitlines()
         except ExitStatusError:
             return {}
         rows = (line.partition("|") for line in lines)
         return {oid: Path(target) for oid, _, target in rows if target.startswith("/")}
 
+    def sizes(self) -> dict[str, int]:
+        """Return the bytes in each tablespace by OID, "" for the default; {} if unknown."""
+        with suppress(AdminError):
+            rows = (line.partition("|") for line in self.query(SIZES).splitlines())
+            return {oid: int(size) for oid, _, size in rows}
+        return {}
+
+    def has_file(self, path: str) -> bool:
+        """Return True if the primary is known to have `path` in its data directory."""
+        with suppress(ExitStatusError):
+            return bool(self.query(f"SELECT pg_stat_file('{path}', true)").strip())
+        return False
+
+    def retain_wal(self) -> None:
+        """Make the primary keep its WAL from now on, if it has a free slot.
+
+        A new standby replays its backup before it connects, and a busy primary may exceed
+        `wal_keep_size` meanwhile. The slot is temporary, and `psql` exits at the end of its input.
+        So it lasts until `release_wal`, or until this process exits or is killed.
+        """
+        name = f"quorumdog_clone_{os.urandom(4).hex()}"
+        create = f"CREATE_REPLICATION_SLOT {name} TEMPORARY PHYSICAL RESERVE_WAL"
+        argv = [self._instance.program("psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1"]
+        argv += ["-d", self.login.replication, "-c", create, "-f", "-"]
+        environment = self.login.environment | {commands.MARK: ""}  # it is never an orphan
+        popen_args = self._instance.popen_args(environment) | {"stdin": subprocess.PIPE}
+        self._sessions.enter_context(commands.spawn(argv, popen_args))
+
+    def release_wal(self) -> None:
+        self._sessions.close()
+
     def wait_for_checkpoint(self) -> None:
         """Wait until the primary has checkpointed on its new timeline, as `pg_rewind` needs."""
         end = time.monotonic() + CHECKPOINT_S
-        while int(self._psql(self.login.database, CHECKPOINT_TIMELINE)) < self.timeline:
+        while int(self.query(CHECKPOINT_TIMELINE)) < self.timeline:
             if time.monotonic() > end:
                 raise AdminError("the new primary has written no checkpoint; run CHECKPOINT there")
             time.sleep(PAUSE_S)
@@ -142,7 +204,10 @@ class SourceServer:
             return False
         return True
 
-    def _replication(self, *statements: str) -> str:
+    def query(self, *statements: str) -> str:
+        return self._psql(self.login.database, *statements)
+
+    def replication(self, *statements: str) -> str:
         return self._psql(f"{self.login.replication} connect_timeout={CONNECT_S}", *statements)
 
     def _psql(self, target: str, *statements: str) -> str:

@@ -152,7 +152,7 @@ def _wait_for_postmaster(instance: Installation, unit: str, launcher: RunningPro
         if is_over:
             raise AdminError(f"{_exited(instance)} ({commands.error_summary(launcher.errors)})")
         if time.monotonic() > end:
-            log = _log_of(instance)
+            log = log_of(instance)
             raise AdminError(f"no postmaster appeared within {LAUNCH_S:g} s; see {log}")
         time.sleep(POLL_S)
 
@@ -170,10 +170,10 @@ def wait_until_up(instance: Installation, limit_s: float) -> bool:
 
 
 def _exited(instance: Installation) -> str:
-    return f"the server exited during its start; see {_log_of(instance)}"
+    return f"the server exited during its start; see {log_of(instance)}"
 
 
-def _log_of(instance: Installation) -> str:
+def log_of(instance: Installation) -> str:
     if units.SYSTEMD.exists():
         return "its log and the journal"
     return "its log" if instance.cluster else str(instance.data / LOG)

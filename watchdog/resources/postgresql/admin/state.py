@@ -8,6 +8,7 @@ import fcntl
 import json
 import os
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
@@ -93,10 +94,24 @@ class AdoptionFile:
         with as_root(), os.fdopen(open_own(self._start_path)) as file:
             _store(file.fileno(), start._asdict())
 
+    def close(self) -> None:
+        os.close(self._fd)
+
     def remove(self) -> None:
         with as_root():
             Path(self._start_path).unlink(missing_ok=True)
             Path(self._path).unlink()
+
+
+def write_report(file: Path, text: str) -> None:
+    """Write the lock holder's progress or error for the daemon, atomically and symlink-safe."""
+    new = file.with_name(f"{file.name}.{os.getpid()}")
+    with as_root(), suppress(OSError):  # stopping quorumdog removes its directory
+        new.unlink(missing_ok=True)
+        with new.open("x", encoding="utf-8") as output:
+            output.write(text)
+            os.fchmod(output.fileno(), 0o644)
+        new.replace(file)
 
 
 def _load(descriptor: int) -> dict[str, Any]:

@@ -77,7 +77,7 @@ def describe_loss(node: str, lost: WalExtent | None, kept: WalExtent | None) -> 
     if lost is None or kept is None or not (lost.system and kept.system):
         return f"{node} loses every commit that only it has; the amount is unknown"
     if lost.system != kept.system:
-        return f"{node} has another database cluster, which you must replace with pg_basebackup -R"
+        return f"{node} has another database cluster; replace it with `quorumdog postgresql clone`"
     shared = max({*lost.branches} & {*kept.branches}, default=(0, 0))  # a peer omits old branches
     forks = [begin for number, begin in lost.branches + kept.branches if number > shared[0]]
     fork = min(forks, default=kept.position)

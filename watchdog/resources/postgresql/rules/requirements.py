@@ -136,7 +136,7 @@ def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, l
 
 
 def rejoin_problems(
-    rejoin: str, unreadable: Collection[str], *, can_rewind: bool, has_tablespaces: bool
+    rejoin: str, unreadable: Collection[str], *, can_rewind: bool
 ) -> Iterator[ReadinessProblem]:
     """Yield what would prevent a rewind or re-clone, such as the `unreadable` data files."""
     if rejoin == "off":
@@ -147,11 +147,10 @@ def rejoin_problems(
             f"pg_rewind and pg_basebackup cannot read {min(unreadable)} in the data directory",
             "move it elsewhere, or give it to the owner of the directory",
         )
-    if not can_rewind and (rejoin == "rewind" or has_tablespaces):
-        why = "it has tablespaces" if has_tablespaces else 'rejoin = "rewind"'
+    if not can_rewind and rejoin == "rewind":
         yield ReadinessProblem(
             "rejoin_impossible",
-            f"pg_rewind needs checksums or wal_log_hints, and the server is not re-cloned ({why})",
+            'pg_rewind needs checksums or wal_log_hints, and rejoin = "rewind" forbids a re-clone',
             "set wal_log_hints = on and restart each server",
         )
 

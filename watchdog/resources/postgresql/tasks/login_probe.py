@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import alter_system, files, postmaster
+from watchdog.resources.postgresql import alter_system, postmaster
 from watchdog.resources.postgresql.client import upstream
 from watchdog.resources.postgresql.client.remote_login import MAY_REWIND, RemoteLogin
 from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
@@ -234,13 +234,10 @@ class LoginProbe:
         lasting, state.peer_problems = logins.attributed(
             [(key[1], findings[key]) for key in keys], state.peers
         )
-        mild = [problem for problem in lasting if problem.code == REWIND and self._can_clone()]
+        mild = [problem for problem in lasting if problem.code == REWIND and self._rejoin == "copy"]
         state.set_problems(SOURCE, [problem for problem in lasting if problem not in mild])
         advice = (f"{one.cause}. A rejoin would need a full copy: {one.remedy}" for one in mild[:1])
         state.set_advice(SOURCE, advice)
-
-    def _can_clone(self) -> bool:
-        return self._rejoin == "copy" and not files.has_tablespaces(self._data)
 
 
 async def _try_rewind(

@@ -108,7 +108,6 @@ class ReplicationStats:
                     self._plan.rejoin,
                     files.unreadable_entries(self._data),
                     can_rewind=self._can_rewind,
-                    has_tablespaces=files.has_tablespaces(self._data),
                 )
         self._installation = found
 

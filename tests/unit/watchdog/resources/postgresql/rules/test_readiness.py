@@ -211,12 +211,9 @@ def test_a_delayed_standby_that_does_not_stream_is_a_problem_if_it_is_the_only_o
     assert primary.after(60, sample()) == ["b not_streaming"]
 
 
-@pytest.mark.parametrize(
-    ("rejoin", "has_tablespaces", "count"),
-    [("copy", False, 0), ("copy", True, 1), ("rewind", False, 1), ("off", True, 0)],
-)
-def test_a_server_needs_either_a_rewind_or_a_clone(rejoin, has_tablespaces, count) -> None:
-    found = rejoin_problems(rejoin, [], can_rewind=False, has_tablespaces=has_tablespaces)
+@pytest.mark.parametrize(("rejoin", "count"), [("copy", 0), ("rewind", 1), ("off", 0)])
+def test_a_server_needs_either_a_rewind_or_a_clone(rejoin, count) -> None:
+    found = rejoin_problems(rejoin, [], can_rewind=False)
     assert len(list(found)) == count
 
 

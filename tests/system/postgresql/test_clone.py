@@ -1,0 +1,269 @@
+"""`quorumdog postgresql clone` on real servers, without a daemon."""
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from harness.postgresql import Instance, make_directory, postgresql
+from tests.system.postgresql.servers import PATIENCE_S, Servers, wait
+from tests.system.postgresql.test_admin import ROWS, diverged
+from tests.system.postgresql.test_rejoin import CRASH, put
+from watchdog.cli.demo.lab import LabError
+from watchdog.resources.postgresql import diverged_wal
+from watchdog.resources.postgresql.admin import volumes
+from watchdog.resources.postgresql.admin.clone import NEW, OLD, STAGE
+from watchdog.resources.postgresql.client.remote_login import REWIND_FUNCTIONS
+from watchdog.resources.postgresql.rules import configuration_export
+
+pytestmark = pytest.mark.root
+CONFIGURATION = """
+[cluster]
+name = "clone"
+authkey_file = "{folder}/authkey"
+data_dir = "{folder}/state-{name}"
+run_dir = "{folder}/run-{name}"
+[nodes]
+a = {{ address = "127.0.0.2" }}
+b = {{ address = "127.0.0.3" }}
+c = {{ address = "127.0.0.4", role = "witness" }}
+[postgresql]
+data = "{folder}/{name}/pg"
+"""
+TABLE = "create table rows (n int); insert into rows values (1)"
+STREAMING = "select application_name from pg_stat_replication where state = 'streaming'"
+SLOW = "--yes", "--max-rate=32k"
+
+
+@contextmanager
+def cloning(servers, *words, name="b", prelude="", login="", password=""):
+    folder = servers.folder
+    (folder / "authkey").touch(0o600)
+    (folder / "authkey").write_text(bytes(range(32)).hex())
+    config = folder / f"{name}.conf"
+    config.write_text(CONFIGURATION.format(folder=folder, name=name))
+    code = f"{prelude}\nimport runpy; runpy.run_module('watchdog', run_name='__main__')"
+    argv = [sys.executable, "-I", "-c", code, "postgresql", "clone", f"--config={config}"]
+    argv += [f"--node={name}", f"--login=port={servers.port} {login}", *words]
+    if not (servers.data(name) / "postgresql.conf").exists():  # both servers share this machine
+        argv += ["-c", f"unix_socket_directories={folder / name}"]
+    path = f"{postgresql('postgres').removesuffix('/postgres')}:{os.environ['PATH']}"
+    streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    environment = {"PATH": path, "PGPASSWORD": password}
+    with subprocess.Popen(argv, env=environment, text=True, **streams) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
+def clone(servers, *words, code=0, answer="", **options):
+    with cloning(servers, *words, **options) as process:
+        output, _ = process.communicate(answer, 2 * PATIENCE_S)
+    print(output)
+    assert process.returncode == code, output
+    return output
+
+
+def refusal(servers, *words, name="b", **options):
+    """Return the error of a clone that must leave the data directory as it is."""
+
+    def entries():
+        return {entry: entry.lstat().st_ino for entry in servers.data(name).glob("*")}
+
+    before = entries()
+    output = clone(servers, *words, code=1, name=name, **options)
+    assert entries() == before
+    assert "nothing was changed" in output
+    return output
+
+
+def default_cluster(servers):
+    Instance(servers.data("b")).create("--no-locale")
+    servers.configure("b")
+    servers.start("b")
+
+
+def replication_role(servers):
+    """A role with a password, and with the privileges that `prepare` grants."""
+    grants = (*configuration_export.GRANTS, f"execute on function {', '.join(REWIND_FUNCTIONS)}")
+    statements = ["create role repl login replication password 'se:cret'"]
+    statements += [*configuration_export.CREATE, *(f"grant {one} to repl" for one in grants)]
+    servers.ask("a", ";".join(statements))
+    hba = servers.data("a") / "pg_hba.conf"
+    hba.write_text(f"host all,replication repl 127.0.0.0/8 md5\n{hba.read_text()}")
+    servers.ask("a", "select pg_reload_conf()")
+    return {"login": "user=repl", "password": "se:cret"}
+
+
+@contextmanager
+def mounted(path, size):
+    path.mkdir(exist_ok=True)
+    subprocess.run(
+        ["mount", "-t", "tmpfs", "-o", f"size={size},mode=755", "none", path], check=True
+    )
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "-l", path], check=True)
+
+
+@pytest.fixture
+def servers():
+    """In memory, because a disk needs several seconds to flush and to delete each copy."""
+    with TemporaryDirectory(prefix="quorumdog-test-") as folder, mounted(Path(folder), "1g"):
+        made = Servers(Path(folder), "max_wal_size = 32MB")
+        yield made
+        made.end()
+
+
+@pytest.mark.postgresql_short
+def test_a_default_cluster_becomes_a_standby_with_tablespaces_that_a_rejoin_copies_too(servers):
+    role, data = replication_role(servers), servers.data("b")
+    theirs, ours = (servers.folder / name / "space" for name in "ab")
+    make_directory(theirs)
+    servers.ask("a", f"create tablespace space location '{theirs}'")
+    servers.ask("a", f"set default_tablespace = space; {TABLE}")
+    put(servers.data("a") / "conf.d/more.conf", "work_mem = 7MB\nprimary_slot_name = 'of_a'")
+    Instance(servers.data("a")).configure("include_dir 'conf.d'\n")
+    default_cluster(servers)
+    assert "does not belong to the server" in refusal(servers, "--yes", **role)
+    mapping = f"--tablespace-mapping={theirs}={ours}"
+    assert "without tables" in refusal(servers, mapping, answer="n\n", **role)
+
+    assert "streams from a" in clone(servers, mapping, answer="y\n", **role)
+    servers.wait("a", STREAMING, "b")
+    assert servers.ask("b", ROWS) == "1"
+    expected = {"work_mem": "7MB", "listen_addresses": "127.0.0.3", "primary_slot_name": ""}
+    assert {name: servers.ask("b", f"show {name}") for name in expected} == expected
+    assert "cret" not in servers.ask("b", "show primary_conninfo")
+    servers.wait("a", "select count(*) from pg_replication_slots", "0")
+
+    servers.ask("b", "select pg_promote()")
+    servers.ask("b", "insert into rows values (2)")
+    servers.ask("a", "insert into rows values (3)")
+    in_the_swap = CRASH.format("durable.rename", "'old/PG_' in str(args[1])")
+    assert servers.work("rejoin", "b", "a", prelude=in_the_swap) == "killed"
+    assert servers.work("start", "b", "a") == ""
+    servers.wait("b", ROWS, "1 3")
+    assert list(volumes.links(data).values()) == [ours]
+    assert not list(servers.folder.rglob(STAGE))
+
+
+def test_bad_input_is_explained_before_anything_is_changed(servers):
+    role, data = replication_role(servers), servers.data("b")
+    assert "rejects the login" in refusal(servers, login="user=repl", password="wrong")
+    assert '"lc_time": "xx_XX"' in refusal(servers, "-c", "lc_time=xx_XX", **role)
+    assert not data.exists()
+    with mounted(data, "60m"):
+        assert "no space for a copy" in refusal(servers, **role)
+    put(data / "PG_VERSION", "14\n")
+    assert "same major version" in refusal(servers, "--yes", "--accept-loss")
+    default_cluster(servers)
+    servers.ask("b", TABLE)
+    assert "a primary runs in" in refusal(servers, "--yes", "--accept-loss")
+    servers.stop("b")
+    assert "another database cluster" in refusal(servers, "--yes")
+    servers.stop("a")
+    assert f"refuses connections on port {servers.port}" in refusal(servers, "--yes")
+
+
+def test_commits_that_the_primary_lacks_are_given_up_only_explicitly(servers):
+    diverged(servers)
+    assert "never received" in refusal(servers, "--yes", name="a")
+    servers.stop("b")
+    servers.start("a")
+    assert "holds the last primary" in refusal(servers, "--yes")
+    servers.stop("a", "immediate")
+    servers.start("b")
+    clone(servers, "--yes", "--accept-loss", name="a")
+    assert servers.ask("a", ROWS) == "1 3"
+    assert diverged_wal.saved(servers.data("a"))
+
+
+def test_an_empty_mount_point_is_cloned_after_an_interrupt_and_by_one_command_at_a_time(servers):
+    servers.ask("a", TABLE)
+    data = servers.data("b")
+    with mounted(data, "300m"):
+        interruptible = "import signal; signal.signal(2, signal.default_int_handler)"
+        with cloning(servers, *SLOW, prelude=interruptible) as first:
+            wait("the copy", (data / NEW / "backup_label").exists)
+            assert "another clone" in refusal(servers)
+            first.send_signal(signal.SIGINT)
+            assert "/s, " in first.communicate(timeout=PATIENCE_S)[0]
+            assert first.returncode == 130
+        assert not list(data.rglob(STAGE))
+        clone(servers)
+        assert servers.ask("b", ROWS) == "1"
+        assert "nothing to change" in clone(servers, "--if-needed")
+        servers.stop("b", "immediate")
+
+
+def test_the_old_data_outlasts_kills_and_a_copy_that_does_not_start(servers):
+    servers.ask("a", TABLE)
+    default_cluster(servers)
+    servers.stop("b")
+    data = servers.data("b")
+    (data / "pg_wal").symlink_to((data / "pg_wal").rename(servers.folder / "b/wal"))
+    control = (data / "global/pg_control").read_bytes()
+    with cloning(servers, *SLOW) as first:
+        wait("the copy", (data / NEW / "backup_label").exists)
+        first.kill()
+    in_the_swap = CRASH.format("durable.rename", "str(args[0]).endswith('new/base')")
+    clone(servers, "--yes", prelude=in_the_swap, code=-9)
+    with pytest.raises(LabError):
+        servers.start("b")
+    sockets = servers.folder / "sockets"
+    unstartable = f"unix_socket_directories={servers.folder}/b,{sockets}"
+    assert "the old data is in" in clone(servers, "--yes", "-c", unstartable, code=1)
+    assert (data / OLD / "global/pg_control").read_bytes() == control
+    make_directory(sockets)
+    assert "an earlier clone" in clone(servers)
+    assert servers.ask("b", ROWS) == "1"
+    assert (data / "pg_wal").is_symlink()
+    assert not list(servers.folder.rglob(STAGE))
+
+
+@contextmanager
+def stopped_after_the_copy(servers, prelude=""):
+    pause = CRASH.format("clone.BaseBackup.add_wal", "next(first, 0)").replace(", 9)", ", 19)")
+    pause = f"first = iter([1])\n{pause}".replace("right", "unpaused")
+    with cloning(servers, "--yes", "--accept-loss", prelude=pause + prelude) as process:
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        try:
+            yield process
+        finally:
+            process.send_signal(signal.SIGCONT)
+        process.output, _ = process.communicate(timeout=PATIENCE_S)
+
+
+def test_the_copy_has_every_commit_that_the_old_standby_has_confirmed(servers):
+    """The primary recycles WAL meanwhile, and dies before the new standby connects."""
+    servers.ask("a", TABLE)
+    servers.copy()
+    with stopped_after_the_copy(servers, CRASH.format("clone.install", "True")) as process:
+        servers.wait(
+            "a", "select count(*) from pg_replication_slots where slot_name ~ 'clone'", "1"
+        )
+        for _ in range(3):
+            servers.ask("a", "update rows set n = n + 1; select pg_switch_wal(); checkpoint")
+    assert process.returncode == -9, process.output
+    servers.wait("a", "select count(*) from pg_replication_slots", "0")
+    servers.stop("a", "immediate")
+    assert servers.work("start", "b") == ""
+    servers.wait("b", ROWS, "4")
+
+
+def test_a_standby_that_is_promoted_during_the_copy_is_left_running(servers):
+    servers.copy()
+    with stopped_after_the_copy(servers) as process:
+        servers.ask("b", "select pg_promote()")
+        servers.ask("b", TABLE)
+    assert "a primary runs in" in process.output
+    assert servers.ask("b", ROWS) == "1"
+    assert not (servers.data("b") / STAGE).exists()
