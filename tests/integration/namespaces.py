@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from harness.deadlines import until
+
 CLONE_NEWNET: Final = 0x40000000
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
@@ -37,6 +39,8 @@ def private_cable() -> Iterator[None]:
         ip("link add v0 address 02:00:00:00:00:00 type veth peer name v1")
         for name in ("v0", "v1"):
             ip(f"link set {name} up")
+        # The kernel notices the carrier in a worker thread, and drops all frames until then.
+        until("the carrier", lambda: all("state UP" in ip(f"link show {x}") for x in ("v0", "v1")))
         yield
 
 
