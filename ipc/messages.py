@@ -130,6 +130,11 @@ class Drill:
     dry_run: bool = False
     id: int = 0
     cancel: bool = False
+    has_test: bool = False
+    """The client runs its own test of the service whenever the report's `test` has a new number."""
+    test: int = 0
+    test_error: str = ""
+    """Why the test with that number has failed."""
 
 
 @dataclass(frozen=True, slots=True)

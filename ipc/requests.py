@@ -181,6 +181,9 @@ def _drill(body: Mapping[str, object]) -> Drill:
         dry_run=_flag(body, DRY_RUN),
         id=_int(body, "id", 1, EPOCH_MAX, default=None if cancel else 0),
         cancel=cancel,
+        has_test=_flag(body, "has_test"),
+        test=_int(body, "test", 0, EPOCH_MAX, default=0),
+        test_error=_text(body, "test_error") or "",
     )
 
 
@@ -415,7 +418,20 @@ COMMANDS: Final[Mapping[str, CommandSpec]] = {
         Access.ADMIN, Switchover, ("to", "reason", DRY_RUN, "force"), _switchover
     ),
     "drill": CommandSpec(
-        Access.ADMIN, Drill, ("nodes", "hold_ms", "ignore_ports", DRY_RUN, "id", "cancel"), _drill
+        Access.ADMIN,
+        Drill,
+        (
+            "nodes",
+            "hold_ms",
+            "ignore_ports",
+            DRY_RUN,
+            "id",
+            "cancel",
+            "has_test",
+            "test",
+            "test_error",
+        ),
+        _drill,
     ),
     "plan_switchover": CommandSpec(
         Access.ADMIN, PlanWork, ("to", "in_ms", "cancel", "reason", "by"), _plan_switchover

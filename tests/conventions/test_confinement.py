@@ -43,6 +43,7 @@ SPAWNERS = {
     "watchdog/guardian/history_process.py": "forks the writer of the history, before any thread",
     "watchdog/cli/daemon/run.py": "execs the guardian",
     "watchdog/cli/common/inherited.py": "restarts a command in a UTF-8 locale",
+    "watchdog/cli/maintenance/drill.py": "`drill --test`",
     "watchdog/cli/checks/hook.py": "`hook test`",
     "watchdog/resources/agents/running.py": "cat, for the output of daemons",
     "watchdog/resources/agents/subreaper.py": "forks an agent, between fork and exec",

@@ -103,3 +103,4 @@ class DrillReport(TypedDict):
     serving: bool | None
     not_verified: list[str]
     progress: list[str]
+    test: int

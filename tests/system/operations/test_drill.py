@@ -63,7 +63,9 @@ def test_a_broken_configuration_and_an_occupied_port_fail_the_drill_until_repair
             process.stdout.readline()
             expect_failure()
         assert "failed its last drill" in quorumdog(cluster, first, "switchover").stderr
-        assert drill(cluster, second)["result"] == "passed"
+        refused = drill(cluster, second, "--test", "echo no such user >&2; exit 2")
+        assert refused["failure"]["text"].endswith("exited with code 2: no such user")
+        assert drill(cluster, second, "--test", "true")["result"] == "passed"
         assert cluster.status(first)["failover"]["candidates"] == [second]
         assert "root ran `quorumdog drill`" in quorumdog(cluster, first, "why").stdout
 

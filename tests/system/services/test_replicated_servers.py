@@ -6,12 +6,14 @@ import socket
 import subprocess
 import tempfile
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from harness.deadlines import until
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.services.installation import local_only
 from watchdog.resources.services.replication.mariadb import MariadbServer
 from watchdog.resources.services.replication.redis import RedisServer
 
@@ -216,3 +218,31 @@ def test_a_paused_redis_replica_has_a_backlog():
         asyncio.run(server.resume_replication())
         until("its end", lambda: not asyncio.run(server.sample()).backlog, WAIT_S)
         assert cli(replica, "GET", "key") == "1\n"
+
+
+@pytest.mark.parametrize(
+    ("options", "is_denied"),
+    [("", True), ("--protected-mode no", False), ("--requirepass x", False)],
+)
+def test_redis_in_protected_mode_is_found_by_a_connection(
+    tmp_path, monkeypatch, options, is_denied
+) -> None:
+    """Redis counts only 127.0.0.1 as local, so the client connects from another address."""
+    port, path = free_port(), tmp_path / "redis.sock"
+    plan = ServicePlan("kv", "", "ocf", "/redis", {"rundir": str(tmp_path), "port": str(port)})
+    words = f"--port {port} --bind 127.0.0.1 --unixsocket {path} --dir {tmp_path} {options}"
+    remote = partial(asyncio.open_connection, local_addr=("127.0.0.2", 0))
+    monkeypatch.setattr(asyncio, "open_connection", remote)
+    with running("redis-server", *words.split()):
+        until("the server", path.exists, WAIT_S)
+        assert asyncio.run(RedisServer(plan).denies_clients_at("127.0.0.1")) == is_denied
+
+
+@pytest.mark.parametrize(
+    ("agent", "option"), [("/redis", "port"), ("/mariadb", "replication_port")]
+)
+def test_a_replica_that_listens_only_on_localhost_could_not_serve(agent, option) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        plan = ServicePlan("db", "", "ocf", agent, {option: str(server.getsockname()[1])})
+        assert "only on localhost" in asyncio.run(local_only(plan, "192.0.2.1"))
+        assert not asyncio.run(local_only(plan, "127.0.0.1"))

@@ -2,10 +2,14 @@
 
 import contextlib
 import json
+import os
+import re
 import signal
+import subprocess
 import sys
+import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import Final, Unpack
 
 import click
@@ -29,6 +33,8 @@ from watchdog.status.drill import DrillReport, DrillResult
 from watchdog.status.parse import converted
 
 POLL_S: Final = 0.2
+TEST_S: Final = 30
+TEST_OUTPUT_MAX: Final = 160
 
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
@@ -44,6 +50,9 @@ POLL_S: Final = 0.2
     metavar="PORT",
     help="A port that need not be open on the standbys.",
 )
+@click.option(
+    "--test", metavar="COMMAND", help="A shell command that must succeed after each move."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
 def command(
     *,
@@ -52,6 +61,7 @@ def command(
     dry_run: bool,
     hold: str | None,
     ports: tuple[int, ...],
+    test: str | None,
     as_json: bool,
     **where: Unpack[DaemonOptions],
 ) -> None:
@@ -59,7 +69,8 @@ def command(
 
     Every move interrupts the service briefly. On each node the hook, the services and the checks
     must work, and the other nodes must reach the VIPs and the TCP ports that the original
-    coordinator served. Run it on any node; name standbys to test only those.
+    coordinator served. Run it on any node; name standbys to test only those. To verify logins and
+    queries too, give --test a command that uses the service as your application does.
 
     After the first failure, or if you interrupt or kill this command, the daemon moves the service
     back. If only your terminal is disconnected, the drill continues, and `quorumdog status` shows
@@ -71,12 +82,15 @@ def command(
     hold_ms = 0 if hold is None else int(parse_duration_ms(hold) or 0)
     if hold is not None and not 1000 <= hold_ms <= HOLD_MAX_MS:
         raise click.UsageError("--hold must be between 1s and 1h, such as 30s")
+    if test is not None and not test.strip():
+        raise click.UsageError("--test needs a command, such as 'curl -fsS http://10.0.0.100/'")
     daemon = find(**where)
     status = daemon.status()
     nodes = [hints.node(name, status["nodes"]) for name in names]
     for name in nodes or [row["name"] for row in status["nodes"] if row["role"] == "member"]:
         status = wait_until_settled(daemon, status, name)
     fields: dict[str, object] = {"nodes": nodes, "hold_ms": hold_ms, "ignore_ports": ports}
+    fields["has_test"] = test is not None
     report = _parsed(daemon.ask_new("drill", fields | {"dry_run": True}, "drill"))
     if report["result"] == DrillResult.PLANNED:
         route = printable(" -> ".join(report["route"]))
@@ -85,7 +99,7 @@ def command(
         if not dry_run:
             if not yes:
                 _confirm()
-            report = _follow(daemon, fields, is_quiet=as_json)
+            report = _follow(daemon, fields, test or "", is_quiet=as_json)
     for line in [] if as_json else summary(report):
         click.echo(printable(line), err=report["result"] == DrillResult.REFUSED)
     if as_json:
@@ -122,12 +136,41 @@ def _caught_signals() -> Iterator[list[int]]:
         yield caught
 
 
-def _follow(daemon: DaemonSocket, fields: dict[str, object], *, is_quiet: bool) -> DrillReport:
-    with _caught_signals() as signals:
+def run_test(shell_command: str) -> Generator[str | None, None, None]:
+    """Yield None while the command runs, and then forever why it has failed, or ""."""
+    until_s = time.monotonic() + TEST_S
+    with tempfile.TemporaryFile() as output:
+        argv, unread = ("/bin/sh", "-c", shell_command), subprocess.DEVNULL
+        process = subprocess.Popen(
+            argv, stdin=unread, stdout=output, stderr=output, start_new_session=True
+        )
+        try:
+            while (code := process.poll()) is None and time.monotonic() < until_s:
+                yield None
+        finally:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGKILL)
+                process.wait()
+        output.seek(max(0, output.seek(0, os.SEEK_END) - TEST_OUTPUT_MAX))
+        said = " ".join(re.findall(r"[!-~]+", output.read().decode("latin-1")))
+    what = f"took more than {TEST_S} s" if code is None else f"exited with code {code}"
+    while True:
+        yield "" if code == 0 else ": ".join(filter(None, (what, said)))
+
+
+def _follow(
+    daemon: DaemonSocket, fields: dict[str, object], test: str, *, is_quiet: bool
+) -> DrillReport:
+    with _caught_signals() as signals, contextlib.ExitStack() as stack:
+        tests: dict[int, Iterator[str | None]] = {}
         report, printed = _parsed(daemon.ask("drill", fields)), 0
         while report["result"] == DrillResult.RUNNING:
             time.sleep(POLL_S)
-            request = {"id": report["id"], "cancel": bool(signals)}
+            request: dict[str, object] = {"id": report["id"], "cancel": bool(signals)}
+            if (number := report["test"]) and number not in tests:
+                tests[number] = stack.enter_context(contextlib.closing(run_test(test)))
+            if number and (result := next(tests[number])) is not None:
+                request |= {"test": number, "test_error": result}
             try:
                 report = _parsed(client.call(daemon.socket, "drill", request, key=daemon.key))
             except (client.UnreachableError, client.RefusedError) as error:

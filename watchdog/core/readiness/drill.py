@@ -32,6 +32,7 @@ ROUTER: Final = "router"
 """The target with which the coordinator tests that its router delivers to a VIP."""
 NETWORK_TARGETS: Final = frozenset((ADDRESS, ROUTER))
 WEB_PORTS: Final = {80: "http", 443: "https", 8000: "http", 8080: "http"}
+UNTESTED: Final = "logins, the content of the servers' replies, and UDP services (see --test)"
 
 
 class Endpoint(NamedTuple):
@@ -333,6 +334,6 @@ def gaps(
     if all(endpoint.target != ROUTER for endpoint in working(baseline)):
         yield "clients behind a router, because no router on the VIP's network answered"
     if {endpoint.target for endpoint in reached} - NETWORK_TARGETS:
-        yield "logins, the content of the servers' replies, and UDP services"
+        yield UNTESTED
     elif reached:
         yield "a server at the VIP, because no TCP port was known to test"

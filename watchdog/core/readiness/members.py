@@ -284,7 +284,7 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
             impact = Impact.NONE
         cause, remedy = detail, remedy.format(node=name)
         is_vip_fault = code == FailoverCode.CANNOT_ESCALATE and detail.startswith("VIP ")
-        if code == FailoverCode.CANNOT_ESCALATE:
+        if code in (FailoverCode.CANNOT_ESCALATE, FailoverCode.AGENT_UNUSABLE):
             cause, advice = split_remedy(detail)
             remedy = f"on {name}, {advice}" if advice else remedy
         text = what.format(node=name, **_addresses_in(detail))

@@ -6,6 +6,8 @@ A standby does neither until it takes over, so a missing program or disk would g
 import asyncio
 import itertools
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
 from typing import Final
 
 from watchdog.plan.model import Plan
@@ -14,6 +16,8 @@ from watchdog.resources.agents import calls, running
 from watchdog.resources.agents.results import CallExit, unit_properties
 from watchdog.resources.services import needs
 from watchdog.resources.services.needs import Need, Provided
+from watchdog.resources.services.replication.redis import RedisServer
+from watchdog.system import tcp_sockets
 
 ALARM: Final = "AGENT_UNUSABLE"
 PERIOD_S: Final = 5.0
@@ -61,6 +65,9 @@ class InstallationCheck:
         for name, need, defect in found:
             if what := defect or await self._ask_about(need):
                 return f"service {name} needs the {need.kind} {need.name}, which {what}"
+        for service in services:
+            if service.lag_unit and (what := await local_only(service, self.plan.node.address)):
+                return f"service {service.name} {what}"
         return ""
 
     def _agent_failure(self, services: Sequence[ServicePlan]) -> str:
@@ -108,6 +115,27 @@ class InstallationCheck:
             call = calls.AgentCall(argv, calls.ENVIRONMENT, calls.META_DATA_MS)
             self._answers[argv] = await self._run(call)
         return self._answers[argv]
+
+
+async def local_only(service: ServicePlan, address: str) -> str:
+    """Return why a running replica of Redis or MariaDB would admit no other host, or "".
+
+    It replicates all the same, because it opens that connection itself.
+    """
+    is_redis = service.target.endswith("/redis")
+    option, default = ("port", "6379") if is_redis else ("replication_port", "3306")
+    port = service.params.get(option, default)
+    with suppress(OSError, ValueError):  # includes TimeoutError; the monitor reports a dead server
+        bound = [ip_address(one) for one, number in tcp_sockets.listeners() if str(number) == port]
+        if not bound or ip_address(address).is_loopback:
+            return ""
+        if all(one.is_loopback for one in bound):
+            setting = "bind" if is_redis else "bind-address"
+            return f"listens only on localhost; set `{setting}` as on the primary, and restart it"
+        async with asyncio.timeout(PERIOD_S):
+            if is_redis and await RedisServer(service).denies_clients_at(address):
+                return "denies remote clients; set a password, or `protected-mode no`"
+    return ""
 
 
 def _load_failure(shown: str) -> str:

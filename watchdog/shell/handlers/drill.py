@@ -95,6 +95,8 @@ class DrillHandler:
                 return bad("the daemon has restarted, which ended the drill")
             drill.polled_s = _now_s()
             drill.is_cancelled |= request.cancel and not request.dry_run
+            if request.test and not request.dry_run:
+                drill.tested = request.test, request.test_error
             return ok(dict(drill.report))
         rivals = [*rules.running(self._cluster.core()["nodes"])]
         if drill and drill.report["result"] == DrillResult.RUNNING:
@@ -150,6 +152,8 @@ class DrillRun:
         self.targets, skipped = rules.standbys(body, request.nodes)
         self.polled_s = _now_s()
         self.is_cancelled = False
+        self.tested = 0, ""
+        """The number of the operator's last completed test, and its error."""
         self.report: DrillReport = {
             "id": 1 + secrets.randbits(48),
             "result": DrillResult.RUNNING,
@@ -160,6 +164,7 @@ class DrillRun:
             "serving": None,
             "not_verified": skipped,
             "progress": [],
+            "test": 0,
         }
 
     async def run(self) -> None:
@@ -201,6 +206,9 @@ class DrillRun:
             self._check_interruption()
         if refusal := rules.outage(self._body):
             raise DrillError(refusal, DrillResult.REFUSED)
+        if failed := await self._run_test(self._origin):
+            failed["remedy"] = "correct the command or the service; it must pass before any move"
+            raise DrillError(failed, DrillResult.REFUSED)
         self._baseline = await self._probe()
         served = {endpoint.target for endpoint in rules.working(self._baseline)}
         self._ports = {target: port for target, port in self._ports.items() if target in served}
@@ -230,7 +238,8 @@ class DrillRun:
         if self._body["coordinator"] == name and move["outage_s"] is not None:
             move["outage_s"] = rules.outage_s(self._body, self._baseline, move["outage_s"])
         for gap in self._gaps:
-            self._note(gap)
+            if gap != rules.UNTESTED or not self._request.has_test:
+                self._note(gap)
         self._print(f"  {name} passed; outage: {_outage_text(move)}")
         for line in move["verified"]:
             self._print(f"    {line}")
@@ -248,6 +257,10 @@ class DrillRun:
             if cause is None:
                 return
             if _now_s() - began_s >= REJOIN_S:
+                if self.report["moves"] and switchover.is_settling(body, name):
+                    leader = body["coordinator"]  # either side may have the fault
+                    cause["text"] = f"{name} has not followed {leader} within {REJOIN_S:g} s"
+                    cause["remedy"] = f"check that {leader} admits replicas, and the log on {name}"
                 raise DrillError(cause)
             if _now_s() - began_s >= RETRY_S and not is_printed:
                 is_printed = True
@@ -324,10 +337,16 @@ class DrillRun:
                 continue
             self._lost = rules.lost_endpoints(self._baseline, answers)
             cause = self._doubt(name, own)
+            if cause is None and (cause := await self._run_test(name)):
+                late_s = waited_s = _now_s() - began_s
+            if self._body["coordinator"] != name:
+                continue
             if cause is None:
                 if not move["verified"] and move["outage_s"] is not None:
                     move["outage_s"] = round(move["outage_s"] + late_s, 2)
                 move["verified"] = rules.evidence(body, answers, own)
+                if self._request.has_test and self.tested == (self.report["test"], ""):
+                    move["verified"].append("verified by your --test command")
                 self._gaps = [*rules.gaps(body, self._baseline, answers, own)]
                 return own
             limit_s = max(STARTUP_S, min(own["hold_s"], HOLD_MAX_S) if own and own["doubt"] else 0)
@@ -342,6 +361,18 @@ class DrillRun:
             self._check_interruption()
             await self._poll(min(RETRY_S, POLL_S + waited_s / 2))
         return None
+
+    async def _run_test(self, name: str) -> DrillFailure | None:
+        """Have the command run the operator's test, which the daemon must not run itself."""
+        self.report["test"] += self._request.has_test
+        while self.tested[0] != self.report["test"]:
+            await self._poll()
+            self._check_interruption()
+            if self._is_abandoned():
+                return None  # on the way back
+        text = f"with the service on {name}, the --test command {self.tested[1]}"
+        remedy = f"compare the service's configuration on {name} with that on {self._working[-1]}"
+        return failure(name, text, remedy) if self.tested[1] else None
 
     def _doubt(self, name: str, own: SelfReport | None) -> DrillFailure | None:
         body = self._body
@@ -384,13 +415,16 @@ class DrillRun:
         is_new = last != self._before["last_move"]
         return bool(is_new and last and last["reason_code"] in ORDERED and last["reason"] != REASON)
 
+    def _is_abandoned(self) -> bool:
+        return self.is_cancelled or _now_s() - self.polled_s >= ABANDONED_S
+
     def _check_interruption(self) -> None:
         if self.report["failure"]:
             return  # the way back is never interrupted
         cause = rules.interference(self._body, self._origin)
         if self._is_overruled():
             cause = failure(None, "another command has moved the service", "run `quorumdog why`")
-        elif self.is_cancelled or _now_s() - self.polled_s >= ABANDONED_S:
+        elif self._is_abandoned():
             cause = failure(None, "the command was cancelled", "")
         if cause:
             raise DrillError(cause, DrillResult.INTERRUPTED)

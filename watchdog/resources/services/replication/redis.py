@@ -82,6 +82,21 @@ class RedisServer:
         with suppress(OSError):  # an ACL may forbid it; the backlog is then awaited
             await self.unblock_writes()
 
+    async def denies_clients_at(self, address: str) -> bool:
+        """Return whether protected mode turns away a client that connects to `address`.
+
+        The conditions for that differ between versions, so the setting alone proves nothing.
+        """
+        if "\r\nyes\r\n" not in await self._send("CONFIG GET protected-mode"):
+            return False
+        reader, writer = await asyncio.open_connection(address, self._params.get("port", "6379"))
+        try:
+            with suppress(OSError):  # the server may have closed the connection already
+                writer.write_eof()
+            return (await reader.read(REPLY_SIZE_MAX)).startswith(b"-DENIED")
+        finally:
+            writer.close()
+
     def close(self) -> None:
         self._password = b""
 

@@ -97,12 +97,14 @@ class Cluster:
     def crash_service(self) -> None:
         self.failures[self.leaders[-1]] += 1
 
-    async def drill(self, at="c", poll_s=1, cancel_on=""):
+    async def drill(self, at="c", poll_s=1, cancel_on="", denies=None):
         ask = partial(self.handlers[at].ask, self.hand_over)
-        report = ask(Drill()).body
+        report = ask(Drill(has_test=denies is not None)).body
         while report["result"] == "running":
             await asyncio.sleep(poll_s)
-            report = ask(Drill(id=report["id"], cancel=self.leaders[-1] == cancel_on)).body
+            leader = self.leaders[-1]
+            test = {"test": report["test"], "test_error": "was denied" * (leader == denies)}
+            report = ask(Drill(id=report["id"], cancel=leader == cancel_on, **test)).body
         return report
 
     def run(self, *stories):
@@ -248,3 +250,21 @@ def test_of_two_simultaneous_drills_exactly_one_runs(cluster) -> None:
     reports = cluster.run(cluster.drill("c"), cluster.drill("b"))
     assert sorted(report["result"] for report in reports) == ["passed", "refused"]
     assert "".join(cluster.leaders) == "abca"
+
+
+@pytest.mark.parametrize(
+    ("denies", "outcome"),
+    [("", ("passed", "abca", "")), ("a", ("refused", "a", "")), ("c", ("failed", "abca", "c"))],
+)
+def test_the_operators_test_must_pass_on_each_node(cluster, denies, outcome) -> None:
+    assert cluster.outcome(denies=denies) == outcome
+
+
+def test_a_cancelled_drill_returns_without_the_operators_test(cluster) -> None:
+    assert cluster.outcome(denies="", cancel_on="b") == ("interrupted", "aba", "")
+
+
+def test_a_replica_that_never_follows_is_not_the_only_suspect(cluster) -> None:
+    cluster.after["c"] = 0, partial(cluster.block, "a", "not_following")
+    assert cluster.outcome() == ("failed", "abcb", "")
+    assert "check that c admits replicas" in cluster.report["failure"]["remedy"]
