@@ -121,6 +121,9 @@ class PostgresqlPlan:
     """In a two-node cluster, synchronous commits stop waiting for a standby that is gone."""
     hosts: Annotated[Mapping[str, str] | None, PlainOption("hosts"), LOCAL] = None
     """Host name or address of each member's server, if it is not derived from the member list."""
+    replication_user: Annotated[str, PlainOption("string")] = "quorumdog_replication"
+    password_file: Annotated[str | None, PlainOption("path"), LOCAL] = None
+    """The file with that role's password; None if replication was set up manually."""
 
     @property
     def handover_ms(self) -> int:

@@ -22,6 +22,7 @@ from watchdog.cli.postgresql.shared import (
     ServerNode,
     confirm,
     exit_on_failure,
+    replication_password,
     server_node,
 )
 from watchdog.guardian.programs.helpers import KEEPER_STATE
@@ -169,6 +170,10 @@ def _request(server: ServerNode, login: dict[str, str]) -> CloneRequest:
         )
     password = os.environ.get("PGPASSWORD")
     credentials, password_source = ({"password": password}, "PGPASSWORD") if password else ({}, "")
+    if server.postgresql.password_file and not login.keys() & {"user", "passfile"}:
+        credentials = {"user": server.postgresql.replication_user}
+        credentials["password"] = password or replication_password(server)
+        password_source = password_source or server.postgresql.password_file
     address = next(one.address for one in own.members if one.name == own.name)
     return CloneRequest(
         node=own.name,

@@ -3,7 +3,7 @@
 import json
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -50,6 +50,10 @@ class ServerNode(NamedTuple):
         return self.plan.node.name
 
     @property
+    def peers(self) -> dict[str, str]:
+        return {name: address for name, address in self.servers.items() if name != self.name}
+
+    @property
     def data(self) -> Path:
         return Path(self.postgresql.data)
 
@@ -86,11 +90,31 @@ def _status(config: str, plan: Plan, settings: tuple[str, ...]) -> StatusReply |
         daemon.fail_unreachable(error)
 
 
+def replication_password(local: ServerNode) -> str:
+    """Read `password_file`. Raises AdminError."""
+    if (file := local.postgresql.password_file) is None:
+        raise AdminError(
+            "[postgresql] has no password_file\n"
+            "on all servers, set it to a file of mode 0600 with the replication password"
+        )
+    try:
+        password = Path(file).read_text(encoding="latin-1").rstrip("\n")
+    except OSError as error:
+        is_denied = isinstance(error, PermissionError)
+        remedy = "run this as root" if is_denied else "copy it from the node where `init` ran"
+        raise AdminError(f"cannot read {file}: {error.strerror}\n{remedy}") from None
+    if not (password and password.isascii() and password.isprintable()):
+        raise AdminError(f"{file} has no usable password\nwrite one line of printable ASCII")
+    return password
+
+
 def confirm(question: str, *, yes: bool) -> None:
     """Exit unless the operator agrees. Call it before the first change."""
-    with suppress(click.Abort):
+    try:
         if yes or click.confirm(question, err=True):
             return
+    except click.Abort:
+        click.echo(err=True)
     fail(REFUSED_CODE, "not confirmed, so nothing was changed", "in scripts, add --yes")
 
 
