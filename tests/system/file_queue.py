@@ -43,6 +43,7 @@ LONGEST: Final = (
     "postgresql/test_replay.py",
     "postgresql/test_restore.py",
     "postgresql/test_disks.py",
+    "postgresql/test_prepare.py",
     "two_node/test_changes.py",
     "operations/test_members.py",
     "services/test_faults.py",

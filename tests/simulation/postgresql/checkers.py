@@ -24,7 +24,7 @@ class CommitChecker:
     """Commits are acknowledged in WAL order, so the last one of each timeline stands for all."""
 
     def __init__(self, *, is_synchronous: bool) -> None:
-        self._is_synchronous = is_synchronous
+        self.is_synchronous = is_synchronous
         self._acknowledged: dict[Timeline, int] = {}
         """Without the asynchronous commits that a completed failover has lost."""
         self._handover: tuple[str, dict[Timeline, int]] | None = None
@@ -53,7 +53,7 @@ class CommitChecker:
         if server.name in self._accepted:
             self._accepted.remove(server.name)
             self._handover = None
-        elif self._is_synchronous:
+        elif self.is_synchronous:
             self._require(SYNCHRONOUS_COMMITS, server, self._acknowledged)
         elif self.lag_max is not None:
             allowed = self.lag_max + self.unnoticed_s * WRITTEN_PER_S
@@ -86,7 +86,7 @@ class CommitChecker:
         """The keeper has logged a promotion with `lost=0`."""
         if server.accepts_writes:
             self._check_handover(server)
-            checker = SYNCHRONOUS_COMMITS if self._is_synchronous else HONEST_LOSS
+            checker = SYNCHRONOUS_COMMITS if self.is_synchronous else HONEST_LOSS
             self._require(checker, server, self._acknowledged)
 
     def _check_handover(self, server: PostgresServer) -> None:

@@ -9,6 +9,7 @@ import os
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
@@ -30,7 +31,7 @@ from watchdog.resources.postgresql import (
 )
 from watchdog.resources.postgresql.client.protocol import PgErrorResponse
 from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
-from watchdog.resources.postgresql.rules import control
+from watchdog.resources.postgresql.rules import control, synchronous
 from watchdog.resources.postgresql.rules.server import (
     DataOrigin,
     DiskState,
@@ -205,6 +206,11 @@ class SimulatedReplication:
     async def set_apply_delay(self, session: SimulatedSession, value: str) -> None:
         """The value is in milliseconds."""
         await self._alter_system(session, "apply_delay_ns", int(value) * MS)
+
+    async def configure(self, session: SimulatedSession, values: dict[str, str]) -> None:
+        machine, need = local_machine(), synchronous.read(values["synchronous_standby_names"]).need
+        machine.database = replace(machine.database, standby_count=need)
+        await self._alter_system(session, "need", machine.database.confirmations)
 
     async def override_standbys(self, session: SimulatedSession, names: str | None) -> None:
         await self._alter_system(session, "names_override", names)

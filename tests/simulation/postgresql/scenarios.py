@@ -19,6 +19,7 @@ from tests.simulation.postgresql.world import PostgresWorld
 from watchdog.core.events import Command
 from watchdog.core.maintenance import DRAIN, PAUSE
 from watchdog.resources.postgresql.rules.record import KeeperRecord
+from watchdog.resources.postgresql.rules.synchronous import StandbyList
 from watchdog.timing.instant import MS, SECOND
 
 FAILOVER_NS: Final = 20 * SECOND
@@ -82,6 +83,32 @@ def restart_with_replay_backlog(world, alpha, beta, gamma):
     world.advance(15 * SECOND)
     gamma.replay_speed = WRITE_MAX
     _expect_primary(world, gamma)
+
+
+@scenario("2w", standby_count=0)
+def synchronous_replication_is_requested_while_the_standby_is_cut_off(world, alpha, beta):
+    """Its WAL sender still exists, but commits must wait for it only once it has caught up."""
+    rule = StandbyList()
+
+    def is_enabled() -> bool:
+        senders = {name: one.confirmed for name, one in alpha.wal_senders().items()}
+        if names := rule.step("", 1, alpha.name, [beta.name], senders, alpha.flush_position[1]):
+            world.make_synchronous()
+        return bool(names)
+
+    _fall_behind(world, beta)
+    for _ in range(5):
+        is_enabled()
+        world.advance(SECOND)
+        world.expect_commits(SECOND)
+    beta.is_cut_off = False
+    world.wait_until(EXPECTATION, is_enabled, FAILOVER_NS)
+    world.expect_commits(SECOND)
+    beta.is_cut_off = True
+    world.advance(200 * MS)
+    alpha.machine.lose_power()
+    beta.is_cut_off = False
+    world.wait_until(EXPECTATION, lambda: beta.machine.is_serving, FAILOVER_NS)
 
 
 @scenario()

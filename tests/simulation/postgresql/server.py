@@ -105,7 +105,7 @@ class PostgresServer:
         self.has_clients = True
         self.names_override: str | None = None
         """The keeper's value of `synchronous_standby_names`, in postgresql.auto.conf."""
-        self._need = need
+        self.need = need
         self._observer = observer
         self._heap = machine.stage.heap
         self._rng = machine.stage.rng("postgres", machine.name)
@@ -327,7 +327,7 @@ class PostgresServer:
         awaits_replay = self.machine.database.synchronous_commit == "remote_apply"
         reports = (one.applied if awaits_replay else one.confirmed for one in run.standbys.values())
         confirmed = sorted(reports, reverse=True)
-        need = self._need
+        need = self.need
         if run.names_override is not None:
             need = bool(run.names_override) and self.machine.database.awaits_standbys
         if len(confirmed) < need or not self.accepts_writes:

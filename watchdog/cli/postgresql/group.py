@@ -4,6 +4,7 @@ import click
 
 from watchdog.cli.common.hints import HintingGroup
 from watchdog.cli.postgresql import clone
+from watchdog.cli.postgresql.prepare import prepare
 
 
 @click.group(cls=HintingGroup)
@@ -18,4 +19,5 @@ def command(ctx: click.Context) -> None:
         ctx.default_map = {ctx.invoked_subcommand or "": ctx.default_map}
 
 
+command.add_command(prepare)
 command.add_command(clone.command)

@@ -27,6 +27,7 @@ from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, Serv
 from watchdog.resources.postgresql.tasks.disk_probe import DiskProbe
 from watchdog.resources.postgresql.tasks.drift_probe import DriftProbe
 from watchdog.resources.postgresql.tasks.login_probe import LoginProbe
+from watchdog.resources.postgresql.tasks.member_admission import MemberAdmission
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
 from watchdog.resources.postgresql.tasks.route_finder import RouteFinder
 from watchdog.resources.postgresql.tasks.settings_reconciler import SettingsReconciler
@@ -73,9 +74,14 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         vips = [vip.address for vip in plan.vips]
         finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)
         archive = ArchiveProbe(data, user, replication, log)
+        role, hosts = node.postgresql.replication_user, node.postgresql.hosts or {}
+        is_set_up = bool(node.postgresql.password_file)
+        members = MemberAdmission(replication, role, hosts, log) if is_set_up else None
         background = [
             registration,
-            SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, admin, log),
+            SettingsReconciler(
+                data, user, replication, node.postgresql.wal_keep_mib, admin, log, members
+            ),
             LoginProbe(data, user, replication, finder, node.postgresql.rejoin),
             archive,
             DiskProbe(data, state),

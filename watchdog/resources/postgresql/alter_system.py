@@ -5,6 +5,8 @@ Under systemd the data directory is read-only for the keeper, so the server writ
 
 import asyncio
 import base64
+import posixpath
+import shlex
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -36,7 +38,7 @@ async def apply(session: PgSession, values: Mapping[str, str | None]) -> None:
     values = dict(values)
     public, passfile = conninfo.split_password(values.get("primary_conninfo") or "", data or "")
     if passfile:
-        await _write_file(session, conninfo.PASSFILE, passfile)
+        await write_file(session, conninfo.PASSFILE, passfile)
         values["primary_conninfo"] = public
     options = conninfo.read(public)
     if any(options.get(key) for key in conninfo.SECRETS):
@@ -48,7 +50,7 @@ async def apply(session: PgSession, values: Mapping[str, str | None]) -> None:
         for name, value in values.items():
             text = "DEFAULT" if value is None else literal(value)
             await session.ask(f"ALTER SYSTEM SET {name} = {text}")
-    await _reload(session, values)
+    await reload(session, values)
 
 
 async def _apply_unlogged(session: PgSession, values: Mapping[str, str | None]) -> None:
@@ -61,7 +63,7 @@ async def _apply_unlogged(session: PgSession, values: Mapping[str, str | None]) 
     present = await stored_values(session)
     saved = present.get(SAVED_LOG_LEVEL, present.get(LOG_LEVEL, ""))
     await _edit(session, {LOG_LEVEL: "fatal", SAVED_LOG_LEVEL: saved, **values})
-    await _reload(session, values)
+    await reload(session, values)
     await restore_log_level(session)
 
 
@@ -71,7 +73,7 @@ async def restore_log_level(session: PgSession) -> None:
     if saved is not None:
         await session.ask(PRIVATE)
         await _edit(session, {LOG_LEVEL: saved or None, SAVED_LOG_LEVEL: None})
-        await _reload(session, {})
+        await reload(session, {})
 
 
 async def rewrite(
@@ -81,9 +83,9 @@ async def rewrite(
     await session.ask(PRIVATE)
     before = await _auto_conf(session)
     if edit(before) != before:
-        await _write_file(session, AUTO_CONF, edit(before))
+        await write_file(session, AUTO_CONF, edit(before))
     if edit(before) != before or always_reloads:
-        await _reload(session, {})
+        await reload(session, {})
 
 
 async def stored_values(session: PgSession) -> dict[str, str]:
@@ -98,26 +100,27 @@ async def _auto_conf(session: PgSession) -> str:
 
 async def _edit(session: PgSession, values: Mapping[str, str | None]) -> None:
     """Edit `postgresql.auto.conf` directly, which works even with `allow_alter_system = off`."""
-    await _write_file(session, AUTO_CONF, settings.changed(await _auto_conf(session), values))
+    await write_file(session, AUTO_CONF, settings.changed(await _auto_conf(session), values))
 
 
-async def _write_file(session: PgSession, name: str, text: str) -> None:
-    """Replace a file of the data directory atomically and durably."""
+async def write_file(session: PgSession, name: str, text: str) -> None:
+    """Replace a file atomically and durably. A relative `name` is in the data directory."""
     contents = text.encode(errors="surrogateescape")
-    new = f"{name}.new"
+    file, new, parent = map(shlex.quote, (name, f"{name}.new", posixpath.dirname(name) or "."))
+    model = file if posixpath.isabs(name) else "PG_VERSION"
     # A backup tool with group access must be able to read the configuration.
-    mode = "600" if name == conninfo.PASSFILE else "$(stat -c %a PG_VERSION)"
+    mode = "600" if name == conninfo.PASSFILE else f"$(stat -c %a {model})"
     program = (
         f"PATH=$PATH:/usr/bin:/bin; umask 077; base64 -d >{new} && "
         f"[ $(wc -c <{new}) = {len(contents)} ] && chmod {mode} {new} && "
-        f"sync {new} && mv {new} {name} && sync ."
-    )
+        f"sync {new} && mv {new} {file} && sync {parent}"
+    ).replace("'", "''")
     await session.ask(
         f"COPY (SELECT '{base64.b64encode(contents).decode()}') TO PROGRAM '{program}'"
     )
 
 
-async def _reload(session: PgSession, values: Mapping[str, str | None]) -> None:
+async def reload(session: PgSession, values: Mapping[str, str | None]) -> None:
     loaded_at = "extract(epoch FROM pg_conf_load_time())::text"
     before, _ = await session.ask(f"SELECT {loaded_at}, pg_reload_conf()")
     conditions = [f"{loaded_at} <> '{before}'"] + [

@@ -177,6 +177,7 @@ class Keeper:
     def apply_plan(self, plan: Plan) -> None:
         """Follow the VIPs and the times of a takeover. `[postgresql]` needs a restart."""
         self._state.vips = [vip.address for vip in plan.vips]
+        self._state.configured = plan.node.file_members
         node, promise_ms = plan.node, plan.timing.promise_ns // MS
         timeout_ms = node.fence.timeout_ms if node.fence else 0
         self._validator.use_times(TakeoverTimes(promise_ms, node.fence_delay_ms, timeout_ms))

@@ -27,9 +27,6 @@ from watchdog.resources.postgresql.admin.state import FILE, AdoptionFile, LastSt
 START: Final = "start.conf"
 _auto: Final = re.compile(r"^([ \t]*)auto\b", re.MULTILINE)
 _manual: Final = re.compile(r"^([ \t]*)manual\b", re.MULTILINE)
-_unit: Final = re.compile(
-    r"^(?:0:|\d+:name=systemd):.*/([^/\n]+\.(?:service|scope))$", re.MULTILINE
-)
 _not_inherited: Final = re.compile(
     r"PG(DATA|HOST|HOSTADDR|SERVICE|LOCALEDIR|_GRANDPARENT_PID|_OOM_.*)|(OLD)?PWD|HOME|SHLVL|_"
     r"|NOTIFY_SOCKET|INVOCATION_ID|JOURNAL_STREAM|(SYSTEMD|WATCHDOG|LISTEN|XDG|SSH|SUDO)_.*"
@@ -98,7 +95,7 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     standby.override(instance, {})
     restore_files.remove_unused_signal(instance.data)
     command = binaries.last_start(instance.data, instance.owner.uid)
-    state.remember_start(LastStart(command, _environment_of(found.pid)))
+    state.remember_start(LastStart(command, environment_of(found.pid)))
     if units.SYSTEMD.exists():
         _take_unit(state, found.pid)
         _guard_boot(instance, state)
@@ -108,7 +105,7 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
         _replace(file, _auto, "manual")
 
 
-def _environment_of(pid: int) -> dict[str, str]:
+def environment_of(pid: int) -> dict[str, str]:
     text = Path(f"/proc/{pid}/environ").read_text(encoding="utf-8", errors="replace")
     pairs = (entry.partition("=") for entry in text.split("\0"))
     return {
@@ -120,8 +117,7 @@ def _environment_of(pid: int) -> dict[str, str]:
 
 def _take_unit(state: AdoptionFile, pid: int) -> None:
     """Record the systemd unit whose main process is the postmaster `pid`; disable its autostart."""
-    found = _unit.search(Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8"))
-    unit = found[1] if found else ""
+    unit = units.containing(pid)
     properties = units.state_of(unit) if unit else {}
     if unit:
         units.stop_after_quorumdog(unit)

@@ -59,6 +59,23 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
         raise
 
 
+def launch_unchanged(instance: Installation, unit: str) -> None:
+    """Start a server for an operator: its role and its unit's Restart= stay as they are."""
+    _require_no_upgrade(instance)
+    used = _unit_for(instance, unit)
+    _wait_for_last_server(instance, used)
+    launching: AbstractContextManager[RunningProgram]
+    if used and used != units.own_unit(instance):
+        units.forget_failure(used)
+        launching = commands.spawn(["systemctl", "start", used])
+    else:
+        launching = _launch(instance, used)
+    with launching as launcher:
+        _wait_for_postmaster(instance, used, launcher)
+        if wait_until_up(instance, UP_S):
+            launcher.has_exited(EXIT_S)
+
+
 def _require_no_upgrade(instance: Installation) -> None:
     """Raise AdminError while dpkg is replacing the server's binaries."""
     if not instance.cluster or not _is_dpkg_running():

@@ -19,6 +19,15 @@ PERSISTENT: Final = Path("/etc/systemd/system")
 OWN_UNIT: Final = "quorumdog-postgresql"
 DAEMONS: Final = ("quorumdog.service", "quorumdog@*.service")
 STATE: Final = ("MainPID", "Restart", "UnitFileState", "ActiveState", "Job")
+_unit: Final = re.compile(
+    r"^(?:0:|\d+:name=systemd):.*/([^/\n]+\.(?:service|scope))$", re.MULTILINE
+)
+
+
+def containing(pid: int) -> str:
+    """Return the service or scope in which a process runs; "" if none. Raises OSError."""
+    found = _unit.search(Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8"))
+    return found[1] if found else ""
 
 
 def state_of(unit: str) -> dict[str, str]:
@@ -81,7 +90,8 @@ def configured_for(instance: Installation) -> str:
         "systemctl", "list-units", "--all", "--plain", "--no-legend", "--full", "postgres*"
     )
     mentions_data = re.compile(rf"{re.escape(str(instance.data))}/?(\s|$)")
-    for unit in re.findall(r"^\S+\.service", listed, re.MULTILINE):
+    packaged = f"postgresql-{instance.version}.service", "postgresql.service"  # may not be loaded
+    for unit in (*re.findall(r"^\S+\.service", listed, re.MULTILINE), *packaged):
         if mentions_data.search(run("systemctl", "show", "--property=Environment,ExecStart", unit)):
             return str(unit)
     return ""

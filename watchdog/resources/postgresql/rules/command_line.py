@@ -1,7 +1,7 @@
 """The command line of a postmaster, as `postmaster.opts` records it."""
 
 import getopt
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
 FLAGS: Final = "B:bc:D:d:EeFf:h:ijk:lN:nOo:Pp:r:S:sTt:W:"
@@ -25,7 +25,7 @@ def join(args: Sequence[str]) -> str:
     return " ".join([args[0], *(f'"{arg}"' for arg in args[1:])]) + "\n"
 
 
-def options_of(arguments: Sequence[str]) -> StartOptions:
+def options_of(arguments: Sequence[str], without: Collection[str] = ()) -> StartOptions:
     """Parse postmaster arguments. If an option is repeated, only its last value is kept."""
     short = [f"-c{arg[2:]}" if arg.startswith("--") else arg for arg in arguments]
     try:
@@ -37,6 +37,8 @@ def options_of(arguments: Sequence[str]) -> StartOptions:
         key = value.partition("=")[0].replace("-", "_").lower() if flag == "-c" else flag
         last.pop(key, None)
         last[key] = (flag, value) if f"{flag[1]}:" in FLAGS else (flag,)
+    for name in (*without, *(("-h",) if "listen_addresses" in without else ())):
+        last.pop(name, None)
     directory = last.pop("-D", ("",))[-1]
     config_file = last.pop("config_file", ("",))[-1].partition("=")[2]
     others = tuple(arg for option in last.values() for arg in option)

@@ -39,6 +39,7 @@ FOR_SUPERUSER: Final = {
     "log_min_error_statement": "panic",
     # The server accepts these even if the extension is not loaded.
     "pg_stat_statements.track": "none",
+    "auto_explain.log_min_duration": "-1",
     "pgaudit.log": "none",
 }
 

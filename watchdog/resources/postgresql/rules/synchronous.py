@@ -6,7 +6,7 @@ the first ones, but takes any two while others are disconnected. `a, b` means `F
 """
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 ANY_NAME: Final = "*"
@@ -77,3 +77,67 @@ def read(text: str) -> SynchronousStandbys:
         names.append(name[2] if name[1] is None else name[1].replace('""', '"'))
         at = name.end()
     return SynchronousStandbys(count, tuple(names))
+
+
+def managed(need: int, names: Iterable[str]) -> str:
+    """Format the setting in the spelling by which quorumdog recognizes its own list."""
+    quoted = sorted('"' + name.replace('"', '""') + '"' for name in names)
+    return f"Any {need} ({', '.join(quoted)})"
+
+
+def is_managed(text: str) -> bool:
+    return text.startswith("Any ")
+
+
+class StandbyList:
+    """Decides when the primary's list follows the members and the requested number of standbys.
+
+    A failover looks for acknowledged commits only on the listed standbys. So a new list takes
+    effect only after its standbys have flushed a position that was read when every standby that it
+    drops had disconnected. A member that is merely down stays listed, and the number is never
+    lowered for lack of standbys.
+    """
+
+    def __init__(self) -> None:
+        self.barrier: tuple[str, int] | None = None
+        """The next value, and the position that its standbys must flush first."""
+
+    def step(
+        self,
+        text: str,
+        need: int,
+        primary: str,
+        members: Collection[str],
+        senders: Mapping[str, int],
+        position: int,
+    ) -> str:
+        """Return the value to use instead of `text`. All names are lower-case application names.
+
+        `senders` has the flush position of each connected standby, or 0 unless it is streaming.
+        `position` is that of the primary, read after them.
+        """
+        barrier, self.barrier = self.barrier, None
+        if need < 1 or (text and not is_managed(text)):
+            return text
+        listed = {name.lower() for name in read(text).names} | {primary}
+        streaming = {name for name in members if senders.get(name)} - {primary}
+        wanted = managed(need, streaming | (listed & {primary, *members, *senders}))
+        if wanted == text or len(streaming) < need:
+            return text
+        if barrier is None or barrier[0] != wanted:
+            barrier = wanted, position
+        if sum(senders[name] >= barrier[1] for name in streaming) >= need:
+            return wanted
+        self.barrier = barrier
+        return text
+
+
+def member_names(text: str, nodes: Iterable[str], published: Mapping[str, str]) -> set[str]:
+    """Return the application names that may be listed for the standbys `nodes`.
+
+    A node that has `published` none has no running keeper, which a failover would have to ask. So
+    it is not added, but it stays if `text` lists it.
+    """
+    listed = {name.lower() for name in read(text).names}
+    absent = {node.lower() for node in nodes if not published.get(node)}
+    return {name.lower() for name in published.values() if name} | (absent & listed)

@@ -35,6 +35,8 @@ class ClusterState:
         self.peer_problems: Mapping[str, ReadinessProblem] = {}
         """The faults of other servers that only a login from here reveals, by node."""
         self.vips: Sequence[str] = ()
+        self.configured: Sequence[MemberPlan] = ()
+        """The nodes in the configuration file, which alone has their second addresses."""
         self.pair = PairState()
         self.flushed = 0
         """The last known WAL position of the local server."""

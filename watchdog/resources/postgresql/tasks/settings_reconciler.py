@@ -28,6 +28,7 @@ from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo, requirements, settings
 from watchdog.resources.postgresql.rules.local_state import SHARED_FILES, LocalState
 from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
+from watchdog.resources.postgresql.tasks.member_admission import MemberAdmission
 from watchdog.resources.postgresql.tasks.slot_maintainer import SlotMaintainer
 
 POLL_S: Final = 0.25
@@ -53,7 +54,9 @@ class SettingsReconciler:
         wal_keep_mib: int,
         admin: AdminRequests,
         log: LogWriter,
+        members: MemberAdmission | None = None,
     ) -> None:
+        self._members = members
         self._data = Path(data)
         self._user = user
         self._replication = replication
@@ -117,7 +120,7 @@ class SettingsReconciler:
             found = None
             with contextlib.suppress(OSError):  # `_adopt` logs the error
                 found = await in_thread(postmaster.find, self._data)
-            inputs = found, self._state.primary, replication.peers
+            inputs = found, self._state.primary, replication.peers, dict(replication.servers)
             if found is None or found.is_stopping:
                 down = replication.info._replace(is_up=False, is_streaming=False, free_slots=())
                 replication.publish(down)
@@ -125,6 +128,7 @@ class SettingsReconciler:
             elif inputs != seen or loop.time() >= due:
                 await self.tend(found)
                 is_settled = replication.info.is_streaming or inputs[1] == replication.node
+                is_settled &= self._members is None or self._members.is_settled
                 seen, due = inputs, loop.time() + (SETTINGS_S if is_settled else UNSETTLED_S)
             await asyncio.sleep(POLL_S)
 
@@ -140,6 +144,8 @@ class SettingsReconciler:
                         await self._inherit_login(session, local)
                         await self._forget_recovery_target(session, local)
                     await self._slots.maintain(session)
+                    if self._members is not None:
+                        await self._members.maintain(session)
             self._failures.pop("settings", None)
         except PG_ERRORS as error:
             if session is None:

@@ -1,0 +1,226 @@
+"""`quorumdog postgresql prepare` on real servers, and what the daemons maintain afterwards."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+from harness.cluster import SystemCluster, run_cluster
+from harness.postgresql import Instance, make_directory, postgresql, psql, run_as_owner
+from tests.system.operator_actions import configure, members_only
+from tests.system.versions import major_version
+from watchdog.cli.demo.lab import LabError
+from watchdog.resources.postgresql import postmaster, start_lock
+from watchdog.resources.postgresql.rules import synchronous
+
+pytestmark = pytest.mark.root
+SECRET = "s3cret:with'odd\\characters"
+TABLE = """
+[postgresql]
+data = "{home}/pg"
+replication_user = "repl"
+password_file = "{shared}/secret"
+"""
+SETTINGS = "fsync = off\nshared_buffers = 8MB\nunix_socket_directories = '.'\n"
+PRODUCTION = """
+wal_level = minimal
+max_wal_senders = 0
+password_encryption = md5
+default_transaction_read_only = on
+log_statement = all
+log_min_duration_statement = 0
+shared_preload_libraries = 'pg_stat_statements,auto_explain'
+auto_explain.log_min_duration = 0
+"""
+PATIENCE_S = 60
+
+
+class Site:
+    """The servers alpha and beta, the witness gamma, and the machine delta."""
+
+    def __init__(self, cluster: SystemCluster) -> None:
+        self.cluster = cluster
+        self.alpha = self.instance("alpha")
+        self.hba = self.alpha.data / "pg_hba.conf"
+        for name in cluster.names[:3]:
+            configure(cluster, name, members_only(cluster.cluster.layout, cluster.names[:3]))
+        (cluster.folder / "secret").touch(0o600)
+        (cluster.folder / "secret").write_text(f"{SECRET}\n")
+
+    def instance(self, name: str) -> Instance:
+        return Instance(self.cluster.home(name) / "pg", self.cluster.lab.command(name, []))
+
+    def create(self, settings: str = "", *options: str, name: str = "alpha") -> None:
+        server = self.instance(name)
+        server.create(*["--no-data-checksums"] * (major_version() >= 18))
+        server.configure(SETTINGS + settings)
+        server.start(*options)
+
+    def run(self, words: str, name: str = "alpha", code: int = 0) -> str:
+        daemons = self.cluster.cluster
+        argv = daemons.command(name, *words.split(), "--config", str(daemons.config(name)))
+        env = os.environ | {
+            "PATH": f"{postgresql('psql').removesuffix('/psql')}:{os.environ['PATH']}"
+        }
+        done = subprocess.run(
+            argv, input="", capture_output=True, text=True, check=False, timeout=120, env=env
+        )
+        output = done.stdout + done.stderr
+        print(f"{name}$ {words}\n{output}")
+        assert done.returncode == code
+        assert "Traceback" not in output
+        assert "s3cret" not in output
+        return output
+
+    def prepare(self, options: str = "--yes", name: str = "alpha", code: int = 0) -> str:
+        return self.run(f"postgresql prepare {options}", name, code)
+
+    def ask(self, sql: str, name: str = "alpha") -> str:
+        place = f"host={self.instance(name).data} options=-cdefault_transaction_read_only=off"
+        return run_as_owner(*psql(place, sql)).strip()
+
+    def admits(self, source: str, target: str = "alpha", to: str = "replication=true") -> bool:
+        argv = psql(f"host={self.cluster.address(target)} user=repl {to}", "SHOW port")
+        try:
+            run_as_owner(
+                "env", f"PGPASSWORD={SECRET}", *argv, enter=self.cluster.lab.command(source, [])
+            )
+        except LabError as error:
+            if "pg_hba.conf" not in str(error):
+                raise
+            return False
+        return True
+
+    def snapshot(self) -> object:
+        files = {file.name: file.read_bytes() for file in self.alpha.data.glob("*.conf")}
+        return files, self.alpha.postmaster_pid(), self.ask("table pg_authid")
+
+    def wait_for_list(self, primary: str, *names: str) -> None:
+        wanted, sql = synchronous.managed(1, names), "show synchronous_standby_names"
+        self.cluster.wait(wanted, lambda: self.ask(sql, primary) == wanted, PATIENCE_S)
+
+
+@pytest.fixture
+def site() -> Iterator[Site]:
+    with run_cluster(4, start=False, tables=TABLE, nodes={"gamma": 'role = "witness"'}) as cluster:
+        made = Site(cluster)
+        try:
+            yield made
+        finally:
+            cluster.stop_all()
+            for server in map(made.instance, cluster.names):
+                if server.data.exists() and postmaster.find(server.data):
+                    server.stop("immediate")
+
+
+@pytest.mark.postgresql_short
+def test_a_production_server_is_prepared_with_consent_and_logs_no_secret(site):
+    site.create(PRODUCTION + "allow_alter_system = off\n" * (major_version() >= 17))
+    rules = b"local all all peer\r\nhost replication all all reject\r\nhost all all all md5"
+    site.hba.write_bytes(rules)
+    site.ask("create extension pg_stat_statements; revoke all on database postgres from public")
+    before, pid = site.snapshot(), site.alpha.postmaster_pid()
+    assert "RESTART" in site.prepare("--dry-run")
+    assert "not confirmed" in site.prepare("", code=1)
+    assert site.snapshot() == before
+
+    assert "restart is pending" in site.prepare("--yes --no-restart")
+    assert site.alpha.postmaster_pid() == pid
+    seen = site.ask("select query from pg_stat_statements") + (site.alpha.data / "log").read_text()
+    assert "s3cret" not in seen
+    assert "SCRAM-SHA-256$" not in seen
+
+    site.prepare()
+    assert site.hba.read_bytes().endswith(rules)
+    assert site.admits("beta")
+    assert site.admits("beta", to="dbname=postgres")
+    assert not site.admits("beta", to="dbname=template1")
+    assert not site.admits("gamma", to="dbname=postgres")
+    before = site.snapshot()
+    assert "nothing to change" in site.prepare("")
+    assert site.snapshot() == before
+    site.create(name="beta")
+    assert "alpha already has the primary" in site.prepare(name="beta", code=1)
+
+
+def test_a_server_that_patroni_has_left_keeps_its_role(site):
+    site.create("synchronous_standby_names = absent\n", "-o", "--listen_addresses=localhost")
+    md5 = "set synchronous_commit = local; set password_encryption = md5"
+    site.ask(f"{md5}; create role repl password 'other'")
+    (site.alpha.data / "patroni.dynamic.json").touch()
+    script, file = site.cluster.folder / "patroni", site.cluster.folder / "patroni.yml"
+    script.write_text("open(0).read()")
+    file.write_text(f"postgresql:\n  data_dir: {site.alpha.data}\n")
+    with subprocess.Popen([sys.executable, script, file], stdin=subprocess.PIPE):
+        assert "still manages" in site.prepare(code=1)
+    assert "--reset-password" in site.prepare(code=1)
+    site.ask(f"{md5}; alter role repl password $${SECRET}$$")
+    site.prepare()
+    assert site.admits("beta")
+
+
+def test_bad_input_is_refused_and_a_failed_restart_is_undone(site):
+    assert "is a witness" in site.prepare(name="gamma", code=1)
+    make_directory(site.alpha.data)
+    assert "--initdb" in site.prepare(code=1)
+    assert not any(site.alpha.data.iterdir())
+    site.create()
+    rules = site.hba.read_text()
+    site.hba.write_text(f"{rules}host all\n")
+    before = site.snapshot()
+    assert "pg_hba.conf is invalid" in site.prepare(code=1)
+    assert site.snapshot() == before
+    site.hba.write_text(rules)
+
+    place = site.cluster.address("alpha"), 5432
+    code = f"import socket; s = socket.create_server({place}); print(flush=True); open(0).read()"
+    argv = site.cluster.lab.command("alpha", [sys.executable, "-c", code])
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as pooler:
+        pooler.stdout.readline()
+        assert "previous settings again" in site.prepare(code=1)
+    site.alpha.configure("shared_preload_libraries = absent\n")
+    assert "pending changes of shared_preload_libraries" in site.prepare(code=1)
+    assert site.ask("show listen_addresses") == "localhost"
+
+    site.alpha.stop()
+    start_lock.lock(site.alpha.data)
+    assert "may have replaced" in site.prepare(code=1)
+    start_lock.unlock_as_standby(site.alpha.data)
+    assert "is a standby" in site.prepare(code=1)
+    (site.alpha.data / "standby.signal").unlink()
+    assert "start the server" in site.prepare()
+    assert site.admits("beta")
+
+
+def test_access_and_synchronous_standbys_follow_the_members(site):
+    cluster = site.cluster
+    site.create("max_replication_slots = 1\n")
+    site.prepare("--yes --synchronous 1")
+    site.ask("create table without_a_standby ()")
+    site.run("postgresql clone --yes", "beta")
+    for name in cluster.names[:3]:
+        cluster.start(name)
+    site.wait_for_list("alpha", "alpha", "beta")
+
+    assert not site.admits("delta")
+    site.run(f"node add delta={cluster.address('delta')} --tie-breaker gamma")
+    cluster.wait("access to the standby", lambda: site.admits("delta", "beta"), PATIENCE_S)
+    term = cluster.status("alpha")["term"]
+    assert "RESTART" in site.prepare()  # for more slots, despite the start lock
+    site.run("postgresql clone --yes", "delta")
+    file = cluster.cluster.config("delta")
+    file.write_text(file.read_text().replace("[nodes]", 'tie_breaker = "gamma"\n[nodes]'))
+    cluster.start("delta")
+    site.wait_for_list("alpha", "alpha", "beta", "delta")
+    assert cluster.status("alpha")["term"] == term
+    assert not cluster.status("alpha")["planned_work"]
+
+    site.run("switchover delta --wait")
+    site.run("node remove beta", "delta")
+    site.wait_for_list("delta", "alpha", "delta")
+    assert not site.admits("beta", "delta")
+    cluster.wait("the refusal", lambda: not site.admits("beta"), PATIENCE_S)
+    site.prepare("--yes --synchronous 0", "delta")
+    assert site.ask("show synchronous_standby_names", "delta") == ""

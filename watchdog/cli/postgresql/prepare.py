@@ -1,0 +1,347 @@
+"""`quorumdog postgresql prepare`: turns the local server into a primary that can fail over."""
+
+import os
+import shlex
+import signal
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final, NamedTuple
+
+import click
+
+from watchdog.cli.common.local import DaemonSocket, find, printable
+from watchdog.cli.maintenance.options import user
+from watchdog.cli.postgresql import shared
+from watchdog.cli.postgresql.shared import ServerNode
+from watchdog.resources.postgresql import binaries, postmaster, start_lock
+from watchdog.resources.postgresql.admin import adoption, installation, primary, standby
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.owner import AdminError, as_root, owner_of
+from watchdog.resources.postgresql.admin.preparing import Preparer
+from watchdog.resources.postgresql.admin.state import LastStart
+from watchdog.resources.postgresql.client import host_lookup
+from watchdog.resources.postgresql.rules import access, preparation, requirements
+from watchdog.resources.postgresql.rules.preparation import Preparation, Request, ServerFacts
+
+SYNCHRONOUS_HELP: Final = "Make commits wait for N standbys, once that many stream; 0 turns it off."
+REPEAT: Final = "once that is corrected, repeat this command: it does only the remaining steps"
+KEEPER_S: Final = 1.5
+"""Longer than the interval in which the keeper polls the server."""
+
+
+class Choices(NamedTuple):
+    dry_run: bool
+    no_restart: bool
+    synchronous: int | None
+    initdb: bool
+    reset_password: bool
+    yes: bool
+
+
+@click.command(params=[*shared.OPTIONS])
+@click.option("--dry-run", is_flag=True, help="Only print the plan.")
+@click.option("--no-restart", is_flag=True, help="Leave a necessary restart for a later run.")
+@click.option("--synchronous", type=click.IntRange(min=0), metavar="N", help=SYNCHRONOUS_HELP)
+@click.option("--initdb", is_flag=True, help="Create a database if the data directory is empty.")
+@click.option("--reset-password", is_flag=True, help="Replace the password of an existing role.")
+def prepare(*, config: str, node: str | None, settings: tuple[str, ...], **flags: Any) -> None:  # noqa: ANN401
+    """Turn this node's server into a primary that can fail over.
+
+    It sets up the replication role, admits the members in pg_hba.conf, and changes the settings
+    that replication and pg_rewind need. It prints its plan and asks first; --yes also agrees to a
+    restart in that plan. A completed or interrupted command can safely be repeated.
+
+    Exit code: 0 done, 1 refused or failed (the reason is printed), 2 the configuration is invalid.
+    """
+    local, choices = shared.server_node(config, node, settings), Choices(**flags)
+    daemon = find(config, local.name, settings, local.plan.node.ipc.path)
+    os.umask(0o077)
+    with shared.exit_on_failure():
+        request = _request(local, choices)
+        password = shared.replication_password(local)
+        os.chdir("/")
+        is_new = not (local.data / "PG_VERSION").exists()
+        if is_new:
+            _create(local, password, choices)
+        owner = owner_of(local.data)
+        with owner.privileges():
+            instance = _installation(local)
+            server = Preparer(instance, request.user, password)
+            run = PrepareRun(local, daemon, instance, server, request, choices)
+            run.execute(is_new=is_new)
+
+
+def _request(local: ServerNode, choices: Choices) -> Request:
+    table, node = local.postgresql, local.plan.node
+    if local.name not in local.servers:
+        raise AdminError(f"{local.name} is no longer a member\nrun this on the primary's node")
+    if local.status and (other := local.status["coordinator"]) not in (None, local.name):
+        raise AdminError(
+            f"{other} has the primary of this cluster\nrun this there; "
+            "`quorumdog postgresql clone` makes this node a standby"
+        )
+    if choices.synchronous and not table.takes_over:
+        raise AdminError('--synchronous needs failover = "auto" in [postgresql]')
+    if (choices.synchronous or 0) >= len(local.servers):
+        raise AdminError(
+            f"--synchronous {choices.synchronous} needs more servers than the {len(local.servers)} "
+            "of this cluster\nlower the number, or add a node first"
+        )
+    vips, hosts = [vip.address for vip in local.plan.vips], {}
+    for name, host in (table.hosts or {}).items():
+        hosts[name] = [one for one in host_lookup.resolve(host) if one not in vips]
+        if name in local.servers and not hosts[name]:
+            raise AdminError(
+                f"{host} does not resolve, or is a VIP\ncorrect hosts.{name} in [postgresql]"
+            )
+    return Request(
+        node=local.name,
+        user=table.replication_user,
+        password_file=table.password_file or "",
+        members=access.member_addresses(local.servers, node.members, hosts),
+        listens_at=[hosts.get(local.name, [local.servers[local.name]])[0], *vips],
+        wal_keep_mib=table.wal_keep_mib,
+        has_fallback=table.synchronous_fallback,
+        synchronous=choices.synchronous,
+        resets_password=choices.reset_password,
+    )
+
+
+def _create(local: ServerNode, password: str, choices: Choices) -> None:
+    data = local.data
+    if names := sorted(entry.name for entry in data.glob("*")):
+        raise AdminError(
+            f"{data} has no database, but is not empty: it contains {names[0]}\n"
+            "correct `data` in [postgresql]; on a mount point, use a subdirectory"
+        )
+    if not choices.initdb:
+        raise AdminError(
+            f"there is no database in {data}\nmount its volume, or correct `data` in [postgresql];"
+            "\nto create an empty database, add --initdb"
+        )
+    new = primary.planned(data)
+    Preparer(new, local.postgresql.replication_user, password).require_no_other_primary(local.peers)
+    argv = primary.initdb_command(new)
+    _propose_first(
+        [f"create an empty database in {data}:", f"    {shlex.join(argv)}", "start its server"],
+        choices,
+    )
+    primary.create(new)
+
+
+def _installation(local: ServerNode) -> Installation:
+    data = local.data
+    for problem in requirements.version_problems(postmaster.major_version(data)):
+        raise AdminError(f"{problem.cause}\n{problem.remedy}")
+    if pids := primary.patroni_pids(data):
+        raise AdminError(
+            f"Patroni (process {pids[0]}) still manages this server, and would undo the changes\n"
+            "run `patronictl pause --wait`, then stop and disable Patroni on all nodes"
+        )
+    primary.require_primary(data)
+    for problem in requirements.program_problems(binaries.installed(data), local.postgresql.rejoin):
+        raise AdminError(f"{problem.cause}\n{problem.remedy}")
+    server = postmaster.find(data)
+    environment = adoption.environment_of(server.pid) if server else {}
+    instance = installation.find(data, owner_of(data), LastStart([], environment))
+    if not primary.has_version(
+        instance.program("postgres"), instance.version, instance.popen_args()
+    ):
+        raise AdminError(
+            f"{data} is of PostgreSQL {instance.version}, but {instance.programs} has another "
+            f"major version\ninstall PostgreSQL {instance.version}, or run pg_upgrade first"
+        )
+    return instance
+
+
+class PrepareRun:
+    """The dialogue and the order of the steps. It runs as the owner of the data."""
+
+    def __init__(
+        self,
+        local: ServerNode,
+        daemon: DaemonSocket,
+        instance: Installation,
+        server: Preparer,
+        request: Request,
+        choices: Choices,
+    ) -> None:
+        self._local = local
+        self._daemon = daemon
+        self._instance = instance
+        self._server = server
+        self._request = request
+        self._choices = choices
+        self._leads = local.status is not None and local.status["coordinator"] == local.name
+        self._unit = primary.unit_of(instance)
+        self._through = f" through {self._unit}" if self._unit else ""
+
+    def execute(self, *, is_new: bool) -> None:
+        local, request, server = self._local, self._request, self._server
+        if not (self._leads or is_new):
+            server.require_no_other_primary(self._local.peers)
+        _print(f"PostgreSQL {self._instance.version} in {local.data}, on {local.name}")
+        if postmaster.find(local.data) is None:
+            if not is_new:
+                _propose_first([f"start the server{self._through}"], self._choices)
+            primary.start(self._instance, self._unit)
+        facts = server.facts()
+        steps = preparation.plan(request, facts)
+        restarts = bool(steps.restart_for) and not self._choices.no_restart
+        lines = [*preparation.describe(steps, request, facts)]
+        self._check_command_line(steps, restarts=restarts)
+        if restarts:
+            lines += self._describe_restart(steps)
+        if lines:
+            server.require_writable(steps, facts)
+            _print_plan(lines)
+            _print(*(f"warning: {text}" for text in preparation.warnings(steps, request, facts)))
+            _agree("Apply it, and restart the server?" if restarts else "Apply it?", self._choices)
+            with shared.exit_on_failure(REPEAT):
+                server.apply(steps, facts)
+                if restarts:
+                    self._restart(steps, facts)
+        if steps.restart_for and not restarts:
+            _print(
+                f"{'done' if lines else 'nothing to change'}, but a restart is pending for "
+                f"{', '.join(steps.restart_for)}: repeat this command without --no-restart"
+            )
+        else:
+            _print(f"{'done' if lines else 'nothing to change'}: the primary is prepared")
+            _print(*self._next_steps(steps, facts))
+
+    def _check_command_line(self, steps: Preparation, *, restarts: bool) -> None:
+        """Only a restart without a unit can drop an option, such as those that Patroni passes."""
+        for name in steps.settings if self._unit or not restarts else ():
+            if primary.without_options(self._instance, [name]) != self._instance:
+                remedy = "restart the server without that option"
+                if self._unit:
+                    remedy = f"remove that option from {self._unit}, and restart it"
+                elif steps.restart_for:
+                    remedy += ", or omit --no-restart"
+                raise AdminError(
+                    f"{name} must change, but the server's command line sets it\n{remedy}"
+                )
+
+    def _describe_restart(self, steps: Preparation) -> Iterator[str]:
+        if start_lock.is_locked(self._local.data) and not self._leads:
+            raise AdminError(
+                "the server needs a restart, which quorumdog allows only on the coordinator\n"
+                "wait until `quorumdog status` shows this node as such, or add --no-restart"
+            )
+        self._server.require_tls_files()
+        yield f"RESTART the server{self._through}, for {', '.join(steps.restart_for)}"
+        yield "    this ends all sessions" + (
+            "; failover is paused meanwhile" if self._leads else ""
+        )
+        if others := sorted({*self._server.pending_settings()} - {*steps.restart_for}):
+            yield f"    it also applies your pending changes of {', '.join(others)}"
+
+    def _restart(self, steps: Preparation, facts: ServerFacts) -> None:
+        """Restart the server. If the new settings do not work, return to the old ones."""
+        instance, unit = self._instance, self._unit
+        _print("restarting the server")
+        self._server.ask("CHECKPOINT", primary.LIMIT_S)  # shortens the shutdown
+        previous = self._server.pending_settings()
+        previous |= {name: facts.running[name] for name in steps.restart_for}
+        with _uninterrupted(), self._paused():
+            primary.stop(instance, unit)
+            primary.require_primary(instance.data)
+            try:
+                primary.start(primary.without_options(instance, steps.settings), unit)
+                self._require_listening()
+            except AdminError as error:
+                primary.stop(instance, unit)
+                standby.change(instance, previous)
+                primary.start(instance, unit)
+                raise AdminError(
+                    f"{error}\nit runs with its previous settings again, which are now in "
+                    f"postgresql.auto.conf: {', '.join(previous)}"
+                ) from None
+
+    def _require_listening(self) -> None:
+        """The server starts even if it can bind only some of its addresses."""
+        server = postmaster.find(self._local.data)
+        bound = postmaster.bound_addresses(server) if server else []
+        if missing := preparation.unserved(self._request.listens_at, bound):
+            raise AdminError(
+                f"the server cannot listen at {missing[0]}; another program may use its port"
+            )
+
+    @contextmanager
+    def _paused(self) -> Iterator[None]:
+        """Let the keeper lift the start lock. If it misses the pause, it fails over as usual."""
+        with as_root():
+            work = self._daemon.status()["planned_work"] if self._leads else None
+        if work is None or any(one["kind"] == "pause" for one in work):
+            yield
+            return
+        self._command("pause", for_ms=int(primary.LIMIT_S * 1000), reason="postgresql prepare")
+        try:
+            time.sleep(KEEPER_S)
+            yield
+        finally:
+            self._wait_for_keeper()
+            self._command("resume")
+
+    def _wait_for_keeper(self) -> None:
+        """A pause that ends before the keeper has seen the new server would cause a failover."""
+        data, end = self._local.data, time.monotonic() + primary.UNLOCK_S
+        while self._local.postgresql.takes_over and time.monotonic() < end:
+            if start_lock.is_locked(data) or postmaster.find(data) is None:
+                break
+            time.sleep(primary.POLL_S)
+        time.sleep(KEEPER_S)
+
+    def _command(self, verb: str, **fields: object) -> None:
+        with as_root():
+            self._daemon.command(verb, {**fields, "by": user()})
+
+    def _next_steps(self, steps: Preparation, facts: ServerFacts) -> Iterator[str]:
+        if need := self._request.synchronous:
+            standbys = "a standby has" if need == 1 else f"{need} standbys have"
+            yield f"the daemon makes commits synchronous once {standbys} caught up"
+        if not (steps.rules or steps.restart_for):
+            return
+        kind = "hostssl" if facts.running["ssl"] == "on" else "host"
+        yield ""
+        yield f"To admit an application, add a rule like this to {facts.running['hba_file']},"
+        yield "and run `SELECT pg_reload_conf()`. Once standbys exist, do that on every server."
+        yield f"    {kind} DATABASE USER NETWORK/PREFIX scram-sha-256"
+        if self._local.peers and not self._leads:
+            others = " and ".join(self._local.peers)
+            yield ""
+            yield f"To create a standby, run `quorumdog postgresql clone` on {others}."
+
+
+@contextmanager
+def _uninterrupted() -> Iterator[None]:
+    """Ctrl-C or a lost terminal must not leave the server stopped. SIG_IGN would be inherited."""
+    before = {one: signal.signal(one, lambda *_: None) for one in (signal.SIGINT, signal.SIGHUP)}
+    try:
+        yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+def _propose_first(lines: Sequence[str], choices: Choices) -> None:
+    _print_plan([*lines, "inspect the running server, and print the rest of the plan"])
+    _agree("Continue?", choices)
+
+
+def _agree(question: str, choices: Choices) -> None:
+    if choices.dry_run:
+        _print("dry run: nothing was changed")
+        raise SystemExit(0)
+    shared.confirm(question, yes=choices.yes)
+
+
+def _print_plan(lines: Sequence[str]) -> None:
+    _print("", "Plan:", *(f"  {line}" if line[0] == " " else f"  - {line}" for line in lines), "")
+
+
+def _print(*lines: str) -> None:
+    for line in lines:
+        click.echo(printable(line))

@@ -1,0 +1,247 @@
+"""Plans `quorumdog postgresql prepare`: what a running primary lacks in order to fail over.
+
+The plan has only the differences, so a repeated or interrupted run needs no record of its own.
+"""
+
+import ipaddress
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql.rules import access, conninfo, names_override, synchronous
+from watchdog.resources.postgresql.rules.access import RolePolicy, identifier
+from watchdog.resources.postgresql.rules.configuration_export import FUNCTION
+
+NEED_RESTART: Final = (
+    "listen_addresses",
+    "wal_level",
+    "max_wal_senders",
+    "max_replication_slots",
+    "wal_log_hints",
+)
+CHECKED: Final = (*NEED_RESTART, "hot_standby", "full_page_writes", "wal_keep_size")
+"""`hot_standby` matters only after the next start."""
+SHOWN: Final = (
+    *CHECKED,
+    "data_checksums",
+    "data_directory",
+    "hba_file",
+    "port",
+    "primary_conninfo",
+    "ssl",
+    "wal_segment_size",
+    names_override.NAMES,
+)
+DEFAULT_SENDERS: Final = 10
+WILDCARDS: Final = {4: "0.0.0.0", 6: "::"}  # noqa: S104 only compared
+
+
+class Request(NamedTuple):
+    """What the configuration and the command line ask for."""
+
+    node: str
+    user: str
+    password_file: str
+    members: access.Addresses
+    listens_at: Collection[str]
+    """This node's addresses for replication, and the VIPs."""
+    wal_keep_mib: int
+    has_fallback: bool = False
+    synchronous: int | None = None
+    """None keeps an earlier request."""
+    resets_password: bool = False
+
+
+class Role(NamedTuple):
+    policy: RolePolicy
+    has_password: bool
+    """Its password is the configured one."""
+    is_superuser: bool = False
+    lacks: Sequence[str] = ()
+    """The attributes that it needs, as options of ALTER ROLE."""
+
+
+class ServerFacts(NamedTuple):
+    running: Mapping[str, str]
+    configured: Mapping[str, str]
+    """The values of CHECKED that the next start would use."""
+    hba: str
+    role: Role | None
+    missing_grants: Sequence[str]
+    has_passfile: bool
+    host_addresses: access.Addresses
+    """The addresses of the host names in `listen_addresses`."""
+    trusted: Sequence[str] = ()
+    """The remote addresses that pg_hba.conf admits without a password."""
+    commits_wait: bool = True
+    has_export: bool = True
+    """The role can call the current version of the function that `clone` needs."""
+
+
+class Preparation(NamedTuple):
+    statements: Sequence[str]
+    creates_export: bool
+    sets_password: bool
+    writes_passfile: bool
+    rules: Sequence[str]
+    """The new block of pg_hba.conf; empty if it is up to date."""
+    settings: Mapping[str, str]
+    restart_for: Sequence[str]
+
+
+def plan(request: Request, facts: ServerFacts) -> Preparation:
+    """Raises ValueError with a problem and, on further lines, its remedy."""
+    _check_role(request, facts.role)
+    role = facts.role or Role(RolePolicy(), has_password=False)
+    policy = RolePolicy(
+        role.policy.scope or (access.SHARED if facts.role else access.EXCLUSIVE),
+        role.policy.standbys if request.synchronous is None else request.synchronous,
+        role.policy.is_md5 and role.has_password,
+    )
+    has_tls = facts.running["ssl"] == "on"
+    rules = access.rules(request.user, policy, request.members, has_tls=has_tls)
+    is_managed = policy.scope in (access.EXCLUSIVE, access.SHARED)
+    settings = _lacking(request, facts, facts.configured)
+    unloaded = _lacking(request, facts, facts.running)
+    return Preparation(
+        statements=list(_statements(identifier(request.user), facts, policy)),
+        creates_export=not facts.has_export,
+        sets_password=not role.has_password,
+        writes_passfile=not facts.has_passfile,
+        rules=rules if is_managed and access.with_block(facts.hba, rules) != facts.hba else [],
+        settings=settings | _login(request, facts) | _standby_names(request, facts),
+        restart_for=[name for name in NEED_RESTART if name in unloaded],
+    )
+
+
+def _check_role(request: Request, role: Role | None) -> None:
+    other = "set replication_user in [postgresql] to a new name on all nodes"
+    if role and role.is_superuser:
+        raise ValueError(
+            f"the role {request.user} is a superuser, which is more than the members need\n{other}"
+        )
+    if role and not role.has_password and not request.resets_password:
+        raise ValueError(
+            f"the role {request.user} exists, and its password is not the one in "
+            f"{request.password_file}\nput its password into that file on all servers,\n"
+            f"or {other},\nor add --reset-password, which locks out the role's present clients"
+        )
+
+
+def _statements(name: str, facts: ServerFacts, policy: RolePolicy) -> Iterator[str]:
+    before = facts.role.policy if facts.role else RolePolicy()
+    if facts.role is None:
+        yield f"CREATE ROLE {name} LOGIN REPLICATION"
+    elif facts.role.lacks:
+        yield f"ALTER ROLE {name} {' '.join(facts.role.lacks)}"
+    for privilege in facts.missing_grants:
+        yield f"GRANT {privilege} TO {name}"
+    if policy.scope != before.scope:
+        yield f"ALTER ROLE {name} SET {access.SCOPE} = '{policy.scope}'"
+    if policy.standbys != before.standbys:
+        yield f"ALTER ROLE {name} SET {access.STANDBYS} = {policy.standbys}"
+
+
+def listed_hosts(listen_addresses: str) -> list[str]:
+    return [host.strip(' \t"') for host in listen_addresses.split(",")]
+
+
+def unserved(wanted: Collection[str], listening: Collection[str]) -> list[str]:
+    """Return those of the `wanted` addresses at which a server would not accept connections."""
+    return [
+        str(address)
+        for address in map(ipaddress.ip_address, wanted)
+        if not {"*", str(address), WILDCARDS[address.version]} & {*listening}
+    ]
+
+
+def _lacking(request: Request, facts: ServerFacts, values: Mapping[str, str]) -> dict[str, str]:
+    """Return the necessary changes, in an order in which the server could start after each."""
+    found, servers = {}, len(request.members)
+    # A listed VIP does not count: the server skips an address that is absent when it starts.
+    usable = {"*", *WILDCARDS.values(), *request.members[request.node]}
+    hosts = listed_hosts(values["listen_addresses"])
+    addresses = {one for host in hosts for one in facts.host_addresses.get(host) or [host]}
+    if unserved(request.listens_at, addresses & usable):
+        found["listen_addresses"] = "*"
+    if values["wal_level"] == "minimal":
+        found["wal_level"] = "replica"
+    # Besides the standbys: the second connection of a base backup, and a test login.
+    for name, least in (("max_wal_senders", servers + 1), ("max_replication_slots", servers - 1)):
+        if int(values[name]) < least:
+            found[name] = str(max(DEFAULT_SENDERS, 2 * servers))
+    if "on" not in (values["wal_log_hints"], facts.running["data_checksums"]):
+        found["wal_log_hints"] = "on"
+    found |= {name: "on" for name in ("hot_standby", "full_page_writes") if values[name] != "on"}
+    if int(values["wal_keep_size"]) < request.wal_keep_mib:
+        found["wal_keep_size"] = f"{request.wal_keep_mib}MB"
+    return found
+
+
+def _login(request: Request, facts: ServerFacts) -> dict[str, str]:
+    """Return the `primary_conninfo` that the server needs when it becomes a standby."""
+    present = conninfo.read(facts.running["primary_conninfo"])
+    passfile = f"{facts.running['data_directory']}/{conninfo.PASSFILE}"
+    wanted = (present or {"host": conninfo.STOPPED}) | {"user": request.user, "passfile": passfile}
+    wanted.pop("password", None)
+    return {} if wanted == present else {"primary_conninfo": conninfo.write(wanted)}
+
+
+def _standby_names(request: Request, facts: ServerFacts) -> dict[str, str]:
+    saved = facts.running.get(names_override.SAVED, "")
+    names, _ = names_override.split(facts.running[names_override.NAMES], saved)
+    if request.synchronous == 0 and names:
+        return {names_override.NAMES: ""} | ({names_override.SAVED: ""} if saved else {})
+    if request.synchronous and names and not synchronous.is_managed(names):
+        raise ValueError(
+            f"synchronous_standby_names is already set to '{names}'\n"
+            "omit --synchronous to keep that list, or first clear it with --synchronous 0"
+        )
+    return {}
+
+
+def describe(steps: Preparation, request: Request, facts: ServerFacts) -> Iterator[str]:
+    """Yield the changes that precede the restart, without any secret. Details are indented."""
+    if steps.statements:
+        yield "set up the role for replication and pg_rewind:"
+        yield from (f"    {statement}" for statement in steps.statements)
+    if steps.creates_export:
+        yield f"create the function {FUNCTION}, with which `clone` reads the configuration"
+    if steps.sets_password:
+        yield f"give {request.user} the password in {request.password_file}"
+    if steps.writes_passfile:
+        yield f"store the password in {conninfo.PASSFILE} in the data directory"
+    if steps.rules:
+        place = "in" if access.BEGIN in facts.hba else "ahead of all rules in"
+        yield f"admit the members {place} {facts.running['hba_file']}:"
+        yield from (f"    {rule}" for rule in steps.rules)
+    if steps.settings:
+        yield "set in postgresql.auto.conf:"
+    for name, value in steps.settings.items():
+        if name == "primary_conninfo":
+            yield f"    {name}: log in as {request.user} when this server is a standby"
+        elif name != names_override.SAVED:
+            yield f"    {name} = '{value}'  (now '{facts.running[name]}')"
+
+
+def warnings(steps: Preparation, request: Request, facts: ServerFacts) -> Iterator[str]:
+    if "listen_addresses" in steps.restart_for and facts.trusted:
+        yield (
+            "the server will listen on all addresses, and pg_hba.conf admits "
+            f"{', '.join(facts.trusted)} without a password; review its `trust` rules first"
+        )
+    if not request.wal_keep_mib and facts.configured["wal_keep_size"] == "0":
+        yield "no WAL is kept for pg_rewind, so a rejoin may need a full copy; set wal_keep_mib"
+    names = facts.running[names_override.NAMES]
+    if names and request.synchronous is None and not synchronous.is_managed(names):
+        yield f"synchronous_standby_names stays '{names}'; update it when the members change"
+    if request.synchronous and not facts.commits_wait:
+        yield "synchronous_commit is lowered for the server, a database or a role; set it to on"
+    if request.synchronous and request.synchronous == len(request.members) - 1:
+        yield (
+            "while the standby is down, commits continue without it after a wait, and no "
+            "automatic failover is possible (synchronous_fallback)"
+            if request.has_fallback
+            else f"with {len(request.members)} servers, all commits wait while one of them is "
+            "down, also after a failover, and `quorumdog status` reports that risk. Another server "
+            "avoids it. In an outage, `quorumdog postgresql prepare --synchronous 0` ends the wait"
+        )
