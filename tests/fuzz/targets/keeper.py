@@ -147,7 +147,8 @@ def server_texts() -> Target:
         assert (after.need, len(after.names)) == (before.need, len(before.names))
 
     def published(text: str) -> None:
-        wanted = inventory.decode(base64.b64encode(zlib.compress(text.encode())).decode())
+        packed = zlib.compress(text.encode(), wbits=9)  # the default window alone needs 128 KiB
+        wanted = inventory.decode(base64.b64encode(packed).decode())
         drift.findings(drift.Survey(server(APP, "off"), clients=CLIENTS), wanted, "a")
 
     readers = (

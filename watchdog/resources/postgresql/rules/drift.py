@@ -215,7 +215,7 @@ def _settings(own: Survey, wanted: Inventory, primary: str) -> Iterator[Readines
         yield ReadinessProblem(
             "ssl_off",
             f"it would reject clients that require TLS, because ssl is off, unlike on {primary}",
-            "set ssl = on there, with a certificate, and reload that server",
+            "enable ssl there, with a certificate, and reload that server",
         )
     for name in names[:DETAILED_MAX]:
         cause = f"{name} is '{ours[name]}', but '{theirs[name]}' on {primary}"
