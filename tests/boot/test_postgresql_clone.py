@@ -43,7 +43,9 @@ def machines(tmp_path, stage):
 
 def test_the_default_cluster_is_replaced_and_a_rejoin_copies_the_tablespace(machines):
     alpha, beta, _ = machines.values()
+    beta.run("systemctl", "stop", "quorumdog")
     beta.run("pg_createcluster", "--start", "15", "main", "--", "--no-sync")
+    beta.run("systemctl", "start", "quorumdog")
     print(beta.run(*CLONE, "--max-rate=5M"))
     assert postmaster(beta) != "0"
     assert ask(beta, "show shared_buffers") == "16MB"
