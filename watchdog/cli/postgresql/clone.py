@@ -28,6 +28,7 @@ from watchdog.cli.postgresql.shared import (
 from watchdog.guardian.programs.helpers import KEEPER_STATE
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.admin import clone, new_standby, state
+from watchdog.resources.postgresql.admin.commands import ExitStatusError
 from watchdog.resources.postgresql.admin.new_standby import CloneRequest, NewStandby
 from watchdog.resources.postgresql.admin.owner import AdminError
 from watchdog.resources.postgresql.admin_requests import REPORT
@@ -172,8 +173,8 @@ def _request(server: ServerNode, login: dict[str, str]) -> CloneRequest:
     credentials, password_source = ({"password": password}, "PGPASSWORD") if password else ({}, "")
     if server.postgresql.password_file and not login.keys() & {"user", "passfile"}:
         credentials = {"user": server.postgresql.replication_user}
-        credentials["password"] = password or replication_password(server)
-        password_source = password_source or server.postgresql.password_file
+        credentials["password"] = replication_password(server)
+        password_source = server.postgresql.password_file
     address = next(one.address for one in own.members if one.name == own.name)
     return CloneRequest(
         node=own.name,
@@ -294,6 +295,9 @@ class _Run:
             if job.local.exists:
                 self._outcome += f"\nuntil then the old data is in {self._server.data / clone.OLD}"
             self._finish(job)
+        except ExitStatusError as error:
+            name, _, cause = str(error).partition(": ")
+            self.exit(REFUSED_CODE, f"{name} failed: {cause.replace(f'{name}: error: ', '')}")
         except (AdminError, OSError, ValueError) as error:
             self.exit(REFUSED_CODE, str(error))
         finally:
@@ -370,6 +374,8 @@ def describe_synchronous(names: str, standby: str, primary: str) -> str:
         return "synchronous_standby_names is empty: commits wait for no standby at present"
     if listed & {standby.lower(), synchronous.ANY_NAME}:
         return f"synchronous_standby_names is '{names}', which includes {standby}"
+    if synchronous.is_managed(names):
+        return f"quorumdog adds {standby} to synchronous_standby_names once it has caught up"
     return (
         f"synchronous_standby_names stays '{names}', so {standby} confirms no commits; "
         f"add it on {primary}"

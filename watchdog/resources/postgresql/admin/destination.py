@@ -16,7 +16,7 @@ from watchdog.resources.postgresql.admin import commands, durable, installation,
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.owner import AdminError, DataOwner, as_root, owner_of
 from watchdog.resources.postgresql.admin.state import AdoptionFile
-from watchdog.resources.postgresql.rules import control, timelines
+from watchdog.resources.postgresql.rules import conninfo, control, timelines
 from watchdog.resources.postgresql.rules.cloning import LocalData
 
 FIRST_USER_OID: Final = 16384
@@ -67,6 +67,7 @@ def inspect(data: Path) -> LocalData:
         exists=True,
         was_primary=not (data / standby.SIGNAL).exists(),
         is_running=postmaster.find(data) is not None,
+        is_prepared=(data / conninfo.PASSFILE).exists(),
         has_tables=any(name.isdecimal() and int(name) >= FIRST_USER_OID for name in names),
     )
     with suppress(OSError, ValueError):

@@ -110,6 +110,9 @@ def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
     """Find the server's binaries and configuration. Raises AdminError, OSError, ValueError."""
     try:
         version = binaries.major_version(data)
+    except FileNotFoundError:
+        remedy = "mount its volume, or run `quorumdog postgresql clone`"
+        raise AdminError(f"{data} has no database; {remedy}") from None
     except (OSError, ValueError) as error:
         raise AdminError(f"{data} has no database server: {error}") from None
     args = binaries.last_start(data, owner.uid)

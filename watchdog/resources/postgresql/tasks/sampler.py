@@ -93,7 +93,7 @@ class ServerSampler:
         except OSError as error:
             self.server = None
             cause = f"cannot read {self._data}: {error.strerror}"
-            remedy = "mount or restore it, then restart quorumdog"
+            remedy = "mount it and restart quorumdog, or run `quorumdog postgresql clone` there"
             return ReadinessProblem("data_unreadable", cause, remedy)
         if self.server is None:
             return readiness.DOWN

@@ -51,6 +51,13 @@ def test_the_command_drops_all_privileges_or_only_changes_the_user() -> None:
     assert "--no-new-privs" not in users.prefix(STRANGER, keeps_nothing=False)
 
 
+def test_a_default_user_stands_in_for_the_owner_of_a_missing_mount(tmp_path: Path) -> None:
+    for place in (str(tmp_path / "none"), "/"):
+        owner = users.owner_of(place, "/", "nobody")
+        assert owner is not None
+        assert owner.name == "nobody"
+
+
 def test_the_owner_of_a_path_can_be_given_an_extra_group(tmp_path: Path) -> None:
     """So the owner of a database can open our control socket."""
     owner = users.owner_of(str(tmp_path), "/")

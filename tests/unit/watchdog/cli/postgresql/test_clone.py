@@ -46,6 +46,7 @@ def test_the_remaining_time_follows_the_recent_rate():
         ("*", "includes d"),
         ("ANY 1 (b, D)", "includes d"),
         ("b", "add it on a"),
+        ('Any 1 ("a", "b")', "quorumdog adds d"),
     ],
 )
 def test_the_effect_on_synchronous_commits_is_explained(names, text):
