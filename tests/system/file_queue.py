@@ -44,6 +44,7 @@ LONGEST: Final = (
     "postgresql/test_restore.py",
     "postgresql/test_disks.py",
     "postgresql/test_prepare.py",
+    "postgresql/test_load_balancer.py",
     "two_node/test_changes.py",
     "operations/test_members.py",
     "services/test_faults.py",

@@ -26,8 +26,6 @@ AGENT: int = 8781
 FOLLOWED_S: float = 5.0
 """Two checks of 200 ms, the hand-over, and a busy machine."""
 CONFIG = """\
-global
-    stats socket {folder}/stats mode 600
 defaults
     mode http
     timeout connect 1s
@@ -55,9 +53,9 @@ backend by_agent
 
 
 class Proxy:
-    """A running HAProxy in the network of a cluster. It forwards to the nodes' /v1/cluster."""
+    """A running HAProxy in the network of a cluster. By default it forwards to the health ports."""
 
-    def __init__(self, cluster: SystemCluster, folder: Path) -> None:
+    def __init__(self, cluster: SystemCluster, folder: Path, config: str) -> None:
         self._cluster = cluster
         self._folder = folder
         servers = "\n".join(
@@ -66,7 +64,8 @@ class Proxy:
         )
         self.config = folder / "haproxy.cfg"
         ports = {"front": FRONT, "front_by_agent": FRONT_BY_AGENT, "agent": AGENT}
-        self.config.write_text(CONFIG.format(folder=folder, servers=servers, **ports))
+        config = config or CONFIG.format(servers=servers, **ports)
+        self.config.write_text(f"global\n    stats socket {folder}/stats mode 600\n{config}")
 
     def query(self, front: int = FRONT) -> str:
         """The node that answers a client of the proxy; "" if none does."""
@@ -89,11 +88,11 @@ class Proxy:
 
 
 @contextmanager
-def running(cluster: SystemCluster, folder: Path) -> Iterator[Proxy]:
+def running(cluster: SystemCluster, folder: Path, config: str = "") -> Iterator[Proxy]:
     """HAProxy in the foreground, killed by its pid."""
     haproxy = shutil.which("haproxy") or "/usr/sbin/haproxy"
     assert Path(haproxy).exists(), "haproxy is missing: apt install haproxy"
-    proxy = Proxy(cluster, folder)
+    proxy = Proxy(cluster, folder, config)
     command = ["ip", "netns", "exec", cluster.lab.network, haproxy, "-db", "-q", "-f"]
     with (folder / "log").open("wb") as log:
         process = subprocess.Popen([*command, str(proxy.config)], stdout=log, stderr=log)
