@@ -52,7 +52,8 @@ def summary(config: Config) -> str:
     if times is None:
         return "after a silent failure, the standby waits for an operator"
     fencing = " plus fencing" if config.cluster.fence is not None else ""
-    return f"after a silent failure, the VIP is back in {_seconds(times[2])} at worst{fencing}"
+    outcome = "another node leads" if config.postgresql and not config.vip else "the VIP is back"
+    return f"after a silent failure, {outcome} in {_seconds(times[2])} at worst{fencing}"
 
 
 def _seconds(ms: int) -> str:

@@ -89,7 +89,8 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
     yield from http_warnings(partial.http)
     if partial.lifecheck is not None:
         yield from lifecheck_warnings(partial.lifecheck, partial.check)
-    if not partial.vip and not partial.service and partial.hooks.escalation is None:
+    has_workload = bool(partial.service) or partial.postgresql is not None
+    if not partial.vip and not has_workload and partial.hooks.escalation is None:
         yield OptionProblem(
             (),
             "there is neither a [vip.NAME] nor an escalation hook",

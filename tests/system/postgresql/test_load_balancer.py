@@ -121,8 +121,8 @@ class Site:
 
     def run(self, name, *words):
         done = quorumdog(self.cluster, name, *words)
-        print(done.stdout, done.stderr)
-        assert done.returncode == 0
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout + done.stderr
 
     def query(self, name, sql):
         return self.databases.query(self.cluster.address(name), sql)
@@ -201,7 +201,10 @@ def test_the_pools_follow_the_standbys_and_agree_with_the_vip(tmp_path):
         finally:
             os.kill(receiver, signal.SIGCONT)
         site.expect_pools({"read-only": [primary], "health": site.cluster.names})
-        site.wait("no replica", lambda: site.proxy.servers("replicas")[second]["status"] == "DOWN")
+        site.wait(
+            "an empty pool",
+            lambda: {x["status"] for x in site.proxy.servers("replicas").values()} == {"DOWN"},
+        )
         with closing(Session(site.cluster, "replicas")) as session:
             assert session.log_in() == primary
         site.query(first, "select pg_wal_replay_resume()")
@@ -221,9 +224,8 @@ def site(tmp_path_factory):
 
 def test_a_cluster_without_a_vip_is_ready_and_its_clients_follow_a_drill(site):
     primary, standby, _ = site.settled()
-    site.run(primary, "check")
+    assert not re.search(r"\bvip\b", site.run(primary, "check"), re.IGNORECASE)
     site.wait("readiness", lambda: quorumdog(site.cluster, primary, "status").returncode == 0)
-    site.run(primary, "status")
     with site.failing_over():
         site.run(primary, "drill", standby, "--yes", "--hold", "3s")
 
