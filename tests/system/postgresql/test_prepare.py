@@ -224,3 +224,28 @@ def test_access_and_synchronous_standbys_follow_the_members(site):
     cluster.wait("the refusal", lambda: not site.admits("beta"), PATIENCE_S)
     site.prepare("--yes --synchronous 0", "delta")
     assert site.ask("show synchronous_standby_names", "delta") == ""
+
+
+def test_tls_included_rules_and_a_replication_network_are_respected(site):
+    cluster, data = site.cluster, site.alpha.data
+    site.create()
+    files = "-keyout", f"{data}/server.key", "-out", f"{data}/server.crt"
+    key = "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"
+    run_as_owner("openssl", "req", "-x509", "-subj", "/CN=alpha", *key, *files)
+    site.alpha.configure("ssl = on\n")
+    site.alpha.configure("local all all peer\nhost all,replication all all reject\n", "rules")
+    site.hba.unlink()
+    if major_version() >= 16:
+        site.alpha.configure("include rules", site.hba.name)
+    else:
+        site.hba.symlink_to("rules")
+    site.ask("select pg_reload_conf()")
+    cluster.lab.add_second_network(cluster.names[:2])
+    cluster.write_second_addresses("alpha", cluster.names[:2], 6)
+    file = cluster.cluster.config("alpha")
+    hosts = '[postgresql]\nhosts = { beta = "localhost" }'
+    file.write_text(file.read_text().replace("[postgresql]", hosts))
+    site.prepare()
+    assert site.admits("beta", to=f"host={cluster.lab.second_address('alpha', 6)}")
+    assert site.admits("alpha", to="host=127.0.0.1")
+    assert not site.admits("beta", to="sslmode=disable")

@@ -13,6 +13,7 @@ import click
 
 from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, fail_too_old, printable
 from watchdog.cli.maintenance import options, switchover
+from watchdog.resources.postgresql.rules import synchronous
 from watchdog.status import legacy
 from watchdog.status.reply import MembershipStatus, StatusReply
 from watchdog.status.symptoms import SETTLED
@@ -181,6 +182,11 @@ class MemberOperation:
             yield f"{name} at {address} is refused from now on: stop and disable its service"
             if self._before["postgresql"]:
                 yield f"stop PostgreSQL at {address} too, so that it confirms no more commits"
+                if synchronous.is_managed(self._before["postgresql"]["synchronous"]):
+                    yield (
+                        "if too few standbys remain, commits then wait: first lower their number "
+                        "with `quorumdog postgresql prepare --synchronous N`"
+                    )
 
 
 def _membership(status: StatusReply) -> MembershipStatus:

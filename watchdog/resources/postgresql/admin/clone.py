@@ -73,6 +73,8 @@ class BaseBackup:
             self._fetch(on_progress, max_rate_kib)
             self._source.retain_wal()  # the slot of pg_basebackup is gone, and a flush takes long
             self._relink_tablespaces()
+            for lock in (self._data / NEW).glob(".s.PGSQL.*.lock"):
+                lock.unlink()  # it prevents a start if the primary's pid is in use here
             for volume in _volumes(self._data):
                 durable.sync_tree(volume / NEW)
                 durable.sync(volume / STAGE)
