@@ -88,7 +88,7 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
         servers = sum(member.role != "witness" for member in config.nodes.values())
         with contextlib.suppress(OSError, ValueError):
             unmet += requirements.program_problems(binaries.installed(data), table.rejoin)
-            unmet += requirements.setting_problems(_configured(data, version), servers)
+            unmet += requirements.setting_problems(configured_settings(data, version), servers)
         yield from _takeover_warnings(data, version, table.rejoin)
     for problem in unmet:
         yield OptionProblem(
@@ -96,7 +96,7 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
         )
 
 
-def _configured(data: FilePath, version: str) -> dict[str, str]:
+def configured_settings(data: FilePath, version: str) -> dict[str, str]:
     """Return the settings in the server's configuration files. Raises OSError."""
     found = _with_includes(data / "postgresql.conf", set())
     for file in DEBIAN.glob(f"{version}/*/postgresql.conf"):

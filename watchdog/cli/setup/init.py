@@ -23,6 +23,8 @@ from watchdog.cli.common.configured import note, refuse, warn
 from watchdog.cli.common.hints import RepeatedOptionsCommand, once
 from watchdog.cli.common.local import fail
 from watchdog.cli.keys.key import write_key
+from watchdog.cli.setup import init_postgresql
+from watchdog.cli.setup.init_postgresql import LocalServer
 from watchdog.cli.setup.privileges import as_root, best_scheduling
 from watchdog.cli.setup.unit import start_commands
 from watchdog.config.errors import ConfigDiagnostic, ConfigError
@@ -37,6 +39,7 @@ from watchdog.system import file_errors
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 KEY_NAME: Final = "authkey"
 NAME: Final = "main"
+PASSWORD_SIZE: Final = 24
 FAILED_CODE: Final = 1
 CHECK_HINT: Final = (
     "# What must work where the VIP is; docs/reference/configuration.md has every kind of check."
@@ -114,16 +117,23 @@ class TwoNodeOptions(TypedDict):
     metavar="'COMMAND LINE'",
     help="A process to monitor, as `ps -eo args` shows it. If it exits, the VIP moves.",
 )
+@click.option("--postgresql", is_flag=True, help="Fail over this machine's PostgreSQL server.")
+@click.option(
+    "--pgdata",
+    multiple=True,
+    callback=once,
+    metavar="DIR",
+    help="Its data directory, if it is not found or there are several. Implies --postgresql.",
+)
 @click.option(
     "--name", multiple=True, callback=once, help=f"The cluster's name.  [default: {NAME}]"
 )
 @click.option(
     "--timing",
-    default=["default"],
-    show_default=True,
     multiple=True,
     callback=once,
     type=click.Choice(list(PROFILES)),
+    help="[default: default; with --postgresql, relaxed]",
 )
 @click.option(
     "--dir",
@@ -138,8 +148,10 @@ def command(
     vips: tuple[str, ...],
     witnesses: tuple[str, ...],
     watch: str | None,
+    postgresql: bool,
+    pgdata: str | None,
     name: str | None,
-    timing: str,
+    timing: str | None,
     directory: str | None,
     **pair: Unpack[TwoNodeOptions],
 ) -> None:
@@ -157,18 +169,25 @@ def command(
     two_node = _two_node_lines(pair, members)
     target = _directory(directory, name)
     file, key = target / clusters.FILE_NAME, target / KEY_NAME
-    for existing in (file, key):
+    secrets = [key, *([target / init_postgresql.SECRET_NAME] if postgresql or pgdata else [])]
+    for existing in (file, *secrets):
         if os.path.lexists(existing):
             _refuse_existing(existing, is_named=name is not None)
     others = list(clusters.known(others=clusters.siblings(target)))
     resources = clusters.free_resources(name or NAME, target, others)
     _refuse_taken(floating, resources)
     check = (*_gateway_check(pair), *(CHECK if watch is None else _check(watch)))
+    timing = timing or ("relaxed" if secrets[1:] else "default")
     text = render(name or NAME, key, timing, members, roles, floating, resources, check, two_node)
-    loaded = _validated_text(text)
+    loaded, server = _validated_text(text), None
+    if secrets[1:]:
+        server = init_postgresql.choose(pgdata)
+        text += init_postgresql.tables(server, secrets[1], loaded.config)
+        loaded = _validated_text(text)
+        click.echo(f"using {server}")
     _refuse_unwritable(target)
-    _write(file, key, text)
-    click.echo(f"wrote {file} and {key}")
+    _write(file, secrets, text)
+    click.echo(f"wrote {', '.join(map(str, [file, *secrets[:-1]]))} and {secrets[-1]}")
     warn(ConfigDiagnostic(str(file), w.what, w.why, w.hint) for w in loaded.warnings)
     note(ConfigDiagnostic(str(file), n.what, n.why, n.hint) for n in loaded.notices)
     if len(members) == 2 and not (two_node or roles):
@@ -176,7 +195,11 @@ def command(
     if pair["fence"]:
         click.echo(f"complete `fence_params` in {file} before you copy it")
     _print_resources(resources)
-    _print_next_steps(members, file, key)
+    if server:
+        click.echo(f"open to the nodes and the applications: port {server.port} (TCP, PostgreSQL)")
+    if server and not floating:
+        click.echo("without a VIP, clients need a load balancer: docs/postgresql-load-balancer.md")
+    _print_next_steps(members, roles, file, secrets, server)
 
 
 def render(
@@ -417,14 +440,19 @@ def _without_lines(errors: Iterable[ConfigDiagnostic]) -> ConfigError:
     )
 
 
-def _write(file: Path, key: Path, text: str) -> None:
+def _write(file: Path, secrets: Iterable[Path], text: str) -> None:
     with contextlib.ExitStack() as undo:
         try:
             if not file.parent.exists():
                 file.parent.mkdir(mode=0o755, parents=True)
                 undo.callback(file.parent.rmdir)
+            key, *passwords = secrets
             write_key(key)
             undo.callback(key.unlink)
+            for password in passwords:
+                password.touch(0o600, exist_ok=False)
+                undo.callback(password.unlink)
+                password.write_text(f"{os.urandom(PASSWORD_SIZE).hex()}\n", encoding="ascii")
             with file.open("x", encoding="utf-8") as opened:
                 undo.callback(file.unlink)
                 opened.write(text)
@@ -444,17 +472,22 @@ def _print_resources(resources: clusters.ClusterDefaults) -> None:
     click.echo(f"open between the nodes: port {resources.port} (TCP and UDP)")
 
 
-def _print_next_steps(members: dict[str, str], file: Path, key: Path) -> None:
+def _print_next_steps(
+    members: dict[str, str],
+    witnesses: Sequence[str],
+    file: Path,
+    secrets: Sequence[Path],
+    server: LocalServer | None,
+) -> None:
+    """A witness gets only the first of the `secrets`, which is the cluster's key."""
     here = machine_addresses()
-    others = [address for address in members.values() if not is_local(address, here)]
+    others = {name: address for name, address in members.items() if not is_local(address, here)}
     click.echo("next steps:" if others else "next steps, on this single node:")
-    for address in others:
+    for name, address in others.items():
         host = f"[{address}]" if ":" in address else address
         click.echo(f"  ssh root@{address} mkdir -p {shlex.quote(str(file.parent))}")
-        copied = shlex.join([str(file), str(key), f"root@{host}:{file.parent}/"])
-        click.echo(f"  scp -p {copied}")
-    if others:
-        click.echo("then on every node:")
+        copied = map(str, [file, *(secrets[:1] if name in witnesses else secrets)])
+        click.echo(f"  scp -p {shlex.join([*copied, f'root@{host}:{file.parent}/'])}")
     instance = clusters.instance_of(file)
     if instance:
         template, unit = f"quorumdog --cluster {instance} {{}}", f"{clusters.unit_of(file)}.service"
@@ -462,8 +495,18 @@ def _print_next_steps(members: dict[str, str], file: Path, key: Path) -> None:
         template, unit = "quorumdog {}", "quorumdog.service"
     else:
         template, unit = f"quorumdog {{}} --config {shlex.quote(str(file))}", ""
+    if server:
+        names = sorted((x for x in members if x not in witnesses), key=others.__contains__)
+        prepare = template.format("postgresql prepare" + ("" if server.version else " --initdb"))
+        click.echo(f"then on {names[0]}:\n  {prepare}" if others else f"  {prepare}")
+        if standbys := " and ".join(names[1:]):
+            click.echo(f"then on {standbys}:\n  {template.format('postgresql clone')}")
+    if others:
+        click.echo("then on every node:")
     click.echo(f"  {template.format('check')}")
     run = template.format("run")
     for start in start_commands(unit, run) if unit else [run]:
         click.echo(f"  {start}")
     click.echo(f"then verify: {template.format('status')}")
+    if server and others:
+        click.echo(f"and test a failover: {template.format('drill')}")
