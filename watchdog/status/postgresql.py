@@ -24,6 +24,7 @@ FACT_KEY: Final = "summary"
 """The topic of a `ServerFact`, and the key under which the manager gives it to its node process."""
 STANDBY: Final = "standby"
 RESTORED: Final = "restored"
+NOT_PREPARED: Final = "it has been neither prepared nor cloned"
 RESTORE_UNFINISHED: Final = "restore_unfinished"
 """The codes of a server that waits for an operator. The first also raises an alarm."""
 OUTAGES: Final = (

@@ -10,6 +10,7 @@ from typing import Final
 
 from watchdog.status import legacy, services, two_node
 from watchdog.status.failover import ALARM_CODES, FailoverCode, Impact, Problem, Severity
+from watchdog.status.postgresql import NOT_PREPARED
 from watchdog.status.reasons import ANSWERING_CODES, ReasonCode
 from watchdog.status.reply import CheckStatus, NodeStatus, StatusReply
 
@@ -131,6 +132,10 @@ def _no_coordinator(body: StatusReply) -> Problem:
     if servers := [row for row in rows if row["reason_code"] is ReasonCode.POSTGRESQL]:
         text = f"{because} PostgreSQL has no primary ({_reasons(servers)})"
         remedy = "bring the last primary back, or see `quorumdog takeover --help`"
+        if all(NOT_PREPARED in row["reason"] for row in servers):
+            text = f"{because} no reachable node has a prepared PostgreSQL database"
+            remedy = "start the node that has it, or run `quorumdog postgresql prepare` there"
+            return _leaderless(text, remedy, FailoverCode.NOT_FOLLOWING, "postgresql_not_prepared")
         return _leaderless(text, remedy, FailoverCode.NOT_FOLLOWING)
     if absent := [row for row in rows if row["reason_code"] is ReasonCode.ELSEWHERE]:
         text = f"{because} the service that the VIPs follow runs nowhere ({_reasons(absent)})"

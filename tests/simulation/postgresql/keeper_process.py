@@ -21,6 +21,7 @@ from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
 from watchdog.resources.postgresql.rules.record import KeeperRecord
+from watchdog.resources.postgresql.rules.server import SetupState
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
@@ -103,13 +104,19 @@ class KeeperProcess:
         await asyncio.sleep(machine.rng.uniform(0.05, 0.3) + slowness_s)
         monitor = controller = takeover = None
         state, background = ClusterState(), []
+
+        def setup_of(_):
+            setup = None if validator.was_member else machine.postgres.data.setup
+            return setup or SetupState.PREPARED
+
         if machine.has_server:
             parts = SimulatedPath(DATA), machine.guardian, machine.jobs, state
             registration = PostmasterRegistration(
                 *parts, may_be_promoting=self.stored.promoted_in > 0
             )
             background.append(registration)
-            monitor = ServerMonitor(DATA, USER, registration)
+            marks = machine.postgres.data.setup is not None
+            monitor = ServerMonitor(DATA, USER, registration, setup_of if marks else None)
             controller = ServerController(
                 DATA, USER, SimulatedReplication(), registration, machine.jobs, NoArchive()
             )

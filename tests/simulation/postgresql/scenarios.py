@@ -19,6 +19,7 @@ from tests.simulation.postgresql.world import PostgresWorld
 from watchdog.core.events import Command
 from watchdog.core.maintenance import DRAIN, PAUSE
 from watchdog.resources.postgresql.rules.record import KeeperRecord
+from watchdog.resources.postgresql.rules.server import SetupState
 from watchdog.resources.postgresql.rules.synchronous import StandbyList
 from watchdog.timing.instant import MS, SECOND
 
@@ -672,3 +673,43 @@ def restored_standby_of_a_pair_replaces_the_running_primary(world, alpha, beta):
     world.advance(FAILOVER_NS)
     _expect_primary(world, alpha)
     _choose(world, beta, restored, keeps=True)
+
+
+def _reinstall(*servers: PostgresServer) -> None:
+    for server in servers:
+        server.machine.lose_power()
+        server.machine.keeper.stored = KeeperRecord()
+
+
+@scenario()
+def the_prepared_server_is_down_at_the_first_start(world, alpha, beta, gamma):
+    _reinstall(alpha, beta, gamma)
+    alpha.data.setup, gamma.data.setup = SetupState.FIRST_PRIMARY, SetupState.UNPREPARED
+    for server in (gamma, beta, alpha):
+        server.machine.power_on()
+        world.advance(10 * SECOND)
+    _expect_primary(world, alpha)
+    if gamma.instance is not None:
+        raise Violation(EXPECTATION, "an unprepared server was started")
+    gamma.data.setup = SetupState.PREPARED
+
+
+@scenario()
+def the_replaced_first_primary_and_a_voter_have_lost_their_state(world, alpha, *standbys):
+    """They are a quorum that knows no primary, but the missing server has newer commits."""
+    _reinstall(alpha)
+    alpha.data.setup = SetupState.FIRST_PRIMARY
+    world.expect_commits(FAILOVER_NS)
+    primary = world.holder.postgres
+    (voter,) = {*standbys} - {primary}
+    primary.machine.lose_power()
+    _reinstall(voter)
+    alpha.machine.power_on()
+    voter.machine.power_on()
+    world.advance(30 * SECOND)
+    if alpha.instance is not None:
+        raise Violation(EXPECTATION, "the old primary was started")
+    primary.machine.power_on()
+    world.advance(30 * SECOND)
+    voter.machine.lose_power()
+    voter.machine.keeper.stored = KeeperRecord(primary.machine.keeper.stored.line)  # from a backup

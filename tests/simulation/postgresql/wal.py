@@ -65,6 +65,8 @@ class DataDirectory:
         """How far a standby must replay before it accepts connections."""
         self.cluster_state = "in archive recovery"
         """As `pg_controldata` prints it."""
+        self.setup = None
+        """The `SetupState`; None in a hand-built cluster."""
         self.has_standby_signal = True
         self.is_locked = False
         """`postmaster.opts` is read-only."""

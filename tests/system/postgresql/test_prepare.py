@@ -249,3 +249,32 @@ def test_tls_included_rules_and_a_replication_network_are_respected(site):
     assert site.admits("beta", to=f"host={cluster.lab.second_address('alpha', 6)}")
     assert site.admits("alpha", to="host=127.0.0.1")
     assert not site.admits("beta", to="sslmode=disable")
+
+
+def test_only_the_prepared_database_becomes_the_primary_whatever_starts_first(site):
+    cluster, default = site.cluster, site.instance("beta")
+    default.initdb()
+    default.configure(SETTINGS)
+    default.start()
+    before = default.postmaster_pid(), (default.data / "postgresql.auto.conf").read_text()
+    site.create()
+    for name in ("beta", "gamma", "alpha"):
+        cluster.start(name)
+
+    def wait_for(words: str) -> None:
+        cluster.wait(words, lambda: words in str(cluster.cluster.status("gamma")), PATIENCE_S)
+
+    wait_for("no reachable node has a prepared")
+    site.run("status", code=2)
+    cluster.stop("alpha")
+    site.prepare()
+    site.alpha.stop()
+    assert cluster.status("gamma")["coordinator"] is None
+    cluster.start("alpha")
+    wait_for("`quorumdog postgresql clone` on beta")
+    assert "coordinator alpha" in site.run("status", "beta", code=1)
+    assert not start_lock.is_locked(default.data)
+    assert before == (default.postmaster_pid(), (default.data / "postgresql.auto.conf").read_text())
+    assert "alpha has the primary" in site.prepare(name="beta", code=1)
+    site.run("postgresql clone --yes", "beta")
+    site.run("wait --healthy --timeout 60", "gamma")

@@ -14,8 +14,8 @@ from watchdog.cli.common.local import DaemonSocket, find, printable
 from watchdog.cli.maintenance.options import user
 from watchdog.cli.postgresql import shared
 from watchdog.cli.postgresql.shared import ServerNode
-from watchdog.resources.postgresql import binaries, postmaster, start_lock
-from watchdog.resources.postgresql.admin import adoption, installation, primary, standby
+from watchdog.resources.postgresql import binaries, postmaster, prepared_file, start_lock
+from watchdog.resources.postgresql.admin import adoption, durable, installation, primary, standby
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.owner import AdminError, as_root, owner_of
 from watchdog.resources.postgresql.admin.preparing import Preparer
@@ -193,6 +193,9 @@ class PrepareRun:
         self._check_command_line(steps, restarts=restarts)
         if restarts:
             lines += self._describe_restart(steps)
+        mark = local.data / prepared_file.FILE
+        if not mark.exists():
+            lines.append("mark this database as the cluster's; no other can become the primary")
         if lines:
             server.require_writable(steps, facts)
             _print_plan(lines)
@@ -202,6 +205,8 @@ class PrepareRun:
                 server.apply(steps, facts)
                 if restarts:
                     self._restart(steps, facts)
+                if not mark.exists():  # last, because a running daemon takes over from here
+                    durable.write(mark, prepared_file.content(local.data, local.name), 0o600)
         if steps.restart_for and not restarts:
             _print(
                 f"{'done' if lines else 'nothing to change'}, but a restart is pending for "

@@ -44,6 +44,7 @@ NO_WAL_POSITION: Final = (
             "server_starting",
             "server_unresponsive",
             "data_unreadable",
+            "not_prepared",
             "disk_hung",
             "login_refused",
         )
@@ -71,6 +72,7 @@ CONSEQUENCES: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(
         ("data_unreadable", "no_space"), (*_DOWN, "order_failed", "settings_not_stored")
     ),
+    "not_prepared": (*_DOWN, *UNHEEDED, "replication_login_failed"),
     "disk_hung": (*_DOWN, "commits_stalled", "order_failed", "settings_not_stored"),
     "settings_below_primary": (*_DOWN, "replay_paused"),
     "connections_exhausted": ("login_refused",),

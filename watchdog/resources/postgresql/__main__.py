@@ -10,6 +10,7 @@ from watchdog.child.startup import die_with_the_guardian
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.resources.api import KEEPER
+from watchdog.resources.postgresql import prepared_file
 from watchdog.resources.postgresql.admin_requests import AdminRequests
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.diverged_wal import DivergedWalLog
@@ -18,6 +19,7 @@ from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules.record import describe_record
+from watchdog.resources.postgresql.rules.server import SetupState
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
@@ -103,8 +105,15 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         background.append(
             DriftProbe(data, user, node.name, servers.addresses, state, promotes=promotes)
         )
-    monitor = ServerMonitor(data, user, registration) if data else None
     validator = PrimaryValidator(node.name, stored, has_server=bool(data), takeover=takeover)
+
+    def setup_of(path: Path) -> SetupState:
+        # Later the primary record decides, so a restore or an upgrade may lose the file.
+        is_known = validator.was_member
+        return SetupState.PREPARED if is_known else prepared_file.setup_of(path, node.name)
+
+    inspect = setup_of if node.postgresql.password_file else None
+    monitor = ServerMonitor(data, user, registration, inspect) if data else None
     log.info("keeper_started", data=data, line=describe_record(stored.line))
     stats_source = _stats_source(plan, user, servers, state, log) if data else None
     keeper = Keeper(

@@ -86,10 +86,10 @@ class ServerController:
                 await shutdown.stop_immediately(self._data)
             case actions.RestartPrimary():
                 await self._admin.run("start")
-            case actions.StartPrimary():
+            case actions.StartPrimary(epoch):
                 await self._admin.run("declare")
                 await self.poll()  # registers and locks the server
-                if not is_wanted():
+                if epoch and not is_wanted():
                     await shutdown.stop_immediately(self._data)
                     raise InterruptedError("the lease ended during the start, so it was stopped")
             case actions.StartStandby(node):

@@ -17,6 +17,7 @@ from watchdog.resources.postgresql.client.session import PG_ERRORS
 from watchdog.resources.postgresql.rules import actions, summary
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
 from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
+from watchdog.resources.postgresql.rules.readiness import UNPREPARED
 from watchdog.resources.postgresql.rules.record import KeeperRecord, describe_record
 from watchdog.resources.postgresql.rules.server import ServerState
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
@@ -114,7 +115,7 @@ class Keeper:
         self._log = log
         self._node: NodeChannel | None = None
         self._has_polled = monitor is None
-        self._state.is_held = not self._has_polled
+        self._state.is_held = self._state.is_unprepared = not self._has_polled
         self._logged_reason: str | None = None
         self._action: Action | None = None
         """The action that is running."""
@@ -341,7 +342,9 @@ class Keeper:
         if self._state.restart_epoch:
             self._state.on_restart_allowed()
         self._state.is_held = self._validator.hold.is_held or not self._has_polled
-        self._state.restore_problem = self._validator.hold.problem
+        is_unprepared = self._validator.is_unprepared
+        self._state.is_unprepared = is_unprepared or not self._has_polled
+        self._state.restore_problem = UNPREPARED if is_unprepared else self._validator.hold.problem
         self._state.pair = self._validator.pair_state
         self._state.reached = self._validator.reached
         self._state.sync_s = max(self._validator.cluster.sync_ms, self._validator.sync_ms) / 1000

@@ -24,8 +24,10 @@ from watchdog.resources.postgresql.rules.server import (
     ReplayState,
     ServerRole,
     ServerState,
+    SetupState,
     position_of,
 )
+from watchdog.status.postgresql import NOT_PREPARED
 
 POLL_TIMEOUT_S: Final = 5.0
 LOGIN_EVERY_S: Final = 5.0
@@ -87,9 +89,17 @@ async def in_thread(inspect: Callable[[Path], Result], data: Path) -> Result:
 
 class ServerMonitor:
     def __init__(
-        self, data: str, user: str, registration: PostmasterRegistration | None = None
+        self,
+        data: str,
+        user: str,
+        registration: PostmasterRegistration | None = None,
+        setup_of: Callable[[Path], SetupState] | None = None,
     ) -> None:
-        """`registration` has the guardian kill the server at lease expiry; None disables that."""
+        """`registration` has the guardian kill the server at lease expiry; None disables that.
+
+        `setup_of` inspects the data directory, if only a prepared database may be managed.
+        """
+        self._setup_of = setup_of
         self._registration = registration
         self._data = Path(data)
         self._user = user
@@ -102,6 +112,8 @@ class ServerMonitor:
         try:
             async with asyncio.timeout(POLL_TIMEOUT_S):
                 server = await self._poll_or_explain()
+                if server.setup is SetupState.UNPREPARED:
+                    return server
                 read = partial(restore_files.origin_of, server=server)
                 return server._replace(origin=await in_thread(read, self._data))
         except TimeoutError:
@@ -125,13 +137,19 @@ class ServerMonitor:
             return ServerState(ServerRole.STARTING, str(error))
 
     async def _poll(self) -> ServerState:
+        setup = SetupState.PREPARED
+        if self._setup_of is not None:
+            setup = await in_thread(self._setup_of, self._data)
+        if setup is SetupState.UNPREPARED:  # it must be neither registered nor locked
+            self.close()
+            return ServerState(ServerRole.ABSENT, NOT_PREPARED, setup=setup)
         try:
             running = await self._find()
         except FileNotFoundError:
             return ServerState(ServerRole.ABSENT, f"there is no {self._data}")
         if running is None:
             self.close()
-            return await in_thread(_absent, self._data)
+            return (await in_thread(_absent, self._data))._replace(setup=setup)
         if running.is_stopping:
             self.close()  # a smart shutdown waits until all clients have left
             return ServerState(ServerRole.STARTING, "it is being stopped")

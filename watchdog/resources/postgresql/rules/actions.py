@@ -114,6 +114,7 @@ class StartPrimary(NamedTuple):
     """Start the stopped server that an operator has declared the primary, as a primary."""
 
     epoch: int
+    """0 for the first start of a prepared database, which needs no lease: it has no rival."""
 
 
 class StartStandby(NamedTuple):

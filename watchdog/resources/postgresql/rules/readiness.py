@@ -12,7 +12,7 @@ from watchdog.resources.postgresql.rules import clients, control, requirements, 
 from watchdog.resources.postgresql.rules.server import STALLED_MS
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
 from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
-from watchdog.status.postgresql import OUTAGES, ConfirmingMembers
+from watchdog.status.postgresql import NOT_PREPARED, OUTAGES, ConfirmingMembers
 
 LIMITS_KEY: Final = "limits"
 NEXT_LIMITS_KEY: Final = "next_limits"
@@ -54,6 +54,9 @@ DOWN: Final = ReadinessProblem(
     "server_down",
     "the server is not running",
     "see its server log; quorumdog keeps trying to start it",
+)
+UNPREPARED: Final = ReadinessProblem(
+    "not_prepared", NOT_PREPARED, "run `quorumdog postgresql clone` there"
 )
 NOT_ACCEPTING: Final = ReadinessProblem(
     "server_starting",

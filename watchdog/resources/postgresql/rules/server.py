@@ -43,6 +43,17 @@ class ReplayState(Enum):
     """Replay waits for `recovery_min_apply_delay`."""
 
 
+class SetupState(Enum):
+    """What `quorumdog postgresql prepare` has done to a database that has never been a member."""
+
+    PREPARED = "prepared"
+    """It is a copy of the prepared database, or the question does not arise."""
+    FIRST_PRIMARY = "first primary"
+    """It was prepared on this node, and has not run in any other role or timeline."""
+    UNPREPARED = "unprepared"
+    """It is not quorumdog's to manage, and counts as ABSENT even if its server runs."""
+
+
 class DiskState(NamedTuple):
     """The state of the worst of a server's file systems."""
 
@@ -127,6 +138,7 @@ class ServerState(NamedTuple):
     """The `synchronous_standby_names` in effect, while that is not the value in `policy`."""
     disk: DiskState = DiskState()
     origin: DataOrigin = DataOrigin()
+    setup: SetupState = SetupState.PREPARED
 
     @property
     def extent(self) -> WalExtent:

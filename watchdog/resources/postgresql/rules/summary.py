@@ -6,7 +6,7 @@ from enum import IntEnum
 from typing import Any, Final
 
 from watchdog.resources.postgresql.rules import actions
-from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState, SetupState
 from watchdog.status.postgresql import STANDBY, ServerFact
 
 DETAIL_SIZE_MAX: Final = 100
@@ -80,6 +80,8 @@ def _activity(action: actions.Action | None, progress: str) -> tuple[str, str]:
 
 
 def _role(server: ServerState, *, is_held: bool) -> str:
+    if server.setup is SetupState.UNPREPARED:
+        return "not set up"
     if is_held:
         is_unfinished = server.origin.needs_recovery or server.origin.is_incomplete
         return "restoring" if is_unfinished else "restored"

@@ -23,7 +23,12 @@ from watchdog.resources.postgresql.rules.recovery_policy import RecoveryPolicy, 
 from watchdog.resources.postgresql.rules.replay import ReplayControl, Urgency
 from watchdog.resources.postgresql.rules.restore import RestoreHold
 from watchdog.resources.postgresql.rules.selection import Selection
-from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import (
+    ReplayState,
+    ServerRole,
+    ServerState,
+    SetupState,
+)
 from watchdog.resources.postgresql.rules.view import KeeperView
 
 LACKING_MS: Final = 3_000
@@ -122,6 +127,10 @@ class Takeover:
             return actions.StopServer()
         if hold and (hold.is_held or hold.is_declared):
             return hold.next_action()
+        # The prepared server is down before the first election, as after a reboot.
+        is_first = server.setup is SetupState.FIRST_PRIMARY and view.is_new_cluster(self.members)
+        if is_first and not (cluster.paused or cluster.coordinator):
+            return actions.StartPrimary(0)
         wanted = (
             self.handover.next_action(),
             self.pair.next_action(),

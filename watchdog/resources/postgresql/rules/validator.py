@@ -29,7 +29,7 @@ from watchdog.resources.postgresql.rules.record import (
 )
 from watchdog.resources.postgresql.rules.recovery_policy import is_fork, is_rival
 from watchdog.resources.postgresql.rules.restore import RestoreHold
-from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState, SetupState
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.view import KeeperView
 from watchdog.status.reasons import Reason, ReasonCode
@@ -145,7 +145,7 @@ class PrimaryValidator:
 
     def next_action(self) -> Action | None:
         is_unsaved = self._is_rejoined or self._rejoined_in > self._stored.member_in
-        if self._takeover is None or is_unsaved:
+        if self._takeover is None or is_unsaved or self.is_unprepared:
             return None
         action = self._takeover.next_action(self.hold)
         # A write in progress must not erase the stored unconfirmed timeline of this promotion.
@@ -178,6 +178,16 @@ class PrimaryValidator:
     @property
     def last_poll(self) -> ServerState:
         return self._last_poll
+
+    @property
+    def was_member(self) -> bool:
+        """True if the local server has ever been the cluster's primary, or one of its standbys."""
+        record = self._stored.line
+        return self._stored.member_in > 0 or (record is not None and record.node == self._node)
+
+    @property
+    def is_unprepared(self) -> bool:
+        return self._last_poll.setup is SetupState.UNPREPARED
 
     @property
     def has_successor(self) -> bool:

@@ -1,6 +1,6 @@
 """A snapshot of everything that one PostgreSQL manager knows, with the facts derived from it."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -91,6 +91,11 @@ class KeeperView(NamedTuple):
         """
         running = (other.node for other in self.cluster.others if other.note.startswith(NO_RECORD))
         return self.cluster.has_quorum({self.node, *running}, self.node)
+
+    def is_new_cluster(self, servers: Iterable[str]) -> bool:
+        """Return True if a quorum that includes all `servers` has never recorded a primary."""
+        blank = {self.node, *(one.node for one in self.cluster.others if one.note == NO_RECORD)}
+        return self.last_record is None and self.hears_quorum and blank.issuperset(servers)
 
     def has_primary(self, record: PrimaryRecord) -> bool:
         """Return True if the primary of `record` is remote, reachable and accepts writes."""

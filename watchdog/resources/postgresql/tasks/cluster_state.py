@@ -31,6 +31,8 @@ class ClusterState:
         self.on_restart_allowed: Callable[[], None] = lambda: None
         self.is_held = False
         """The data is restored, or not yet known not to be, and must be left as it is."""
+        self.is_unprepared = False
+        """The database is not the cluster's, or not yet known to be. Nothing may change it."""
         self.restore_problem: ReadinessProblem | None = None
         self.peer_problems: Mapping[str, ReadinessProblem] = {}
         """The faults of other servers that only a login from here reveals, by node."""

@@ -103,7 +103,8 @@ class SettingsReconciler:
                 is_exempt = self._state.restart_epoch or (
                     self._state.is_paused and not (was_primary or start_lock.is_locked(self._data))
                 )
-                if present != adopted and (pid or not (is_exempt or self._state.is_held)):
+                is_due = present != adopted and not self._state.is_unprepared
+                if is_due and (pid or not (is_exempt or self._state.is_held)):
                     await self._admin.run("adopt")
                     adopted = present
                 self._failures.pop("adopt", None)
@@ -121,7 +122,7 @@ class SettingsReconciler:
             with contextlib.suppress(OSError):  # `_adopt` logs the error
                 found = await in_thread(postmaster.find, self._data)
             inputs = found, self._state.primary, replication.peers, dict(replication.servers)
-            if found is None or found.is_stopping:
+            if found is None or found.is_stopping or self._state.is_unprepared:
                 down = replication.info._replace(is_up=False, is_streaming=False, free_slots=())
                 replication.publish(down)
                 self._state.set_problems("slots", ())
