@@ -89,7 +89,7 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
         with contextlib.suppress(OSError, ValueError):
             unmet += requirements.program_problems(binaries.installed(data), table.rejoin)
             unmet += requirements.setting_problems(configured_settings(data, version), servers)
-        yield from _takeover_warnings(data, version, table.rejoin)
+        yield from _takeover_warnings(data, version, table)
     for problem in unmet:
         yield OptionProblem(
             _WHERE, problem.cause, "a failover or a rejoin may fail", problem.remedy
@@ -124,7 +124,10 @@ def _with_includes(file: FilePath, seen: set[FilePath]) -> dict[str, str]:
     return found
 
 
-def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[OptionProblem]:
+def _takeover_warnings(
+    data: FilePath, version: str, table: PostgresqlPlan
+) -> Iterator[OptionProblem]:
+    rejoin = table.rejoin
     if data.stat().st_uid == 0:
         yield OptionProblem(
             _WHERE,
@@ -133,7 +136,7 @@ def _takeover_warnings(data: FilePath, version: str, rejoin: str) -> Iterator[Op
             "change its owner to the server's user, usually postgres",
         )
     for file in DEBIAN.glob(f"{version}/*/start.conf"):
-        if _starts_itself(file, data):
+        if not table.password_file and _starts_itself(file, data):  # news for a hand-built cluster
             yield OptionProblem(
                 ("postgresql", "failover"),
                 f'{file} will be changed from "auto" to "manual"',

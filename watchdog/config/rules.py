@@ -139,18 +139,9 @@ def notices(partial: PartialConfig) -> Iterator[OptionProblem]:
     if partial.lifecheck is not None:
         is_watched = bool(partial.check or partial.service) or partial.postgresql is not None
         yield from lifecheck_notices(partial.lifecheck, partial.check, is_watched=is_watched)
-    server, cluster = partial.postgresql, partial.cluster
-    has_failover = server is not None and server.failover == "auto"
-    if has_failover and cluster is not None and not cluster.watchdog_device:
-        yield OptionProblem(
-            ("postgresql", "failover"),
-            "a PostgreSQL process that is blocked on an unresponsive disk cannot be killed",
-            "only a machine reset stops it before a failover; the same applies if quorumdog hangs",
-            "set `watchdog_device` to use a hardware watchdog",
-        )
     yield from _short_timing(partial)
-    if cluster is not None:
-        yield from two_node.notices(cluster, partial)
+    if partial.cluster is not None:
+        yield from two_node.notices(partial.cluster, partial)
 
 
 def _short_timing(partial: PartialConfig) -> Iterator[OptionProblem]:

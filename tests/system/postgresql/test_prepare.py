@@ -265,7 +265,7 @@ def test_only_the_prepared_database_becomes_the_primary_whatever_starts_first(si
         cluster.wait(words, lambda: words in str(cluster.cluster.status("gamma")), PATIENCE_S)
 
     wait_for("no reachable node has a prepared")
-    site.run("status", code=2)
+    site.run("status", code=1)
     cluster.stop("alpha")
     site.prepare()
     site.alpha.stop()

@@ -160,6 +160,8 @@ class ReplicationStats:
             self._log.info("postgresql_problem_cleared", subject=node, code=code)
 
     def _advice(self, facts: Mapping[str, Any]) -> list[str]:
+        if self._state.is_unprepared:
+            return []
         found = self._state.advice
         found += self._notices
         if facts:

@@ -34,7 +34,7 @@ def test_misspelled_command_gets_a_suggestion() -> None:
     result = run("statsu")
     assert result.exit_code == 2
     assert "unknown command `statsu`; did you mean `status`?" in result.output
-    assert "available commands: init, check" in run("xyzzy").output
+    assert "available commands: init, postgresql, check" in run("xyzzy").output
 
 
 def init(folder: Path, *more: str) -> tuple[int, str]:

@@ -45,6 +45,7 @@ def test_the_servers_get_the_password_and_the_witness_does_not_need_it(root):
     assert secret.stat().st_mode & 0o777 == 0o600
     assert secret.read_text().strip() not in output
     assert [str(secret) in x for x in output.splitlines() if "scp" in x] == [True, True, False]
+    assert "notice:" not in output
     assert "port 5433 (TCP" in output
     assert "on b:\n  quorumdog postgresql clone" in output
     secret.unlink()
