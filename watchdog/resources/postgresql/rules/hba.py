@@ -204,7 +204,7 @@ class _Masks:
 
     def _ranges(self, version: int) -> Iterator[tuple[int, bool]]:
         """Yield the mask of each range of addresses outside the cluster, between two boundaries."""
-        own = filter(None, map(_network, {*self._clients.members, "127.0.0.0/8", "::1"}))
+        own = [net for x in {*self._clients.members, "127.0.0.0/8", "::1"} if (net := _network(x))]
         marked = [(network, self._addresses[text]) for text, network in self._networks.items()]
         marked += [(network, 1 << at) for at, network in enumerate(own, len(self._rules))]
         boundaries: dict[int, list[int]] = defaultdict(list, {0: []})
