@@ -50,7 +50,7 @@ class LocalServer(NamedTuple):
 def choose(named: str | None) -> LocalServer:
     """Return the server in the directory `named`, the only local one, or the operator's choice."""
     try:
-        places = [Path(os.path.abspath(named))] if named else _directories()  # noqa: PTH100 keeps links
+        places = [Path(os.path.abspath(named))] if named else _directories()  # noqa: PTH100
         found = [*map(_inspect, places)]
     except PermissionError as error:
         fail(REFUSED_CODE, f"cannot read {error.filename}", as_root())
