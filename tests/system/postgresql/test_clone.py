@@ -190,10 +190,14 @@ def test_an_empty_mount_point_is_cloned_after_an_interrupt_and_by_one_command_at
     servers.ask("a", TABLE)
     data = servers.data("b")
     with mounted(data, "300m"):
-        interruptible = "import signal; signal.signal(2, signal.default_int_handler)"
-        with cloning(servers, *SLOW, prelude=interruptible) as first:
+        prelude = "import signal; signal.signal(2, signal.default_int_handler)"
+        prelude += "\nfrom watchdog.resources.postgresql.admin import clone; clone.RENEW_S = 1"
+        with cloning(servers, *SLOW, prelude=prelude) as first:
             wait("the copy", (data / NEW / "backup_label").exists)
+            slot = "select slot_name from pg_replication_slots where slot_name ~ 'clone'"
+            before = servers.ask("a", slot)
             assert "another clone" in refusal(servers)
+            wait("a newer slot", lambda: servers.ask("a", slot) not in ("", before))
             first.send_signal(signal.SIGINT)
             assert "/s, " in first.communicate(timeout=PATIENCE_S)[0]
             assert first.returncode == 130
@@ -229,9 +233,15 @@ def test_the_old_data_outlasts_kills_and_a_copy_that_does_not_start(servers):
     assert not list(servers.folder.rglob(STAGE))
 
 
+def recycle_wal(servers):
+    servers.wait("a", "select count(*) from pg_replication_slots where slot_name ~ 'clone'", "1")
+    for _ in range(3):
+        servers.ask("a", "update rows set n = n + 1; select pg_switch_wal(); checkpoint")
+
+
 @contextmanager
-def stopped_after_the_copy(servers, prelude=""):
-    pause = CRASH.format("clone.BaseBackup.add_wal", "next(first, 0)").replace(", 9)", ", 19)")
+def stopped_after_the_copy(servers, prelude="", after="clone.BaseBackup.add_wal"):
+    pause = CRASH.format(after, "next(first, 0)").replace(", 9)", ", 19)")
     pause = f"first = iter([1])\n{pause}".replace("right", "unpaused")
     with cloning(servers, "--yes", "--accept-loss", prelude=pause + prelude) as process:
         os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
@@ -247,15 +257,19 @@ def test_the_copy_has_every_commit_that_the_old_standby_has_confirmed(servers):
     servers.ask("a", TABLE)
     servers.copy()
     with stopped_after_the_copy(servers, CRASH.format("clone.install", "True")) as process:
-        servers.wait(
-            "a", "select count(*) from pg_replication_slots where slot_name ~ 'clone'", "1"
-        )
-        for _ in range(3):
-            servers.ask("a", "update rows set n = n + 1; select pg_switch_wal(); checkpoint")
+        recycle_wal(servers)
     assert process.returncode == -9, process.output
     servers.wait("a", "select count(*) from pg_replication_slots", "0")
     servers.stop("a", "immediate")
     assert servers.work("start", "b") == ""
+    servers.wait("b", ROWS, "4")
+
+
+def test_a_checkpoint_right_after_the_base_backup_removes_no_wal_that_the_copy_needs(servers):
+    servers.ask("a", TABLE)
+    with stopped_after_the_copy(servers, after="source.SourceServer.transfer") as process:
+        recycle_wal(servers)
+    assert process.returncode == 0, process.output
     servers.wait("b", ROWS, "4")
 
 

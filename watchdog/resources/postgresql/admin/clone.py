@@ -11,6 +11,7 @@ import json
 import os
 import re
 import shutil
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -37,6 +38,8 @@ TABLESPACES: Final = f"{STAGE}/tablespaces"
 UNTOUCHED: Final = frozenset(
     (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", standby.SIGNAL)
 )
+RENEW_S: Final = 30.0
+"""How often the slot is replaced, so that a long copy does not fill the primary's disk."""
 _progress: Final = re.compile(r"(\d+)/(\d+) kB \(\d+%\)")
 
 CopyProgress = Callable[[int, int], None]
@@ -71,7 +74,6 @@ class BaseBackup:
         try:
             self._make_stage()
             self._fetch(on_progress, max_rate_kib)
-            self._source.retain_wal()  # the slot of pg_basebackup is gone, and a flush takes long
             self._relink_tablespaces()
             for lock in (self._data / NEW).glob(".s.PGSQL.*.lock"):
                 lock.unlink()  # it prevents a start if the primary's pid is in use here
@@ -102,8 +104,17 @@ class BaseBackup:
                 )
 
     def _fetch(self, on_progress: CopyProgress, max_rate_kib: int) -> None:
+        """Run `pg_basebackup`. Its slot ends with it, so another one overlaps it if possible."""
+        overlaps, retained_at = self._source.has_spare_slot(), time.monotonic()
+        if overlaps:
+            self._source.retain_wal()
+
         def report(output: str) -> None:
+            nonlocal retained_at
             for done_kib, total_kib in _progress.findall(output[-1000:])[-1:]:
+                if overlaps and done_kib != total_kib and time.monotonic() > retained_at + RENEW_S:
+                    self._source.retain_wal()
+                    retained_at = time.monotonic()
                 volumes.require_free(self._data, self._free, int(total_kib) << 10)
                 on_progress(int(done_kib) << 10, int(total_kib) << 10)
             for directory, _ in self._needs:  # the amount of WAL is not known in advance
@@ -118,6 +129,8 @@ class BaseBackup:
             args += ["-T", "=".join(paths)]
         login = self._source.login.base_backup
         self._source.transfer("pg_basebackup", *args, "-d", login, on_output=report)
+        if not overlaps:
+            self._source.retain_wal()
 
     def _relink_tablespaces(self) -> None:
         for oid, target in volumes.links(self._data / NEW).items():

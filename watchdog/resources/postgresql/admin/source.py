@@ -27,6 +27,10 @@ SILENT_S: Final = 5.0
 PING_S: Final = 10
 CHECKPOINT_TIMELINE: Final = "SELECT timeline_id FROM pg_control_checkpoint()"
 TABLESPACES: Final = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace"
+HAS_SPARE_SLOT: Final = """
+SELECT current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication) > 3
+   AND current_setting('max_replication_slots')::int - count(*) > 2 FROM pg_replication_slots
+"""
 SIZES: Final = """
 WITH RECURSIVE entry (space, path, isdir, size) AS (
     VALUES ('', 'base', true, 0::bigint)
@@ -157,13 +161,20 @@ class SourceServer:
             return bool(self.query(f"SELECT pg_stat_file('{path}', true)").strip())
         return False
 
+    def has_spare_slot(self) -> bool:
+        """Return True if `retain_wal` is known to leave enough for `pg_basebackup`."""
+        with suppress(ExitStatusError):
+            return self.query(HAS_SPARE_SLOT).strip() == "t"
+        return False
+
     def retain_wal(self) -> None:
-        """Make the primary keep its WAL from now on, if it has a free slot.
+        """Make the primary keep its WAL from the last checkpoint on, if it has a free slot.
 
         A new standby replays its backup before it connects, and a busy primary may exceed
         `wal_keep_size` meanwhile. The slot is temporary, and `psql` exits at the end of its input.
-        So it lasts until `release_wal`, or until this process exits or is killed.
+        So it lasts until the next call, `release_wal`, or the end of this process, even by a kill.
         """
+        self.release_wal()
         name = f"quorumdog_clone_{os.urandom(4).hex()}"
         create = f"CREATE_REPLICATION_SLOT {name} TEMPORARY PHYSICAL RESERVE_WAL"
         argv = [self._instance.program("psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1"]
