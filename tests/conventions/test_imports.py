@@ -123,6 +123,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.guardian.hooks.hook_start",  # for `hook test`
             "watchdog.guardian.network.gate",  # the preflight runs the daemon's self-test
             "watchdog.guardian.programs.children.account_for",
+            "watchdog.guardian.programs.helpers.KEEPER_STATE",  # `clone` reads the primary record
             "watchdog.guardian.programs.users",
             "watchdog.guardian.resources.service_groups",  # `service test` lets a unit start
             "watchdog.guardian.storage",  # `run` must not use the directories of another daemon

@@ -11,12 +11,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import binaries, files, postmaster
+from watchdog.resources.postgresql import binaries, files, postmaster, prepared_file
 from watchdog.resources.postgresql.admin import commands, durable, installation, node_files, standby
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.owner import AdminError, DataOwner, as_root, owner_of
 from watchdog.resources.postgresql.admin.state import AdoptionFile
-from watchdog.resources.postgresql.rules import conninfo, control, timelines
+from watchdog.resources.postgresql.rules import control, timelines
 from watchdog.resources.postgresql.rules.cloning import LocalData
 
 FIRST_USER_OID: Final = 16384
@@ -52,7 +52,7 @@ def inspect(data: Path) -> LocalData:
     if not any((data / name).exists() for name in ("base", "global")):
         known = (*node_files.SERVER, *node_files.CONFIGURATION, *node_files.DIRECTORIES)
         for entry in sorted(data.glob("[!.]*")):
-            if not any(map(entry.match, (*known, "*.log", binaries.LAST_START))):
+            if not any(map(entry.match, (*known, "*.log", prepared_file.FILE, binaries.LAST_START))):
                 raise AdminError(
                     f"{data} is neither empty nor a data directory: it contains {entry.name}\n"
                     "correct `data` in [postgresql], or move its contents away"
@@ -67,7 +67,7 @@ def inspect(data: Path) -> LocalData:
         exists=True,
         was_primary=not (data / standby.SIGNAL).exists(),
         is_running=postmaster.find(data) is not None,
-        is_prepared=(data / conninfo.PASSFILE).exists(),
+        is_prepared=(data / prepared_file.FILE).exists(),
         has_tables=any(name.isdecimal() and int(name) >= FIRST_USER_OID for name in names),
     )
     with suppress(OSError, ValueError):

@@ -287,12 +287,12 @@ class NewStandby:
         self._require_locales()
         export = self._export()
         if export and not self.instance.config.exists():
-            home = DEBIAN / self.instance.version / export.config.parent.name
+            home = DEBIAN / self.instance.version / Path(export.home).name
             is_free = os.access(DEBIAN, os.W_OK, effective_ids=True) and not any(
                 home.glob("*.conf")
             )
-            if export.config.parent == home and is_free:  # as after pg_dropcluster
-                self.instance = self.instance._replace(config=Path(export.config))
+            if export.home == str(home) and is_free:  # as after pg_dropcluster
+                self.instance = self.instance._replace(config=home / export.config)
         self._port = request.settings.get("port") or self.source.replication("SHOW port").strip()
         self._listens = self.source.replication("SHOW listen_addresses").strip()
         self._require_free_port()
@@ -375,7 +375,7 @@ class NewStandby:
     # --- the changes
 
     def replace(
-        self, max_rate_kib: int, on_copy: clone.CopyProgress, say: ProgressCallback
+        self, max_rate_kib: int, on_copy: clone.CopyProgress, on_step: ProgressCallback
     ) -> None:
         """Copy the primary, stop the local server, and swap the data."""
         instance, data = self.instance, self._data
@@ -386,14 +386,14 @@ class NewStandby:
             with self.backup.staged(on_copy, max_rate_kib):
                 writes = self._configuration.files(data / clone.NEW)
                 if not self._configuration.is_complete:
-                    say(
+                    on_step(
                         f"warning: cannot read the configuration files of {self.source_node}, so "
                         f"those in {instance.config.parent} are kept; compare them, above all "
                         "pg_hba.conf, or run `quorumdog postgresql prepare` there and clone again"
                     )
                 if saved := self._configuration.back_up(writes):
-                    say(f"the previous configuration is saved in {saved}")
-                self._retire_old_server(say)
+                    on_step(f"the previous configuration is saved in {saved}")
+                self._retire_old_server(on_step)
                 writes |= {data / "PG_VERSION": f"{instance.version}\n", data / INSTALLED: ""}
                 if not os.path.lexists(data / "pg_stat_tmp"):  # the swap leaves it alone
                     writes[data / "pg_stat_tmp"] = None
@@ -404,12 +404,12 @@ class NewStandby:
         finally:
             rejoin.finish_interrupted(data, self._state)
 
-    def _retire_old_server(self, say: ProgressCallback) -> None:
+    def _retire_old_server(self, on_step: ProgressCallback) -> None:
         if self.is_member:  # most of it, while the old standby still confirms commits
             self.backup.add_wal(self._same_source().position)
         self._require_no_new_loss()
         if postmaster.find(self._data):
-            say("stopping the old server")
+            on_step("stopping the old server")
         stopping.stop(self._data)
         fork = self._require_no_new_loss()
         if not self.is_member:
@@ -421,7 +421,7 @@ class NewStandby:
             wal = LocalWal(self.instance)
             evidence.save(self.instance, wal, fork)
             if (kept := evidence.directory_for(self.instance, wal, fork)).exists():
-                say(f"the diverged WAL is saved in {kept}")
+                on_step(f"the diverged WAL is saved in {kept}")
 
     def _require_no_new_loss(self) -> int | None:
         loss, fork = self._judge()
@@ -429,7 +429,7 @@ class NewStandby:
             raise AdminError(f"{self._data} now {loss}")
         return fork
 
-    def start(self, say: ProgressCallback) -> bool:
+    def start(self, on_step: ProgressCallback) -> bool:
         """Start the copy, and wait until it streams. Return False if a replay delay defers that."""
         state = self._state
         instance = installation.find(self._data, self.instance.owner, state.last_start())
@@ -438,14 +438,14 @@ class NewStandby:
         if slot := instance.setting("primary_slot_name"):
             with suppress(ExitStatusError):  # it exists
                 self.source.replication(f'CREATE_REPLICATION_SLOT "{slot}" PHYSICAL RESERVE_WAL')
-        say("starting the standby")
+        on_step("starting the standby")
         starter = StandbyStarter(
             instance, state, self._request.node, self._address, "off", lambda _: None
         )
         with _quoting_the_log(instance):
             starter.launch(self.source.timeline)
         if not postmaster.is_up(self._data):
-            say("it replays the WAL that was written during the copy")
+            on_step("it replays the WAL that was written during the copy")
         while not starting.wait_until_up(instance, CHECK_S):
             self._same_source()
         last, since, checked = "", time.monotonic(), time.monotonic()

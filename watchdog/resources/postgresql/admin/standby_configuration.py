@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from watchdog.resources.postgresql import diverged_wal
+from watchdog.resources.postgresql import diverged_wal, prepared_file
 from watchdog.resources.postgresql.admin import durable, node_files
 from watchdog.resources.postgresql.admin.commands import ExitStatusError
 from watchdog.resources.postgresql.admin.installation import CHANGED, CONFIGURATION, Installation
@@ -103,6 +103,8 @@ class StandbyConfiguration:
         """Return the files to install with the base backup in the directory `backup`."""
         instance, auto = self._instance, self._instance.data / CHANGED
         writes: Writes = {} if self._is_kept else self._inherited(backup)
+        if mark := durable.read(backup / prepared_file.FILE):
+            writes[instance.data / prepared_file.FILE] = mark
         self.is_complete = self._is_kept or instance.config in writes
         if not _text(instance.config, writes):
             raise AdminError(
@@ -150,7 +152,7 @@ class StandbyConfiguration:
                 found[(home if is_moved else instance.data) / name] = os.fsdecode(file.read_bytes())
         if export:
             found |= {home / name: text for name, text in export.files.items()}
-        if (main := home / (export.config.name if export else CONFIGURATION)) in found:
+        if (main := home / (export.config if export else CONFIGURATION)) in found:
             found[instance.config] = found.pop(main)
         return {
             path: self._relocated(text) if path.suffix == ".conf" else text
@@ -162,8 +164,8 @@ class StandbyConfiguration:
         """Replace the primary's directories with this node's."""
         if self._export is None:
             return text
-        places = {str(self._export.config.parent): str(self._instance.config.parent)}
-        places[str(self._export.data)] = str(self._instance.data)
+        places = {self._export.home: str(self._instance.config.parent)}
+        places[self._export.data] = str(self._instance.data)
         known = "|".join(map(re.escape, sorted(places, reverse=True)))
         return re.sub(rf"(?<![\w/.-])({known})(?![\w.-])", lambda found: places[found[1]], text)
 

@@ -33,7 +33,6 @@ class LocalData(NamedTuple):
     is_running: bool = False
     has_tables: bool = False
     is_prepared: bool = False
-    """quorumdog has stored a replication password in it, so it is not a package's default."""
 
 
 def is_primary(local: LocalData, record: PrimaryRecord | None, system: int = 0) -> bool:

@@ -7,7 +7,6 @@ configuration. A superuser runs the same code without it.
 
 import json
 from collections.abc import Mapping
-from pathlib import PurePath
 from typing import Final, NamedTuple
 
 FUNCTION: Final = "quorumdog.configuration()"
@@ -75,20 +74,23 @@ READ: Final = {
 
 
 class ExportedConfiguration(NamedTuple):
-    config: PurePath
-    data: PurePath
+    home: str
+    config: str
+    """The name of the main configuration file, which is in the directory `home`."""
+    data: str
     settings: Mapping[str, str]
     """What all its configuration files set."""
     files: Mapping[str, str]
-    """The files that a base backup omits, relative to the directory of `config`."""
+    """The files that a base backup omits, relative to `home`."""
 
 
 def parse(text: str) -> ExportedConfiguration:
     """Raises ValueError."""
     found = json.loads(text)
-    config, files = PurePath(found["config"]), {}
+    home, _, config = found["config"].rpartition("/")
+    files = {}
     for path, content in found["files"].items():
-        name = PurePath(path).relative_to(config.parent)
-        if ".." not in name.parts:
-            files[str(name)] = bytes.fromhex(content).decode(errors="surrogateescape")
-    return ExportedConfiguration(config, PurePath(found["data"]), found["settings"] or {}, files)
+        name = path.removeprefix(f"{home}/")
+        if not {"", ".."} & {*name.split("/")}:
+            files[name] = bytes.fromhex(content).decode(errors="surrogateescape")
+    return ExportedConfiguration(home, config, found["data"], found["settings"] or {}, files)
