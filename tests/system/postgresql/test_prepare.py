@@ -1,6 +1,7 @@
 """`quorumdog postgresql prepare` on real servers, and what the daemons maintain afterwards."""
 
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -166,6 +167,13 @@ def test_bad_input_is_refused_and_a_failed_restart_is_undone(site):
     make_directory(site.alpha.data)
     assert "--initdb" in site.prepare(code=1)
     assert not any(site.alpha.data.iterdir())
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4k", "none", site.alpha.data], check=True)
+    try:
+        shutil.chown(site.alpha.data, "postgres")
+        site.alpha.configure(f"{major_version()}\n", "PG_VERSION")
+        assert "is full" in site.prepare(code=1)
+    finally:
+        subprocess.run(["umount", site.alpha.data], check=True)
     site.create()
     rules = site.hba.read_text()
     site.hba.write_text(f"{rules}host all\n")

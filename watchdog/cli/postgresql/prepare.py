@@ -6,6 +6,7 @@ import signal
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import click
@@ -18,7 +19,7 @@ from watchdog.resources.postgresql import binaries, postmaster, prepared_file, s
 from watchdog.resources.postgresql.admin import adoption, durable, installation, primary, standby
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.owner import AdminError, as_root, owner_of
-from watchdog.resources.postgresql.admin.preparing import Preparer
+from watchdog.resources.postgresql.admin.preparing import Preparer, require_space
 from watchdog.resources.postgresql.admin.state import LastStart
 from watchdog.resources.postgresql.client import host_lookup
 from watchdog.resources.postgresql.rules import access, preparation, requirements
@@ -26,6 +27,7 @@ from watchdog.resources.postgresql.rules.preparation import Preparation, Request
 
 SYNCHRONOUS_HELP: Final = "Make commits wait for N standbys, once that many stream; 0 turns it off."
 REPEAT: Final = "once that is corrected, repeat this command: it does only the remaining steps"
+INITDB_SIZE: Final = 80 << 20
 KEEPER_S: Final = 1.5
 """Longer than the interval in which the keeper polls the server."""
 
@@ -45,7 +47,13 @@ class Choices(NamedTuple):
 @click.option("--synchronous", type=click.IntRange(min=0), metavar="N", help=SYNCHRONOUS_HELP)
 @click.option("--initdb", is_flag=True, help="Create a database if the data directory is empty.")
 @click.option("--reset-password", is_flag=True, help="Replace the password of an existing role.")
-def prepare(*, config: str, node: str | None, settings: tuple[str, ...], **flags: Any) -> None:  # noqa: ANN401
+def prepare(
+    *,
+    config: str,
+    node: str | None,
+    settings: tuple[str, ...],
+    **flags: Any,  # noqa: ANN401
+) -> None:
     """Turn this node's server into a primary that can fail over.
 
     It sets up the replication role, admits the members in pg_hba.conf, and changes the settings
@@ -120,6 +128,7 @@ def _create(local: ServerNode, password: str, choices: Choices) -> None:
             f"there is no database in {data}\nmount its volume, or correct `data` in [postgresql];"
             "\nto create an empty database, add --initdb"
         )
+    require_space(next(filter(Path.exists, (data, *data.parents))), INITDB_SIZE)
     new = primary.planned(data)
     Preparer(new, local.postgresql.replication_user, password).require_no_other_primary(local.peers)
     argv = primary.initdb_command(new)
@@ -134,6 +143,7 @@ def _installation(local: ServerNode) -> Installation:
     data = local.data
     for problem in requirements.version_problems(postmaster.major_version(data)):
         raise AdminError(f"{problem.cause}\n{problem.remedy}")
+    require_space(data)  # otherwise even a login may fail, without naming the cause
     if pids := primary.patroni_pids(data):
         raise AdminError(
             f"Patroni (process {pids[0]}) still manages this server, and would undo the changes\n"
@@ -206,7 +216,7 @@ class PrepareRun:
                 if restarts:
                     self._restart(steps, facts)
                 if not mark.exists():  # last, because a running daemon takes over from here
-                    durable.write(mark, prepared_file.content(local.data, local.name), 0o600)
+                    durable.write(mark, prepared_file.content(local.data, local.name))
         if steps.restart_for and not restarts:
             _print(
                 f"{'done' if lines else 'nothing to change'}, but a restart is pending for "

@@ -152,11 +152,7 @@ class Preparer:
                 raise AdminError(
                     f"{owner} cannot write to {directory}\nmake it writable for {owner}"
                 )
-            if (free := shutil.disk_usage(directory).free) < size:
-                raise AdminError(
-                    f"the disk of {directory} is full: {free >> 10} KiB are free, and "
-                    f"{size >> 10} KiB are needed\nfree some space"
-                )
+            require_space(directory, size)
 
     def require_no_other_primary(self, peers: Mapping[str, str]) -> None:
         """Fail if a primary on another node accepts the password. This only catches mistakes."""
@@ -225,6 +221,14 @@ class Preparer:
                 "database postgres as a superuser without a password,\n"
                 f"as with `local all {owner} peer` at the top of pg_hba.conf"
             ) from None
+
+
+def require_space(directory: Path, size: int = requirements.FREE_MIN) -> None:
+    if (free := shutil.disk_usage(directory).free) < size:
+        raise AdminError(
+            f"the disk of {directory} is full: {free >> 10} KiB are free, and "
+            f"{size >> 10} KiB are needed\nfree some space"
+        )
 
 
 def _read(file: Path) -> str:
