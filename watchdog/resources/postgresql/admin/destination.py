@@ -52,7 +52,9 @@ def inspect(data: Path) -> LocalData:
     if not any((data / name).exists() for name in ("base", "global")):
         known = (*node_files.SERVER, *node_files.CONFIGURATION, *node_files.DIRECTORIES)
         for entry in sorted(data.glob("[!.]*")):
-            if not any(map(entry.match, (*known, "*.log", prepared_file.FILE, binaries.LAST_START))):
+            if not any(
+                map(entry.match, (*known, "*.log", prepared_file.FILE, binaries.LAST_START))
+            ):
                 raise AdminError(
                     f"{data} is neither empty nor a data directory: it contains {entry.name}\n"
                     "correct `data` in [postgresql], or move its contents away"
