@@ -205,11 +205,13 @@ def test_bad_input_is_refused_and_a_failed_restart_is_undone(site):
 def test_access_and_synchronous_standbys_follow_the_members(site):
     cluster = site.cluster
     site.create("max_replication_slots = 1\n")
-    site.prepare("--yes --synchronous 1")
-    site.ask("create table without_a_standby ()")
-    site.run("postgresql clone --yes", "beta")
     for name in cluster.names[:3]:
         cluster.start(name)
+    cluster.wait("the keeper", lambda: "event=place" in cluster.log("alpha"), PATIENCE_S)
+    site.prepare("--yes --synchronous 1")
+    assert cluster.wait_coordinator(seconds=PATIENCE_S) == "alpha"
+    site.ask("create table without_a_standby ()")
+    site.run("postgresql clone --yes", "beta")
     site.wait_for_list("alpha", "alpha", "beta")
 
     assert not site.admits("delta")
