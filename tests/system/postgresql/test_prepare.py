@@ -162,6 +162,27 @@ def test_a_server_that_patroni_has_left_keeps_its_role(site):
     assert site.admits("beta")
 
 
+def test_an_existing_standby_gets_the_login_without_a_copy_or_patronis_options(site):
+    site.create("listen_addresses = '*'\nwal_log_hints = on\n")
+    site.alpha.trust("all")
+    site.ask("select pg_reload_conf()")
+    beta = site.instance("beta")
+    beta.clone(f"host={site.cluster.address('alpha')} user=postgres")
+    (beta.data / ".s.PGSQL.5432.lock").unlink()
+    beta.configure("# It will be overwritten by Patroni!\nlisten_addresses = localhost\n")
+    beta.start("-o", "--listen_addresses=localhost")
+    assert "no standby runs" in site.prepare("--standby", code=1)
+    assert "lacks the role" in site.prepare("--standby", "beta", code=1)
+    site.prepare()
+    role, pid = "select 1 from pg_roles where rolname = 'repl'", beta.postmaster_pid()
+    site.cluster.wait("the role", lambda: site.ask(role, "beta"), PATIENCE_S)
+    assert "pending for listen_addresses" in site.prepare("--standby --yes", "beta")
+    user = "select usename from pg_stat_replication where state = 'streaming'"
+    site.cluster.wait("the new login", lambda: site.ask(user) == "repl", PATIENCE_S)
+    assert "nothing to change" in site.prepare("--standby", "beta")
+    assert beta.postmaster_pid() == pid
+
+
 def test_bad_input_is_refused_and_a_failed_restart_is_undone(site):
     assert "is a witness" in site.prepare(name="gamma", code=1)
     make_directory(site.alpha.data)

@@ -38,6 +38,7 @@ class Choices(NamedTuple):
     synchronous: int | None
     initdb: bool
     reset_password: bool
+    standby: bool
     yes: bool
 
 
@@ -47,6 +48,7 @@ class Choices(NamedTuple):
 @click.option("--synchronous", type=click.IntRange(min=0), metavar="N", help=SYNCHRONOUS_HELP)
 @click.option("--initdb", is_flag=True, help="Create a database if the data directory is empty.")
 @click.option("--reset-password", is_flag=True, help="Replace the password of an existing role.")
+@click.option("--standby", is_flag=True, help="Set up a running standby of the prepared primary.")
 def prepare(
     *,
     config: str,
@@ -69,12 +71,14 @@ def prepare(
         request = _request(local, choices)
         password = shared.replication_password(local)
         os.chdir("/")
+        if choices.standby:
+            _require_standby(local.data, choices)
         is_new = not (local.data / "PG_VERSION").exists()
         if is_new:
             _create(local, password, choices)
         owner = owner_of(local.data)
         with owner.privileges():
-            instance = _installation(local)
+            instance = _installation(local, is_standby=choices.standby)
             server = Preparer(instance, request.user, password)
             run = PrepareRun(local, daemon, instance, server, request, choices)
             run.execute(is_new=is_new)
@@ -84,7 +88,8 @@ def _request(local: ServerNode, choices: Choices) -> Request:
     table, node = local.postgresql, local.plan.node
     if local.name not in local.servers:
         raise AdminError(f"{local.name} is no longer a member\nrun this on the primary's node")
-    if local.status and (other := local.status["coordinator"]) not in (None, local.name):
+    other = local.status["coordinator"] if local.status else None
+    if other not in (None, local.name) and not choices.standby:
         raise AdminError(
             f"{other} has the primary of this cluster\nrun this there; "
             "`quorumdog postgresql clone` makes this node a standby"
@@ -113,7 +118,18 @@ def _request(local: ServerNode, choices: Choices) -> Request:
         has_fallback=table.synchronous_fallback,
         synchronous=choices.synchronous,
         resets_password=choices.reset_password,
+        is_standby=choices.standby,
     )
+
+
+def _require_standby(data: Path, choices: Choices) -> None:
+    if choices.synchronous is not None or choices.initdb or choices.reset_password:
+        raise click.UsageError("--synchronous, --initdb and --reset-password are for the primary")
+    if not (data / standby.SIGNAL).exists() or postmaster.find(data) is None:
+        raise AdminError(
+            f"no standby runs in {data}\nstart it, or create one with `quorumdog postgresql clone`;"
+            " on the primary, omit --standby"
+        )
 
 
 def _create(local: ServerNode, password: str, choices: Choices) -> None:
@@ -139,7 +155,7 @@ def _create(local: ServerNode, password: str, choices: Choices) -> None:
     primary.create(new)
 
 
-def _installation(local: ServerNode) -> Installation:
+def _installation(local: ServerNode, *, is_standby: bool) -> Installation:
     data = local.data
     for problem in requirements.version_problems(postmaster.major_version(data)):
         raise AdminError(f"{problem.cause}\n{problem.remedy}")
@@ -149,7 +165,8 @@ def _installation(local: ServerNode) -> Installation:
             f"Patroni (process {pids[0]}) still manages this server, and would undo the changes\n"
             "run `patronictl pause --wait`, then stop and disable Patroni on all nodes"
         )
-    primary.require_primary(data)
+    if not is_standby:
+        primary.require_primary(data)
     for problem in requirements.program_problems(binaries.installed(data), local.postgresql.rejoin):
         raise AdminError(f"{problem.cause}\n{problem.remedy}")
     server = postmaster.find(data)
@@ -189,7 +206,7 @@ class PrepareRun:
 
     def execute(self, *, is_new: bool) -> None:
         local, request, server = self._local, self._request, self._server
-        if not (self._leads or is_new):
+        if not (self._leads or is_new or request.is_standby):
             server.require_no_other_primary(self._local.peers)
         _print(f"PostgreSQL {self._instance.version} in {local.data}, on {local.name}")
         if postmaster.find(local.data) is None:
@@ -198,13 +215,14 @@ class PrepareRun:
             primary.start(self._instance, self._unit)
         facts = server.facts()
         steps = preparation.plan(request, facts)
-        restarts = bool(steps.restart_for) and not self._choices.no_restart
+        restarts = bool(steps.restart_for) and not (self._choices.no_restart or request.is_standby)
         lines = [*preparation.describe(steps, request, facts)]
         self._check_command_line(steps, restarts=restarts)
         if restarts:
             lines += self._describe_restart(steps)
         mark = local.data / prepared_file.FILE
-        if not mark.exists():
+        needs_mark = not (mark.exists() or request.is_standby)
+        if needs_mark:
             lines.append("mark this database as the cluster's; no other can become the primary")
         if lines:
             server.require_writable(steps, facts)
@@ -215,15 +233,20 @@ class PrepareRun:
                 server.apply(steps, facts)
                 if restarts:
                     self._restart(steps, facts)
-                if not mark.exists():  # last, because a running daemon takes over from here
+                if needs_mark:  # last, because a running daemon takes over from here
                     durable.write(mark, prepared_file.content(local.data, local.name))
+        outcome = "done" if lines else "nothing to change"
         if steps.restart_for and not restarts:
+            remedy = "repeat this command without --no-restart"
+            if request.is_standby:
+                remedy = "once the daemon runs, stop this server, and the daemon starts it again"
             _print(
-                f"{'done' if lines else 'nothing to change'}, but a restart is pending for "
-                f"{', '.join(steps.restart_for)}: repeat this command without --no-restart"
+                f"{outcome}, but a restart is pending for {', '.join(steps.restart_for)}: {remedy}"
             )
+        elif request.is_standby:
+            _print(f"{outcome}: the standby is prepared")
         else:
-            _print(f"{'done' if lines else 'nothing to change'}: the primary is prepared")
+            _print(f"{outcome}: the primary is prepared")
             _print(*self._next_steps(steps, facts))
 
     def _check_command_line(self, steps: Preparation, *, restarts: bool) -> None:

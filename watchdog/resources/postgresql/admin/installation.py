@@ -21,6 +21,7 @@ DEBIAN: Final = Path("/etc/postgresql")
 CONFIGURATION: Final = "postgresql.conf"
 CHANGED: Final = "postgresql.auto.conf"
 """The file that `ALTER SYSTEM` writes. It overrides postgresql.conf."""
+PATRONI_HEADER: Final = "# It will be overwritten by Patroni!"
 QUERY_S: Final = 10.0
 
 
@@ -128,6 +129,9 @@ def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
         data / options.directory / CONFIGURATION,
     )
     config = next((file for file in candidates if file.is_file()), data / CONFIGURATION)
+    if options.others and PATRONI_HEADER in (text := durable.read(config)):
+        # Patroni repeats settings of this file as options, which would override every later change.
+        options = command_line.options_of(args[1:], settings.read(text))
     programs = binaries.directory(version, *args[:1])
     return Installation(
         data, owner, version, programs, config, cluster, options.others, adopted.environment

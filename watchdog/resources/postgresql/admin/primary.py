@@ -137,7 +137,8 @@ def require_primary(data: Path) -> None:
     if (data / standby.SIGNAL).exists():
         raise AdminError(
             f"the server in {data} is a standby\nrun this on the primary's node; "
-            "`quorumdog postgresql clone` sets up a standby"
+            "`quorumdog postgresql clone` sets up a standby,\n"
+            "and `quorumdog postgresql prepare --standby` keeps one that already streams"
         )
     if (data / "recovery.signal").exists():
         raise AdminError(f"a backup is being restored in {data}\nfinish the recovery first")

@@ -49,6 +49,7 @@ class Request(NamedTuple):
     synchronous: int | None = None
     """None keeps an earlier request."""
     resets_password: bool = False
+    is_standby: bool = False
 
 
 class Role(NamedTuple):
@@ -90,6 +91,8 @@ class Preparation(NamedTuple):
 
 def plan(request: Request, facts: ServerFacts) -> Preparation:
     """Raises ValueError with a problem and, on further lines, its remedy."""
+    if request.is_standby:
+        _check_replicated(request, facts)
     _check_role(request, facts.role)
     role = facts.role or Role(RolePolicy(), has_password=False)
     policy = RolePolicy(
@@ -111,6 +114,27 @@ def plan(request: Request, facts: ServerFacts) -> Preparation:
         settings=settings | _login(request, facts) | _standby_names(request, facts),
         restart_for=[name for name in NEED_RESTART if name in unloaded],
     )
+
+
+def _check_replicated(request: Request, facts: ServerFacts) -> None:
+    """A standby can change only its own files; the rest must have come from the primary."""
+    role = facts.role
+    if (
+        not role
+        or role.lacks
+        or not role.policy.scope
+        or facts.missing_grants
+        or not facts.has_export
+    ):
+        raise ValueError(
+            f"this standby lacks the role {request.user} or its privileges\n"
+            "run `quorumdog postgresql prepare` on the primary, and let this standby replay that"
+        )
+    if not role.has_password:
+        raise ValueError(
+            f"the password of {request.user} is not the one in {request.password_file}\n"
+            "copy that file from the primary's node"
+        )
 
 
 def _check_role(request: Request, role: Role | None) -> None:
