@@ -9,6 +9,8 @@ from tests.system.manager import ADDRESS, INTERFACE, VIP, Systemd
 
 INCLUDE = "systemd,systemd-sysv,dbus,iproute2,nftables,python3,python3-apt,rpm"
 """The machines have no network. Ansible needs python3-apt."""
+WITH_POSTGRESQL = f"{INCLUDE},postgresql,openssh-server,sudo"
+WITH_PATRONI = f"{WITH_POSTGRESQL},patroni,python3-etcd,etcd-server,haproxy"
 SINGLE_NODE = f"""
 [cluster]
 name = "unit"
@@ -21,14 +23,14 @@ interface = "{INTERFACE}"
 """
 
 
-def unpack(release: str, directory: Path) -> tuple[Path, Path]:
+def unpack(release: str, directory: Path, include: str = INCLUDE) -> tuple[Path, Path]:
     """Return the arguments `stage` (empty) and `system` of `booted`."""
-    digest = hashlib.sha256(INCLUDE.encode()).hexdigest()[:8]
+    digest = hashlib.sha256(include.encode()).hexdigest()[:8]
     archive = REPOSITORY / f"build/{release}-{digest}.tar"
     if not archive.exists():
         archive.parent.mkdir(exist_ok=True)
         made = archive.with_suffix(".new.tar")
-        make = ["mmdebstrap", "--variant=minbase", f"--include={INCLUDE}", release, made]
+        make = ["mmdebstrap", "--variant=minbase", f"--include={include}", release, made]
         subprocess.run(make, check=True, capture_output=True)
         made.rename(archive)
     stage, system = directory / "stage", directory / "system"
@@ -36,6 +38,14 @@ def unpack(release: str, directory: Path) -> tuple[Path, Path]:
     system.mkdir()
     subprocess.run(["tar", "-C", system, "-xf", archive], check=True)
     return stage, system
+
+
+def create_default_cluster(machine: Systemd) -> None:
+    """Repeat the setup of Debian 12's package, so that each machine has a database of its own."""
+    machine.run("pg_dropcluster", "--stop", "15", "main")
+    machine.run("pg_createcluster", "--locale=C.UTF-8", "15", "main")
+    machine.run("systemctl", "daemon-reload")
+    machine.run("systemctl", "start", "postgresql@15-main")
 
 
 def put(machine: Systemd, package: Path) -> str:

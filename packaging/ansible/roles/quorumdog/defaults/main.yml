@@ -12,3 +12,17 @@ quorumdog_restart: false
 quorumdog_allow_outage: false
 # How long to wait each time for the cluster to become healthy.
 quorumdog_wait_seconds: 120
+
+# To set up replication: the inventory hosts that have PostgreSQL installed. In a new cluster, the
+# database of the first one becomes the primary.
+quorumdog_postgresql_servers: []
+# A file on the control machine with the replication password; it may be encrypted.
+quorumdog_postgresql_password: ""
+# Its place on the servers, which must be `password_file` in the table [postgresql].
+quorumdog_postgresql_password_file: /etc/quorumdog/replication-password
+# Further options of `quorumdog postgresql prepare`, such as "--synchronous 1" or "--initdb".
+quorumdog_postgresql_prepare_options: ""
+# Restart the primary if `prepare` needs that.
+quorumdog_postgresql_restart: false
+# The hosts on which a clone may replace another database without tables, such as Debian's default.
+quorumdog_postgresql_replace: []

@@ -7,6 +7,20 @@
     fail_msg: Set quorumdog_package (a .deb or .rpm file), quorumdog_config and quorumdog_authkey.
     quiet: true
 
+# In a string, `in` would also find db1 within db10.
+- name: Check the variables for PostgreSQL
+  ansible.builtin.assert:
+    that:
+      - quorumdog_postgresql_servers is not string
+      - quorumdog_postgresql_replace is not string
+      - quorumdog_postgresql_servers is subset(groups.all)
+      - quorumdog_postgresql_password | length > 0
+    fail_msg: >-
+      Set quorumdog_postgresql_password, and write quorumdog_postgresql_servers and
+      quorumdog_postgresql_replace as lists of inventory hosts.
+    quiet: true
+  when: quorumdog_postgresql_servers | length > 0
+
 - name: Refuse an upgrade that must be manual
   ansible.builtin.import_tasks: check_upgrade.yml
 
@@ -22,6 +36,15 @@
     force: false
   diff: false
 
+- name: Install the replication password on a new server
+  ansible.builtin.copy:
+    src: "{{ quorumdog_postgresql_password }}"
+    dest: "{{ quorumdog_postgresql_password_file }}"
+    mode: "0600"
+    force: false
+  diff: false
+  when: inventory_hostname in quorumdog_postgresql_servers
+
 - name: Install the configuration
   ansible.builtin.template:
     src: "{{ quorumdog_config }}"
@@ -29,6 +52,10 @@
     mode: "0600"
     validate: quorumdog check --config %s
   diff: false # it may contain passwords
+
+- name: Set up replication
+  ansible.builtin.include_tasks: replication.yml
+  when: quorumdog_postgresql_servers | length > 0
 
 - name: Start the daemon
   ansible.builtin.systemd:
@@ -98,3 +125,15 @@
       These changes need a restart: {{ (quorumdog_pending.stdout | from_json).restart | join('; ') }}.
       Run again with -e quorumdog_restart=true.
     quiet: true
+
+- name: Find the current primary
+  ansible.builtin.command: quorumdog wait --state coordinator --timeout 1s
+  register: quorumdog_leads
+  changed_when: false
+  failed_when: quorumdog_leads.rc not in [0, 1]
+  check_mode: false
+  when: inventory_hostname in quorumdog_postgresql_servers
+
+- name: Apply changed options to the current primary
+  ansible.builtin.include_tasks: prepare.yml
+  when: quorumdog_leads.rc | default(1) == 0
