@@ -151,7 +151,7 @@ system: $(STAMP) ## real processes in network namespaces (as root; MARKER=postgr
 	$(PY) -m tests.system -m "$(MARKER)" $(ARGS)
 
 boot: $(STAMP) ## the unit under a real systemd, in namespaces (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system services)
+	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system services deb packages)
 	$(PY) -m pytest -q -p no:randomly tests/boot $(ARGS)
 
 packages: $(STAMP) ## both packages and the Ansible role on clean Debian systems (as root)

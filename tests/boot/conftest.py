@@ -1,3 +1,4 @@
-"""Provides the `make install` tree that the boot tests start."""
+"""Provides the `make install` tree and the packages that the boot tests start."""
 
+from tests.packages.conftest import packages as packages  # noqa: PLC0414 - a fixture by its name
 from tests.system.conftest import stage as stage  # noqa: PLC0414 - a fixture by its name

@@ -48,16 +48,18 @@ def configure(machine: Systemd, text: str, verb: str = "start") -> None:
     machine.run("systemctl", verb, UNIT)
 
 
-def connect(machines: dict[str, Systemd]) -> None:
+def connect(
+    machines: dict[str, Systemd], addresses: dict[str, str] = ADDRESSES, link: str = LINK
+) -> None:
     """Give all machines a common network. The last one has the bridge."""
     *others, last = machines
-    machines[last].run("ip", "link", "add", LINK, "type", "bridge")
+    machines[last].run("ip", "link", "add", link, "type", "bridge")
     for name in others:
         pair = ["type", "veth", "peer", "name", name, "netns", str(machines[last].pid)]
         subprocess.run(
-            ["ip", "link", "add", LINK, "netns", str(machines[name].pid), *pair], check=True
+            ["ip", "link", "add", link, "netns", str(machines[name].pid), *pair], check=True
         )
-        machines[last].run("ip", "link", "set", name, "master", LINK, "up")
+        machines[last].run("ip", "link", "set", "dev", name, "master", link, "up")
     for name, machine in machines.items():
-        machine.run("ip", "address", "add", f"{ADDRESSES[name]}/24", "dev", LINK)
-        machine.run("ip", "link", "set", LINK, "up")
+        machine.run("ip", "address", "add", f"{addresses[name]}/24", "dev", link)
+        machine.run("ip", "link", "set", link, "up")

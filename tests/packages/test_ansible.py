@@ -59,6 +59,7 @@ class Deployment:
             text=True,
             check=False,
         )
+        print(done.stdout)
         assert (done.returncode == 0) == succeeds, done.stdout + done.stderr
         return done.stdout
 
@@ -172,7 +173,8 @@ def test_no_server_is_restarted_or_replaced_without_its_variable(databases):
     assert ask(beta, started) == before[1]
 
 
-def test_replication_is_set_up_once_and_a_reinstalled_first_server_becomes_a_standby(databases):
+@pytest.fixture
+def switched_over(databases):
     deployment, variables = databases
     alpha, beta, witness = deployment.machines.values()
     variables["quorumdog_postgresql_restart"] = True
@@ -182,8 +184,17 @@ def test_replication_is_set_up_once_and_a_reinstalled_first_server_becomes_a_sta
     assert not (witness.root / "etc/quorumdog/replication-password").exists()
     alpha.run("quorumdog", "switchover", "--wait")
     alpha.run("quorumdog", "wait", "--healthy", "--timeout", "60s")
+    return databases
+
+
+def test_a_run_after_a_switchover_changes_nothing(switched_over):
+    deployment, variables = switched_over
     deployment.expect_no_change(**variables)
 
+
+def test_a_reinstalled_first_server_becomes_a_standby(switched_over):
+    deployment, variables = switched_over
+    alpha = deployment.machines["alpha"]
     alpha.run("dpkg", "--purge", "quorumdog")
     alpha.run("rm", "-rf", "/etc/quorumdog", "/var/lib/quorumdog")
     create_default_cluster(alpha)

@@ -83,11 +83,15 @@ class Systemd:
         self.pid = pid
         self.root = Path(f"/proc/{pid}/root")
 
+    def command(self, *words: str) -> list[str]:
+        """The command line that runs `words` on that machine."""
+        into = ["nsenter", f"--target={self.pid}", "--mount", "--pid", "--net", "--ipc", "--uts"]
+        return [*into, "--root", "--wd", *words]
+
     def run(self, *words: str, check: bool = True) -> str:
         """Run a command on that machine, and return its output."""
-        into = ["nsenter", f"--target={self.pid}", "--mount", "--pid", "--net", "--ipc", "--uts"]
         done = subprocess.run(
-            [*into, "--root", "--wd", *words],
+            self.command(*words),
             capture_output=True,
             text=True,
             timeout=CALL_S,

@@ -1,0 +1,130 @@
+"""Executes the `console` blocks of docs/postgresql.md on clean Debian machines with its addresses.
+
+A line such as `a,b# COMMAND` runs as root on these machines. The lines below it must appear in the
+output in that order. Numbers and spacing may differ, and `...` stands for any text. The answer
+after a `[y/N]` is typed.
+"""
+
+import re
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.boot.machines import connect
+from tests.packages.systems import put
+from tests.support import REPOSITORY
+from tests.system.manager import INTERFACE, Systemd, booted
+
+PAGE = REPOSITORY / "docs/postgresql.md"
+ADDRESSES = {"a": "10.0.0.11", "b": "10.0.0.12", "c": "10.0.0.13", "d": "10.0.0.14"}
+VIP = "10.0.0.100"
+LOGIN = "env", "-i", "-C", "/root", "HOME=/root", "LANG=C.UTF-8", "PATH=/usr/sbin:/usr/bin"
+COMMAND = re.compile(r"^([a-d](?:,[a-d])*)# ((?:.*\\\n)*.*)\n", re.MULTILINE)
+QUESTION = re.compile(r"(?<=\[y/N\]:) (\w+\n)")
+COMMAND_S = 240
+
+
+class Step(NamedTuple):
+    nodes: list[str]
+    command: str
+    output: str
+
+
+def steps(heading: str) -> list[Step]:
+    """The commands of a section, including its subsections."""
+    text = PAGE.read_text(encoding="utf-8")
+    start = re.search(rf"^(##+) {re.escape(heading)}\n", text, re.MULTILINE)
+    assert start, f"the guide has no section {heading!r}"
+    section = re.split(rf"(?m)^#{{2,{len(start[1])}}} ", text[start.end() :])[0]
+    found = []
+    for block in re.findall(r"(?ms)^```console\n(.*?)^```", section):
+        stray, *parts = COMMAND.split(block)
+        assert not stray, f"output without a command: {stray}"
+        for nodes, command, output in zip(parts[::3], parts[1::3], parts[2::3], strict=True):
+            found.append(Step(nodes.split(","), command, output))
+    assert found, f"{heading!r} has no commands"
+    return found
+
+
+def missing_lines(documented: str, output: str) -> list[str]:
+    def normal(text: str) -> str:
+        return re.sub(r"\d+(\.\d+)?", "0", " ".join(text.split()))
+
+    rest, missing = normal(output), []
+    for part in re.split(r"\n|\.\.\.", QUESTION.sub("\n", documented)):
+        if (at := rest.find(normal(part))) < 0:
+            missing.append(part)
+        else:
+            rest = rest[at + len(normal(part)) :]
+    return missing
+
+
+class Reader:
+    """Types the commands. Outdated output is collected, so that one run shows all of it."""
+
+    def __init__(self, machines: dict[str, Systemd]) -> None:
+        self.machines = machines
+        self.outdated: list[str] = []
+
+    def follow(self, listed: list[Step]) -> None:
+        for step in listed:
+            for node in step.nodes:
+                output = self.run(node, step.command, "".join(QUESTION.findall(step.output)))
+                self.outdated += missing_lines(step.output, output)
+
+    def run(self, node: str, command: str, answers: str = "") -> str:
+        machine, start = self.machines[node], time.monotonic()
+        done = subprocess.run(
+            machine.command(*LOGIN, "bash", "-eo", "pipefail", "-c", command),
+            input=answers,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=COMMAND_S,
+            check=False,
+        )
+        print(f"{node}# {command}  # {time.monotonic() - start:.1f} s\n{done.stdout}", end="")
+        assert done.returncode == 0, f"{node}# {command}\n{done.stdout}\n{machine.log()}"
+        return done.stdout
+
+    def ask(self, node: str, sql: str) -> str:
+        """The answer of a node's server to its superuser; "" if there is none."""
+        psql = "sudo", "-iu", "postgres", "psql", "-XAtqc", sql
+        return self.machines[node].run(*LOGIN, *psql, check=False).strip()
+
+
+@contextmanager
+def site(folder: Path, system: tuple[Path, Path], package: Path, nodes: str) -> Iterator[Reader]:
+    """Machines with the package file in /root, between which root can use ssh."""
+    with ExitStack() as stack:
+        machines = {}
+        for node in nodes:
+            (folder / node).mkdir()
+            machine = machines[node] = stack.enter_context(booted(folder / node, *system))
+            machine.run("ip", "link", "delete", INTERFACE)
+            machine.run("hostname", node)
+            (machine.root / "etc/hosts").write_text(f"127.0.0.1 localhost\n127.0.1.1 {node}\n")
+            (machine.root / "etc/resolv.conf").write_text("")
+            put(machine, package)
+            _allow_ssh(machine)
+        connect(machines, ADDRESSES, INTERFACE)
+        try:
+            yield Reader(machines)
+        finally:
+            for node, machine in machines.items():
+                (folder / node / "quorumdog.log").write_text(machine.log())
+
+
+def _allow_ssh(machine: Systemd) -> None:
+    """All machines have the host key that was generated for the image, so it is root's key too."""
+    home, key = machine.root / "root/.ssh", machine.root / "etc/ssh/ssh_host_ed25519_key"
+    home.mkdir(mode=0o700, exist_ok=True)
+    shutil.copy(key, home / "id_ed25519")
+    public = key.with_suffix(".pub").read_text()
+    (home / "authorized_keys").write_text(public)
+    (home / "known_hosts").write_text(f"* {public}")
+    machine.run("systemctl", "start", "ssh", "systemd-user-sessions")
