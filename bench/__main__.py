@@ -75,9 +75,8 @@ def _peers(chosen: argparse.Namespace) -> dict[str, Any]:
 
 
 def _ha(chosen: argparse.Namespace) -> dict[str, Any]:
-    return ha.measure(
-        chosen.reps or ha.REPS, chosen.buffers, frozenset(chosen.peer or ()), chosen.release
-    )
+    wanted, idle_s = frozenset(chosen.peer or ()), min(chosen.idle, ha.IDLE_S)
+    return ha.measure(chosen.reps or ha.REPS, chosen.buffers, wanted, chosen.release, idle_s)
 
 
 MORE: Final = {
@@ -123,7 +122,9 @@ def options() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, default=soak.MINUTES, help="of soak (%(default)s)")
     parser.add_argument("--quick", action="store_true", help="each fault once beside the peers")
     parser.add_argument(
-        "--peer", action="append", help="only this one of peers and postgres ha; may be repeated"
+        "--peer",
+        action="append",
+        help="only this one of peers and postgres ha (there also patroni-tuned); may be repeated",
     )
     parser.add_argument(
         "--buffers",

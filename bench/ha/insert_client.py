@@ -105,7 +105,10 @@ class Writer:
     """Starts the client process and reads its journal."""
 
     def __init__(self, enter: Sequence[str], journal: Path, hosts: Sequence[str]) -> None:
-        self._journal = journal
+        journal.touch()
+        self._journal = journal.open(encoding="utf-8")
+        self._unfinished = ""
+        self._commits: list[Commit] = []
         self._process = HelperProcess("bench.ha.insert_client", str(journal), *hosts, enter=enter)
 
     def every(self, ms: float) -> None:
@@ -114,13 +117,14 @@ class Writer:
 
     def commits(self, since_ns: int) -> list[Commit]:
         """Return the rows committed since the given time."""
-        whole = self._journal.read_text(encoding="utf-8") if self._journal.exists() else ""
-        lines = whole[: whole.rfind("\n") + 1].splitlines()
-        found = (Commit(*json.loads(line)) for line in lines)
-        return [one for one in found if one.done_ns >= since_ns]
+        # This runs during the outage, so parsing old lines would take CPU time from the cluster.
+        *lines, self._unfinished = (self._unfinished + self._journal.read()).split("\n")
+        self._commits += [Commit(*json.loads(line)) for line in lines]
+        return [one for one in self._commits if one.done_ns >= since_ns]
 
     def close(self) -> None:
         self._process.close()
+        self._journal.close()
 
 
 def main() -> None:

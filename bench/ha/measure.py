@@ -1,12 +1,14 @@
 """`make bench ARGS='--only "postgres ha"'`: measure the time without a committed INSERT.
 
 Three kinds of fault are injected repeatedly. After each, the cluster recovers until both standbys
-stream and it reports itself healthy. One cluster runs at a time.
+stream and it reports itself healthy. One cluster runs at a time. Its idle cost is measured first,
+before any client connects.
 """
 
 import shutil
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -14,21 +16,24 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
-from bench.ha import patroni, quorumdog
+from bench.ha import patroni, phases, quorumdog
 from bench.ha.outage import Outage, after_loss, after_switchover
 from bench.ha.testbed import EVERY_MS, FOLDER, LOAD_SAYS, DatabaseTestbed, make_template, opened
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError
 
-REPS: Final = 3
+REPS: Final = 7
+IDLE_S: Final = 30.0
+SETTLE_S: Final = 10.0
+"""How long a new cluster runs before its idle cost is measured."""
 BUFFERS_MIB: Final = 2048
 FAULTS: Final = ("server killed", "silent machine", "switchover")
-READY_S: Final = 90.0
+READY_S: Final = 60.0
 WITHIN_S: Final = 60.0
 CALM_S: Final = 1.0
 """How long the load runs on a whole cluster before each fault."""
-CLUSTERS_MAX: Final = 3
+CLUSTERS_MAX: Final = 5
 
 
 class Peer(Protocol):
@@ -60,6 +65,10 @@ class Variant(NamedTuple):
     packages: Sequence[str]
     says: str
 
+    @property
+    def label(self) -> str:
+        return f"{self.peer}-{self.name}"
+
 
 def _patroni(name: str, settings: patroni.Settings) -> Variant:
     says = f"Patroni {patroni.VERSION}: " + ", ".join(
@@ -76,29 +85,34 @@ VARIANTS: Final = (OURS, _patroni("default", patroni.DEFAULT), _patroni("tuned",
 
 
 def measure(
-    reps: int, buffers_mib: int, wanted: frozenset[str] = frozenset(), release: str = ""
+    reps: int,
+    buffers_mib: int,
+    wanted: frozenset[str] = frozenset(),
+    release: str = "",
+    idle_s: float = IDLE_S,
 ) -> dict[str, Any]:
-    """Measure all variants, or those of the selected peers. `release` adds an older commit."""
-    variants = [one for one in VARIANTS if not wanted or one.peer in wanted]
+    """Measure all variants, or those wanted as PEER or PEER-NAME. `release` adds a commit."""
+    variants = [one for one in VARIANTS if not wanted or wanted & {one.peer, one.label}]
     if release:
         make = partial(quorumdog.Quorumdog, timing="default", release=release)
         variants.insert(1, OURS._replace(name=release, make=make))
     require(variants)
-    if not wanted or "patroni" in wanted:
+    if any(one.peer == "patroni" for one in variants):
         patroni.install()
-    interrupt = Interrupt()
+    interrupt = Interrupt(has_backoff=True)
     folder = Path(tempfile.mkdtemp(prefix="quorumdog-ha-template-", dir=FOLDER))
     folder.chmod(0o755)
     try:
         template = folder / "pg"
         make_template(template, buffers_mib)
-        rows = [_measure_variant(one, reps, template, interrupt) for one in variants]
+        rows = [_measure_variant(one, reps, idle_s, template, interrupt) for one in variants]
         interrupt.check()
     finally:
         interrupt.release()
         shutil.rmtree(folder, ignore_errors=True)
     return {
         "reps": reps,
+        "idle_s": idle_s,
         "shared_buffers_mib": buffers_mib,
         "load": LOAD_SAYS,
         "client_inserts_every_ms": EVERY_MS,
@@ -126,24 +140,31 @@ def _version(package: str) -> str:
 
 
 def _measure_variant(
-    variant: Variant, reps: int, template: Path, interrupt: Interrupt
+    variant: Variant, reps: int, idle_s: float, template: Path, interrupt: Interrupt
 ) -> dict[str, Any]:
     """Inject each fault `reps` times, replacing a cluster that does not recover."""
     began, pending = time.monotonic(), [*FAULTS] * reps
     results: dict[str, list[dict[str, Any]]] = {fault: [] for fault in FAULTS}
     problems: list[str] = []
+    idle: dict[str, dict[str, Any]] = {}
     while pending and len(problems) < CLUSTERS_MAX:
         with opened(interrupt) as site:
             peer = variant.make(site)
             try:
                 site.copy(template)
                 peer.start()
+                if idle_s and not idle:
+                    site.wait("a healthy cluster", peer.is_ready, READY_S)
+                    site.pause(min(SETTLE_S, idle_s))
+                    idle = site.idle_cost(idle_s)
                 site.write_to(peer.hosts)
                 while pending:
-                    results[pending[0]].append(_fault(site, peer, pending[0]))
-                    del pending[0]
-            except (LabError, TooLateError) as error:
-                problems.append(str(error))
+                    result = _fault(site, peer, pending[0])
+                    print(f"{variant.label}, {pending[0]}: {result['seconds']} s", file=sys.stderr)
+                    results[pending.pop(0)].append(result)
+            except (LabError, TooLateError, OSError) as error:
+                problems.append(f"cluster replaced at '{pending[0]}': {error}")
+                print(f"{variant.label}: {problems[-1]}", file=sys.stderr)
             finally:
                 peer.stop()
     if pending:
@@ -154,6 +175,7 @@ def _measure_variant(
         "settings": variant.says,
         "versions": {name: _version(name) for name in variant.packages},
         "faults": results,
+        "idle": idle,
         "problems": problems,
         "seconds": round(time.monotonic() - began, 1),
     }
@@ -162,13 +184,20 @@ def _measure_variant(
 def _fault(site: DatabaseTestbed, peer: Peer, fault: str) -> dict[str, Any]:
     """Wait until the cluster is healthy, inject one fault, and undo it."""
     waited = time.monotonic()
-    site.wait("whole cluster", lambda: site.has_followers() and peer.is_ready(), READY_S)
+    old = ""
+
+    def is_whole() -> bool:
+        nonlocal old
+        old = site.primary() if site.has_followers() and peer.is_ready() else ""
+        return bool(old)
+
+    site.wait("whole cluster", is_whole, READY_S)
     ready_s = round(time.monotonic() - waited, 1)
-    old = site.primary()
     try:
         with site.busy(old):
             site.interrupt.pause(CALM_S)
-            outage = _outage(site, fault, old, _break(site, peer, fault, old))
+            at_ns = _break(site, peer, fault, old)
+            outage = _outage(site, fault, old, at_ns)
     finally:
         if fault == "silent machine":
             site.lab.heal(old)
@@ -177,7 +206,17 @@ def _fault(site: DatabaseTestbed, peer: Peer, fault: str) -> dict[str, Any]:
         "to": site.node_of(outage.by),
         "seconds": outage.seconds,
         "waited_before_s": ready_s,
+        "phases_ms": _phases(site, peer, outage, at_ns),
     }
+
+
+def _phases(site: DatabaseTestbed, peer: Peer, outage: Outage, at_ns: int) -> dict[str, int]:
+    if not isinstance(peer, quorumdog.Quorumdog):
+        return {}
+    later = (one for one in site.commits(at_ns) if one.begun_ns >= at_ns)
+    end_ns = min(one.done_ns for one in later if one.folder == outage.by)
+    end_s = time.time() - (now_ns() - end_ns) / 1e9
+    return phases.split(peer.log_lines(), site.node_of(outage.by), end_s - outage.seconds, end_s)
 
 
 def _break(site: DatabaseTestbed, peer: Peer, fault: str, old: str) -> int:
@@ -218,6 +257,8 @@ def table(run: Mapping[str, Any]) -> str:
         f"{'':18}" + "".join(f"{fault:>20}" for fault in FAULTS),
         f"{'':18}" + f"{'median':>12}{'worst':>8}" * len(FAULTS),
         *(line for row in run["rows"] for line in _lines(row)),
+        *_idle_lines(run["rows"]),
+        *(line for row in run["rows"] if row["peer"] == OURS.peer for line in _phase_lines(row)),
     ]
     return "\n".join(lines)
 
@@ -232,3 +273,23 @@ def _lines(row: Mapping[str, Any]) -> Iterator[str]:
     yield f"{row['peer'] + ' ' + row['variant']:18}{cells}"
     yield f"    {row['settings']}"
     yield from (f"    {problem}" for problem in row["problems"])
+
+
+def _idle_lines(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    yield ""
+    yield f"{'idle, sum of three nodes':32}{'PSS MiB':>10}{'USS MiB':>10}{'CPU s/min':>11}"
+    for row in rows:
+        for part, cost in row["idle"].items():
+            name = f"{row['peer']} {row['variant']}: {part}"
+            memory = f"{cost['pss_mib']:>10.0f}{cost['uss_mib']:>10.0f}"
+            yield f"{name:32}{memory}{cost['cpu_s_per_minute']:>11.2f}"
+
+
+def _phase_lines(row: Mapping[str, Any]) -> Iterator[str]:
+    yield ""
+    yield f"Phases of {row['peer']} {row['variant']}: median ms"
+    yield f"{'':18}" + "".join(f"{fault:>20}" for fault in FAULTS)
+    for name in phases.NAMES:
+        runs = ([one["phases_ms"].get(name, 0) for one in row["faults"][x]] for x in FAULTS)
+        cells = (f"{statistics.median(ms):.0f}" if any(ms) else "-" for ms in runs)
+        yield f"{name:18}" + "".join(f"{cell:>20}" for cell in cells)

@@ -23,6 +23,8 @@ PROGRAM: Final = Path(f"/var/cache/quorumdog-tests/patroni-{VERSION}/bin/patroni
 """Outside of the checkout, which the user `postgres` may not be able to read."""
 API: Final = 8008
 ANSWER_S: Final = 40
+PARAMETERS: Final = {"max_connections": 200, "wal_keep_size": "1GB"}
+"""The settings of the template that Patroni would override with its own defaults."""
 
 
 class Settings(NamedTuple):
@@ -98,7 +100,7 @@ class Patroni:
     def _dynamic(self) -> dict[str, Any]:
         return {
             **self._settings._asdict(),
-            "postgresql": {"use_pg_rewind": True, "parameters": {"max_connections": 200}},
+            "postgresql": {"use_pg_rewind": True, "parameters": PARAMETERS},
         }
 
     def _are_settings_stored(self) -> bool:

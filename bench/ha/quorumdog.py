@@ -33,6 +33,10 @@ class Quorumdog:
         config = str(self._cluster.config(node))
         run(self._cluster.command(node, "switchover", "--config", config))
 
+    def log_lines(self) -> list[str]:
+        texts = (self._cluster.log(node).read_text("utf-8", "replace") for node in NODES)
+        return [line for text in texts for line in text.splitlines()]
+
     def stop(self) -> None:
         """End all daemons. The servers end with their namespaces."""
         for running in self._cluster.running.values():

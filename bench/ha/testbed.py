@@ -8,17 +8,19 @@ free when the server is killed. This module is independent of quorumdog and Patr
 import os
 import shutil
 import signal
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from bench.ha.insert_client import CREATE, IDLE_MS, Commit, Writer
+from bench.peers import cost
 from harness.hosts import NODES, Hosts, create_hosts
 from harness.postgresql import USER, Instance, postgresql, psql, run_as_owner
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.lab import LabError, run
+from watchdog.cli.demo.lab import LabError, pids, run
 from watchdog.cli.demo.processes import RunningNode
 
 FOLDER: Final = "/var/tmp"
@@ -100,12 +102,28 @@ class DatabaseTestbed(Hosts):
 
     def kill_server(self, node: str) -> int:
         """SIGKILL of every process of a server. Returns when."""
-        pids = self.server(node).pids()
+        processes = self.server(node).pids()
         at_ns = now_ns()
-        for pid in pids:
+        for pid in processes:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         return at_ns
+
+    def idle_cost(self, seconds: float) -> dict[str, dict[str, Any]]:
+        """Measure all processes on the three hosts: PostgreSQL's, and the others ("manager")."""
+        before, began = cost.spent_s(self._pids()), time.monotonic()
+        self.pause(seconds)
+        after, minutes = cost.spent_s(self._pids()), (time.monotonic() - began) / 60
+        servers = {pid: s for pid, s in after.items() if cost.program(pid) == "postgres"}
+        others = {pid: s for pid, s in after.items() if pid not in servers}
+        return {
+            name: cost.held(spent)
+            | {"cpu_s_per_minute": round(cost.grown_s(before, spent) / minutes, 3)}
+            for name, spent in (("manager", others), ("PostgreSQL", servers))
+        }
+
+    def _pids(self) -> list[int]:
+        return [pid for node in NODES for pid in pids(self.lab.places[node].namespace)]
 
     # --- the client and the load
 
