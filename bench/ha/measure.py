@@ -184,7 +184,9 @@ def _measure_variant(
 def _fault(site: DatabaseTestbed, peer: Peer, fault: str) -> dict[str, Any]:
     """Wait until the cluster is healthy, inject one fault, and undo it."""
     waited = time.monotonic()
-    old = ""
+    old, filled = "", site.primary()
+    if filled:  # to save time, while the last primary rejoins
+        site.fill_memory(filled)
 
     def is_whole() -> bool:
         nonlocal old
@@ -193,6 +195,8 @@ def _fault(site: DatabaseTestbed, peer: Peer, fault: str) -> dict[str, Any]:
 
     site.wait("whole cluster", is_whole, READY_S)
     ready_s = round(time.monotonic() - waited, 1)
+    if old != filled:
+        site.fill_memory(old)
     try:
         with site.busy(old):
             site.interrupt.pause(CALM_S)

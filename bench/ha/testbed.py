@@ -157,11 +157,13 @@ class DatabaseTestbed(Hosts):
         node = self.primary()
         return bool(node) and self.ask(node, FOLLOWERS) == str(len(NODES) - 1)
 
+    def fill_memory(self, node: str) -> None:
+        self.ask(node, "SELECT pg_prewarm('ballast')")
+
     @contextmanager
     def busy(self, node: str) -> Iterator[None]:
-        """Fill the memory of the primary, and write to it until it is lost."""
+        """Write to the primary until it is lost."""
         assert self._writer is not None, "write_to() comes first"
-        self.ask(node, "SELECT pg_prewarm('ballast')")
         words = [postgresql("pgbench"), *LOAD, "-h", self.address(node), "-U", USER, USER]
         load = RunningNode(self.as_client(*words), self.folder / "load.log", {})
         self._writer.every(EVERY_MS)
