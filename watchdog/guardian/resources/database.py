@@ -157,8 +157,11 @@ class ProcessKiller:
     def _kill_remaining(self) -> str:
         is_alive = self._pidfd >= 0 and not processes.has_exited(self._pidfd)
         if is_alive or self._is_attached:
-            self._killed_at = _ticks()
+            is_first, self._killed_at = not self._killed_at, _ticks()
             self._kill(is_alive=is_alive)
+            if is_first and self._has_called_exit and not self._is_attached:
+                self._killed_at = 0
+                return ""  # the kernel is only freeing `shared_buffers`, which can take seconds
             return f"processes of the database server with pid {self._server.pid}"
         if not self._killed_at:
             return ""  # it shut down cleanly, or crashed entirely
@@ -166,6 +169,14 @@ class ProcessKiller:
         for pid, start in left:
             processes.kill(pid, start)
         return "programs that the database server has started" if left else ""
+
+    @property
+    def _has_called_exit(self) -> bool:
+        """True if the postmaster is exiting by itself. It never returns to user mode."""
+        found = processes.stat_of(self._server.pid)
+        if found is None or found.start != self._server.start or found.threads > 1:
+            return False
+        return found.flags & (procfs.PF_EXITING | procfs.PF_SIGNALED) == procfs.PF_EXITING
 
     @property
     def _is_attached(self) -> bool:

@@ -187,3 +187,14 @@ def test_killing_a_running_server_does_not_search_all_processes(tmp_path, monkey
         assert ender.end()
         wait_for("the server's exit", lambda: not server.alive)
         ender.close()
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=["alone", "with backends"])
+def test_an_exiting_postmaster_counts_as_gone_unless_backends_remain(tmp_path, monkeypatch, number):
+    with running(tmp_path) as server:
+        ender = ProcessKiller(found(server, None))
+        os.kill(server.pids[0], number)
+        os.waitid(os.P_PID, server.pids[0], os.WEXITED | os.WNOWAIT)
+        monkeypatch.setattr(processes, "has_exited", lambda _: False)  # its memory is being freed
+        assert bool(ender.end()) == (number == signal.SIGKILL)
+        ender.close()
