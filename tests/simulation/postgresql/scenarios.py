@@ -73,6 +73,19 @@ def _fall_behind(world: PostgresWorld, server: PostgresServer) -> None:
 
 
 @scenario()
+def coordinator_is_lost_while_all_standbys_detach(world, alpha, beta, gamma):
+    """Neither standby waits for the other one's disk, and the open question blocks nothing."""
+    beta.sync_ns = gamma.sync_ns = 200 * MS
+    alpha.machine.lose_power()
+    world.wait_until(EXPECTATION, lambda: not (beta.upstream and gamma.upstream), FAILOVER_NS)
+    world.wait_until(EXPECTATION, lambda: not (beta.upstream or gamma.upstream), 700 * MS)
+    beta.machine.lose_power()
+    beta.sync_ns = gamma.sync_ns = 0
+    beta.machine.power_on()
+    world.expect_commits(3 * FAILOVER_NS)
+
+
+@scenario()
 def restart_with_replay_backlog(world, alpha, beta, gamma):
     """Only gamma has the last commits, and after a reboot it does not know that yet."""
     gamma.replay_speed = WRITE_MAX // 64

@@ -127,6 +127,9 @@ class Keeper:
         """A lock that keeps a slow poll from overwriting the result of a later one."""
         self._sleep_timeout: asyncio.Timeout | None = None
         """The wait for the next poll, which an urgent change cuts short."""
+        self._is_sleep_short = False
+        self._requested_poll: asyncio.Event | None = None
+        """A request for an immediate poll. It is set by the first one that begins afterwards."""
 
     async def run(self, node: NodeChannel) -> None:
         self._node = node
@@ -145,7 +148,10 @@ class Keeper:
     def update_cluster(self, view: ClusterView) -> None:
         if view.servers:
             self._servers.use(view.servers)
+        awaited = self._validator.awaited_position
         self._validator.on_cluster_view(view)
+        if self._validator.awaited_position not in (None, awaited):
+            self._request_poll()
         self._on_change()
 
     def report(self) -> ResourceReport | None:
@@ -185,11 +191,25 @@ class Keeper:
 
     async def _poll_loop(self, monitor: Monitor) -> None:
         while True:
+            requested, self._requested_poll = self._requested_poll, None
             async with self._polling:
                 self._on_poll(await monitor.poll())
             self._has_polled = True
             self._on_change()
-            await self._sleep(monitor)
+            if requested is not None:
+                requested.set()
+            if self._requested_poll is None:
+                await self._sleep(monitor)
+
+    def _request_poll(self) -> asyncio.Event:
+        self._requested_poll = self._requested_poll or asyncio.Event()
+        self._end_sleep()
+        return self._requested_poll
+
+    def _end_sleep(self) -> None:
+        if self._sleep_timeout is not None:
+            self._sleep_timeout.reschedule(0)
+            self._sleep_timeout = None
 
     def _on_poll(self, server: ServerState) -> None:
         self._state.flushed = server.position or self._state.flushed
@@ -197,12 +217,10 @@ class Keeper:
 
     async def _sleep(self, monitor: Monitor) -> None:
         """Wait for the next poll of the server, which comes sooner if other nodes wait for it."""
-        if self._validator.is_urgent:
-            await monitor.sleep(URGENT_INTERVAL_S)
-            return
+        self._is_sleep_short = self._validator.is_urgent
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(None) as self._sleep_timeout:
-                await monitor.sleep(POLL_INTERVAL_S)
+                await monitor.sleep(URGENT_INTERVAL_S if self._is_sleep_short else POLL_INTERVAL_S)
         self._sleep_timeout = None
 
     async def _status_loop(self, stats_source: StatsSource, node: NodeChannel) -> None:
@@ -297,8 +315,11 @@ class Keeper:
                 self._validator.timed_out(action)
         self._action = None
         self._log_outcome(action, failure)
-        # These two actions do not change the server.
-        if not isinstance(action, actions.RegisterPromotion | actions.AwaitLease):
+        if isinstance(action, actions.Detach | actions.Promote) and not failure:
+            # Clients are waiting, and the monitor's open session saves the start of a backend.
+            await self._request_poll().wait()
+        elif not isinstance(action, actions.RegisterPromotion | actions.AwaitLease):
+            # Those two do not change the server. Only a new session surely has reloaded settings.
             async with self._polling:
                 self._on_poll(await controller.poll())
         if failure:
@@ -331,9 +352,8 @@ class Keeper:
 
     def _on_change(self) -> None:
         """Publish the new state, and wake the tasks that save it and act on it."""
-        if self._validator.is_urgent and self._sleep_timeout is not None:
-            self._sleep_timeout.reschedule(0)
-            self._sleep_timeout = None
+        if self._validator.is_urgent and not self._is_sleep_short:
+            self._end_sleep()
         self._report()
         self._state.primary, self._state.peers = self._validator.primary, self._validator.published
         cluster = self._validator.cluster

@@ -127,6 +127,12 @@ class ServerMonitor:
                 with contextlib.suppress(OSError):
                     return await self._poll()
                 self.close()
+            try:
+                return await self._poll()
+            except ConnectionError:
+                # If the postmaster died during the login, a failover must not await the next poll.
+                if await in_thread(postmaster.find, self._data) is not None:
+                    raise
             return await self._poll()
         except PgRefusedError as refused:
             self.close()

@@ -17,6 +17,8 @@ from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, 
 from watchdog.system import procfs
 
 POLL_S: Final = 0.005
+TERMINATE_EVERY_S: Final = 0.05
+"""The search for sessions that hold up a promotion competes with it for CPU time."""
 REPLAY_S: Final = 1.0
 """How long to wait for a restarted standby to find the end of its WAL before a failover."""
 STALL_S: Final = 3.0
@@ -134,9 +136,12 @@ async def promote(session: PgSession) -> None:
     """Promote the standby and wait for it. A promotion overrides paused or delayed replay."""
     if await session.ask(IN_RECOVERY) == ("t",):
         await session.ask("SELECT pg_promote(false)")
+    loop, due = asyncio.get_running_loop(), 0.0
     while await session.ask(IN_RECOVERY) == ("t",):
-        await session.ask(TERMINATE_CONFLICTS)
-        await session.ask(TERMINATE_SLOT_SYNC)
+        if loop.time() >= due:
+            await session.ask(TERMINATE_CONFLICTS)
+            await session.ask(TERMINATE_SLOT_SYNC)
+            due = loop.time() + TERMINATE_EVERY_S
         await asyncio.sleep(POLL_S)
     # Until there is a checkpoint, `pg_rewind` does not see the new timeline here.
     await session.begin("CHECKPOINT")

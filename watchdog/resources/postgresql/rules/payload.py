@@ -1,8 +1,8 @@
 """The text format of the state that each PostgreSQL manager (keeper) sends in every heartbeat.
 
 This *payload* names the latest primary that the sender knows. During a failover it also holds the
-state of the sender's server in the current epoch. The coordinator sends its server's state first,
-which prompts the other nodes to send theirs.
+state of the sender's server in the current epoch. The coordinator prompts the other nodes to send
+theirs with `asks_in`, and then with its own state. Versions up to 0.3.0 know only the latter.
 """
 
 import json
@@ -90,6 +90,8 @@ class KeeperPayload(NamedTuple):
     """These two are as in `KeeperRecord`."""
     extent: WalExtent | None = None
     """The sender's WAL, with its latest branches. It is sent only while a peer is restored."""
+    asks_in: int = 0
+    """The epoch of a coordinator that is still detaching its own standby; otherwise 0."""
 
     def has_primary(self, record: PrimaryRecord) -> bool:
         """Return True if the sender's server runs as a primary on the timeline of `record`."""
@@ -122,6 +124,7 @@ def write(payload: KeeperPayload) -> str:
         "restored": payload.is_restored,
         "declared": payload.is_declared,
         "declared_in": payload.declared_in,
+        "asks_in": payload.asks_in,
         "stopped": payload.is_stopped,
         "extent": payload.extent and [*payload.extent[:3], payload.extent.branches[-BRANCHES_MAX:]],
     }
@@ -203,6 +206,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         declared_in=epoch if isinstance(epoch := extension.get("declared_in"), int) else 0,
         is_stopped=extension.get("stopped") is True,
         extent=_extent(extension.get("extent")),
+        asks_in=asked if isinstance(asked := extension.get("asks_in"), int) else 0,
     )
 
 

@@ -1,7 +1,7 @@
 """Selects the next primary: each node reports its WAL position and collects those of its peers.
 
-The new coordinator stops streaming on its standby and publishes the standby's WAL position. This
-prompts all other nodes to do the same. Once they have answered, every node computes the same result
+The new coordinator stops streaming on its standby and publishes the standby's WAL position. It asks
+all other nodes to do so at the same time. Once all have answered, every node makes the same choice
 (`choice`). A planned switchover skips this, because the successor has proved that it has all WAL.
 """
 
@@ -117,9 +117,16 @@ class Selection:
         if cluster.coordinator is None:
             return self._open_question()
         payload = self._view.coordinator_payload
-        if payload is None or payload.answered is None:
+        if payload is None:
             return 0
-        return payload.answered.epoch if payload.answered.epoch > payload.line.epoch else 0
+        epoch = max(payload.asks_in, payload.answered.epoch if payload.answered else 0)
+        return epoch if epoch > payload.line.epoch else 0
+
+    @property
+    def asks_in(self) -> int:
+        """This coordinator's epoch while it needs the peers' positions but lacks its own; or 0."""
+        epoch, is_standby = self._view.cluster.epoch, self._view.server.role is ServerRole.STANDBY
+        return epoch if is_standby and self.detached_in < epoch == self.asked else 0
 
     def _open_question(self) -> int:
         """Return the epoch of an unfinished failover whose coordinator has resigned, or 0."""
@@ -282,7 +289,7 @@ class Selection:
             if payload is None and name != view.node:
                 continue  # the node or its PostgreSQL manager is unreachable
             if answered is None or answered.epoch < self.detached_in:
-                if self._timed_out_in == self.detached_in:
+                if self._timed_out_in == self.detached_in and not (payload and payload.asks_in):
                     continue
                 return None
             if answered.answer is not None:

@@ -17,7 +17,12 @@ from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
 from watchdog.resources.postgresql.rules.pair_note import PairState
 from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes, loss_text
-from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload, WalProgress
+from watchdog.resources.postgresql.rules.payload import (
+    DetachedState,
+    KeeperPayload,
+    WalPosition,
+    WalProgress,
+)
 from watchdog.resources.postgresql.rules.peer_record import PeerRecord
 from watchdog.resources.postgresql.rules.record import (
     KeeperRecord,
@@ -215,6 +220,12 @@ class PrimaryValidator:
         )
 
     @property
+    def awaited_position(self) -> WalPosition | None:
+        """The WAL position that the coordinator wants a standby to reach in a switchover."""
+        payload = self._view.coordinator_payload
+        return payload.wal_position if payload else None
+
+    @property
     def primary(self) -> str | None:
         """The coordinator's name once its server is the primary; None during a failover."""
         record, cluster = self._stored.line, self.cluster
@@ -331,6 +342,7 @@ class PrimaryValidator:
             declared_in=self._stored.declared_in,
             is_stopped=self._stored.is_stopped,
             extent=self._server.extent if is_compared else None,
+            asks_in=selection.asks_in if selection and not self.hold.is_held else 0,
         )
 
     @property

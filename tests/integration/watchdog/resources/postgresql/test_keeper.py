@@ -243,6 +243,9 @@ def test_a_successor_polls_immediately_when_its_position_is_requested(descriptor
         assert stage.link.sent[-1]["note"].startswith(
             write(KeeperPayload(line, None, WalPosition(1, 102)))
         )
+        other["note"] = write(KeeperPayload(line, None, WalPosition(1, 103, is_final=True)))
+        stage.node.pushed({**COUNCIL, "epoch": 0, "coordinator": "b", "others": [other]})
+        await stage.settled(lambda: monitor.looks == 3)
         watching.cancel()
 
     play(descriptor, story)

@@ -193,3 +193,15 @@ def test_a_poll_times_out_if_reading_the_data_directory_hangs(tmp_path, monkeypa
         found = asyncio.run(ServerMonitor(str(tmp_path), "postgres").poll())
         file.unlink()
     assert found.why == "no answer within 0.05 s"
+
+
+def test_a_server_that_dies_during_the_login_is_down_in_the_same_poll(tmp_path):
+    async def story(server):
+        def die(_):
+            server.write_pid_file(pid=1)
+            return b""
+
+        server._answer_to = die
+        assert (await ServerMonitor(str(tmp_path), "postgres").poll()).role is ServerRole.ABSENT
+
+    play(tmp_path, story)

@@ -443,3 +443,17 @@ def test_the_keeper_stops_a_primary_that_a_frozen_guardian_should_have_killed(
         takeover.update(KeeperView("a", primary, KeeperRecord(), cluster_view, {}, now_ms), primary)
         actions.append(takeover.next_action())
     assert actions == [None, None, expected]
+
+
+def test_a_standby_detaches_before_the_coordinator_has_but_never_chooses_without_it():
+    cluster = Cluster()
+    cluster.settle()
+    obey, other = cluster.obey, cluster.nodes["c"]
+    cluster.obey = lambda node, action: node.name == "b" or obey(node, action)
+    cluster.lose("a")
+    assert cluster.settle() is None
+    assert (cluster.leader, other.orders[-1]) == ("b", "detach")
+    other.validator.wait_no_longer(cluster.epoch)
+    assert other.validator._takeover.selection.choice is None
+    cluster.obey = obey
+    assert cluster.settle() == "b"
