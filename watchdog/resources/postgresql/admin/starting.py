@@ -121,6 +121,8 @@ def _wait_for_last_server(instance: Installation, unit: str) -> None:
         time.sleep(POLL_S)
     if unit:
         units.cancel(unit)
+    if unit == units.own_unit(instance):
+        units.unload(unit)
 
 
 def _is_exiting(pid: str) -> bool:

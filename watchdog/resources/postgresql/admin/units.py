@@ -17,6 +17,7 @@ from watchdog.resources.postgresql.admin.owner import AdminError, as_root
 SYSTEMD: Final = Path("/run/systemd/system")
 PERSISTENT: Final = Path("/etc/systemd/system")
 OWN_UNIT: Final = "quorumdog-postgresql"
+STOP_ORDER: Final = "quorumdog-stop-order"
 DAEMONS: Final = ("quorumdog.service", "quorumdog@*.service")
 STATE: Final = ("MainPID", "Restart", "UnitFileState", "ActiveState", "Job")
 _unit: Final = re.compile(
@@ -136,12 +137,19 @@ def stop_after_quorumdog(unit: str) -> None:
     """
     listed = run("systemctl", "list-units", "--plain", "--no-legend", "--full", *DAEMONS)
     daemons = " ".join(line.split()[0] for line in listed.splitlines()) or DAEMONS[0]
-    name = f"quorumdog-stop-order-{zlib.crc32(f'{unit} {daemons}'.encode()):08x}.service"
+    name = f"{STOP_ORDER}-{zlib.crc32(f'{unit} {daemons}'.encode()):08x}.service"
     if is_down(name):
         args = ["--quiet", "--collect", "--no-block", "--remain-after-exit", f"--unit={name}"]
         args += [f"--property=After={unit}", f"--property=Before={daemons}"]
         with suppress(AdminError):  # the shutdown has begun
             run("systemd-run", *args, f"--description=Stop quorumdog before {unit}", "/bin/true")
+
+
+def unload(unit: str) -> None:
+    """Free the name of a stopped transient unit, which stays loaded while a helper refers to it."""
+    shown = run("systemctl", "show", "--property=Transient,Before", "--", unit)
+    if "Transient=yes" in shown and (helpers := re.findall(rf"{STOP_ORDER}-\S+", shown)):
+        run("systemctl", "stop", *helpers)
 
 
 def own_unit(instance: Installation) -> str:
